@@ -7,15 +7,11 @@ use std::collections::BTreeSet;
 
 use shoal_proto::NodeId;
 
-use super::chunks::Chunks;
 use super::peers::Peer;
-use super::{Place, Swarm};
+use super::{Place, Spread, Swarm};
 
 /// Number of chunks, from the reader's position on, that take precedence over all others.
 const URGENT_CHUNKS: u32 = 2;
-/// Words of the chunk sets that are considered for one request, from the first missing chunk on.
-/// Bounds the computation and keeps disk accesses local.
-const LOOKED_AT_WORDS: usize = 16;
 /// Most chunks of one request.
 const REQUEST_CHUNKS_MAX: usize = 4;
 /// Most bytes in flight.
@@ -59,29 +55,42 @@ pub(crate) fn choose_mates(
 impl Swarm {
     /// Returns the next request, if any.
     pub(super) fn next_request(&self, now_ms: u64) -> Option<(NodeId, Vec<u32>)> {
-        let in_flight = self.in_flight();
-        let most = self.in_flight_max();
-        if in_flight >= most {
+        let left = self.in_flight_max().checked_sub(self.in_flight).filter(|left| *left > 0)?;
+        let mut missing = self.known.window(self.first_missing);
+        missing.remove(&self.here);
+        missing.remove(&self.asked);
+        let mut ripe = missing;
+        ripe.keep(&self.ripe, self.reader);
+        // From outside the circle, `is_mine` decides; it allows no other chunks before a rank has passed.
+        let from = |outside: bool| match outside {
+            false if self.in_flight < IN_FLIGHT_FEW => &missing,
+            true if self.ranks_passed(now_ms) > 0 => &missing,
+            _ => &ripe,
+        };
+        let may_repeat = !self.slow.is_empty() || self.is_endgame();
+        // After most events nothing is wanted, which needs no look at the peers.
+        if !may_repeat && from(false).is_empty() && from(true).is_empty() {
             return None;
         }
-        let few = in_flight < IN_FLIGHT_FEW;
         let free = self.peers.values().filter(|peer| peer.room(now_ms) > 0);
+        let free = free.map(|peer| (peer, self.is_outside(peer)));
+        let offering =
+            free.filter(|(peer, outside)| may_repeat || from(*outside).overlaps(&peer.has));
         // Prefer peers that probably respond soonest, then those within the circle; vary the order
         // among equals.
         let turn = |id: NodeId| mix(self.next_request ^ self.salt ^ mix(id.0 ^ self.me.0));
-        let order = |peer: &Peer| (peer.cost(), self.is_outside(peer), turn(peer.facts.id));
-        let mut free: Vec<_> = free.map(|peer| (order(peer), peer.facts.id, peer)).collect();
-        free.sort_unstable_by_key(|(order, ..)| *order);
-        free.into_iter().find_map(|((_, outside, _), id, peer)| {
-            let room = (peer.room(now_ms).min(most - in_flight) as usize).min(REQUEST_CHUNKS_MAX);
-            let chunks = self.chunks_for(now_ms, peer, (outside, few), room);
-            (!chunks.is_empty()).then_some((id, chunks))
+        let ordered =
+            offering.map(|(peer, outside)| ((peer.cost(), outside, turn(peer.facts.id)), peer));
+        let mut ordered: Vec<_> = ordered.collect();
+        ordered.sort_unstable_by_key(|(order, _)| *order);
+        ordered.into_iter().find_map(|((_, outside, _), peer)| {
+            let room = (peer.room(now_ms).min(left) as usize).min(REQUEST_CHUNKS_MAX);
+            let offered = from(outside).common(&peer.has);
+            let allowed = offered.filter(|chunk| !outside || self.is_mine(now_ms, *chunk, peer));
+            let chunks = self.best(allowed, room);
+            let chunks = if chunks.is_empty() { self.repeated(now_ms, peer, room) } else { chunks };
+            (!chunks.is_empty()).then_some((peer.facts.id, chunks))
         })
-    }
-
-    /// The number of requested chunks that have not arrived.
-    pub(super) fn in_flight(&self) -> u32 {
-        self.peers.values().map(|peer| peer.in_flight).sum()
     }
 
     fn in_flight_max(&self) -> u32 {
@@ -112,12 +121,13 @@ impl Swarm {
     /// random assignment, some would wait long for their first chunk to share. The order is
     /// shuffled for every round, so that nobody always replaces the same member.
     pub(super) fn rank_chunks(&mut self) {
-        let new = self.ranks.len() as u32..self.copies.len() as u32;
+        let new = self.ranked..self.spread.len() as u32;
         if new.is_empty() {
             return;
         }
         let near = self.place.map_or(self.mates_in(self.zone) + 1, |place| place.of);
         let mut drawn = None;
+        self.ranked = new.end;
         for chunk in new {
             let round = chunk / near;
             let seat = match drawn {
@@ -125,7 +135,7 @@ impl Swarm {
                 _ => self.seat(round),
             };
             drawn = Some((round, seat));
-            self.ranks.push((seat + near - chunk % near) % near);
+            self.spread[chunk as usize].rank = (seat + near - chunk % near) % near;
             self.judge(chunk);
         }
     }
@@ -139,50 +149,39 @@ impl Swarm {
         near.filter(|(id, _)| self.share(round, **id) > mine).count() as u32
     }
 
-    fn chunks_for(
-        &self,
-        now_ms: u64,
-        peer: &Peer,
-        (outside, few): (bool, bool),
-        count: usize,
-    ) -> Vec<u32> {
-        let known = self.copies.len() as u32;
-        let first = (self.first_missing / u64::BITS) as usize;
-        let mut wanted: Vec<(bool, u32, u16, u64, u32)> = Vec::new();
-        for word in first..first + LOOKED_AT_WORDS {
-            let mut bits = peer.has.word(word) & !self.here.word(word) & !self.asked.word(word);
-            if !outside && !few {
-                bits &= self.ripe.word(word) | Chunks::only(self.reader, word);
+    /// Selects at most `count` of these chunks, the most important first.
+    fn best(&self, chunks: impl Iterator<Item = u32>, count: usize) -> Vec<u32> {
+        let mut best: Vec<(u32, u64, u32)> = Vec::new();
+        chunks.for_each(|chunk| {
+            let need = self.need(chunk);
+            if best.get(count - 1).is_none_or(|(last, ..)| need <= *last) {
+                let order = (need, self.share(chunk, self.me), chunk);
+                best.insert(best.partition_point(|other| *other < order), order);
+                best.truncate(count);
             }
-            while bits != 0 {
-                let chunk = word as u32 * u64::BITS + bits.trailing_zeros();
-                bits &= bits - 1;
-                if chunk < known && (!outside || self.is_mine(now_ms, chunk, peer)) {
-                    wanted.push(self.order(chunk));
-                }
-            }
-        }
-        if wanted.is_empty() {
-            let others = self.slow.iter().filter(|chunk| peer.has.contains(**chunk));
-            let late = others.filter(|chunk| self.may_hedge(**chunk, peer));
-            wanted.extend(late.map(|chunk| self.order(*chunk)));
-        }
-        if wanted.is_empty() && peer.in_flight == 0 && self.is_endgame() {
-            wanted.extend(self.longest_asked(now_ms, peer).map(|chunk| self.order(chunk)));
-        }
-        wanted.sort_unstable();
-        wanted.into_iter().take(count).map(|(.., chunk)| chunk).collect()
+        });
+        best.into_iter().map(|(.., chunk)| chunk).collect()
     }
 
-    fn order(&self, chunk: u32) -> (bool, u32, u16, u64, u32) {
-        let urgent = (self.reader..self.reader + URGENT_CHUNKS).contains(&chunk);
-        let copies = self.copies.get(chunk as usize).copied().unwrap_or_default();
-        (!urgent, if urgent { chunk } else { 0 }, copies, self.share(chunk, self.me), chunk)
+    /// The lower, the sooner a chunk is needed: those of a waiting client, then the rarest.
+    fn need(&self, chunk: u32) -> u32 {
+        let ahead = chunk.checked_sub(self.reader).filter(|ahead| *ahead < URGENT_CHUNKS);
+        ahead.unwrap_or_else(|| URGENT_CHUNKS + u32::from(self.spread[chunk as usize].copies))
+    }
+
+    /// Selects chunks that another peer takes too long for.
+    fn repeated(&self, now_ms: u64, peer: &Peer, count: usize) -> Vec<u32> {
+        let slow = self.slow.iter().copied().filter(|chunk| peer.has.contains(*chunk));
+        let mut chunks = self.best(slow.filter(|chunk| self.may_hedge(*chunk, peer)), count);
+        if chunks.is_empty() && peer.in_flight == 0 && self.is_endgame() {
+            chunks.extend(self.longest_asked(now_ms, peer));
+        }
+        chunks
     }
 
     /// Whether all missing chunks have been requested.
     fn is_endgame(&self) -> bool {
-        self.all_known && self.asked.len() + self.here.len() >= self.copies.len()
+        self.all_known && self.asked.len() + self.here.len() >= self.spread.len()
     }
 
     /// The chunk that was requested longest ago, if that is long enough and the peer has it.
@@ -205,23 +204,23 @@ impl Swarm {
     /// because it is idle and members with lower ranks have not fetched it. Holders and the filling
     /// node serve their own zone first if it has mates, from which other zones then fetch.
     fn is_mine(&self, now_ms: u64, chunk: u32, peer: &Peer) -> bool {
-        let at = chunk as usize;
-        if self.inside.get(at).is_some_and(|inside| *inside > 0) {
-            return false;
-        }
+        let Spread { inside, rank, .. } = self.spread[chunk as usize];
         let elsewhere =
             !peer.facts.mate && peer.facts.zone != self.zone && self.mates_in(peer.facts.zone) > 0;
-        let before = self.ranks.get(at).copied().unwrap_or_default() + u32::from(elsewhere);
-        let idle_ms = self.idle_since_ms.map_or(0, |since| now_ms.saturating_sub(since));
-        u64::from(before) <= idle_ms / PATIENCE_MS.max(self.chunks_ms(PATIENCE_CHUNKS))
+        inside == 0 && u64::from(rank + u32::from(elsewhere)) <= self.ranks_passed(now_ms)
+    }
+
+    /// The number of ranks that this node no longer waits for, because it has been idle so long.
+    fn ranks_passed(&self, now_ms: u64) -> u64 {
+        let patience_ms = PATIENCE_MS.max(self.chunks_ms(PATIENCE_CHUNKS));
+        self.idle_since_ms.map_or(0, |since| now_ms.saturating_sub(since) / patience_ms)
     }
 
     /// Notes whether the rank of this node allows requesting the chunk from mates. If all members
     /// requested a new chunk at once, its first holder would have to send it to everyone, while
     /// later holders would be idle.
     pub(super) fn judge(&mut self, chunk: u32) {
-        let at = chunk as usize;
-        let (Some(rank), Some(inside)) = (self.ranks.get(at), self.inside.get(at)) else { return };
+        let Some(Spread { inside, rank, .. }) = self.spread.get(chunk as usize) else { return };
         if *rank <= u32::from(*inside) * ASKED_BY_MAX {
             self.ripe.insert(chunk);
         } else {

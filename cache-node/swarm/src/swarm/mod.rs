@@ -29,6 +29,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::NodeId;
+use shoal_proto::limits::CHUNKS_MAX;
 
 use self::chunks::Chunks;
 use self::peers::Peer;
@@ -136,6 +137,17 @@ struct Request {
     answered: bool,
 }
 
+/// How far a chunk has spread, and this node's turn to fetch it.
+#[derive(Clone, Copy, Debug, Default)]
+struct Spread {
+    /// The number of peers with the chunk.
+    copies: u16,
+    /// The number of mates in this zone with the chunk.
+    inside: u16,
+    /// This node's rank for the chunk among the members of its zone.
+    rank: u32,
+}
+
 /// The state of a session.
 #[derive(Debug, Default)]
 pub(crate) struct Swarm {
@@ -149,10 +161,12 @@ pub(crate) struct Swarm {
     asked: Chunks,
     /// Requested chunks that are slow.
     slow: BTreeSet<u32>,
-    /// The number of peers with each chunk.
-    copies: Vec<u16>,
-    /// The number of mates in this zone with each chunk.
-    inside: Vec<u16>,
+    /// The number of requested chunks that have not arrived, counted once per request.
+    in_flight: u32,
+    /// Chunks whose hashes are known.
+    known: Chunks,
+    /// One for each of these.
+    spread: Vec<Spread>,
     all_known: bool,
     first_missing: u32,
     reader: u32,
@@ -163,8 +177,8 @@ pub(crate) struct Swarm {
     zones: BTreeMap<u32, u32>,
     /// This node's place, if `members` are only some of them.
     place: Option<Place>,
-    /// This node's rank for each known chunk among the members of its zone.
-    ranks: Vec<u32>,
+    /// The number of chunks whose ranks are up to date.
+    ranked: u32,
     /// Chunks that this node may request from mates, by its rank.
     ripe: Chunks,
     /// The time since which no chunk is in flight although some are missing.
@@ -204,7 +218,7 @@ impl Swarm {
     /// Sets this node's place if there are more members than [`Event::Pulls`] reports.
     pub(crate) fn take_place(&mut self, place: Option<Place>) {
         if std::mem::replace(&mut self.place, place) != place {
-            self.ranks.clear();
+            self.ranked = 0;
         }
     }
 
@@ -263,7 +277,7 @@ impl Swarm {
     fn pulls(&mut self, id: NodeId, zone: u32) {
         if id != self.me && self.members.insert(id, zone).is_none() {
             *self.zones.entry(zone).or_default() += 1;
-            self.ranks.clear();
+            self.ranked = 0;
         }
     }
 
@@ -272,31 +286,35 @@ impl Swarm {
         if let Some(count) = self.zones.get_mut(&zone) {
             *count -= 1;
         }
-        self.ranks.clear();
+        self.ranked = 0;
     }
 
     /// Records chunks that a peer has received. [`Event::Has`] also requests some of them.
     pub(crate) fn peer_has(&mut self, peer: NodeId, first: u32, count: u32) {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         let inside = peer.is_inside(self.zone);
-        let chunks = first..first.saturating_add(count);
+        // The numbers come from the peer, which may lie.
+        let chunks = first..first.saturating_add(count).min(CHUNKS_MAX);
         for chunk in chunks.clone() {
             if peer.has.insert(chunk)
-                && let Some(copies) = self.copies.get_mut(chunk as usize)
+                && let Some(spread) = self.spread.get_mut(chunk as usize)
             {
-                *copies += 1;
-                self.inside[chunk as usize] += u16::from(inside);
+                spread.copies += 1;
+                spread.inside += u16::from(inside);
             }
         }
         chunks.for_each(|chunk| self.judge(chunk));
     }
 
     fn known(&mut self, now_ms: u64, count: u32, all: bool) {
-        for chunk in self.copies.len() as u32..count {
-            let has = |peer: &&Peer| peer.has.contains(chunk);
-            let inside = |peer: &&Peer| peer.is_inside(self.zone);
-            self.copies.push(self.peers.values().filter(has).count() as u16);
-            self.inside.push(self.peers.values().filter(has).filter(inside).count() as u16);
+        for chunk in self.spread.len() as u32..count {
+            let mut spread = Spread::default();
+            for peer in self.peers.values().filter(|peer| peer.has.contains(chunk)) {
+                spread.copies += 1;
+                spread.inside += u16::from(peer.is_inside(self.zone));
+            }
+            self.known.insert(chunk);
+            self.spread.push(spread);
         }
         // Chunks with unknown hashes could not be requested before.
         self.progress_ms = now_ms;
@@ -325,7 +343,8 @@ impl Swarm {
             if other.left.len() < before
                 && let Some(peer) = self.peers.get_mut(&other.peer)
             {
-                peer.in_flight = peer.in_flight.saturating_sub(1);
+                peer.in_flight -= 1;
+                self.in_flight -= 1;
             }
             if other.left.is_empty() && *number != request {
                 over.push(*number);
@@ -355,10 +374,10 @@ impl Swarm {
                 let inside = peer.is_inside(self.zone);
                 for chunk in &request.left {
                     if peer.has.remove(*chunk)
-                        && let Some(copies) = self.copies.get_mut(*chunk as usize)
+                        && let Some(spread) = self.spread.get_mut(*chunk as usize)
                     {
-                        *copies -= 1;
-                        self.inside[*chunk as usize] -= u16::from(inside);
+                        spread.copies -= 1;
+                        spread.inside -= u16::from(inside);
                     }
                 }
                 request.left.iter().for_each(|chunk| self.judge(*chunk));
@@ -384,7 +403,8 @@ impl Swarm {
             }
         }
         if let Some(peer) = self.peers.get_mut(&request.peer) {
-            peer.in_flight = peer.in_flight.saturating_sub(request.left.len() as u32);
+            peer.in_flight -= request.left.len() as u32;
+            self.in_flight -= request.left.len() as u32;
         }
     }
 
@@ -399,13 +419,13 @@ impl Swarm {
         }
         let Some(peer) = self.peers.remove(&id) else { return };
         let inside = peer.is_inside(self.zone);
-        for (chunk, copies) in self.copies.iter_mut().enumerate() {
+        for (chunk, spread) in self.spread.iter_mut().enumerate() {
             if peer.has.contains(chunk as u32) {
-                *copies -= 1;
-                self.inside[chunk] -= u16::from(inside);
+                spread.copies -= 1;
+                spread.inside -= u16::from(inside);
             }
         }
-        self.ranks.clear();
+        self.ranked = 0;
     }
 
     /// Marks requests that take too long, so that their chunks may be requested from a second peer.
@@ -424,7 +444,7 @@ impl Swarm {
 
     /// Ends the session, or adds requests for missing chunks.
     fn next_actions(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
-        let known = self.copies.len() as u32;
+        let known = self.spread.len() as u32;
         if self.all_known && self.first_missing >= known {
             self.ended = true;
             let numbers: BTreeSet<u64> = self.requests.keys().copied().collect();
@@ -448,13 +468,14 @@ impl Swarm {
             }
             if let Some(peer) = self.peers.get_mut(&peer) {
                 peer.in_flight += chunks.len() as u32;
+                self.in_flight += chunks.len() as u32;
             }
             let left = chunks.clone();
             let request = Request { peer, left, since_ms: now_ms, slow: false, answered: false };
             self.requests.insert(number, request);
             actions.push(Action::Request { request: number, peer, chunks, again });
         }
-        let idle = self.first_missing < known && self.in_flight() == 0;
+        let idle = self.first_missing < known && self.in_flight == 0;
         self.idle_since_ms = idle.then(|| self.idle_since_ms.unwrap_or(now_ms));
     }
 }

@@ -31,13 +31,15 @@ pub(super) struct Peer {
     gap_us: u64,
     /// Average time from a request to its first chunk, in milliseconds; 0 if unknown.
     wait_ms: u64,
+    /// Most chunks that are requested from it at a time.
+    window: u32,
     pause_ms: u64,
     paused_until_ms: u64,
 }
 
 impl Peer {
     pub(super) fn new(facts: Facts) -> Self {
-        Self { facts, pause_ms: BUSY_MS, ..Self::default() }
+        Self { facts, window: WINDOW_FIRST, pause_ms: BUSY_MS, ..Self::default() }
     }
 
     /// Whether the peer fetches the object in this zone.
@@ -55,6 +57,8 @@ impl Peer {
                 0 => fair_us,
                 old => (old * (AVERAGED - 1) + fair_us) / AVERAGED,
             };
+            let chunks = u32::try_from(AHEAD_MS * 1_000 / self.gap_us).unwrap_or(WINDOW_MAX);
+            self.window = chunks.clamp(WINDOW_FIRST, WINDOW_MAX);
         }
         self.brought_ms = now_ms;
         self.strikes = 0;
@@ -85,14 +89,7 @@ impl Peer {
         if now_ms < self.paused_until_ms {
             return 0;
         }
-        let window = match self.gap_us {
-            0 => WINDOW_FIRST,
-            gap_us => {
-                let chunks = AHEAD_MS * 1_000 / gap_us;
-                u32::try_from(chunks).unwrap_or(WINDOW_MAX).clamp(WINDOW_FIRST, WINDOW_MAX)
-            }
-        };
-        window.saturating_sub(self.in_flight)
+        self.window.saturating_sub(self.in_flight)
     }
 
     /// The expected time until all requested chunks have arrived; 0 if unknown.

@@ -4,6 +4,7 @@ mod lines;
 mod simulator;
 
 use shoal_proto::NodeId;
+use shoal_proto::limits::CHUNKS_MAX;
 
 use self::simulator::{Outcome, Setup, Simulator};
 use super::{Event, Facts, Swarm, choose_mates};
@@ -26,6 +27,7 @@ fn sixteen() -> Setup {
         filled: false,
         latency_us: 1_000,
         slots: 8,
+        shows_progress: false,
     }
 }
 
@@ -103,7 +105,7 @@ fn in_every_round_each_member_is_first_for_one_chunk() {
             swarm.on(0, Event::Pulls { id: NodeId(other), zone: 0 });
         }
         swarm.on(0, Event::Known { count: 20, all: false });
-        swarm.ranks
+        swarm.spread.iter().map(|spread| spread.rank).collect()
     });
     let ranks: Vec<Vec<u32>> = ranks.collect();
     for chunk in 0..20 {
@@ -117,6 +119,15 @@ fn in_every_round_each_member_is_first_for_one_chunk() {
     }
 }
 
+#[test]
+fn a_peer_cannot_claim_more_chunks_than_an_object_can_have() {
+    let mut swarm = Swarm::new(0, NodeId(1), 0, 7, CHUNK);
+    swarm.on(0, Event::Met(Facts { id: NodeId(9), zone: 0, mate: false }));
+    swarm.on(0, Event::Has { peer: NodeId(9), first: u32::MAX - 1, count: 1 });
+    swarm.on(0, Event::Has { peer: NodeId(9), first: 0, count: 2 * CHUNKS_MAX });
+    assert_eq!(swarm.peers[&NodeId(9)].has.len(), CHUNKS_MAX as usize);
+}
+
 /// `SWARM=1000,128 cargo test --release -p shoal-swarm --lib -- --ignored --nocapture of_any_size`: so many
 /// nodes and chunks of 1 MiB, over connections of 1 Gbit/s.
 #[test]
@@ -126,7 +137,7 @@ fn a_swarm_of_any_size() {
     let (nodes, chunks) = asked.split_once(',').unwrap();
     let (nodes, chunks) = (nodes.parse().unwrap(), chunks.parse().unwrap());
     let link = Setup { chunk_bytes: 1 << 20, rate: 125_000_000, latency_us: 250, ..sixteen() };
-    let out = runs(Setup { nodes, chunks, ..link });
+    let out = runs(Setup { nodes, chunks, shows_progress: true, ..link });
     let median = out.times[out.times.len() / 2];
     println!(
         "{asked}: median {median:.2}, last {:.2}, {:.2} sent first",

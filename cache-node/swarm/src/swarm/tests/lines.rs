@@ -1,9 +1,8 @@
 //! Simulated network connections with fair sharing: a connection divides its rate equally among its
-//! chunks, except that chunks which the other side slows down leave their rest to the others. Shares
-//! are computed again where they change, until they hardly do.
-
-use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, VecDeque};
+//! chunks, except that chunks which the other side slows down leave their rest to the others. Time
+//! passes in steps; in each, senders and then receivers adjust their shares to the other side's.
+//!
+//! Invariant: in no step does a connection carry more than its rate.
 
 /// A chunk in transit.
 #[derive(Clone, Debug)]
@@ -13,155 +12,102 @@ pub(super) struct Flow {
     pub(super) request: u64,
     pub(super) chunk: u32,
     /// Remaining bytes.
-    pub(super) bytes: f64,
-}
-
-struct Moving {
-    flow: Flow,
-    /// Bytes per microsecond, since when.
-    rate: f64,
-    since_us: u64,
-    /// When to look whether it is complete.
-    due_us: u64,
-}
-
-/// One direction of a host's connection.
-#[derive(Clone, Default)]
-struct Line {
-    chunks: Vec<u64>,
-    /// The most that one of its chunks gets.
-    share: f64,
+    pub(super) bytes: f32,
 }
 
 /// One outgoing and one incoming connection per host.
 pub(super) struct Lines {
-    /// Bytes per microsecond.
-    rate: f64,
-    moving: HashMap<u64, Moving>,
-    next: u64,
-    /// The outgoing ones, then the incoming ones.
-    lines: Vec<Line>,
-    due: BinaryHeap<Reverse<(u64, u64)>>,
+    /// What a connection carries in one step.
+    step_bytes: f32,
+    /// Per host: its uploads, and the senders of its downloads.
+    uploads: Vec<Vec<Flow>>,
+    senders: Vec<Vec<usize>>,
+    /// Per host: the most bytes that one upload, and one download, gets in a step.
+    up_share: Vec<f32>,
+    down_share: Vec<f32>,
 }
 
-/// Smaller changes of a share are not passed on.
-const HARDLY: f64 = 0.02;
-/// Most lines whose shares are computed again after a change.
-const CHANGED_MAX: usize = 64;
-
 impl Lines {
-    /// Creates connections with this rate in bytes per second in each direction.
-    pub(super) fn new(hosts: usize, rate: u64) -> Self {
-        let rate = rate as f64 / 1e6;
-        let line = Line { chunks: Vec::new(), share: rate };
-        let lines = vec![line; 2 * hosts];
-        Self { rate, moving: HashMap::new(), next: 0, lines, due: BinaryHeap::new() }
+    /// Creates connections that carry `step_bytes` per step in each direction.
+    pub(super) fn new(hosts: usize, step_bytes: f32) -> Self {
+        let (uploads, senders) = (vec![Vec::new(); hosts], vec![Vec::new(); hosts]);
+        let shares = vec![step_bytes; hosts];
+        Self { step_bytes, uploads, senders, up_share: shares.clone(), down_share: shares }
     }
 
     /// Starts a transfer.
-    pub(super) fn add(&mut self, now_us: u64, flow: Flow) {
-        let (lines, id) = (self.lines_of(&flow), self.next);
-        self.next += 1;
-        self.moving.insert(id, Moving { flow, rate: 0.0, since_us: now_us, due_us: u64::MAX });
-        lines.iter().for_each(|line| self.lines[*line].chunks.push(id));
-        self.share(now_us, lines);
+    pub(super) fn add(&mut self, flow: Flow) {
+        self.senders[flow.to].push(flow.from);
+        self.uploads[flow.from].push(flow);
     }
 
-    /// Whether a chunk is in transit between two hosts.
-    pub(super) fn carries(&self, from: usize, to: usize) -> bool {
-        self.lines[from].chunks.iter().any(|id| self.moving[id].flow.to == to)
+    /// The transfers that a host sends.
+    pub(super) fn uploads(&self, host: usize) -> &[Flow] {
+        &self.uploads[host]
     }
 
     /// Drops all transfers of a host.
-    pub(super) fn cut(&mut self, now_us: u64, host: usize) -> Vec<Flow> {
-        let of_host = [host, host + self.lines.len() / 2];
-        let gone = of_host.into_iter().flat_map(|line| self.lines[line].chunks.clone());
-        gone.collect::<Vec<_>>().into_iter().filter_map(|id| self.remove(now_us, id)).collect()
+    pub(super) fn cut(&mut self, host: usize) {
+        self.uploads[host].clear();
+        self.senders[host].clear();
+        self.uploads.iter_mut().for_each(|flows| flows.retain(|flow| flow.to != host));
+        self.senders.iter_mut().for_each(|senders| senders.retain(|from| *from != host));
     }
 
-    /// When [`Lines::completed`] should be called next.
-    pub(super) fn next_us(&self) -> Option<u64> {
-        self.due.peek().map(|Reverse((at_us, _))| *at_us)
-    }
-
-    /// Returns the completed transfers.
-    pub(super) fn completed(&mut self, now_us: u64) -> Vec<Flow> {
-        let mut over = Vec::new();
-        while let Some(Reverse((at_us, id))) = self.due.peek().copied()
-            && at_us <= now_us
-        {
-            self.due.pop();
-            let Some(moving) = self.moving.get_mut(&id).filter(|one| one.due_us == at_us) else {
-                continue;
-            };
-            moving.flow.bytes -= (now_us - moving.since_us) as f64 * moving.rate;
-            moving.since_us = now_us;
-            if moving.flow.bytes < 1.0 {
-                over.extend(self.remove(now_us, id));
-            } else {
-                moving.due_us = now_us + (moving.flow.bytes / moving.rate).ceil() as u64;
-                self.due.push(Reverse((moving.due_us, id)));
-            }
+    /// Lets one step pass, and returns the completed transfers.
+    pub(super) fn step(&mut self) -> Vec<Flow> {
+        let mut limits = Vec::new();
+        for (share, flows) in self.up_share.iter_mut().zip(&self.uploads) {
+            limits.clear();
+            limits.extend(flows.iter().map(|flow| self.down_share[flow.to]));
+            *share = fair_share(self.step_bytes, &limits);
         }
-        over
+        for (share, senders) in self.down_share.iter_mut().zip(&self.senders) {
+            limits.clear();
+            limits.extend(senders.iter().map(|from| self.up_share[*from]));
+            *share = fair_share(self.step_bytes, &limits);
+        }
+        let mut completed = Vec::new();
+        for (share, flows) in self.up_share.iter().zip(&mut self.uploads) {
+            let bytes = |flow: &Flow| share.min(self.down_share[flow.to]);
+            // Receivers may have raised their shares since the sender chose its own.
+            let part = (self.step_bytes / flows.iter().map(bytes).sum::<f32>()).min(1.0);
+            flows.iter_mut().for_each(|flow| flow.bytes -= bytes(flow) * part);
+            completed.extend(flows.extract_if(.., |flow| flow.bytes < 1.0));
+        }
+        for flow in &completed {
+            self.senders[flow.to].retain(|from| *from != flow.from);
+        }
+        completed
     }
+}
 
-    fn lines_of(&self, flow: &Flow) -> [usize; 2] {
-        [flow.from, flow.to + self.lines.len() / 2]
-    }
-
-    fn remove(&mut self, now_us: u64, id: u64) -> Option<Flow> {
-        let Moving { flow, .. } = self.moving.remove(&id)?;
-        let lines = self.lines_of(&flow);
-        lines.iter().for_each(|line| self.lines[*line].chunks.retain(|one| *one != id));
-        self.share(now_us, lines);
-        Some(flow)
-    }
-
-    /// Divides the rates of two lines again, and of those that this changes.
-    fn share(&mut self, now_us: u64, changed: [usize; 2]) {
-        let mut changed = VecDeque::from(changed);
-        let mut computed = 0;
-        while let Some(line) = changed.pop_front() {
-            let of_line = self.lines[line].chunks.clone();
-            let others: Vec<usize> = of_line
-                .iter()
-                .map(|id| self.lines_of(&self.moving[id].flow))
-                .map(|[from, to]| if from == line { to } else { from })
-                .collect();
-            let mut most: Vec<f64> = others.iter().map(|other| self.lines[*other].share).collect();
-            most.sort_unstable_by(f64::total_cmp);
-            let largest = most.last().copied().unwrap_or_default();
-            let (mut left, mut count) = (self.rate, most.len());
-            for most in most {
-                if most * count as f64 > left {
-                    break;
-                }
-                (left, count) = (left - most, count - 1);
-            }
+/// The most that one transfer gets of `bytes`, if the other sides limit the transfers to `limits`.
+fn fair_share(bytes: f32, limits: &[f32]) -> f32 {
+    let (mut share, mut limited) = (bytes / limits.len().max(1) as f32, 0);
+    loop {
+        let lower =
+            |limit: &f32| (usize::from(*limit < share), if *limit < share { *limit } else { 0.0 });
+        let (count, taken) = limits.iter().map(lower).fold((0, 0.0), |a, b| (a.0 + b.0, a.1 + b.1));
+        if count == limits.len() {
             // What nobody needs is there for any of them.
-            let share = if count == 0 { left + largest } else { left / count as f64 };
-            let before = std::mem::replace(&mut self.lines[line].share, share);
-            for (id, other) in of_line.iter().zip(&others) {
-                self.set_rate(now_us, *id, share.min(self.lines[*other].share));
-            }
-            computed += 1;
-            if (share - before).abs() > before * HARDLY && computed < CHANGED_MAX {
-                let new = others.into_iter().filter(|other| !changed.contains(other));
-                changed.extend(new.collect::<Vec<_>>());
-            }
+            return bytes - taken + limits.iter().copied().fold(0.0, f32::max);
         }
+        if count <= limited {
+            return share;
+        }
+        (share, limited) = ((bytes - taken) / (limits.len() - count) as f32, count);
     }
+}
 
-    fn set_rate(&mut self, now_us: u64, id: u64, rate: f64) {
-        let Some(moving) = self.moving.get_mut(&id).filter(|one| one.rate != rate) else { return };
-        moving.flow.bytes -= (now_us - moving.since_us) as f64 * moving.rate;
-        (moving.since_us, moving.rate) = (now_us, rate);
-        let due_us = now_us + (moving.flow.bytes.max(0.0) / rate).ceil() as u64;
-        // If it takes longer now, that is seen when it would have been complete.
-        if due_us < moving.due_us {
-            moving.due_us = due_us;
-            self.due.push(Reverse((due_us, id)));
-        }
+#[test]
+fn what_a_busy_receiver_cannot_take_goes_to_others() {
+    let mut lines = Lines::new(6, 100.0);
+    for (from, to) in [(0, 4), (1, 4), (2, 4), (3, 4), (0, 5)] {
+        lines.add(Flow { from, to, request: 0, chunk: 0, bytes: 3_000.0 });
     }
+    let ends = (1..=200).flat_map(|step| lines.step().into_iter().map(move |flow| (flow.to, step)));
+    let ends: Vec<(usize, u32)> = ends.collect();
+    assert!(matches!(ends[0], (5, 40..=41)), "three quarters of the sender's rate: {ends:?}");
+    assert_eq!(ends[1..], [(4, 120); 4], "a quarter of the receiver's rate each");
 }

@@ -5,9 +5,7 @@
 //! sender and receiver with all other transfers (`lines`), so that busy receivers delay a sender,
 //! as with TCP. The filling node receives the object in order at the rate of its own connection.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
-use std::rc::Rc;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use shoal_proto::NodeId;
@@ -36,6 +34,8 @@ pub(super) struct Setup {
     pub(super) latency_us: u64,
     /// Number of chunks that a node sends at the same time.
     pub(super) slots: usize,
+    /// Whether the simulation prints how far it is.
+    pub(super) shows_progress: bool,
 }
 
 /// The result of a simulation.
@@ -54,19 +54,24 @@ pub(super) struct Outcome {
 
 /// Time limit of a simulation, as a multiple of the ideal time.
 const TIMES_IDEAL_MAX: u64 = 50;
+/// Steps of the connections in the time that one chunk takes at the full rate.
+const STEPS_PER_CHUNK: u64 = 16;
+/// Steps between two lines of progress.
+const STEPS_PER_LINE: u64 = 512 * STEPS_PER_CHUNK;
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 enum What {
     Fill(u32),
-    Known(usize, u32, bool),
+    /// The hashes of so many chunks reach all nodes.
+    Known(u32),
     /// A node reports its newest chunks to those that chose it.
     Tells(usize),
-    Has(usize, usize, Rc<[(u32, u32)]>),
+    /// That report arrives.
+    Has(usize, Vec<(u32, u32)>),
     Asked(usize, usize, u64, Vec<u32>),
-    /// A transfer may be complete.
-    Lines,
+    /// A step of the connections has passed.
+    Step,
     Arrived(usize, usize, u64, u32),
-    Over(usize, u64),
     Tick(usize),
     Kill(usize),
 }
@@ -80,23 +85,21 @@ struct Host {
     /// Chunks that are not reported yet.
     news: Vec<u32>,
     queue: VecDeque<(usize, u64, u32)>,
-    uploads: usize,
     alive: bool,
     done_us: Option<u64>,
     /// Who has chosen this node as a mate.
     chosen_by: Vec<usize>,
-    expected: BTreeSet<(u64, u32)>,
+    /// Requests and their chunks.
+    expected: Vec<(u64, u32)>,
 }
 
 pub(super) struct Simulator {
     setup: Setup,
     hosts: Vec<Host>,
-    events: BinaryHeap<Reverse<(u64, u64, What)>>,
-    turn: u64,
+    /// By their times, in microseconds.
+    events: BTreeMap<u64, Vec<What>>,
     now_us: u64,
     lines: Lines,
-    /// The earliest event for them.
-    lines_us: u64,
     /// The nodes that still fetch the object.
     waiting: usize,
     sent: Vec<u64>,
@@ -114,19 +117,16 @@ impl Simulator {
             read: 0,
             news: Vec::new(),
             queue: VecDeque::new(),
-            uploads: 0,
             alive: true,
             done_us: None,
             chosen_by: Vec::new(),
-            expected: BTreeSet::new(),
+            expected: Vec::new(),
         });
         let mut sim = Self {
             hosts: hosts.collect(),
-            events: BinaryHeap::new(),
-            turn: 0,
+            events: BTreeMap::new(),
             now_us: 0,
-            lines: Lines::new(nodes, setup.rate),
-            lines_us: u64::MAX,
+            lines: Lines::new(nodes, chunk_bytes as f32 / STEPS_PER_CHUNK as f32),
             waiting: nodes - 1,
             sent: vec![0; nodes],
             entered: vec![0; setup.zones],
@@ -149,12 +149,13 @@ impl Simulator {
                 sim.tell(host, Event::Met(Facts { id, zone, mate: true }));
                 sim.hosts[id.0 as usize].chosen_by.push(host);
             }
-            sim.at(TICK_MS * 1_000 + host as u64, What::Tick(host));
+            sim.at((TICK_MS + host as u64 % TICK_MS) * 1_000, What::Tick(host));
         }
         for chunk in 0..chunks {
             let at = if setup.filled { 0 } else { sim.chunk_us() * (u64::from(chunk) + 1) };
             sim.at(at, What::Fill(chunk));
         }
+        sim.at(sim.step_us(), What::Step);
         for victim in 1..=setup.killed {
             sim.at(sim.ideal_us() / 2, What::Kill(victim));
         }
@@ -173,23 +174,26 @@ impl Simulator {
         u64::from(self.setup.chunk_bytes) * 1_000_000 / self.setup.rate
     }
 
+    fn step_us(&self) -> u64 {
+        self.chunk_us().div_ceil(STEPS_PER_CHUNK)
+    }
+
     fn ideal_us(&self) -> u64 {
         self.chunk_us() * u64::from(self.setup.chunks)
     }
 
     fn at(&mut self, at_us: u64, what: What) {
-        self.turn += 1;
-        self.events.push(Reverse((at_us, self.turn, what)));
+        self.events.entry(at_us).or_default().push(what);
     }
 
     pub(super) fn run(mut self) -> Outcome {
         let end_us = self.ideal_us() * TIMES_IDEAL_MAX;
-        while let Some(Reverse((at_us, _, what))) = self.events.pop() {
+        while let Some((at_us, events)) = self.events.pop_first() {
             self.now_us = at_us;
             if at_us > end_us || self.waiting == 0 {
                 break;
             }
-            self.happens(what);
+            events.into_iter().for_each(|what| self.happens(what));
         }
         let ideal = self.ideal_us() as f64;
         let mut times: Vec<f64> =
@@ -209,30 +213,28 @@ impl Simulator {
         match what {
             What::Fill(chunk) => {
                 self.hosts[0].has[chunk as usize] = true;
-                let all = chunk + 1 == self.setup.chunks;
-                for host in 1..self.hosts.len() {
-                    self.at(self.now_us + self.setup.latency_us, What::Known(host, chunk + 1, all));
-                }
+                self.at(self.now_us + self.setup.latency_us, What::Known(chunk + 1));
             }
-            What::Known(host, count, all) => {
-                self.tell(host, Event::Has { peer: NodeId(0), first: 0, count });
-                self.tell(host, Event::Known { count, all });
+            What::Known(count) => {
+                for host in 1..self.hosts.len() {
+                    self.hosts[host].swarm.peer_has(NodeId(0), count - 1, 1);
+                    self.tell(host, Event::Known { count, all: count == self.setup.chunks });
+                }
             }
             What::Tells(host) => {
                 let news = ranges(std::mem::take(&mut self.hosts[host].news));
-                let news: Rc<[_]> = news.into_iter().map(|run| (run.first, run.count)).collect();
-                for mate in self.hosts[host].chosen_by.clone() {
-                    let has = What::Has(mate, host, news.clone());
-                    self.at(self.now_us + self.setup.latency_us, has);
-                }
+                let news = news.into_iter().map(|run| (run.first, run.count)).collect();
+                self.at(self.now_us + self.setup.latency_us, What::Has(host, news));
             }
-            What::Has(host, peer, news) => {
-                let peer = NodeId(peer as u64);
-                let Some(((first, count), others)) = news.split_last() else { return };
-                for (first, count) in others {
-                    self.hosts[host].swarm.peer_has(peer, *first, *count);
+            What::Has(host, news) => {
+                let peer = NodeId(host as u64);
+                let Some((&(first, count), others)) = news.split_last() else { return };
+                for mate in self.hosts[host].chosen_by.clone() {
+                    for (first, count) in others {
+                        self.hosts[mate].swarm.peer_has(peer, *first, *count);
+                    }
+                    self.tell(mate, Event::Has { peer, first, count });
                 }
-                self.tell(host, Event::Has { peer, first: *first, count: *count });
             }
             What::Asked(host, from, request, chunks) if self.hosts[host].alive => {
                 let queue = &mut self.hosts[host].queue;
@@ -242,10 +244,13 @@ impl Simulator {
             What::Asked(_, from, request, _) => {
                 self.end(from, request, Ending::Failed);
             }
-            What::Lines => self.lines_moved(),
+            What::Step => self.step(),
             What::Arrived(host, from, request, chunk) => self.arrived(host, from, request, chunk),
-            What::Over(host, request) => self.end(host, request, Ending::Served),
             What::Tick(host) => {
+                let Host { has, read, .. } = &mut self.hosts[host];
+                *read += has[*read..].iter().take_while(|has| **has).count();
+                let chunk = *read as u32;
+                self.tell(host, Event::Reads { chunk });
                 self.tell(host, Event::Tick);
                 if self.hosts[host].alive && self.hosts[host].done_us.is_none() {
                     self.at(self.now_us + TICK_MS * 1_000, What::Tick(host));
@@ -255,10 +260,7 @@ impl Simulator {
                 self.hosts[victim].alive = false;
                 self.waiting -= usize::from(self.hosts[victim].done_us.is_none());
                 self.hosts[victim].queue.clear();
-                self.lines.cut(self.now_us, victim).into_iter().for_each(|flow| {
-                    self.hosts[flow.from].uploads -= 1;
-                });
-                self.watch_lines();
+                self.lines.cut(victim);
                 (0..self.hosts.len()).for_each(|host| self.upload(host));
                 for host in 1..self.hosts.len() {
                     self.tell(host, Event::Lost(NodeId(victim as u64)));
@@ -273,8 +275,7 @@ impl Simulator {
 
     /// Sends waiting chunks, as many as the slots allow.
     fn upload(&mut self, host: usize) {
-        let mut begun = false;
-        while self.hosts[host].uploads < self.setup.slots
+        while self.lines.uploads(host).len() < self.setup.slots
             && let Some((to, request, chunk)) = self.next_upload(host)
         {
             let wanted = self.hosts[to].expected.contains(&(request, chunk));
@@ -283,43 +284,34 @@ impl Simulator {
             }
             assert!(self.hosts[host].has[chunk as usize], "{host} was asked for what it has not");
             self.sent[host] += 1;
-            self.hosts[host].uploads += 1;
-            let bytes = f64::from(self.setup.chunk_bytes);
-            self.lines.add(self.now_us, Flow { from: host, to, request, chunk, bytes });
-            begun = true;
-        }
-        if begun {
-            self.watch_lines();
+            let bytes = self.setup.chunk_bytes as f32;
+            self.lines.add(Flow { from: host, to, request, chunk, bytes });
         }
     }
 
     /// Selects the oldest waiting chunk whose receiver gets no other chunk from this host at the
     /// moment.
     fn next_upload(&mut self, host: usize) -> Option<(usize, u64, u32)> {
-        let free = |(to, ..): &(usize, u64, u32)| !self.lines.carries(host, *to);
+        let uploads = self.lines.uploads(host);
+        let free = |(to, ..): &(usize, u64, u32)| uploads.iter().all(|flow| flow.to != *to);
         let at = self.hosts[host].queue.iter().position(free)?;
         self.hosts[host].queue.remove(at)
     }
 
-    fn watch_lines(&mut self) {
-        if let Some(at_us) = self.lines.next_us().filter(|at_us| *at_us < self.lines_us) {
-            self.lines_us = at_us;
-            self.at(at_us, What::Lines);
+    fn step(&mut self) {
+        if self.setup.shows_progress && self.now_us.is_multiple_of(self.step_us() * STEPS_PER_LINE)
+        {
+            let here: usize = self.hosts.iter().map(|host| host.here).sum();
+            println!(
+                "{} % of all chunks have arrived",
+                100 * here / (self.hosts.len() - 1) / self.setup.chunks as usize
+            );
         }
-    }
-
-    fn lines_moved(&mut self) {
-        if self.now_us == self.lines_us {
-            self.lines_us = u64::MAX;
+        for Flow { from, to, request, chunk, .. } in self.lines.step() {
+            self.at(self.now_us + self.setup.latency_us, What::Arrived(to, from, request, chunk));
+            self.upload(from);
         }
-        let over = self.lines.completed(self.now_us);
-        for Flow { from, to, request, chunk, .. } in &over {
-            self.hosts[*from].uploads -= 1;
-            let arrived = What::Arrived(*to, *from, *request, *chunk);
-            self.at(self.now_us + self.setup.latency_us, arrived);
-        }
-        over.iter().for_each(|flow| self.upload(flow.from));
-        self.watch_lines();
+        self.at(self.now_us + self.step_us(), What::Step);
     }
 
     fn arrived(&mut self, host: usize, from: usize, request: u64, chunk: u32) {
@@ -327,26 +319,25 @@ impl Simulator {
             let zone = self.zone(host);
             self.entered[zone] += 1;
         }
-        if !self.hosts[host].alive || !self.hosts[host].expected.remove(&(request, chunk)) {
+        let receiver = &mut self.hosts[host];
+        if !receiver.alive || !receiver.expected.contains(&(request, chunk)) {
             return;
         }
-        let receiver = &mut self.hosts[host];
+        receiver.expected.retain(|expected| *expected != (request, chunk));
         if !std::mem::replace(&mut receiver.has[chunk as usize], true) {
             receiver.here += 1;
             receiver.news.push(chunk);
             if let [_] = receiver.news[..] {
                 let pause = gather_time(Duration::from_micros(self.now_us), receiver.here);
-                self.at(self.now_us + pause.as_micros() as u64, What::Tells(host));
+                // Timers of the runtime end on whole milliseconds.
+                let at_us = (self.now_us + pause.as_micros() as u64).next_multiple_of(1_000);
+                self.at(at_us, What::Tells(host));
             }
         }
         self.tell(host, Event::Good { request, chunk });
         if !self.hosts[host].expected.iter().any(|(number, _)| *number == request) {
-            self.at(self.now_us, What::Over(host, request));
+            self.end(host, request, Ending::Served);
         }
-        let Host { has, read, .. } = &mut self.hosts[host];
-        *read += has[*read..].iter().take_while(|has| **has).count();
-        let chunk = *read as u32;
-        self.tell(host, Event::Reads { chunk });
     }
 
     fn tell(&mut self, host: usize, event: Event) {
