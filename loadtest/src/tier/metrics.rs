@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use shoal_node::admin::Trust;
 use shoal_node::admin::client::{self, Whom};
 
+/// The sample with the bytes that a node has received from its peers.
+pub const PEER_BYTES_IN: &str = "shoal_peer_bytes_total{direction=\"in\"}";
 /// For one answer.
 const DEADLINE: Duration = Duration::from_secs(2);
 /// How long groups of entries took to be applied.

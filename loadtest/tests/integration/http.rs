@@ -31,7 +31,7 @@ async fn everybody_is_measured_with_known_columns() {
     }
     let written = Written::new();
     let line = "http --tls --objects 1KiB,300KiB --duration 1s --rounds 1 --connections 4 --idle 50 \
-                --misses 20";
+                --misses 20 --first-download";
     let said = loadtest(&format!("{line} {} --json", written.flags())).await;
     assert_eq!(said.code, 0, "{said:?}");
     let report = said.json();
@@ -41,6 +41,9 @@ async fn everybody_is_measured_with_known_columns() {
     assert!(runs.iter().all(|run| run["requests_per_s"].as_f64().unwrap() > 10.0), "{report}");
     assert_eq!(report["results"]["misses"].as_array().unwrap().len(), 4, "{report}");
     assert_eq!(report["results"]["idle"].as_array().unwrap().len(), 3, "{report}");
+    let firsts = report["results"]["first_downloads"].as_array().unwrap().iter();
+    let copied: Vec<_> = firsts.map(|first| first["copied_ms"].is_u64()).collect();
+    assert_eq!(copied, [false, true, false, false], "{report}");
 
     let mut found = BTreeSet::new();
     keys(&report, "", &mut found);

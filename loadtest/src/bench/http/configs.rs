@@ -7,6 +7,17 @@
 
 use std::{net::SocketAddr, path::Path};
 
+use super::HttpScenario;
+
+/// Least space of a cache, in bytes.
+const ROOM_BYTES_MIN: u64 = 4 << 30;
+
+/// The space that each cache gets: enough for all objects. Without a budget, a node on a nearly full disk
+/// would store nothing.
+pub(super) fn room_bytes(scenario: &HttpScenario) -> u64 {
+    ROOM_BYTES_MIN.max(2 * scenario.objects_bytes.iter().sum::<u64>())
+}
+
 /// nginx in front of files.
 pub(super) fn origin(folder: &Path, listen: SocketAddr) -> String {
     let server = format!(
@@ -25,7 +36,13 @@ pub(super) struct Doors {
 }
 
 /// nginx as a cache in front of `origin`.
-pub(super) fn cache(folder: &Path, doors: &Doors, origin: SocketAddr, cores: usize) -> String {
+pub(super) fn cache(
+    folder: &Path,
+    doors: &Doors,
+    origin: SocketAddr,
+    scenario: &HttpScenario,
+) -> String {
+    let room = room_bytes(scenario);
     let at = folder.display();
     let tls = doors.tls.map_or(String::new(), |tls| {
         let files = folder.parent().unwrap_or(folder).display();
@@ -35,7 +52,7 @@ pub(super) fn cache(folder: &Path, doors: &Doors, origin: SocketAddr, cores: usi
         )
     });
     let server = format!(
-        "proxy_cache_path {at}/cache levels=1:2 keys_zone=all:16m max_size=4g inactive=1d \
+        "proxy_cache_path {at}/cache levels=1:2 keys_zone=all:16m max_size={room} inactive=1d \
          use_temp_path=off;\n\
          upstream origin {{ server {origin}; keepalive 64; }}\n\
          proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
@@ -46,7 +63,7 @@ pub(super) fn cache(folder: &Path, doors: &Doors, origin: SocketAddr, cores: usi
         http1 = doors.http1,
         http2 = doors.http2,
     );
-    nginx(folder, cores, &server)
+    nginx(folder, scenario.server_cores, &server)
 }
 
 fn nginx(folder: &Path, workers: usize, servers: &str) -> String {

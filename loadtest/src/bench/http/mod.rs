@@ -6,11 +6,13 @@
 //! | `servers` | the processes |
 //! | `configs` | what the others are told |
 //! | `clients`, `parse`, `pace` | the load generators, and what they say |
+//! | `first` | first downloads of a large object |
 //! | `results` | what it came to |
 //! | `targets` | what it is to come to |
 
 mod clients;
 mod configs;
+mod first;
 mod pace;
 mod parse;
 mod report;
@@ -18,7 +20,7 @@ pub mod results;
 mod servers;
 pub mod targets;
 
-use std::{path::Path, time::Duration};
+use std::{fs::File, io::Write, path::Path, time::Duration};
 
 use anyhow::{Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -36,6 +38,10 @@ const WARM_UPS: u32 = 3;
 const REST: Duration = Duration::from_millis(1_500);
 /// Length of what is asked for once, in bytes.
 const MISS_BYTES: usize = 1 << 10;
+/// A small object that shows whether a server answers.
+const PROBE_PATH: &str = "/probe";
+/// Files are written in pieces of this many bytes.
+const PIECE_BYTES: u64 = 1 << 20;
 
 /// The path of the hot object of that length.
 fn path_of(object_bytes: u64) -> String {
@@ -66,7 +72,16 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
         certificate(folder)?;
     }
     let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
-    let lab = Lab::start(scenario, folder, &path_of(smallest)).await?;
+    let lab = Lab::start(scenario, folder, PROBE_PATH).await?;
+    let largest = scenario.objects_bytes.iter().zip(&hashes).max_by_key(|(bytes, _)| **bytes);
+    if let Some((bytes, hash)) = largest.filter(|_| scenario.first_download) {
+        let mut all = Vec::new();
+        for _ in 0..scenario.rounds {
+            all.push(first::round(&lab, *bytes, *hash).await?);
+        }
+        let of_server = |at: usize| medians(all.iter().map(|round| &round[at]));
+        results.first_downloads = (0..all[0].len()).filter_map(of_server).collect();
+    }
     let mut servers = Vec::new();
     for name in [Server::Shoal].iter().chain(&scenario.against) {
         say(&format!("{name}: starting"));
@@ -119,11 +134,22 @@ fn files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
     let mut rng = Rng::new(1, 0);
     let mut hashes = Vec::new();
     for object in &scenario.objects_bytes {
-        let words = std::iter::repeat_with(|| rng.next_u64().to_le_bytes());
-        let bytes: Vec<u8> = words.flatten().take(*object as usize).collect();
-        hashes.push(blake3::hash(&bytes));
-        std::fs::write(folder.join(&path_of(*object)[1..]), bytes)?;
+        let mut file = File::create(folder.join(&path_of(*object)[1..]))?;
+        let mut hasher = blake3::Hasher::new();
+        for start in (0..*object).step_by(PIECE_BYTES as usize) {
+            let mut piece = vec![0; (object - start).min(PIECE_BYTES) as usize];
+            blake3::Hasher::new()
+                .update(&rng.next_u64().to_le_bytes())
+                .finalize_xof()
+                .fill(&mut piece);
+            hasher.update(&piece);
+            file.write_all(&piece)?;
+        }
+        // Otherwise the system writes it while servers are measured.
+        file.sync_all()?;
+        hashes.push(hasher.finalize());
     }
+    std::fs::write(folder.join(&PROBE_PATH[1..]), "probe")?;
     for miss in 0..scenario.misses {
         std::fs::write(folder.join(format!("miss-{miss}")), vec![b'x'; MISS_BYTES])?;
     }

@@ -6,6 +6,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
+use shoal_proto::limits::OBJECT_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
 use super::results::{HttpResults, HttpRun, Protocol, Server};
@@ -39,7 +40,7 @@ pub struct HttpScenario {
     pub server_cores: usize,
     /// Sizes of the hot objects.
     #[arg(long = "objects", value_name = "SIZE,SIZE", value_delimiter = ',')]
-    #[arg(default_value = "1KiB,64KiB,100MiB", value_parser = size(1..=1 << 30))]
+    #[arg(default_value = "1KiB,64KiB,100MiB", value_parser = size(1..=OBJECT_BYTES_MAX))]
     pub objects_bytes: Vec<u64>,
     /// Connections at a time.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = whole(1..=1_000_u16))]
@@ -59,6 +60,9 @@ pub struct HttpScenario {
     /// Requests for objects that no server has.
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = whole(0..=10_000_u32))]
     pub misses: u32,
+    /// Also measure the first download of the largest object, with and without a copy on a second node.
+    #[arg(long)]
+    pub first_download: bool,
     /// The program shoal [default: beside this one, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
@@ -175,7 +179,7 @@ fn says(ratios: &[HttpRatio]) -> Vec<String> {
     ratios.iter().enumerate().filter(is_first).map(sentence).collect()
 }
 
-fn tables(found: &HttpFound) -> [Section; 5] {
+fn tables(found: &HttpFound) -> [Section; 6] {
     let HttpFound { ratios, results } = found;
     let run = "server | protocol | object: object_bytes | req/s: requests_per_s | GB/s: gb_per_s | \
          p50: p50_us | p99: p99_us | cores: busy_cores | \
@@ -184,12 +188,15 @@ fn tables(found: &HttpFound) -> [Section; 5] {
          req/core s: requests_per_core_s | GB/core s: gb_per_core_s | p99";
     let paced = "server | req/s: requests_per_s | p50: p50_us | p99: p99_us";
     let miss = "server | p50: p50_us | p99: p99_us";
+    let first =
+        "server | copies | object: object_bytes | rate: bytes_per_s | copied after: copied_ms";
     let idle = "server | connections | memory before: rss_before_bytes | memory: rss_bytes";
     [
         Section::of("Hot objects", run, &results.medians),
         Section::of("Shoal relative to others", ratio, ratios),
         Section::of("At half of nginx's rate", paced, &results.paced),
         Section::of("First byte of a miss (- is the origin alone)", miss, &results.misses),
+        Section::of("First download", first, &results.first_downloads),
         Section::of("Idle connections", idle, &results.idle),
     ]
 }
@@ -236,7 +243,7 @@ mod tests {
             ("--rounds 21", "--rounds"),
             ("--idle 20001", "--idle"),
             ("--misses 10001", "--misses"),
-            ("--objects 2GiB", "--objects"),
+            ("--objects 65GiB", "--objects"),
             ("--against squid", "--against"),
         ]);
     }

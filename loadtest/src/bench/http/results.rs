@@ -105,6 +105,21 @@ pub struct HttpMisses {
     pub p99_us: u64,
 }
 
+/// One client downloads a large object that the server does not have yet.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct FirstDownload {
+    /// The server.
+    pub server: Server,
+    /// Copies that are stored: 2 if a second node takes one.
+    pub copies: u16,
+    /// The object's length.
+    pub object_bytes: u64,
+    /// Bytes that the client received per second.
+    pub bytes_per_s: f64,
+    /// Time from the request until the second node had its copy, in milliseconds; null without one.
+    pub copied_ms: Option<u64>,
+}
+
 /// Memory with connections that have nothing to do.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct Idle {
@@ -130,6 +145,8 @@ pub struct HttpResults {
     pub paced: Vec<Paced>,
     /// First bytes of objects that nobody has.
     pub misses: Vec<HttpMisses>,
+    /// With `--first-download`: medians of all rounds.
+    pub first_downloads: Vec<FirstDownload>,
     /// Memory with connections that are idle.
     pub idle: Vec<Idle>,
     /// True when a signal ended it early.

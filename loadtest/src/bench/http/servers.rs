@@ -24,11 +24,8 @@ use crate::tier::setup::{self, UpOptions};
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Longest wait for one answer, its body included.
+/// Longest wait for the head of an answer, and for each piece of its body.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// Disk space of a node's store, as much as nginx has: without it, a node on a nearly full disk stores
-/// nothing.
-const STORE_BUDGET: &str = "4GiB";
 /// Connections that a node lets in: more than stay idle.
 const CONNECTIONS_MAX: u32 = 30_000;
 
@@ -38,8 +35,10 @@ pub(super) struct ServerProcess {
     pub(super) name: Server,
     pub(super) doors: Doors,
     process: Process,
-    /// Keeps the index for a node.
-    _beside: Option<Process>,
+    /// The admin listener of the node that takes copies, if there is one.
+    pub(super) second_admin: Option<String>,
+    /// The other members of a node's cluster.
+    _beside: Vec<Process>,
 }
 
 impl ServerProcess {
@@ -87,21 +86,18 @@ pub(super) async fn fetch(
     path: &str,
 ) -> io::Result<(u64, blake3::Hash)> {
     let clock = Clock::start();
-    let read = async {
-        let mut answer = connection.get(path).await?;
-        let first_byte_us = clock.now().as_micros() as u64;
-        if answer.status() != StatusCode::OK {
-            return Err(io::Error::other(format!("answers {path} with {}", answer.status())));
+    let mut answer = tokio::time::timeout(ANSWER_DEADLINE, connection.get(path)).await??;
+    let first_byte_us = clock.now().as_micros() as u64;
+    if answer.status() != StatusCode::OK {
+        return Err(io::Error::other(format!("answers {path} with {}", answer.status())));
+    }
+    let mut hasher = blake3::Hasher::new();
+    while let Some(frame) = tokio::time::timeout(ANSWER_DEADLINE, answer.frame()).await? {
+        if let Ok(data) = frame.map_err(io::Error::other)?.into_data() {
+            hasher.update(&data);
         }
-        let mut hasher = blake3::Hasher::new();
-        while let Some(frame) = answer.frame().await {
-            if let Ok(data) = frame.map_err(io::Error::other)?.into_data() {
-                hasher.update(&data);
-            }
-        }
-        Ok((first_byte_us, hasher.finalize()))
-    };
-    tokio::time::timeout(ANSWER_DEADLINE, read).await?
+    }
+    Ok((first_byte_us, hasher.finalize()))
 }
 
 /// Which processors servers and clients have.
@@ -155,26 +151,35 @@ impl<'a> Lab<'a> {
 
     /// Starts a server, empty.
     pub(super) async fn server(&self, name: Server) -> Result<ServerProcess> {
-        let own = self.folder.join(name.to_string());
-        fs::create_dir_all(&own)?;
+        self.server_in(&self.folder.join(name.to_string()), name, 1).await
+    }
+
+    /// Starts a server in the folder `own`; Shoal with a cluster of so many `nodes`.
+    pub(super) async fn server_in(
+        &self,
+        own: &Path,
+        name: Server,
+        nodes: u16,
+    ) -> Result<ServerProcess> {
+        fs::create_dir_all(own)?;
         let tls = if self.scenario.tls { Some(port()?) } else { None };
         let mut doors = Doors { http1: port()?, http2: port()?, tls };
         if name != Server::Nginx {
             // One door for both protocols.
             doors.http2 = doors.http1;
         }
-        let (process, _beside) = match name {
-            Server::Shoal => self.shoal(&own, &doors).await?,
+        let process = match name {
+            Server::Shoal => return self.shoal(own, doors, nodes).await,
             Server::Nginx => {
-                let config = configs::cache(&own, &doors, self.origin, self.scenario.server_cores);
-                (nginx("nginx", &self.processors.0, &own, &config)?, None)
+                let config = configs::cache(own, &doors, self.origin, self.scenario);
+                nginx("nginx", &self.processors.0, own, &config)?
             }
             Server::Varnish => {
                 doors.tls = None;
-                (self.varnish(&own, &doors)?, None)
+                self.varnish(own, &doors)?
             }
         };
-        Ok(ServerProcess { name, doors, process, _beside })
+        Ok(ServerProcess { name, doors, process, second_admin: None, _beside: Vec::new() })
     }
 
     fn varnish(&self, own: &Path, doors: &Doors) -> Result<Process> {
@@ -187,36 +192,46 @@ impl<'a> Lab<'a> {
             format!("-n{}", own.join("work").display()),
             format!("-a{}", doors.http1),
             format!("-f{}", config.display()),
-            "-smalloc,1g".to_owned(),
+            format!("-smalloc,{}", configs::room_bytes(self.scenario)),
             "-pfeature=+http2".to_owned(),
         ];
         pinned("varnish", &self.processors.0, &program("varnishd")?, &args, own)
     }
 
-    /// A node, and the super-node that it needs.
-    async fn shoal(&self, own: &Path, doors: &Doors) -> Result<(Process, Option<Process>)> {
+    /// A node, with the other members on the clients' processors.
+    async fn shoal(&self, own: &Path, doors: Doors, nodes: u16) -> Result<ServerProcess> {
         let up = UpOptions {
             program: find_shoal(self.scenario.shoal.as_deref())?,
             folder: own.to_owned(),
             super_nodes: 1,
-            nodes: 1,
+            nodes,
             origin: Some(format!("http://{}", self.origin)),
             insecure: false,
-            more: Vec::new(),
+            more: vec![format!("--store-budget={}", configs::room_bytes(self.scenario))],
         };
-        setup::up(&up).await?;
+        let facts = setup::up(&up).await?;
         let (servers, others) = &self.processors;
-        let beside = pinned("super-0", others, &up.program, &up.member_args("super-0"), own)?;
+        let beside = facts.members().filter(|member| member.name != "node-0");
+        let start = |name: &str| pinned(name, others, &up.program, &up.member_args(name), own);
+        let _beside = beside.map(|member| start(&member.name)).collect::<Result<_>>()?;
+        let second_admin = facts.nodes.get(1).map(|second| second.admin.clone());
+        if let Some(admin) = &second_admin {
+            let address = admin.trim_start_matches("http://").parse()?;
+            let is_ready = async || fetch(&mut Connection::open(address).await?, "/readyz").await;
+            retry(LOOK_EVERY, READY_DEADLINE, is_ready)
+                .await
+                .context("the second node is not ready")?;
+        }
         let mut args = up.member_args("node-0");
         args.push(format!("--edge-listen={}", doors.http1));
         args.push(format!("--connections-max={CONNECTIONS_MAX}"));
-        args.push(format!("--store-budget={STORE_BUDGET}"));
         if let Some(tls) = doors.tls {
             args.push(format!("--edge-tls-listen={tls}"));
             args.push(format!("--edge-tls-cert={}", self.folder.join("cert.pem").display()));
             args.push(format!("--edge-tls-key={}", self.folder.join("key.pem").display()));
         }
-        Ok((pinned("shoal", servers, &up.program, &args, own)?, Some(beside)))
+        let process = pinned("shoal", servers, &up.program, &args, own)?;
+        Ok(ServerProcess { name: Server::Shoal, doors, process, second_admin, _beside })
     }
 }
 

@@ -16,7 +16,7 @@ use crate::process::usage::{self, Usage};
 use crate::process::{Process, find_shoal};
 use crate::tier::hosts::{self, ADMIN_PORT, ORIGIN, ORIGIN_PORT};
 use crate::tier::lab::{Host, Lab};
-use crate::tier::metrics::read_counter;
+use crate::tier::metrics::{PEER_BYTES_IN, read_counter};
 use crate::tier::setup::{self, MemberFacts, UpOptions};
 use crate::units::ms;
 
@@ -189,7 +189,7 @@ impl Done {
             fills: counter(FILLS),
             fills_resumed: counter("shoal_fills_resumed_total"),
             origin_bytes: counter("shoal_origin_bytes_total"),
-            peer_bytes_in: counter("shoal_peer_bytes_total{direction=\"in\"}"),
+            peer_bytes_in: counter(PEER_BYTES_IN),
             peer_bytes_out: counter("shoal_peer_bytes_total{direction=\"out\"}"),
             peer_failures: counter("shoal_peer_failures_total"),
             bad_chunks: counter("shoal_peer_bad_chunks_total"),
