@@ -23,6 +23,7 @@ use shoal_proto::wire::v1::{
 };
 use tempfile::TempDir;
 use tokio::sync::{Notify, mpsc};
+use tokio::time::MissedTickBehavior;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
@@ -130,12 +131,19 @@ impl Crowd {
         Ok(Self { nodes: Vec::new(), shared, authority, ids, group: Group::new() })
     }
 
-    /// Adds nodes until there are `count`, and waits until all have a session.
+    /// Adds nodes, at most `per_s` per second, until there are `count`, and waits until all have a session.
     ///
     /// # Errors
     /// When one has none after `within`.
-    pub async fn grow(&mut self, count: usize, within: Duration) -> Result<()> {
+    pub async fn grow(&mut self, count: usize, per_s: Option<u32>, within: Duration) -> Result<()> {
+        let mut turns = per_s.map(|per_s| tokio::time::interval(Duration::from_secs(1) / per_s));
+        turns
+            .iter_mut()
+            .for_each(|turns| turns.set_missed_tick_behavior(MissedTickBehavior::Delay));
         while self.nodes.len() < count {
+            if let Some(turns) = &mut turns {
+                turns.tick().await;
+            }
             let node = self.create(self.nodes.len())?;
             self.group.spawn(Arc::clone(&node).live());
             self.nodes.push(node);

@@ -110,7 +110,7 @@ impl Bench<'_> {
     async fn measure(&mut self, nodes: u32, stop: &CancellationToken) -> bool {
         let meter = self.meter();
         let opened = tokio::select! {
-            opened = self.crowd.grow(nodes as usize, OPEN_DEADLINE) => opened,
+            opened = self.crowd.grow(nodes as usize, self.scenario.join_rate, OPEN_DEADLINE) => opened,
             () = stop.cancelled() => return false,
         };
         let is_open = opened.is_ok();

@@ -65,6 +65,9 @@ pub struct ClusterScenario {
     /// Purges, one after the other.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = whole(1..=10_000_u32))]
     pub purges: u32,
+    /// Most nodes that join per second [default: as many as the machine can start].
+    #[arg(long, value_name = "N", value_parser = whole(1..=10_000_u32))]
+    pub join_rate: Option<u32>,
     /// Nodes that restart per second.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = whole(1..=1_000_u32))]
     pub restart_rate: u32,
