@@ -47,6 +47,9 @@ finds 'refused: short-digest' '1s/digest/words that nobody says/' $chart/ci/bad/
 finds "network policy: the receiver's own" 's/:\[0-9\]\+/:[a-z]+/' $chart/templates/_helpers.tpl
 finds "network policy: another" 's/namespaceSelector: \{\}/namespaceSelector: {matchLabels: {a: b}}/' \
     $chart/templates/network-policy.yaml
+finds 'admin port, with monitors' '/# Other members/,/from:/ {/port: 9400/d}' \
+    $chart/templates/network-policy.yaml
+finds 'admin port, with origins' '/^  egress:/,$ {/port: 9400/d}' $chart/templates/network-policy.yaml
 finds 'monitoring: by itself' 's/^    enabled: auto/    enabled: false/' $chart/values.yaml
 finds 'monitoring: another label' 's/"namespace, cluster" "namespace, %s"//' \
     $chart/templates/monitoring/dashboards.yaml

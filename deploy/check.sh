@@ -203,6 +203,12 @@ check "network policy: the receiver's own port" receiver_at 'port: 4317,' \
 check "network policy: a receiver somewhere" receiver_at 'cidr: 192.0.2.7/32' \
     --set 'networkPolicy.traces[0].to[0].ipBlock.cidr=192.0.2.7/32'
 member=team-a/shoal/member
+check "network policy: members' cluster port" connects $member $member 7400
+check "network policy: members' admin port, with monitors" \
+    connects $member $member 9400 --set-json 'networkPolicy.origins=[]'
+check "network policy: members' admin port, with origins" \
+    connects $member $member 9400 --set-json 'networkPolicy.monitors=[]'
+check "network policy: no member of another cluster" connects not team-a/other/member $member 9400
 check "network policy: the operator" connects team-a/shoal/operator $member 9400
 check "network policy: another release's operator" \
     connects shoal-system/other/operator $member 9400 --set operator.enabled=false

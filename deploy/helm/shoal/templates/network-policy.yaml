@@ -27,9 +27,10 @@ spec:
               {{- include "shoal.selector" (list . "load-test") | nindent 14 }}
         {{- end }}
       {{- end }}
-    # Members among themselves.
+    # Other members. /cluster and the status page query every member's admin listener.
     - ports:
         - {port: 7400, protocol: TCP}
+        - {port: 9400, protocol: TCP}
       from:
         - podSelector:
             matchLabels:
@@ -71,6 +72,7 @@ spec:
               {{- include "shoal.members" . | nindent 14 }}
       ports:
         - {port: 7400, protocol: TCP}
+        - {port: 9400, protocol: TCP}
     # Names.
     - ports:
         - {port: 53, protocol: UDP}
