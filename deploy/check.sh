@@ -99,7 +99,7 @@ receiver_at() { # PATTERN HELM_ARGUMENT...
     shift
     helm template shoal "$chart" --kube-version 1.35.0 --values "$chart/ci/full.yaml" "$@" \
         --show-only templates/network-policy.yaml >"$work/policy" || return
-    sed -n '/# The receiver of traces/,/^---/p' "$work/policy" | grep -qE -- "$pattern" ||
+    sed -n '/# The trace collector/,/^---/p' "$work/policy" | grep -qE -- "$pattern" ||
         { cat "$work/policy" && return 1; }
 }
 

@@ -80,7 +80,7 @@ printf '/etc/shoal/shoal.toml\n/etc/logrotate.d/shoal\n' >"$root/DEBIAN/conffile
 printf '#!/bin/sh\nset -e\n[ "$1" != configure ] || /usr/lib/shoal/setup\n' >"$root/DEBIAN/postinst"
 install -m 755 "$here/prerm" "$here/postrm" "$root/DEBIAN"
 chmod 755 "$root/DEBIAN/postinst"
-# What is only tested need not be small.
+# Packages built only for tests need not be small.
 level=$([ "$profile" = dev ] && echo 1 || echo 6)
 dpkg-deb --root-owner-group -Zxz "-z$level" --build "$root" "$out/shoal_${version}_$architecture.deb" >/dev/null
 printf '%s\n' "$out/shoal_${version}_$architecture.deb"

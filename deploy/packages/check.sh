@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the packages in a clean Debian and runs the main job there: check.sh FOLDER_OF_PACKAGES. Needs
+# Installs the packages in a clean Debian and serves an object there: check.sh FOLDER_OF_PACKAGES. Needs
 # root. The system is fetched once and kept outside the checkout.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -10,13 +10,13 @@ fail() {
     exit 1
 }
 
-# Where it cannot run at all, it says so and stops.
+# If the check cannot run at all, it prints the reason and exits successfully.
 skip() {
     printf 'packages/check.sh: not run: %s\n' "$*" >&2
     exit 0
 }
 
-# Mounts, processes and the loopback are this script's own.
+# The script runs in its own mount, PID and network namespaces.
 if [ -z "${SHOAL_PACKAGES_INSIDE:-}" ]; then
     [ "$(id -u)" -eq 0 ] || skip "it needs root: sudo $0 $1"
     deploy/packages/debian.sh || skip "a clean Debian could not be fetched"
@@ -58,9 +58,9 @@ main_job() {
         answer=$(curl -fsSi -o /dev/null -D - http://127.0.0.1:8080/o/100000/a) ||
             fail "no answer: $(tail "$work/node.log")"
     done
-    grep -qi '^cache-status: .*; *hit' <<<"$answer" || fail "the second answer is no hit: $answer"
+    grep -qi '^cache-status: .*; *hit' <<<"$answer" || fail "the second response is not a hit: $answer"
     kill -TERM "$node"
-    wait "$node" || fail "the node did not stop in order: $(tail "$work/node.log")"
+    wait "$node" || fail "the node did not stop cleanly: $(tail "$work/node.log")"
     kill %1
     wait
 }

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Fetches the smallest Debian, for `check.sh`, into the cache outside the checkout; does nothing when it
-# is there. Needs root.
+# Fetches a minimal Debian for `check.sh` into the cache outside the checkout, unless it is already
+# cached. Needs root.
 set -euo pipefail
 release=$(. /etc/os-release && printf '%s' "${VERSION_CODENAME:-bookworm}")
 base=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/debian-$release.tar

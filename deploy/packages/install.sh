@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs this folder on a server without packages of its own format: sudo ./install.sh. Configuration
-# that exists is kept.
+# Installs this folder on a server whose distribution has no Shoal package: sudo ./install.sh. Existing
+# configuration is kept.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 [ "$(id -u)" -eq 0 ] || { echo "install.sh: run it as root: sudo ./install.sh" >&2 && exit 77; }

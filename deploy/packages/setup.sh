@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes what the files of a package need on a server: the user, and secrets where there are none. Runs
-# after each installation, and changes nothing that exists.
+# Creates the user and any missing secrets that the package needs on a server. Runs after each
+# installation, and replaces nothing that exists.
 set -eu
 umask 027
 getent group shoal >/dev/null || groupadd --system shoal

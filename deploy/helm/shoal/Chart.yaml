@@ -1,6 +1,6 @@
 apiVersion: v2
 name: shoal
-description: A peer-to-peer HTTP content cache, its operator, and a cluster of it when wanted
+description: A peer-to-peer HTTP content cache, its operator, and optionally a cluster
 type: application
 version: 0.1.0
 appVersion: 0.1.0

@@ -295,7 +295,7 @@ async fn one_command_installs_and_upgrades_and_ends() {
 
     let second = ["install", "other", &chart];
     let refused = hands.helm(&second, &json!({})).await.unwrap_err();
-    assert!(refused.contains("looks after all namespaces already"), "{refused}");
+    assert!(refused.contains("already manages all namespaces"), "{refused}");
 
     // As an older version had it: a field that is gone since, and none of what came later.
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());

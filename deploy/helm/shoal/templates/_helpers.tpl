@@ -1,4 +1,4 @@
-{{/* What the templates share: names, labels, images, and what every pod of ours may not do. */}}
+{{/* Shared by the templates: names, labels, images, and the security settings of every pod. */}}
 
 {{- define "shoal.name" -}}
 {{- .Release.Name | trunc 40 | trimSuffix "-" -}}
@@ -39,10 +39,10 @@ app.kubernetes.io/name: shoal
 shoal.dev/cluster: {{ include "shoal.cluster" . }}
 {{- end -}}
 
-{{/* A field that people and programs change at run time, such as a pool's number of nodes. An upgrade leaves
-it as it is unless its value has changed since the last one: (list $ KIND NAME FIELD VALUE), as JSON. What
-the chart wrote last stands in an annotation; objects of version 0.1.0 have none, and there it counts
-who wrote the field. */}}
+{{/* A field that users and programs change at run time, such as a pool's number of nodes. An upgrade keeps
+the live value unless the chart's value has changed since the last upgrade: (list $ KIND NAME FIELD VALUE),
+as JSON. An annotation records what the chart wrote last. Objects of version 0.1.0 have no annotation; for
+them, the field's manager decides. */}}
 {{- define "shoal.field" -}}
 {{- $root := index . 0 -}}
 {{- $field := index . 3 -}}
@@ -61,7 +61,7 @@ who wrote the field. */}}
 {{- if or $changed (eq (toJson $now) "null") -}}{{- $value -}}{{- else -}}{{- toJson $now -}}{{- end -}}
 {{- end -}}
 
-{{/* An image's repository with the registry before it: (list $ .image). */}}
+{{/* An image's repository, prefixed with the registry: (list $ .image). */}}
 {{- define "shoal.repository" -}}
 {{- $root := index . 0 -}}
 {{- $image := index . 1 -}}
@@ -72,7 +72,7 @@ who wrote the field. */}}
 {{- end -}}
 {{- end -}}
 
-{{/* An image as a container names it: (list $ .image). */}}
+{{/* The full image reference for a container: (list $ .image). */}}
 {{- define "shoal.image" -}}
 {{- $root := index . 0 -}}
 {{- $image := index . 1 -}}
@@ -104,7 +104,7 @@ who wrote the field. */}}
 {{- include "shoal.on" (list .Values.monitoring.podMonitor.enabled $known) -}}
 {{- end -}}
 
-{{/* Not empty where members' admin listeners speak HTTPS. */}}
+{{/* Not empty if the members' admin listeners serve HTTPS. */}}
 {{- define "shoal.adminHttps" -}}
 {{- if dig "tls" "adminHttps" false .Values.cluster.spec -}}on{{- end -}}
 {{- end -}}
@@ -115,10 +115,10 @@ who wrote the field. */}}
 - --host={{ .Values.loadTest.host }}
 {{- end -}}
 
-{{/* Settings of a pod of ours that Pod Security's level "restricted" asks for. */}}
+{{/* Pod settings that the Pod Security level "restricted" requires. */}}
 {{- define "shoal.podSecurity" -}}
 runAsNonRoot: true
-{{- /* OpenShift chooses users itself, and refuses pods that name one. */}}
+{{- /* OpenShift assigns user IDs itself, and refuses pods that set one. */}}
 {{- if not (.Capabilities.APIVersions.Has "security.openshift.io/v1") }}
 runAsUser: 65532
 runAsGroup: 65532
@@ -136,7 +136,7 @@ capabilities:
   drop: [ALL]
 {{- end -}}
 
-{{/* Credentials for the registry, where there are any. */}}
+{{/* Credentials for the registry, if any. */}}
 {{- define "shoal.pull" -}}
 {{- with .Values.image.pullSecrets -}}
 imagePullSecrets:
@@ -144,20 +144,20 @@ imagePullSecrets:
 {{- end -}}
 {{- end -}}
 
-{{/* What values alone cannot say is refused here, with what would be right. */}}
+{{/* Refuses invalid settings that the values' schema cannot detect, and names the remedy. */}}
 {{- define "shoal.check" -}}
-{{- /* Without a server there is no look-up, and `helm template` gives both. */ -}}
+{{- /* Without a server the lookup returns nothing, so `helm template` is not refused. */ -}}
 {{- if and .Values.cluster.enabled (not (.Capabilities.APIVersions.Has "shoal.dev/v1alpha1/CacheCluster")) -}}
 {{- if lookup "v1" "Namespace" "" "kube-system" -}}
-{{- fail "the API server does not know Shoal's kinds, which Helm brings with a first installation only: leave --skip-crds out, or have somebody run `kubectl apply --server-side --force-conflicts -f crds/` in the chart's folder" -}}
+{{- fail "the API server does not have Shoal's CRDs, which Helm creates only on a first installation: omit --skip-crds, or have an administrator run `kubectl apply --server-side --force-conflicts -f crds/` in the chart's folder" -}}
 {{- end -}}
 {{- end -}}
-{{- /* Whoever installs for all namespaces may look at such bindings. */ -}}
+{{- /* A user who installs for all namespaces may read these bindings. */ -}}
 {{- if and .Values.operator.enabled .Release.IsInstall (not .Values.operator.namespaces) -}}
 {{- range (lookup "rbac.authorization.k8s.io/v1" "ClusterRoleBinding" "" "").items -}}
 {{- $labels := .metadata.labels | default dict -}}
 {{- if and (eq (index $labels "app.kubernetes.io/part-of" | default "") "shoal") (hasSuffix "-operator" .metadata.name) -}}
-{{- fail (printf "the operator of release %q looks after all namespaces already, and two of them would undo each other's work: install with operator.enabled=false, or give both their operator.namespaces" (index $labels "app.kubernetes.io/instance")) -}}
+{{- fail (printf "the operator of release %q already manages all namespaces, and two operators would undo each other's work: install with operator.enabled=false, or set operator.namespaces for both" (index $labels "app.kubernetes.io/instance")) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -165,10 +165,10 @@ imagePullSecrets:
 {{- fail "pools and sites belong to the cluster of this release: set cluster.enabled=true, or write CachePool and CacheSite objects yourself" -}}
 {{- end -}}
 {{- if and .Values.loadTest.enabled (not .Values.cluster.enabled) -}}
-{{- fail "loadTest loads the cluster of this release: set cluster.enabled=true" -}}
+{{- fail "loadTest runs against the cluster of this release: set cluster.enabled=true" -}}
 {{- end -}}
 {{- if and .Values.loadTest.enabled (not .Values.pools) -}}
-{{- fail "loadTest needs nodes to load: add a pool under pools" -}}
+{{- fail "loadTest needs nodes: add a pool under pools" -}}
 {{- end -}}
 {{- if .Values.nodeLocal.enabled -}}
 {{- if not (hasKey .Values.pools .Values.nodeLocal.pool) -}}
@@ -177,7 +177,7 @@ imagePullSecrets:
 {{- end -}}
 {{- if and .Values.operator.enabled .Values.operator.namespaces .Values.cluster.enabled -}}
 {{- if not (has .Release.Namespace .Values.operator.namespaces) -}}
-{{- fail (printf "operator.namespaces lacks %q, where the cluster of this release is: nobody would tend it" .Release.Namespace) -}}
+{{- fail (printf "operator.namespaces lacks %q, the namespace of this release's cluster: no operator would manage it" .Release.Namespace) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -1,3 +1,3 @@
-{{- /* Makes nothing: every rendering begins with what values alone cannot say. */ -}}
+{{- /* Creates nothing: runs the checks that the values' schema cannot express, on every rendering. */ -}}
 {{- include "shoal.check" . -}}
 {{- include "shoal.checkImages" . -}}

@@ -2,16 +2,17 @@
 {{- $test := .Values.loadTest }}
 {{- $name := printf "%s-load-test" (include "shoal.name" .) }}
 {{- $cluster := include "shoal.cluster" . }}
-{{- /* Nothing of a job's pods can change, and Helm makes anew what is missing: an upgrade leaves the job that
-is there as it is, and makes another only for a new value of `run`, which the origin bears. */}}
+{{- /* A job's pod template is immutable, and Helm re-creates missing objects. An upgrade therefore leaves
+an existing job unchanged, and creates another only for a new value of `run`, which is recorded on the
+origin. */}}
 {{- $run := toString $test.run }}
 {{- $job := trimSuffix "-" (printf "%s-%s" $name $run) }}
 {{- $there := lookup "batch/v1" "Job" .Release.Namespace $job }}
 {{- $origin := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-origin" $name) }}
 {{- $ran := and $origin (eq $run (dig "metadata" "annotations" "shoal.dev/run" "" $origin)) }}
 {{- $adminHttps := and $test.purges (include "shoal.adminHttps" .) }}
-# The origin: every byte of its objects follows from seed, path and offset, so that each can be
-# verified where it arrives.
+# The origin derives every byte of its objects from seed, path and offset, so the client can verify every
+# byte.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -87,7 +88,8 @@ spec:
   origin: http://{{ $name }}-origin.{{ .Release.Namespace }}.svc:9000
 {{- if $test.purges }}
 ---
-# The nodes' admin listeners: nodes carry out purges, and clients' service does not lead there.
+# The nodes' admin listeners: nodes carry out purges, and the Service for clients does not expose that
+# port.
 apiVersion: v1
 kind: Service
 metadata:
@@ -118,8 +120,8 @@ spec:
   {{- toYaml $there.spec | nindent 2 }}
 {{- else }}
 spec:
-  # A threshold that was missed is a result. What is tried again, after 10 s, 20 s, 40 s and so on,
-  # is a run that could not begin because the cluster is not there yet.
+  # A missed threshold is a result and is not retried. Only a run that could not start, because the
+  # cluster is not ready yet, is retried: after 10 s, 20 s, 40 s and so on.
   backoffLimit: 6
   podFailurePolicy:
     rules:
@@ -141,7 +143,8 @@ spec:
       {{- end }}
       securityContext:
         {{- include "shoal.podSecurity" . | nindent 8 }}
-      # One object comes through the cluster before the load begins: nodes are ready and know the site.
+      # Fetches one object through the cluster before the load starts: nodes are then ready and know the
+      # site.
       initContainers:
         - name: ready
           image: {{ include "shoal.image" (list . $test.image) }}
@@ -222,7 +225,7 @@ spec:
             claimName: {{ . }}
         {{- end }}
         {{- if $adminHttps }}
-        # The CA's certificate alone: its key may be in the same secret.
+        # Only the CA's certificate: its key may be in the same secret.
         - name: ca
           secret:
             secretName: {{ $cluster }}-ca

@@ -35,8 +35,8 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "shoal.members" . | nindent 14 }}
-    # The operator steers by the admin listener; who watches reads metrics there, and `helm test` the
-    # status.
+    # The admin listener: the operator makes control calls, monitors read metrics, and `helm test` reads
+    # the status.
     - ports:
         - {port: 9400, protocol: TCP}
       from:
@@ -45,7 +45,7 @@ spec:
             matchLabels:
               {{- include "shoal.selector" (list . "operator") | nindent 14 }}
         {{- else }}
-        # That of another release, or of the plain manifests: no value says where it is.
+        # The operator of another release, or of the plain manifests: its namespace is unknown.
         - namespaceSelector: {}
           podSelector:
             matchLabels:
@@ -73,7 +73,7 @@ spec:
       ports:
         - {port: 7400, protocol: TCP}
         - {port: 9400, protocol: TCP}
-    # Names.
+    # DNS.
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
@@ -89,7 +89,7 @@ spec:
         - {port: 9000, protocol: TCP}
     {{- end }}
     {{- with ($.Values.cluster.spec.telemetry | default dict).otlp }}
-    # The receiver of traces.
+    # The trace collector.
     {{- if $policy.traces }}
     {{- toYaml $policy.traces | nindent 4 }}
     {{- else }}
@@ -103,7 +103,8 @@ spec:
 {{- end }}
 {{- if .Values.operator.enabled }}
 ---
-# It needs the API server, whose address no policy can know, DNS, and the members' admin listeners.
+# Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
+# the chart cannot know.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,3 +1,3 @@
-# refused: nobody would tend it
+# refused: no operator would manage it
 operator: {namespaces: [team-b]}
 cluster: {enabled: true}

@@ -1,15 +1,15 @@
-{{/* What the job that brings definitions up to date needs to know. */}}
+{{/* Helpers for the job that updates the CRDs. */}}
 
-{{/* Annotations of what Helm makes for the job, and takes away once it has succeeded; of a job that
-failed the pods stay, with their log. By WEIGHT, the lowest first. */}}
+{{/* Annotations of the objects that Helm creates for the job and deletes once the job has succeeded. The
+pods of a failed job remain, with their logs. Helm creates the objects by WEIGHT, lowest first. */}}
 {{- define "shoal.hook" -}}
 helm.sh/hook: pre-install,pre-upgrade
 helm.sh/hook-weight: {{ . | quote }}
 helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 {{- end -}}
 
-{{/* Not empty when the API server has other definitions than the chart. Where there is no server to
-ask, an upgrade is taken to need them. */}}
+{{/* Not empty if the API server's CRDs differ from the chart's. Without a server to query, an upgrade is
+assumed to need the update. */}}
 {{- define "shoal.outdated" -}}
 {{- if and .Values.operator.enabled .Values.crds.upgrade -}}
 {{- range $path, $_ := .Files.Glob "crds/*.yaml" -}}
@@ -24,8 +24,9 @@ missing {{ end -}}
 {{- end -}}
 {{- end -}}
 
-{{/* Charts once had definitions among their templates. Helm deletes what an upgrade has no more, and
-with a definition all objects of its kind, unless an annotation forbids it: (list $ DEFINITION). */}}
+{{/* Earlier charts had the CRDs among their templates. Helm deletes objects that an upgrade no longer has,
+unless an annotation forbids it, and deleting a CRD deletes all objects of its kind: (list $
+DEFINITION). */}}
 {{- define "shoal.kept" -}}
 {{- $release := (index . 0).Release -}}
 {{- $metadata := (index . 1).metadata -}}
@@ -33,6 +34,6 @@ with a definition all objects of its kind, unless an annotation forbids it: (lis
 {{- $owner := index $notes "meta.helm.sh/release-name" | default "" -}}
 {{- $policy := index $notes "helm.sh/resource-policy" | default "" -}}
 {{- if and $release.IsUpgrade (eq $owner $release.Name) (ne $policy "keep") -}}
-{{- fail (printf "this upgrade would delete the definition %s, and with it all objects of its kind: run `kubectl annotate crd %s helm.sh/resource-policy=keep` first" $metadata.name $metadata.name) -}}
+{{- fail (printf "this upgrade would delete the CRD %s, and with it all objects of its kind: run `kubectl annotate crd %s helm.sh/resource-policy=keep` first" $metadata.name $metadata.name) -}}
 {{- end -}}
 {{- end -}}

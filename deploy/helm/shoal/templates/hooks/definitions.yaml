@@ -1,8 +1,8 @@
 {{- if include "shoal.outdated" . }}
 {{- $name := printf "%s-definitions" (include "shoal.name" .) }}
 {{- $operator := .Values.operator }}
-# Helm makes the definitions in crds/ when they are missing, and never changes them. This job does,
-# before anything else of an upgrade. It may write these definitions and no others, while it runs.
+# Helm creates the CRDs in crds/ if they are missing, but never updates them. This job updates them before
+# the rest of an upgrade. It may write only these CRDs, and only while it runs.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -58,7 +58,7 @@ metadata:
     {{- include "shoal.hook" 0 | nindent 4 }}
 spec:
   backoffLimit: 3
-  # Helm itself waits for five minutes unless told otherwise.
+  # Helm itself waits for five minutes by default.
   activeDeadlineSeconds: 240
   template:
     metadata:

@@ -1,4 +1,4 @@
-{{/* A dashboard that knows clusters by another label than `cluster`, wherever a query has it. */}}
+{{/* A dashboard in whose queries another label replaces `cluster`. */}}
 {{- define "shoal.dashboard" -}}
 {{- $label := index . 0 -}}
 {{- $board := index . 1 -}}

@@ -21,7 +21,7 @@ spec:
 {{- end }}
 {{- if .Values.cluster.enabled }}
 ---
-# Members by their own names: dashboards tell them apart by `pod`, clusters by `cluster`.
+# Scrapes each member under its own name: dashboards identify members by `pod` and clusters by `cluster`.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
@@ -50,7 +50,7 @@ spec:
       {{- end }}
       relabelings:
         {{- if include "shoal.adminHttps" . }}
-        # Pods that the operator has not replaced yet speak plain HTTP.
+        # Pods that the operator has not replaced yet still serve plain HTTP.
         - action: replace
           sourceLabels: [__meta_kubernetes_pod_annotation_shoal_dev_admin_scheme]
           regex: (https)

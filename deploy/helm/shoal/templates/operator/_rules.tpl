@@ -1,10 +1,10 @@
-{{/* What the operator does where clusters are, and no more: it has no say in other objects' kinds,
-and cannot list secrets. */}}
+{{/* The minimum that the operator needs in namespaces with clusters: it has no access to other kinds, and
+cannot list secrets. */}}
 {{- define "shoal.rules" -}}
 - apiGroups: [shoal.dev]
   resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachemembers]
   verbs: [get, list, watch]
-# A run that is over may be deleted.
+# The operator may delete finished purges and prefetches.
 - apiGroups: [shoal.dev]
   resources: [cachepurges, cacheprefetches]
   verbs: [delete]
@@ -20,7 +20,7 @@ and cannot list secrets. */}}
     - cachepurges/status
     - cacheprefetches/status
   verbs: [patch]
-# To own what it makes, where a server asks for that right.
+# Some API servers require this permission to set owner references.
 - apiGroups: [shoal.dev]
   resources: [cacheclusters/finalizers, cachepools/finalizers, cachemembers/finalizers]
   verbs: [update]
@@ -30,14 +30,14 @@ and cannot list secrets. */}}
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, create, patch, delete]
-# A cluster may choose by their labels whose sites it takes.
+# A cluster may select by label the namespaces whose sites it accepts.
 - apiGroups: [""]
   resources: [namespaces]
   verbs: [get]
 - apiGroups: [""]
   resources: [serviceaccounts, configmaps, secrets]
   verbs: [get, create, patch]
-# What leads clients to a pool goes when its spec has it no more.
+# The operator deletes the objects that route clients to a pool when they are removed from its spec.
 - apiGroups: [""]
   resources: [services]
   verbs: [get, create, patch, delete]

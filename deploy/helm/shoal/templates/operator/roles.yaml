@@ -59,7 +59,7 @@ subjects:
 {{- end }}
 {{- if or (not .Values.operator.namespaces) .Values.operator.machines }}
 ---
-# Pools with a node on every Kubernetes node have to know these, and nodes their zones.
+# The operator reads Kubernetes nodes to run a pool on each of them, and to give Shoal nodes their zones.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -87,8 +87,8 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- end }}
 ---
-# One of the operator's pods acts, by a lease where it runs. Operators for different namespaces have a lease
-# each; that of version 0.1.0, which they shared, is read only.
+# A lease in the operator's namespace elects the active pod. Operators for different namespaces each have
+# their own lease. The lease that they shared in version 0.1.0 is read-only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -128,7 +128,7 @@ subjects:
     namespace: {{ .Release.Namespace }}
 {{- if .Values.operator.userRoles }}
 ---
-# For people: aggregated to Kubernetes' own roles admin, edit and view.
+# For users: aggregated to the built-in roles admin, edit and view.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:

@@ -1,6 +1,6 @@
 {{- if .Values.cluster.enabled }}
 {{- $https := include "shoal.adminHttps" . }}
-# `helm test`: a super-node answers, and tells of all members.
+# `helm test`: a super-node responds and reports all members.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -45,7 +45,7 @@ spec:
         - name: ca
           mountPath: /etc/shoal/ca
           readOnly: true
-  # The CA's certificate alone: its key may be in the same secret.
+  # Only the CA's certificate: its key may be in the same secret.
   volumes:
     - name: ca
       secret:
