@@ -30,17 +30,17 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Print the custom resource definitions as YAML, or bring them to the API server
+    /// Print the CRDs as YAML, or apply them to the API server
     #[command(after_help = "\
 Examples:
   shoal-operator crds | kubectl apply --server-side -f -
   shoal-operator crds --apply")]
     Crds {
-        /// Write them to the API server, and wait until it serves them
+        /// Apply the CRDs to the API server, and wait until it serves them
         #[arg(long)]
         apply: bool,
     },
-    /// Manage clusters until told to stop
+    /// Manage clusters until stopped
     #[command(after_help = "\
 Examples:
   shoal-operator run
@@ -55,7 +55,7 @@ Examples:
         #[arg(long, env = "SHOAL_OPERATOR_LOG_LEVEL", default_value = "info")]
         log_level: String,
     },
-    /// Print a script that completes commands and flags in a shell
+    /// Print a shell completion script
     #[command(after_help = "Examples:\n  source <(shoal-operator completion bash)")]
     Completion {
         /// The shell
@@ -65,7 +65,7 @@ Examples:
     /// Write a man page for each command
     #[command(after_help = "Examples:\n  shoal-operator man ~/.local/share/man/man1")]
     Man {
-        /// The folder
+        /// The output folder
         #[arg(value_name = "DIR")]
         folder: std::path::PathBuf,
     },

@@ -49,7 +49,7 @@ pub struct Options {
     /// Port of the members' admin listeners
     #[arg(long, env = "SHOAL_OPERATOR_ADMIN_PORT", default_value_t = ADMIN_PORT, hide = true)]
     admin_port: u16,
-    /// The pod's own address, which tells whether members have to listen on IPv6
+    /// The pod's own address; it determines whether members must listen on IPv6
     #[arg(long, env = "POD_IP", hide = true)]
     pod_ip: Option<IpAddr>,
 }

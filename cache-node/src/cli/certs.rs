@@ -27,7 +27,7 @@ pub(super) struct CertsArgs {
     /// Names of the members, as in node.name
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Folder for all files; an authority that is there issues the certificates
+    /// Folder for all files; if it already has a CA, that CA issues the certificates
     #[arg(long, value_name = "DIR", default_value = ".")]
     dir: PathBuf,
 }

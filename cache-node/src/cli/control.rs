@@ -18,13 +18,13 @@ use crate::text::units::{DURATION_EXPECTED, parse_duration};
 /// The variable with a token's secret, beside the flag `--token-file`.
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 
-/// Whom to ask.
+/// The member to call.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct AdminArgs {
     /// The admin listener of a member: URL or host:port
     #[arg(long, env = "SHOAL_ADMIN", default_value = "http://127.0.0.1:9400", value_name = "URL")]
     pub(super) admin: String,
-    /// The authority of admin listeners at https://, PEM [default: the system's]
+    /// The CA of admin listeners at https://, PEM [default: the system's]
     #[arg(long, env = "SHOAL_ADMIN_CA", value_name = "FILE")]
     pub(super) admin_ca: Option<PathBuf>,
 }
@@ -52,7 +52,7 @@ pub(super) fn url(address: &str) -> String {
 pub(super) struct ControlArgs {
     #[command(flatten)]
     pub(super) whom: AdminArgs,
-    /// The file with the token; without it, SHOAL_TOKEN holds the token itself
+    /// A file with the token [default: the token in SHOAL_TOKEN]
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
     /// How long to wait for the result

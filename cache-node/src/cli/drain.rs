@@ -26,13 +26,13 @@ Examples:
 pub(super) struct DrainArgs {
     #[command(flatten)]
     control: ControlArgs,
-    /// Stay: the node takes part again as before
+    /// Cancel the drain: the node returns to normal service
     #[arg(long, conflicts_with_all = ["status", "no_wait"])]
     cancel: bool,
-    /// Only show how far it is
+    /// Only show the progress
     #[arg(long, conflicts_with = "no_wait")]
     status: bool,
-    /// Begin, and do not wait for the end
+    /// Start the drain, and do not wait for it to finish
     #[arg(long)]
     no_wait: bool,
 }

@@ -37,8 +37,8 @@ use crate::tasks::Tasks;
 use exit::Failure;
 use output::print;
 
-/// A peer-to-peer content cache: clients speak HTTP to any node, nodes hand chunks to one another,
-/// each byte leaves the origin once.
+/// A peer-to-peer content cache: clients send HTTP requests to any node, nodes share chunks with each
+/// other, and each byte leaves the origin once.
 #[derive(Debug, Parser)]
 #[command(name = "shoal", version, max_term_width = 100, arg_required_else_help = true)]
 struct Cli {
@@ -54,27 +54,27 @@ enum Command {
     Up(up::UpArgs),
     /// Shows a cluster's members and what they serve
     Status(status::StatusArgs),
-    /// Shows a cluster's figures in a terminal, again and again
+    /// Shows a cluster's live statistics in a terminal
     Top(top::TopArgs),
-    /// Asks an edge for a URL, and explains where the answer came from
+    /// Requests a URL from an edge, and explains where the response came from
     Get(get::GetArgs),
-    /// Makes a cluster forget what it has: by URL, prefix, tag or site
+    /// Purges cached objects by URL, prefix, tag or site
     Purge(purge::PurgeArgs),
-    /// Has nodes get objects before anybody asks for them
+    /// Fetches objects into the cache before clients request them
     Prefetch(prefetch::PrefetchArgs),
     /// Shows and changes the cluster's sites: hosts, origins and rules
     Site(site::SiteArgs),
-    /// Shows who is in the tier of super-nodes, and changes it
+    /// Shows and changes the membership of the super-node tier
     Members(members::MembersArgs),
-    /// Has a node give away what nobody else has, so that it may be stopped
+    /// Hands off the objects that only this node has, so that it can be stopped
     Drain(drain::DrainArgs),
-    /// Makes certificates and secrets for the members of a cluster on your own servers
+    /// Creates certificates and secrets for the members of a cluster on your own servers
     Certs(certs::CertsArgs),
-    /// Goes on from one super-node when most are lost for good
+    /// Recovers the cluster from one surviving super-node after the majority is permanently lost
     Recover(recover::RecoverArgs),
     /// Compares a hash of each super-node's index
     Verify(verify::VerifyArgs),
-    /// Prints a script that completes commands and flags in a shell
+    /// Prints a shell completion script
     Completion(pages::CompletionArgs),
     /// Writes a man page for each command
     Man(pages::ManArgs),
@@ -83,7 +83,7 @@ enum Command {
     /// Serves the demo origin of `shoal up`
     #[command(hide = true)]
     Origin(origin::OriginArgs),
-    /// Has containerd of this machine pull images through the node while that is ready
+    /// Configures the local containerd to pull images through the node while the node is ready
     #[command(hide = true)]
     RegistryMirror(mirror::MirrorArgs),
 }

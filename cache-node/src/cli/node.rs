@@ -36,7 +36,7 @@ pub(super) struct NodeArgs {
     config: Option<PathBuf>,
     #[command(flatten)]
     keys: KeyArgs,
-    /// Check the configuration, print what would run, and exit
+    /// Check the configuration, print a summary, and exit
     #[arg(long)]
     check: bool,
     /// Stop when standard input ends

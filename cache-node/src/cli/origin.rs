@@ -18,7 +18,7 @@ pub(super) struct OriginArgs {
     /// Address to listen on
     #[arg(long, value_name = "ADDRESS")]
     listen: SocketAddr,
-    /// Most bytes per second of all responses together, such as 20MiB
+    /// Maximum bytes per second across all responses, such as 20MiB
     #[arg(long, value_name = "SIZE")]
     rate: Option<String>,
     /// Stop when standard input ends

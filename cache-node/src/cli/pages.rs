@@ -25,7 +25,7 @@ pub struct CompletionArgs {
 /// The flags of `man`.
 #[derive(Clone, Debug, Args)]
 pub struct ManArgs {
-    /// The folder, which is made if it is not there
+    /// The output folder; created if it does not exist
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }

@@ -31,13 +31,13 @@ const SHOWN_MAX: usize = 20;
 /// `shoal prefetch`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct PrefetchArgs {
-    /// URLs, as clients ask for them
+    /// URLs, as clients request them
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// A file with a URL a line, - for standard input, which is read without any URL too
+    /// A file with one URL per line, or - for standard input, which is also read if no URL is given
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
-    /// Which nodes: all, their names with commas between, or zone=ZONE
+    /// Target nodes: all, a comma-separated list of names, or zone=ZONE
     #[arg(long, default_value = "all", value_name = "NODES", value_parser = whom)]
     to: Value,
     #[command(flatten)]

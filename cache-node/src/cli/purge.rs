@@ -27,25 +27,26 @@ const CALL_PURGES_MAX: usize = 250;
 /// `shoal purge`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct PurgeArgs {
-    /// URLs, as clients ask for them
+    /// URLs, as clients request them
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// A file with a URL a line, - for standard input, which is read too when nothing is named
+    /// A file with one URL per line, or - for standard input, which is also read if no target is given
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
-    /// Everything under a URL, whatever its query; can be repeated
+    /// Purge everything under a URL, with any query; can be repeated
     #[arg(long, value_name = "URL")]
     prefix: Vec<String>,
-    /// Everything of --site with a tag (Surrogate-Key, Cache-Tag); can be repeated
+    /// Purge the objects of --site with this tag (Surrogate-Key, Cache-Tag); can be repeated
     #[arg(long, value_name = "TAG", requires = "site")]
     tag: Vec<String>,
-    /// The site of the tags; or, without tags, all of that site
+    /// The site that --tag applies to; without --tag, purge the whole site
     #[arg(long, value_name = "NAME")]
     site: Option<String>,
-    /// Make it stale and not gone: it is validated before it is served again
+    /// Mark objects as stale instead of removing them: they are revalidated before they are served
+    /// again
     #[arg(long)]
     soft: bool,
-    /// Do not ask before a whole site is purged
+    /// Purge a whole site without asking for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]

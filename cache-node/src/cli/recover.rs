@@ -16,10 +16,10 @@ use crate::supernode::raft::recovery::{self, Dropped, Prospect, Recovered, Survi
 /// `shoal recover`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct RecoverArgs {
-    /// The survivor's data directory
+    /// The data directory of the surviving super-node
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Do it: the token that the command prints without this flag
+    /// Perform the recovery; takes the token that the command prints without this flag
     #[arg(long, value_name = "TOKEN")]
     confirm: Option<String>,
     /// Print one JSON document

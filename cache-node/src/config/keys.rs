@@ -40,8 +40,8 @@ macro_rules! keys {
 keys! {
     /// This member's name, as in its certificate: lower-case letters, digits, '-'
     "node.name", "name", "SHOAL_NAME", "NAME", "";
-    /// node: caches and serves clients; super: keeps the index; auto: a node that the tier may
-    /// choose to keep the index too
+    /// node: caches and serves clients; super: keeps the index; auto: a node that may be
+    /// selected to keep the index too
     "node.role", "role", "SHOAL_ROLE", "node|super|auto", "node";
     /// Directory for all data; one per member
     "node.data_dir", "data-dir", "SHOAL_DATA_DIR", "DIR", "";
@@ -51,23 +51,23 @@ keys! {
     "node.advertise", "advertise", "SHOAL_ADVERTISE", "HOST", "";
     /// Directory with the secrets that sites may name as credentials for their origins
     "node.secrets_dir", "secrets-dir", "SHOAL_SECRETS_DIR", "DIR", "";
-    /// The cluster's name for itself; data of another cluster is refused
+    /// The cluster's ID; data of another cluster is refused
     "cluster.id", "cluster-id", "SHOAL_CLUSTER_ID", "ID", "";
-    /// Where other members connect to (gRPC)
+    /// Address for connections from other members (gRPC)
     "cluster.listen", "cluster-listen", "SHOAL_CLUSTER_LISTEN", "IP:PORT", "0.0.0.0:7400";
     /// Cluster addresses of super-nodes, to find the cluster; at most 64
     "cluster.super_nodes", "super-nodes", "SHOAL_SUPER_NODES", "HOST:PORT,..", "";
-    /// Found the cluster on the first start; exactly one super-node does
+    /// Create the cluster on the first start; set this on exactly one super-node
     "cluster.bootstrap", "bootstrap", "SHOAL_BOOTSTRAP", "true|false", "false";
-    /// With bootstrap: all former super-nodes are lost for good, and nodes that followed them
-    /// follow this founder
+    /// With bootstrap: all former super-nodes are permanently lost, and their nodes switch to this
+    /// super-node
     "cluster.replace_lost_tier", "replace-lost-tier", "SHOAL_REPLACE_LOST_TIER",
         "true|false", "false";
-    /// Voters chosen among auto nodes: 1, 3, 5 or 7; the same on all members
+    /// Number of voters selected from the auto nodes: 1, 3, 5 or 7; the same on all members
     "cluster.super_nodes_wanted", "super-nodes-wanted", "SHOAL_SUPER_NODES_WANTED", "COUNT", "3";
     /// How long a voter may be unreachable before a standby replaces it, 10s to 1h
     "cluster.replace_after", "replace-after", "SHOAL_REPLACE_AFTER", "DURATION", "15s";
-    /// How long a standby must be much fitter than a voter before it replaces it, 10s to 24h
+    /// How long a standby must score much better than a voter to replace that voter, 10s to 24h
     "cluster.upgrade_after", "upgrade-after", "SHOAL_UPGRADE_AFTER", "DURATION", "10m";
     /// File with the cluster's secret, 32 bytes in hexadecimal; nodes need it, to hash cache keys
     "cluster.secret_file", "secret-file", "SHOAL_SECRET_FILE", "FILE", "";
@@ -89,42 +89,42 @@ keys! {
     "edge.tls.listen", "edge-tls-listen", "SHOAL_EDGE_TLS_LISTEN", "IP:PORT", "0.0.0.0:8443";
     /// Certificate chain for clients, PEM; reloaded when it changes
     "edge.tls.cert", "edge-tls-cert", "SHOAL_EDGE_TLS_CERT", "FILE", "";
-    /// Its private key, PEM
+    /// Private key for edge.tls.cert, PEM
     "edge.tls.key", "edge-tls-key", "SHOAL_EDGE_TLS_KEY", "FILE", "";
-    /// Status for a host that no site has
+    /// Response status for a host that matches no site
     "edge.unknown_host", "unknown-host", "SHOAL_UNKNOWN_HOST", "421|404", "421";
     /// Path for load balancers, on all hosts: 200 while the node serves clients, else 503
     "edge.health_path", "health-path", "SHOAL_HEALTH_PATH", "PATH|off", "/.well-known/shoal/health";
     /// Maximum client connections at a time, 1 to 1000000
     "edge.connections_max", "connections-max", "SHOAL_CONNECTIONS_MAX", "COUNT", "8192";
-    /// How long a node that was told to stop goes on serving, 0s to 10m
+    /// How long a node keeps serving after a stop signal, 0s to 10m
     "edge.stop_wait", "stop-wait", "SHOAL_STOP_WAIT", "DURATION", "5s";
-    /// How long requests under way may take after that, 0s to 1h
+    /// How long requests in flight may take to finish after edge.stop_wait, 0s to 1h
     "edge.finish_within", "finish-within", "SHOAL_FINISH_WITHIN", "DURATION", "20s";
-    /// File for one line per response; the lines contain URLs [default: none]
+    /// Access log file, with one line per response; the lines contain URLs [default: none]
     "edge.access_log", "access-log", "SHOAL_ACCESS_LOG", "FILE", "";
-    /// Format of its lines
+    /// Format of the access log
     "edge.access_log_format", "access-log-format", "SHOAL_ACCESS_LOG_FORMAT", "json|common", "json";
-    /// Client addresses in it; truncated: only their networks
+    /// Client addresses in the access log; truncated: only their networks
     "edge.access_log_addresses", "access-log-addresses", "SHOAL_ACCESS_LOG_ADDRESSES",
         "none|truncated|full", "truncated";
     /// Address for /livez, /readyz, /metrics, /status and control calls
     "admin.listen", "admin-listen", "SHOAL_ADMIN_LISTEN", "IP:PORT", "0.0.0.0:9400";
-    /// Certificate chain of the admin listener, PEM; with it, the listener speaks HTTPS only
+    /// Certificate chain of the admin listener, PEM; with it, the listener serves only HTTPS
     "admin.tls.cert", "admin-tls-cert", "SHOAL_ADMIN_TLS_CERT", "FILE", "";
-    /// Its private key, PEM
+    /// Private key for admin.tls.cert, PEM
     "admin.tls.key", "admin-tls-key", "SHOAL_ADMIN_TLS_KEY", "FILE", "";
     /// CA of other members' admin listeners, PEM [default: cluster.tls.ca's]
     "admin.tls.ca", "admin-tls-ca", "SHOAL_ADMIN_TLS_CA", "FILE", "";
-    /// Maximum bytes on disk, for bodies and what describes them, at least 16MiB; unset, as the
-    /// disk has room
+    /// Maximum bytes on disk, for bodies and metadata, at least 16MiB; by default derived from the
+    /// free disk space
     "store.budget", "store-budget", "SHOAL_STORE_BUDGET", "SIZE", "";
-    /// Nodes that share the disk, 1 to 1000; without store.budget each uses its part
+    /// Nodes that share the disk, 1 to 1000; without store.budget they split the free space
     "store.disk_nodes", "store-disk-nodes", "SHOAL_STORE_DISK_NODES", "COUNT", "1";
     /// Maximum bytes of bodies in memory, 1MiB to store.budget
     "store.memory", "store-memory", "SHOAL_STORE_MEMORY", "SIZE", "192MiB";
-    /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; unset, as
-    /// the budget has room
+    /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; by default
+    /// derived from the budget
     "store.objects", "store-objects", "SHOAL_STORE_OBJECTS", "COUNT", "";
     /// Format of log lines
     "log.format", "log-format", "SHOAL_LOG_FORMAT", "human|json", "human";
@@ -132,8 +132,8 @@ keys! {
     "log.level", "log-level", "SHOAL_LOG_LEVEL", "LEVEL", "info,openraft=warn";
     /// Collector for traces, OTLP over gRPC: http://HOST:4317 or https:// [default: none]
     "telemetry.otlp.endpoint", "otlp-endpoint", "SHOAL_OTLP_ENDPOINT", "URL", "";
-    /// Share of the traces starting here that is sent, 0 to 1; a client's traceparent decides for
-    /// itself
+    /// Fraction of the traces starting here that are exported, 0 to 1; a client's traceparent
+    /// overrides it
     "telemetry.otlp.ratio", "otlp-ratio", "SHOAL_OTLP_RATIO", "RATIO", "1";
 }
 

@@ -51,19 +51,19 @@ pub struct Cli {
 /// What the tool does.
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
-    /// Serve objects whose every byte follows from seed, path and offset.
+    /// Serve objects whose bytes are derived from seed, path and offset.
     Origin(OriginArgs),
     /// Write the objects that a run requests as files, for another origin to serve.
     Objects(ObjectsArgs),
-    /// Send requests to edges, verify every byte, and judge the result.
+    /// Send requests to edges, verify every byte, and check the thresholds.
     Run(Box<Scenario>),
-    /// Make one report of the sums of several processes that shared a run.
+    /// Merge the sums of several processes that shared a run into one report.
     Merge(MergeArgs),
-    /// Start a cluster, load it, break it, and judge the result, as described in a scenario.
+    /// Run a scenario: start a cluster, apply load, inject faults, and check the thresholds.
     Play(Box<PlayArgs>),
-    /// Measure the super-nodes' index, alone or beside etcd.
+    /// Measure the super-nodes' index, alone or compared with etcd.
     Index(Box<Reported<IndexScenario>>),
-    /// Measure what thousands of nodes cost the super-nodes.
+    /// Measure the load that thousands of nodes put on the super-nodes.
     Cluster(Box<Reported<ClusterScenario>>),
     /// Replay a trace through the nodes' eviction policy, and count the misses.
     Policy(Reported<PolicyScenario>),
@@ -73,9 +73,9 @@ pub enum Command {
     Swarm(Box<Reported<SwarmScenario>>),
     /// Measure what it costs to send chunks from one node to another.
     Transfer(Reported<TransferScenario>),
-    /// Measure a node's edge beside nginx and Varnish.
+    /// Measure a node's edge, compared with nginx and Varnish.
     Http(Box<Reported<HttpScenario>>),
-    /// Print a script that completes commands and flags in a shell.
+    /// Print a shell completion script.
     Completion(CompletionArgs),
     /// Write a man page for each command.
     Man(ManArgs),
@@ -94,19 +94,19 @@ pub struct OriginArgs {
     /// The seed that determines all bytes.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Most body bytes per second over all connections together, for example 20MiB.
+    /// Maximum body bytes per second across all connections, for example 20MiB.
     #[arg(long, value_name = "BYTES_PER_S", value_parser = rate)]
     pub rate: Option<u64>,
-    /// The max-age of replies.
+    /// The max-age of responses.
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = seconds)]
     pub max_age: u64,
-    /// Wait before every reply's head.
+    /// Delay before the headers of every response.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = latency_ms)]
     pub latency_ms: u64,
     /// Print the address as one line of JSON.
     #[arg(long)]
     pub json: bool,
-    /// Stop when standard input ends, whose other end a parent process holds.
+    /// Stop when standard input ends, such as when the parent process exits.
     #[arg(long, hide = true)]
     pub exit_with_parent: bool,
 }
@@ -114,18 +114,18 @@ pub struct OriginArgs {
 /// Flags of `merge`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Each file is what one process of a shared run wrote by --sums: of `run --share 1/3`, 2/3 and 3/3. The
-report is that of one run: percentiles are computed from the sum of all histograms.")]
+Each file is the --sums output of one process of a shared run, such as `run --share 1/3`, 2/3 and 3/3.
+The report treats them as one run: percentiles are computed from the sum of all histograms.")]
 // Without `=` a file of sums behind --json would be overwritten.
 #[command(mut_arg("json", |json| json.require_equals(true)))]
 pub struct MergeArgs {
-    /// What `run --sums` wrote.
+    /// Files written by `run --sums`.
     #[arg(value_name = "FILE", required = true)]
     pub sums: Vec<PathBuf>,
     /// Where the report goes.
     #[command(flatten)]
     pub outputs: OutputArgs,
-    /// The JSON report of an earlier run, with which this one is compared.
+    /// The JSON report of an earlier run to compare with.
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub baseline: Option<PathBuf>,
 }
@@ -133,8 +133,8 @@ pub struct MergeArgs {
 /// Flags of `objects`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-A run with the same flags requests these objects: DIR is what a web server has to serve, such as
-nginx by `root DIR;`.")]
+A run with the same flags requests these objects. Serve DIR with a web server, for example with
+`root DIR;` in nginx.")]
 pub struct ObjectsArgs {
     /// The folder that the files are written to.
     #[arg(value_name = "DIR")]

@@ -30,7 +30,7 @@ pub enum Popularity {
     Zipf,
     /// All equally often.
     Uniform,
-    /// One after the other, again and again.
+    /// In sequence, repeatedly.
     Scan,
 }
 
@@ -91,7 +91,7 @@ pub struct LoadArgs {
     #[serde(rename = "duration_ms", serialize_with = "values::ms")]
     #[schemars(with = "u64")]
     pub duration: Duration,
-    /// Requests per second, where the shape has no rates of its own.
+    /// Requests per second, unless the shape sets its own rates.
     #[arg(long = "rate", value_name = "N", default_value = "200", value_parser = real(run::RATES_PER_S))]
     pub rate_per_s: f64,
     /// How requests are spread over time: poisson, as from many users, or constant.
@@ -101,7 +101,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "SHAPE", default_value = "constant")]
     #[schemars(with = "String")]
     pub shape: Shape,
-    /// N clients that each wait for a reply before their next request; --rate is ignored.
+    /// N clients that each wait for a response before their next request; --rate is ignored.
     #[arg(long = "closed", value_name = "N", conflicts_with = "shape")]
     #[arg(value_parser = whole(1..=run::IN_FLIGHT_MAX))]
     pub closed_clients: Option<usize>,
@@ -109,7 +109,7 @@ pub struct LoadArgs {
     #[command(flatten)]
     #[serde(flatten)]
     pub catalog: CatalogArgs,
-    /// Which objects are requested: zipf, uniform, or scan, which is one after the other.
+    /// Which objects are requested: zipf, uniform, or scan (in sequence).
     #[arg(long, value_enum, default_value_t = Popularity::Zipf, hide_possible_values = true)]
     pub popularity: Popularity,
     /// Exponent of the objects' popularity (Zipf); 0 makes all equally popular.
@@ -118,25 +118,25 @@ pub struct LoadArgs {
     /// A file of recorded requests, instead of --objects, --sizes and --popularity; see below.
     #[arg(long, value_name = "FILE", conflicts_with = "popularity")]
     pub trace: Option<PathBuf>,
-    /// Replay the trace this many times as fast as it was recorded [default: 1].
+    /// Speed factor for replaying the trace [default: 1].
     #[arg(long, value_name = "FACTOR", value_parser = real(0.001..=1e6))]
     pub trace_speed: Option<f64>,
     /// Percentage of requests for a range of an object.
     #[arg(long = "ranges", value_name = "PCT", default_value = "0", value_parser = real(0.0..=100.0))]
     pub ranges_pct: f64,
-    /// Percentage of requests with If-None-Match; a quarter have the tag of another version.
+    /// Percentage of requests with If-None-Match; a quarter send another version's ETag.
     #[arg(long = "conditionals", value_name = "PCT", default_value = "0", value_parser = real(0.0..=100.0))]
     pub conditionals_pct: f64,
-    /// Most requests in flight; others wait, and their latency includes the wait.
+    /// Maximum requests in flight; others wait, and their latency includes the wait.
     #[arg(long = "max-in-flight", value_name = "N", default_value = "1024")]
     #[arg(value_parser = whole(1..=run::IN_FLIGHT_MAX))]
     pub in_flight_max: usize,
-    /// Longest time for one request, from sending to the last byte.
+    /// Maximum time for one request, from sending to the last byte.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = time(MS..=run::TIMEOUT_MAX))]
     #[serde(rename = "timeout_ms", serialize_with = "values::ms")]
     #[schemars(with = "u64")]
     pub timeout: Duration,
-    /// Send a request again, and count that, if a reused connection closed without a byte of the reply.
+    /// Retry a request, and count the retry, if a reused connection closed before any response byte.
     #[arg(long)]
     pub resend: bool,
     /// Close the connection after every N-th request, so that new ones are opened all the time.
@@ -152,14 +152,14 @@ pub struct LoadArgs {
 #[derive(Clone, Debug, PartialEq, Args, Serialize, JsonSchema)]
 #[command(next_help_heading = "Load")]
 pub struct CatalogArgs {
-    /// Number of different objects; those of the trace, if there is one.
+    /// Number of distinct objects; with a trace, the trace determines the objects.
     #[arg(long, value_name = "N", default_value = "400", value_parser = whole(1..=run::OBJECTS_MAX))]
     pub objects: usize,
     /// Sizes of the objects, each with its weight.
     #[arg(long, value_name = "SIZE:WEIGHT,...")]
     #[arg(default_value = "4KiB:50,64KiB:30,1MiB:15,8MiB:5")]
     pub sizes: SizeMix,
-    /// The origin's seed, by which bytes are verified.
+    /// The origin's seed, used to verify bytes.
     #[arg(long = "seed", value_name = "N", default_value_t = 1)]
     pub content_seed: u64,
     /// Seed of popularity, sizes and arrivals; another seed requests other objects.

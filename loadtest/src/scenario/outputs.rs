@@ -14,7 +14,7 @@ pub struct OutputArgs {
     /// Write a self-contained HTML report; `-` prints it after everything else.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Write CSV: a line per second of a run, or per measurement of a benchmark.
+    /// Write CSV: one line per second of a run, or per measurement of a benchmark.
     #[arg(long, value_name = "FILE")]
     pub csv: Option<PathBuf>,
 }

@@ -47,10 +47,10 @@ pub struct PlayArgs {
     /// Replace a key of [load] or [thresholds]; can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<String>,
-    /// The program `shoal` [default: beside this one, else on PATH].
+    /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     pub shoal: Option<PathBuf>,
-    /// The program that restarted members run, to upgrade to [default: the same].
+    /// The binary that restarted members run, to test an upgrade [default: the same as --shoal].
     #[arg(long, value_name = "FILE")]
     pub next: Option<PathBuf>,
     /// A running cluster, used instead of a new one.
@@ -59,7 +59,7 @@ pub struct PlayArgs {
     /// Where the report goes.
     #[command(flatten)]
     pub outputs: OutputArgs,
-    /// The JSON report of an earlier run, with which this one is compared.
+    /// The JSON report of an earlier run to compare with.
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     pub baseline: Option<PathBuf>,
 }
@@ -68,10 +68,10 @@ pub struct PlayArgs {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "A running cluster")]
 pub struct RunningArgs {
-    /// An edge of it: the cluster is loaded instead of a new one, and not broken; can be repeated.
+    /// An edge of a running cluster to use instead of a new one, without faults; can be repeated.
     #[arg(long, value_name = "URL", requires = "origin")]
     pub edge: Vec<EdgeUrl>,
-    /// Its origin, which is a `shoal-loadtest origin`.
+    /// The cluster's origin, which must be a `shoal-loadtest origin`.
     #[arg(long, value_name = "URL", requires = "edge")]
     pub origin: Option<EdgeUrl>,
     /// Admin listener of a node, for purges and the traffic between nodes; can be repeated.

@@ -74,7 +74,7 @@ pub struct Scenario {
     #[command(flatten)]
     #[serde(skip)]
     pub outputs: OutputArgs,
-    /// The JSON report of an earlier run, with which this one is compared.
+    /// The JSON report of an earlier run to compare with.
     #[arg(long, value_name = "FILE", help_heading = "Report")]
     #[serde(skip)]
     pub baseline: Option<PathBuf>,
@@ -113,16 +113,16 @@ pub struct EdgeArgs {
     #[arg(long, value_name = "URL,URL", value_delimiter = ',')]
     #[serde(skip)]
     pub edges: Vec<EdgeUrl>,
-    /// A file with one edge per line, `#` for comments, read again when it changes.
+    /// A file with one edge per line and `#` for comments; reloaded when it changes.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["edge", "edges"])]
     #[serde(skip)]
     pub edges_file: Option<PathBuf>,
-    /// Failures are excused if their edge leaves the file within this time [default: 1s].
+    /// Excuse failures if their edge is removed from the file within this time [default: 1s].
     #[arg(long, value_name = "TIME", value_parser = time(Duration::ZERO..=EDGE_DOWN_GRACE_MAX))]
     #[serde(rename = "edge_down_grace_ms", serialize_with = "values::ms")]
     #[schemars(with = "Option<u64>")]
     pub edge_down_grace: Option<Duration>,
-    /// The demo origin, whose counts are read before and after the run.
+    /// The demo origin, whose counters are read before and after the run.
     #[arg(long, value_name = "URL")]
     #[schemars(with = "Option<String>")]
     pub origin: Option<EdgeUrl>,
@@ -162,7 +162,7 @@ pub struct Protocol {
 #[derive(Clone, Debug, PartialEq, Eq, Args, Serialize, JsonSchema)]
 #[command(next_help_heading = "Purges")]
 pub struct PurgeArgs {
-    /// Change an object at the --origin and purge it at --admins, again and again.
+    /// At this interval, change an object at the --origin and purge it at --admins.
     #[arg(long, value_name = "TIME", value_parser = time(PURGE_EVERY_MIN..=DURATION_MAX))]
     #[serde(rename = "purge_every_ms", serialize_with = "values::ms")]
     #[schemars(with = "Option<u64>")]
@@ -177,34 +177,34 @@ pub struct PurgeArgs {
 #[derive(Clone, Debug, PartialEq, Args)]
 #[command(next_help_heading = "Thresholds (exit code 2 when missed)")]
 pub struct Limits {
-    /// Failed requests of any kind.
+    /// Maximum failed requests of any kind.
     #[arg(long = "max-failures", value_name = "N", default_value_t = 0)]
     pub failures_max: u64,
-    /// Requests with a wrong byte.
+    /// Maximum requests with a wrong byte.
     #[arg(long = "max-wrong", value_name = "N", default_value_t = 0)]
     pub wrong_max: u64,
-    /// Replies older than a purge that was acknowledged before their request was sent.
+    /// Maximum responses older than a purge acknowledged before their request was sent.
     #[arg(long = "max-stale", value_name = "N", default_value = "0")]
     pub stale_max: Option<u64>,
-    /// Bytes that left the origin per byte of the objects received [default: 1.05 with --origin].
+    /// Maximum origin bytes per byte of the objects received [default: 1.05 with --origin].
     #[arg(long = "max-origin-ratio", value_name = "RATIO", value_parser = real(0.0..=1e9))]
     pub origin_ratio_max: Option<f64>,
-    /// The same for the worst single object.
+    /// Maximum origin bytes per byte received, for the worst single object.
     #[arg(long = "max-object-ratio", value_name = "RATIO", value_parser = real(0.0..=1e9))]
     pub object_ratio_max: Option<f64>,
-    /// Percentage of the received bytes that did not leave the origin.
+    /// Minimum percentage of the received bytes that the origin did not have to send.
     #[arg(long = "min-offload", value_name = "PCT", value_parser = real(0.0..=100.0))]
     pub offload_min_pct: Option<f64>,
-    /// Time to the last byte, for half of the verified requests.
+    /// Maximum median time to the last byte of the verified requests.
     #[arg(long = "max-p50", value_name = "TIME", value_parser = latency())]
     pub p50_max: Option<Duration>,
-    /// The same for 99 % of them.
+    /// Maximum 99th percentile of the time to the last byte.
     #[arg(long = "max-p99", value_name = "TIME", value_parser = latency())]
     pub p99_max: Option<Duration>,
-    /// The same for 99.9 % of them.
+    /// Maximum 99.9th percentile of the time to the last byte.
     #[arg(long = "max-p99-9", value_name = "TIME", value_parser = latency())]
     pub p99_9_max: Option<Duration>,
-    /// Verified requests per second over the whole run.
+    /// Minimum verified requests per second over the whole run.
     #[arg(long = "min-rate", value_name = "N", value_parser = real(0.0..=1e9))]
     pub rate_min_per_s: Option<f64>,
 }

@@ -37,41 +37,41 @@ pub(super) struct MembersArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Shows who is in the tier (as without a subcommand)
+    /// Lists the members (the default without a subcommand)
     List(ControlArgs),
-    /// Takes in the super-node at an address, as a voter once it has caught up
+    /// Adds the super-node at an address; it becomes a voter once it has caught up
     Add {
         /// Its cluster listener, host:port
         #[arg(value_name = "ADDRESS")]
         address: String,
-        /// Leave it a learner: it asks for a vote by itself unless it was demoted
+        /// Add it as a learner only; it requests promotion itself unless it was demoted
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
         how: How,
     },
-    /// Gives a learner the vote
+    /// Promotes a learner to voter
     Promote(One),
-    /// Takes a voter's vote away; it goes on as a learner
+    /// Demotes a voter to learner
     Demote(One),
-    /// Takes a super-node out of the tier, for ever
+    /// Removes a super-node from the tier permanently
     Remove(One),
-    /// Takes a voter out, for ever, and gives its vote to a learner, in one step
+    /// Removes a voter permanently and promotes a learner, in one step
     Replace {
-        /// The voter to be taken out: its name or id
+        /// The voter to remove: its name or id
         #[arg(value_name = "DEAD")]
         old: String,
-        /// The learner that gets its vote: its name or id
+        /// The learner to promote: its name or id
         #[arg(value_name = "NEW")]
         new: String,
         #[command(flatten)]
         how: How,
     },
-    /// Hands the lead to a voter
+    /// Transfers leadership to a voter
     Transfer(One),
 }
 
-/// A change about one super-node.
+/// A change to one super-node.
 #[derive(Debug, Args)]
 struct One {
     /// The super-node: its name or id
@@ -84,10 +84,10 @@ struct One {
 /// How a change is made.
 #[derive(Debug, Args)]
 struct How {
-    /// Only on this membership, as `shoal members` shows it; the one of now without it
+    /// Fail unless the membership is this one, as `shoal members` shows it [default: the current one]
     #[arg(long, value_name = "POSITION/HASH")]
     expect: Option<String>,
-    /// Fail at once when it cannot be made yet, instead of waiting
+    /// Fail at once if the change is not possible yet, instead of waiting
     #[arg(long)]
     no_wait: bool,
     #[command(flatten)]

@@ -36,7 +36,7 @@ pub(super) struct Hosts {
     /// The address at which containerd reaches the node
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
     address: IpAddr,
-    /// The port there
+    /// The port at that address
     #[arg(long, value_name = "PORT")]
     port: u16,
     /// The pool, which owns the files

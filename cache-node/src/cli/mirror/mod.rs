@@ -34,7 +34,7 @@ pub(super) struct MirrorArgs {
     node: AdminArgs,
     #[command(flatten)]
     hosts: Hosts,
-    /// Keeps what was last reported
+    /// A file that stores the last report
     #[arg(long, value_name = "FILE")]
     report: PathBuf,
 }

@@ -31,11 +31,11 @@ pub(super) struct SiteArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Makes or replaces the sites of a file, or changes some keys of one
+    /// Creates or replaces the sites in a file, or changes single keys of one site
     Set(Set),
-    /// Prints one site, or all of them, as they would be written
+    /// Prints one site, or all sites, in the form that `site set` reads
     Get {
-        /// The site; without it, all
+        /// The site [default: all sites]
         name: Option<String>,
         /// How to print it
         #[arg(long, short, value_enum, default_value = "toml")]
@@ -45,14 +45,14 @@ enum Action {
     },
     /// Lists all sites
     List(ControlArgs),
-    /// Deletes a site, and purges all that is cached of it
+    /// Deletes a site and purges its cached objects
     Delete {
         /// The site
         name: String,
-        /// Only when it is of this revision still
+        /// Fail unless the site still has this revision
         #[arg(long, value_name = "REVISION")]
         expect: Option<u64>,
-        /// Do not ask before
+        /// Do not ask for confirmation
         #[arg(long, short)]
         yes: bool,
         #[command(flatten)]
@@ -65,13 +65,13 @@ struct Set {
     /// A TOML or JSON file, - for standard input; or, with KEY=VALUE, a site's name
     #[arg(value_name = "FILE|NAME")]
     what: String,
-    /// Keys of the site to change, others stay; a value is TOML, or else text
+    /// Keys to change; the site's other keys are kept. A value is parsed as TOML, or else taken as text
     #[arg(value_name = "KEY=VALUE")]
     keys: Vec<String>,
-    /// A key of the site to put back to its default; can be repeated
+    /// A key to reset to its default; can be repeated
     #[arg(long, value_name = "KEY")]
     unset: Vec<String>,
-    /// Only when the site is of this revision still; 0: when there is none
+    /// Fail unless the site still has this revision; 0: the site must not exist
     #[arg(long, value_name = "REVISION")]
     expect: Option<u64>,
     #[command(flatten)]
@@ -80,9 +80,9 @@ struct Set {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// As a configuration file has it
+    /// As in a configuration file
     Toml,
-    /// As the control call answers it
+    /// As the control API returns it
     Json,
 }
 

@@ -24,7 +24,7 @@ pub(super) struct StatusArgs {
     /// Print one JSON document
     #[arg(long)]
     json: bool,
-    /// Print again and again, every so often; with --json, one document a line
+    /// Print repeatedly at this interval; with --json, one document per line
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s",
           value_parser = control::timeout)]
     watch: Option<Duration>,

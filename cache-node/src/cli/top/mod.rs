@@ -30,11 +30,11 @@ Keys: q quits, s changes the order of the members, arrows scroll.
 
 Examples:
   shoal top --admin 127.0.0.1:18180
-  shoal status --watch 2s     the same figures where there is no terminal")]
+  shoal status --watch 2s     the same statistics without a terminal")]
 pub(super) struct TopArgs {
     #[command(flatten)]
     whom: AdminArgs,
-    /// Between two looks
+    /// Time between refreshes
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::timeout)]
     interval: Duration,
     /// How long to wait for each member
