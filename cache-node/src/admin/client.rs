@@ -35,12 +35,10 @@ pub enum AskError {
     #[error("it speaks plain HTTP; write http:// in its address")]
     NoTls,
     /// Its certificate is not accepted.
-    #[error(
-        "its certificate {0}; name the file of its authority with --admin-ca or SHOAL_ADMIN_CA"
-    )]
+    #[error("its certificate {0}; give the file of its CA with --admin-ca or SHOAL_ADMIN_CA")]
     Untrusted(&'static str),
     /// The CA for checking certificates cannot be used.
-    #[error("the authority for admin listeners: {0}")]
+    #[error("the CA for admin listeners: {0}")]
     Authority(String),
     /// The response is not HTTP, or too long.
     #[error("not the answer of an admin listener: {0}")]

@@ -32,7 +32,7 @@ async fn fetch<T: DeserializeOwned>(
     let answer = client::get(listener, path, deadline).await;
     let (code, body) = answer.map_err(|error| error.to_string())?;
     if code != StatusCode::OK {
-        return Err(format!("it answers {code}; is that an admin listener of Shoal's?"));
+        return Err(format!("it answers {code}; is that a Shoal admin listener?"));
     }
     serde_json::from_slice(&body).map_err(|error| format!("its status is invalid: {error}"))
 }

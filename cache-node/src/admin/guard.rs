@@ -88,7 +88,7 @@ fn no_endpoint(path: &str, here: &[&Endpoint]) -> ControlError {
     if here.is_empty() {
         return ControlError::not_found(
             format!("no control call at {path}"),
-            "GET /v1/calls lists this member's calls; nodes and super-nodes have others",
+            "GET /v1/calls lists this member's calls; nodes and super-nodes have different calls",
         );
     }
     let message = format!("{path} takes {}", methods(here));
@@ -115,7 +115,7 @@ fn find_caller(tokens: &Tokens, headers: &HeaderMap, verb: Verb) -> Result<Token
     let secret = bearer(headers).ok_or_else(|| {
         let remedy = "send \"Authorization: Bearer TOKEN\"; shoal's commands take it from \
                       --token-file or SHOAL_TOKEN";
-        let message = "the call brings no token";
+        let message = "the call has no token";
         refused(StatusCode::UNAUTHORIZED, Refusal::TokenMissing, message, remedy)
     })?;
     let caller = tokens.caller(secret).ok_or_else(|| {

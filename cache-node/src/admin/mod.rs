@@ -260,7 +260,7 @@ async fn respond(request: &Request<Incoming>, shared: &Shared) -> Response<Full<
             encoded(JSON_TYPE, serde_json::to_vec(&clusters.history(history, state).await))
         }
         path if let Some(file) = page::file(path) => file,
-        _ => plain(StatusCode::NOT_FOUND, "nothing here; / lists what there is\n"),
+        _ => plain(StatusCode::NOT_FOUND, "not found; / lists the available paths\n"),
     }
 }
 

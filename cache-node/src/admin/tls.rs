@@ -85,7 +85,7 @@ impl Trust {
         let connector = TlsConnector::from(Arc::new(config));
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let mut last = AskError::Strange(format!("{host:?} is no host name"));
+        let mut last = AskError::Strange(format!("{host:?} is not a valid host name"));
         for name in member_name.into_iter().chain([host]) {
             let Ok(name) = ServerName::try_from(name.to_owned()) else { continue };
             let stream = TcpStream::connect(address).await;

@@ -49,7 +49,7 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
         args.names.iter().map(|name| format!("  {name}.pem, {name}.key\n")).collect();
     print(&format!(
         "{}:\n  ca.pem, {}\n{}\
-         Copy to each server ca.pem, the secrets, and its own certificate and key. Keep ca.key offline.\n",
+         Give each server ca.pem, the secrets, and its own certificate and key. Keep ca.key offline.\n",
         folder.display(),
         SECRETS.join(", "),
         of_members.concat(),
@@ -70,7 +70,7 @@ fn issue(authority: &Authority, folder: &Path, name: &str) -> Result<(), Failure
         true => Ok(()),
         false => Err(Failure::run(format!(
             "members would refuse the certificate of {name}: {}; use another --dir, so that a new \
-             authority is made",
+             CA is created",
             faults.join("; ")
         ))),
     }

@@ -103,7 +103,7 @@ impl ControlArgs {
         }
         let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
         serde_json::from_value(refusal["error"].clone()).map(Err).map_err(|_| {
-            Failure::run(format!("{shown} answers {code}; is that an admin listener of Shoal's?"))
+            Failure::run(format!("{shown} answers {code}; is that a Shoal admin listener?"))
         })
     }
 
@@ -111,7 +111,8 @@ impl ControlArgs {
         let file = self.token_file.as_deref();
         secrets::bearer(file, TOKEN_VARIABLE, secrets::variable).map_err(|error| {
             let source = if file.is_some() { "--token-file" } else { TOKEN_VARIABLE };
-            let hint = "expected the file with the token; `shoal up` prints where its own is";
+            let hint =
+                "expected the file with the token; `shoal up` prints the path of its token file";
             Failure::usage(format!("{source}: {error}; {hint}"))
         })
     }

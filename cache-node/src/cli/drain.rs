@@ -68,7 +68,7 @@ impl DrainArgs {
             let now = line(&status);
             if clock::since(begun) > self.control.timeout {
                 return Err(Failure::run(format!(
-                    "{now}\nIt goes on; wait for longer with --timeout, or end it with --cancel."
+                    "{now}\nThe drain continues; wait longer with --timeout, or stop it with --cancel."
                 )));
             }
             if now != last {

@@ -182,7 +182,7 @@ pub(super) fn url_fault(url: &str) -> Option<String> {
     let has_host = uri.authority().is_some_and(|authority| !authority.host().is_empty());
     match uri.scheme_str() {
         Some("http" | "https") if !has_host => wrong(&format!("has no host; {WRITE}")),
-        Some("http" | "https") if has_user => wrong("has a user name; leave it out"),
+        Some("http" | "https") if has_user => wrong("has a user name; remove it"),
         Some("http" | "https") => None,
         _ => wrong(&format!("is not an HTTP URL; {WRITE}")),
     }

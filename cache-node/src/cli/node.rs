@@ -152,7 +152,7 @@ async fn follow_reloads(
                 tracing::info!(
                     tokens = count,
                     level = config.log.level,
-                    "log files, tokens, log level and certificates were read again; other keys need a restart"
+                    "log files, tokens, log level and certificates were reloaded; other keys need a restart"
                 );
                 continue;
             }
@@ -160,7 +160,7 @@ async fn follow_reloads(
             Err(lost) => vec![lost.to_string()],
         };
         for fault in faults {
-            tracing::error!(fault, "the configuration was read again; it stays as it was");
+            tracing::error!(fault, "reload failed; the previous configuration stays in effect");
         }
     }
 }
@@ -198,8 +198,8 @@ fn use_otel_variables(
     let (name, endpoint) = ENDPOINTS.iter().find_map(said)?;
     if let Some(protocol) = variable(PROTOCOL).filter(|it| !it.is_empty() && it != "grpc") {
         return Some(format!(
-            "{name} is not used: {PROTOCOL} is {protocol:?}, and spans go by gRPC; name a receiver \
-             of that in {}",
+            "{name} is not used: {PROTOCOL} is {protocol:?}, but spans are exported over gRPC; set a \
+             gRPC collector in {}",
             key.variable
         ));
     }
@@ -216,7 +216,7 @@ fn misspelt_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
         let name = name.into_string().ok().filter(|name| !known.contains(&name.as_str()))?;
         // Without what all have in common, which would make strangers look alike.
         let near = nearest(name.strip_prefix(PREFIX)?, ends.iter().copied())?;
-        Some(format!("the variable {name} means nothing to Shoal; did you mean {PREFIX}{near}?"))
+        Some(format!("unknown variable {name}; did you mean {PREFIX}{near}?"))
     });
     told.collect()
 }
@@ -232,7 +232,7 @@ fn summary(config: &Config) -> String {
     let tls = if matches!(cluster.security, Security::Mutual(_)) {
         "mutual TLS"
     } else {
-        "plain text, unchecked"
+        "plain text, unauthenticated"
     };
     let speaks = if admin.tls.is_some() { "HTTPS" } else { "plain HTTP" };
     let listen = format!("{} (as {})", cluster.listen, config.address(cluster.listen));
@@ -254,9 +254,9 @@ fn summary(config: &Config) -> String {
         found.extend([
             ("  edge listener", cache.edge.listen.to_string()),
             ("  unknown hosts", cache.edge.unknown_host.as_str().to_owned()),
-            ("  store", budget.unwrap_or_else(|| "as the disk has room".to_owned())),
+            ("  store", budget.unwrap_or_else(|| "derived from the free disk space".to_owned())),
             ("  memory", format_size(cache.store.memory_bytes)),
-            ("  sites", list(sites, "none in the file, those of the index alone")),
+            ("  sites", list(sites, "none in the file, only those in the index")),
         ]);
     }
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));

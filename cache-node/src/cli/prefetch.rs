@@ -85,7 +85,7 @@ fn whom(text: &str) -> Result<Value, String> {
         None if text.split(',').all(|name| !name.is_empty()) => {
             Ok(json!({ "nodes": text.split(',').collect::<Vec<_>>() }))
         }
-        _ => Err("expected \"all\", names of nodes with commas between, or \"zone=ZONE\"".into()),
+        _ => Err("expected \"all\", comma-separated node names, or \"zone=ZONE\"".into()),
     }
 }
 
@@ -147,8 +147,8 @@ impl PrefetchArgs {
             }
             if clock::since(moved) >= self.control.timeout {
                 return Err(Failure::run(format!(
-                    "no progress for {:?}: {} of {} fetched so far\nIt goes on; look at it with GET \
-                     {path}, or wait longer with --timeout.",
+                    "no progress for {:?}: {} of {} fetched so far\nThe prefetch continues; \
+                     check it with GET {path}, or wait longer with --timeout.",
                     self.control.timeout, report.done, report.total
                 )));
             }
@@ -183,7 +183,7 @@ fn progress(before: &Report, now: &Report, urls: u64) -> String {
 fn text(sum: &Report) -> String {
     let Report { total, done, failed, bytes, took_ms, .. } = sum;
     let (size, took_s) = (format_size(*bytes), took_ms / 1e3);
-    format!("{done} of {total} got, {failed} failed, {size} in {took_s:.1} s\n")
+    format!("{done} of {total} fetched, {failed} failed, {size} in {took_s:.1} s\n")
 }
 
 fn failures(sum: &Report, failed: u64) -> String {
@@ -191,7 +191,7 @@ fn failures(sum: &Report, failed: u64) -> String {
     let named = shown.map(|of| format!("\n{} on {}: {}", of.url, of.node, of.message));
     let more = match failed.saturating_sub(sum.failures.len().min(SHOWN_MAX) as u64) {
         0 => String::new(),
-        more => format!("\nand {more} more; --json names up to 100 of each call"),
+        more => format!("\nand {more} more; --json lists up to 100 per call"),
     };
     format!("{failed} of {} failed{}{more}", sum.total, named.collect::<String>())
 }
@@ -241,7 +241,7 @@ mod tests {
         let now = Report { failures: Vec::new(), ..report() };
         let bar = progress(&Report::default(), &now, 12);
         assert!(bar.ends_with("[###############---------------] 6/12, 2 failed, 3 MiB"), "{bar:?}");
-        assert_eq!(text(&report()), "4 of 6 got, 2 failed, 3 MiB in 1.5 s\n");
+        assert_eq!(text(&report()), "4 of 6 fetched, 2 failed, 3 MiB in 1.5 s\n");
         let told = failures(&report(), 5);
         assert!(
             told.contains("http://d/1 on node-1: the origin answers 404\nand 3 more"),

@@ -66,7 +66,7 @@ struct Wish {
 /// Purges and reports.
 pub(super) fn run(args: &PurgeArgs) -> Result<(), Failure> {
     if let Some(site) = args.whole_site().filter(|_| !args.yes) {
-        confirm(&format!("Purge everything of site {site:?}?"), "nothing was purged")?;
+        confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
     }
     let list = args.list()?;
     list.check(fault)?;
@@ -162,12 +162,12 @@ fn calls(wishes: &[Wish]) -> Vec<&[Wish]> {
 fn broken_off(failure: &Failure, list: &UrlList, (done, wishes): (usize, &[Wish])) -> Failure {
     let how = match wishes.get(done) {
         Some(Wish { line: Some(line), .. }) if list.place.starts_with("standard") => {
-            format!("Go on from line {line} of standard input.")
+            format!("Resume from line {line} of standard input.")
         }
         Some(Wish { line: Some(line), .. }) => {
-            format!("Go on with: tail -n +{line} {:?} | shoal purge --file -", list.place)
+            format!("Resume with: tail -n +{line} {:?} | shoal purge --file -", list.place)
         }
-        Some(next) => format!("Go on from {:?}.", next.target),
+        Some(next) => format!("Resume from {:?}.", next.target),
         None => String::new(),
     };
     let text = failure.text();
@@ -180,7 +180,7 @@ fn fault(url: &str) -> Option<String> {
         let under = url.strip_suffix('*')?.trim_end_matches('*');
         let under = under.split(['?', '#']).next().unwrap_or(under);
         Some(format!(
-            "{url:?} ends in an asterisk, which stands for itself in a URL; to purge everything under \
+            "{url:?} ends in an asterisk, which is not a wildcard in a URL; to purge everything under \
              it, use --prefix {under}; if the URL has an asterisk, write %2A"
         ))
     })
@@ -267,7 +267,7 @@ mod tests {
         assert_eq!(calls(&long).len(), 2);
         let list = UrlList { place: "urls.txt".into(), entries: Vec::new() };
         let told = broken_off(&Failure::run("no leader"), &list, (250, &wishes)).text();
-        let expected = "no leader\nStopped after 250 of 501 purges. Go on with: \
+        let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
         assert_eq!(told, expected);
     }

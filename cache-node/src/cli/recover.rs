@@ -95,9 +95,9 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
         let document = RecoveredDocument { recovered: true, position, generation };
         print_as(args.json, &document, || {
             format!(
-                "recovered: the log goes on at position {position}, as generation {generation}\n\n\
+                "recovered: the log continues at position {position}, as generation {generation}\n\n\
                  Start the super-node of {} now. New super-nodes join it with empty data directories.\n\
-                 Purge again what was purged last.\n",
+                 Repeat the most recent purges.\n",
                 args.data_dir.display()
             )
         })
@@ -140,7 +140,7 @@ fn prospect(found: &Prospect, args: &RecoverArgs) -> String {
     ];
     let facts = facts(("survivor", name), &about);
     let columns: &[Column<'_, Dropped>] = &[
-        ("dropped for ever", &|other| other.name.clone()),
+        ("removed permanently", &|other| other.name.clone()),
         ("id", &|other| other.node_id.to_string()),
         ("vote", &|other| if other.voter { "voter" } else { "learner" }.to_owned()),
         ("address", &|other| other.cluster_address.clone()),
@@ -150,13 +150,13 @@ fn prospect(found: &Prospect, args: &RecoverArgs) -> String {
     let dir = args.data_dir.display();
     format!(
         "{facts}\n{lost}\n\
-         This makes {name} the whole tier. Nothing has been changed yet.\n\n\
+         This makes {name} the only super-node. Nothing has been changed yet.\n\n\
          What may be lost: every write that was acknowledged after position {last}, and so is not\n\
-         in this log. Purges may be among them: purge again what was purged last.\n\n\
-         Do it only when {names} will not be back. If they run, or come\n\
-         back and reach one another but not {name}, they go on as a second cluster\n\
-         until they meet {name}: stop them, and empty their data directories, first.\n\n\
-         To do it:\n\n  shoal recover --data-dir {dir} --confirm {token}\n",
+         in this log. Purges may be among them: repeat the most recent purges.\n\n\
+         Recover only if {names} will not return. If they are running, or\n\
+         return and reach each other but not {name}, they form a second cluster\n\
+         until they reach {name}. Stop them and empty their data directories first.\n\n\
+         To recover:\n\n  shoal recover --data-dir {dir} --confirm {token}\n",
         last = last.1,
         names = names.join(" and "),
     )
@@ -194,7 +194,7 @@ mod tests {
             "super-0",
             "position 812, term 4",
             "acknowledged after position 812",
-            "super-1 and super-2 will not be back",
+            "super-1 and super-2 will not return",
             "second cluster",
             "Purges may be among them",
             "shoal recover --data-dir /data/s --confirm recover-super-0-1a2b3c4d",

@@ -83,7 +83,7 @@ fn text(report: &Report) -> String {
     ];
     let Report { position, took_ms, super_nodes, .. } = report;
     let table = table(super_nodes, columns);
-    format!("{table}\nas of position {position}, {took_ms:.0} ms in all\n")
+    format!("{table}\nas of position {position}, {took_ms:.0} ms in total\n")
 }
 
 fn remedy(report: &Report) -> String {
@@ -103,7 +103,7 @@ fn remedy(report: &Report) -> String {
         lines.push(format!("no answer from {silent}; look at its log and try again"));
     }
     if report.super_nodes.is_empty() {
-        lines.push("no super-node was there to be asked; look at `shoal status`".into());
+        lines.push("no super-node was available to query; check `shoal status`".into());
     }
     lines.join("\n")
 }
@@ -141,7 +141,7 @@ s1          abababababababab  cdcdcdcdcdcdcdcd     1200  same       15 ms
 s2          abababababababab  cececececececece     1200  DIFFERENT  15 ms
 s3          -                 -                       -  no answer      -
 
-as of position 812, 32 ms in all
+as of position 812, 32 ms in total
 ";
         assert_eq!(text(&report()), expected);
     }

@@ -101,7 +101,7 @@ impl Taker<'_> {
         let listen = self.listener("cluster.listen")?;
         if listen.ip().is_unspecified() {
             let why = format!(
-                "{EXPECTED}, since cluster.listen is {listen}, which is no address to call"
+                "{EXPECTED}, since cluster.listen is {listen}, which other members cannot connect to"
             );
             self.missing(KEY, &why);
         }
@@ -168,7 +168,7 @@ impl Taker<'_> {
         let alone = role.is_some_and(ConfiguredRole::founds) && bootstrap != Some(false);
         let written = self.settings.get(KEY).map(|setting| setting.value.to_string());
         if !alone && matches!(written.as_deref(), None | Some("" | "[]")) {
-            self.missing(KEY, "at least one super-node to find the cluster by");
+            self.missing(KEY, "at least one super-node, to find the cluster");
         }
         found
     }
@@ -207,7 +207,7 @@ impl Taker<'_> {
                 let [ca, cert, key] = self.files(KEYS)?;
                 match Security::from_files(&TlsFiles { ca, cert, key }) {
                     Ok(security) => return Some(security),
-                    Err(error) => self.fault(error.key, &format!("is of no use: {error}")),
+                    Err(error) => self.fault(error.key, &format!("cannot be used: {error}")),
                 }
             }
         }
@@ -238,7 +238,7 @@ impl Taker<'_> {
     fn refuse_flags_of_nodes(&mut self) {
         for path in self.settings.flags() {
             if path.starts_with("edge.") || path.starts_with("store.") {
-                self.fault(path, "has no use here: node.role is \"super\"; leave the flag out");
+                self.fault(path, "does not apply: node.role is \"super\"; omit the flag");
             }
         }
     }

@@ -95,7 +95,7 @@ fn alone(key: &str, value: &Value) -> Option<Fault> {
     if key.ends_with("_headers") {
         // Some are credentials for the origin.
         let remedy = expected(&error).unwrap_or_else(|| HEADERS_FORM.to_owned());
-        return Some(Fault::new(&path, "of a wrong form", remedy));
+        return Some(Fault::new(&path, "malformed", remedy));
     }
     let (table, own) = path.rsplit_once('.').unwrap_or(("", &path));
     let table = if table.is_empty() { String::new() } else { format!("{table}.") };
@@ -282,7 +282,7 @@ mod tests {
                 "response_headers",
                 json!({ "set": { "a/b~c": 3 } }),
                 "response_headers.set.a/b~c",
-                "of a wrong form",
+                "malformed",
                 "expected",
             ),
         ] {

@@ -78,8 +78,8 @@ pub struct ConfigErrors(pub Vec<String>);
 impl fmt::Display for ConfigErrors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0.len() {
-            1 => writeln!(f, "the configuration has a fault:")?,
-            count => writeln!(f, "the configuration has {count} faults:")?,
+            1 => writeln!(f, "the configuration has an error:")?,
+            count => writeln!(f, "the configuration has {count} errors:")?,
         }
         for problem in self.0.iter().take(PROBLEMS_SHOWN_MAX) {
             writeln!(f, "  {problem}")?;

@@ -79,7 +79,7 @@ pub(super) fn read_one<T: DeserializeOwned>(
         let Some((path, value)) = take_key_at(&mut table, at) else {
             // A key that is missing because it was refused above is no second fault.
             if !definition::quoted(message).next().is_some_and(|key| refused.contains(key)) {
-                let of_type = |expected| format!("has an entry of a wrong type; {expected}");
+                let of_type = |expected| format!("has an entry of the wrong type; {expected}");
                 let what = expected(message).map_or_else(|| message.to_owned(), of_type);
                 document.report(at, list, what);
             }
@@ -137,7 +137,7 @@ fn explain(list: &str, path: &[String], shown: &str, message: &str) -> String {
     // Tokens, and headers for origins, are secrets.
     let is_secret = list == TOKENS || path.iter().any(|key| key.ends_with("_headers"));
     match (expected(message), is_secret) {
-        (Some(expected), true) => format!("is of a wrong type; {expected}"),
+        (Some(expected), true) => format!("has the wrong type; {expected}"),
         (Some(expected), false) => format!("is {shown:?}; {expected}"),
         (None, true) if list == TOKENS => {
             "is invalid; a token has `name`, `scopes`, and `sha256` or `file`".to_owned()

@@ -388,7 +388,7 @@ fn super_nodes_have_no_cache_and_may_be_alone() {
     assert!(node.faults()[0].contains("super-nodes found clusters"), "{:?}", node.faults());
     let misled = [founder[0], ("edge.listen", "127.0.0.1:1", Layer::Flag)];
     let faults = Written::new().load(&misled).unwrap_err();
-    assert!(faults[0].starts_with("--edge-listen has no use here"), "{faults:?}");
+    assert!(faults[0].starts_with("--edge-listen does not apply"), "{faults:?}");
 }
 
 #[test]
@@ -443,7 +443,10 @@ fn tokens_are_hashes_with_scopes() {
 fn faults_of_tokens_are_told_without_their_secrets() {
     let table = [
         ("name = \"a\"\nscopes = [\"*\"]", "\"a\" has neither sha256 and file"),
-        ("name = \"a\"\nsha256 = \"s3cret\"\nscopes = [\"*\"]", "admin.tokens.sha256 is no hash"),
+        (
+            "name = \"a\"\nsha256 = \"s3cret\"\nscopes = [\"*\"]",
+            "admin.tokens.sha256 is not a hash",
+        ),
         ("name = \"a\"\nfile = \"none\"\nscopes = [\"*\"]", "a readable file"),
         ("name = \"a\"\nfile = \"shoal.toml\"\nscopes = [\"*\"]", "one word of 32 to 512 bytes"),
         ("name = \"a\"\nfiel = \"x\"\nscopes = [\"*\"]", "did you mean admin.tokens.file?"),
@@ -464,7 +467,7 @@ fn faults_of_tokens_are_told_without_their_secrets() {
     let twice = of("read");
     let table =
         format!("[[admin.tokens]]\nname = \"a\"\nsha256 = \"{hash}\"\nscopes = []\n[[site]]");
-    assert!(twice.with("[[site]]", &table).faults()[0].contains("a name of its own"));
+    assert!(twice.with("[[site]]", &table).faults()[0].contains("a unique name"));
 }
 
 proptest::proptest! {

@@ -45,7 +45,7 @@ pub(super) fn read(document: &mut Document<'_>, folder: &Path) -> Tokens {
         let source = |key: &str| document.source(at, &format!("{TOKENS}.{key}"));
         let token = match names.insert(written.name.clone()) {
             true => check(written, folder, &source),
-            false => Err(source("name").wrong(&written.name, "a name of its own")),
+            false => Err(source("name").wrong(&written.name, "a unique name")),
         };
         match token {
             Ok(token) => tokens.push(token),
@@ -67,7 +67,7 @@ fn check(
     let secret = match (sha256, file) {
         (Some(hash), None) => SecretHash::from_hex(&hash).ok_or_else(|| {
             // Not shown: it may be the secret itself.
-            let what = "is no hash; expected 64 hexadecimal digits, as of \
+            let what = "is not a hash; expected 64 hexadecimal digits, as printed by \
                         `printf %s \"$TOKEN\" | sha256sum`";
             format!("{} {what}", source("sha256"))
         })?,
@@ -107,7 +107,7 @@ fn from_file(path: &Path, source: &Source) -> Result<SecretHash, String> {
         }
         _ => Err(wrong(format!(
             "a file with one word of {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, such as \
-             `openssl rand -hex 32` makes"
+             the output of `openssl rand -hex 32`"
         ))),
     }
 }

@@ -17,7 +17,7 @@ const PATH_BYTES_MAX: usize = 256;
 
 /// What a member's name looks like.
 pub(crate) const NAME_EXPECTED: &str =
-    "1 to 63 lower-case letters, digits or '-', such as \"node-0\" (it stands in certificates)";
+    "1 to 63 lower-case letters, digits or '-', such as \"node-0\" (it is used in certificates)";
 
 /// Whether a member can have this name.
 pub(crate) fn is_member_name(text: &str) -> bool {

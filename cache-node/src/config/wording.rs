@@ -9,7 +9,7 @@ const TYPES: [(&str, &str); 8] = [
     ("a sequence", "a list such as [\"a\", \"b\"]"),
     ("a map", "a table with keys"),
     ("f64", "a number"),
-    ("string or map", "one of its words in quotes"),
+    ("string or map", "one of the allowed values, in quotes"),
     ("path string", "a path in quotes"),
 ];
 
@@ -17,7 +17,7 @@ const TYPES: [(&str, &str); 8] = [
 /// something else. The value itself is left out: it may be a secret.
 pub(crate) fn expected(message: &str) -> Option<String> {
     if message.starts_with("wanted string or table") {
-        return Some("expected one of its words in quotes".to_owned());
+        return Some("expected one of the allowed values, in quotes".to_owned());
     }
     let (_, choices) = match message.strip_prefix("unknown variant ") {
         Some(rest) => rest.split_once(", expected ")?,
@@ -43,7 +43,7 @@ fn type_in_words(name: &str) -> &str {
         Some((_, words)) => words,
         None if is_number(name) => "a whole number",
         None if name.starts_with("struct ") => "a table with keys",
-        None if name.starts_with("enum ") => "one of its words in quotes",
+        None if name.starts_with("enum ") => "one of the allowed values, in quotes",
         None => name,
     }
 }
@@ -74,7 +74,7 @@ mod tests {
             ("connect_timeout_ms", json!("3 parsecs"), "milliseconds such as 3000"),
             ("set_cookie", json!("Strip"), "one of \"pass\", \"strip\", \"store\""),
             ("access", json!("all"), "\"shared\" or \"origin\""),
-            ("set_cookie", json!(3), "one of its words"),
+            ("set_cookie", json!(3), "one of the allowed values"),
         ] {
             let told = message(key, value.clone());
             assert!(told.contains(words), "{key} = {value}: {told}");

@@ -65,7 +65,9 @@ fn a_valid_configuration_is_told_and_nothing_is_made() {
     let folder = Folder::new();
     let Done { code, output, errors } = folder.check(&[], &[]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
-    for fact in ["from-file", "plain text", "127.0.0.1:7500", "docs", "as the disk has room"] {
+    for fact in
+        ["from-file", "plain text", "127.0.0.1:7500", "docs", "derived from the free disk space"]
+    {
         assert!(output.contains(fact), "{fact} is not in:\n{output}");
     }
     assert_eq!(fs::read_dir(folder.0.path()).unwrap().count(), 2);

@@ -246,7 +246,7 @@ fn without_a_token_that_allows_it_nothing_is_purged() {
     let (limited, reader) = (secret("limited"), secret("reader"));
     let under = url("/b/");
     let refused: [(&str, &[&str], &str); 8] = [
-        ("", &[&inside], "brings no token"),
+        ("", &[&inside], "call has no token"),
         ("", &[&inside], "SHOAL_TOKEN"),
         ("wrong", &[&inside], "does not know the token"),
         (&reader, &[&inside], "\"reader\" has no scope \"purge\""),

@@ -274,7 +274,9 @@ fn a_running_node_keeps_what_it_has_and_shows_nothing() {
             hang_up(node.pid());
             let name = path.file_name().unwrap().to_str().unwrap();
             until(&format!("{name}, {how}, is reported"), LOOK_DEADLINE, || {
-                node.log()[before..].contains("it stays as it was").then_some(())
+                node.log()[before..]
+                    .contains("previous configuration stays in effect")
+                    .then_some(())
             });
             shows_nothing(&cluster, &node, &parts, &format!("{name}, {how}"));
         }

@@ -57,7 +57,7 @@ fn sighup_takes_in_logs_tokens_and_the_log_level() {
     });
     hang_up(node.pid());
     until("the log goes on in a new file", SOON, || {
-        read(&log).contains("were read again").then_some(())
+        read(&log).contains("were reloaded").then_some(())
     });
     assert!(!node.has_ended());
     cluster.edge(0).get("/o/100/after").unwrap();
@@ -91,7 +91,7 @@ fn sighup_to_a_local_cluster_rotates_its_logs() {
     hang_up(cluster.pids()[0]);
     for log in logs {
         until("a member logs to a new file", SOON, || {
-            read(&log).contains("were read again").then_some(())
+            read(&log).contains("were reloaded").then_some(())
         });
     }
     assert_eq!(cluster.edge(0).get("/o/100/a").unwrap().head.status, 200);

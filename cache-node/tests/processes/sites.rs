@@ -211,7 +211,7 @@ fn what_is_wrong_is_refused_before_anything_happens() {
 
     let mut nobody = shoal(&["site", "delete", name, "--admin", cluster.admin_url("node-0")]);
     let nobody = run(nobody.env_remove("SHOAL_TOKEN"));
-    assert!(nobody.errors.contains("brings no token"), "{}", nobody.errors);
+    assert!(nobody.errors.contains("call has no token"), "{}", nobody.errors);
     assert_eq!(json(&cluster, "node-0", &["list"]), before);
     assert!(cluster.stop().success());
 }

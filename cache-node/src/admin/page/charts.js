@@ -38,7 +38,7 @@ export function chart(place, times, series, { stacked, format, base, least = 0 }
   const y = (value) => (TOP + (HEIGHT - BOTTOM - TOP) * (1 - value / top)).toFixed(1);
   const latest = series.map((one) => (count ? format(one.values.at(-1)) : "–"));
   const said = series.map((one, at) => `${one.label} ${latest[at]}`).join(", ");
-  const label = most > 0 ? `now: ${said}` : "nothing in this time";
+  const label = most > 0 ? `now: ${said}` : "no data in this period";
   const svg = shape("svg", { viewBox: `0 0 ${width} ${HEIGHT}`, role: "img", "aria-label": label });
   for (const part of most > 0 ? [0, 0.5, 1] : [0]) {
     const level = y(top * part);

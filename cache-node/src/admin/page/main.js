@@ -54,9 +54,9 @@ function showTiles(report, now) {
     tile("Offload, last minute", offload(lately("response_bytes"), lately("origin_bytes")),
       `${offload(totals.response_bytes, totals.origin_bytes)} since the start`),
     tile("First byte, last minute", time(percentile(waits, 0.5)), `p99 ${time(percentile(waits, 0.99))}`),
-    tile("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in all`),
-    tile("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in all`),
-    tile("From origins", flow(total.origin_bytes), `${bytes(totals.origin_bytes)} in all`),
+    tile("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in total`),
+    tile("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in total`),
+    tile("From origins", flow(total.origin_bytes), `${bytes(totals.origin_bytes)} in total`),
     tile("Cached", bytes(totals.cached_bytes), budget ? `${percent(totals.cached_bytes, budget)} of ${bytes(budget)}` : "no nodes"));
   const edge = members.find((member) => member.edge_address && member.state === "up");
   byId("first").hidden = !edge || sum(Object.values(totals.hits)) > 0;
@@ -154,7 +154,7 @@ async function ask() {
     document.querySelector("main").classList.remove("old");
   } catch {
     if (paused) return;
-    const since = answeredAt ? `since ${new Date(answeredAt).toLocaleTimeString()}: figures are of then` : "yet";
+    const since = answeredAt ? `since ${new Date(answeredAt).toLocaleTimeString()}: figures are stale` : "yet";
     say(connection, `this member has not answered ${since}`, "state bad");
     document.querySelector("main").classList.add("old");
   }

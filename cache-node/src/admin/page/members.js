@@ -58,14 +58,14 @@ export function troubles(report) {
     if (members.length) found.push([kind, `${names(members)} ${members.length > 1 ? "are" : "is"} ${what}`]);
   };
   if (!voters.length) {
-    found.push(["bad", "No super-node is known yet. Nodes go on by themselves; purges wait"]);
+    found.push(["bad", "No super-node is known yet. Nodes keep serving on their own; purges wait"]);
   } else if (up <= voters.length / 2) {
     found.push(["bad", `The tier is lost: ${up} of ${voters.length} voters up. `
-      + "Nodes go on by themselves; purges wait"]);
+      + "Nodes keep serving on their own; purges wait"]);
   }
   const of = (word) => report.members.filter((member) => state(member)[0] === word);
   tell("bad", of("down"), "down");
-  tell("warn", of("silent"), "silent: in the view, but without an answer to this member");
+  tell("warn", of("silent"), "silent: in the view, but not responding to this member");
   tell("warn", report.members.filter((member) => member.drain?.stalled), "draining, and stalled");
   tell("info", of("draining"), "draining");
   tell("info", of("joining"), "joining");
@@ -131,6 +131,6 @@ export function showNodes(place, report, now, order) {
       number(own && flow(own.peer_bytes_in)), number(own && flow(own.peer_bytes_out)),
       ...last(member));
   });
-  const none = tag("tr", {}, tag("td", { colspan: 11, class: "soft" }, "no nodes: nobody can ask for anything"));
+  const none = tag("tr", {}, tag("td", { colspan: 11, class: "soft" }, "no nodes: requests cannot be served"));
   fill(place, ...(rows.length ? rows : [none]));
 }

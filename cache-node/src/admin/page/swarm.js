@@ -39,7 +39,7 @@ async function follow(url, token, state, place) {
   running += 1;
   const mine = running;
   const say = (text, kind = "") => { state.className = kind; fill(state, text); };
-  say("asking …");
+  say("loading …");
   const headers = { "content-type": "application/json" };
   if (token) headers.authorization = `Bearer ${token}`;
   while (mine === running) {
@@ -64,8 +64,8 @@ function draw(state, place) {
   const size = told.chunks ? `${whole(told.chunks)} chunks` : "length not known yet";
   state.className = part.length ? "" : "warn";
   fill(state, part.length
-    ? `${size}; ${full} of ${told.members.length} nodes have all of it, ${part.length - full} a part`
-    : "nobody has any of it");
+    ? `${size}; ${full} of ${told.members.length} nodes have all of it, ${part.length - full} part of it`
+    : "no node has any chunk of it");
   if (!part.length) return place.replaceChildren();
   const links = part.flatMap((member) =>
     member.from.map((source) => ({ to: member.name, from: source.name, chunks: source.chunks })));
@@ -96,7 +96,7 @@ function strips(part) {
 }
 
 const hint = () => tag("p", { class: "soft" },
-  "Lines are wide where they leave the sender. Choose a node to see what it sent and got.");
+  "Lines are wide where they leave the sender. Choose a node to see what it sent and received.");
 
 /** Who sent to whom: each line is wide at the sender, and the wider, the more it sent. */
 function ring(links) {
@@ -108,7 +108,7 @@ function ring(links) {
   const turn = (name) => (2 * Math.PI * names.indexOf(name)) / names.length - Math.PI / 2;
   const at = (angle, far) => [middle + far * Math.cos(angle), middle + far * Math.sin(angle)].map((one) => one.toFixed(1));
   const most = Math.max(...links.map((link) => link.chunks));
-  const label = `who sent to whom, among ${names.length}; the list below has the same`;
+  const label = `transfers among ${names.length} participants; the list below has the same data`;
   const svg = shape("svg", { viewBox: `0 0 ${RING} ${RING}`, role: "img", "aria-label": label });
   const touched = new Set([chosen]);
   for (const link of [...links].sort((a, b) => a.chunks - b.chunks)) {
@@ -155,7 +155,7 @@ function dot(name, { angle, at, radius, far, upright }) {
 function list(links) {
   const near = links.filter((link) => !chosen || link.from === chosen || link.to === chosen);
   near.sort((a, b) => b.chunks - a.chunks);
-  const title = chosen ? `What ${chosen} sent and got` : "Who sent to whom";
+  const title = chosen ? `What ${chosen} sent and received` : "Who sent to whom";
   return tag("details", {}, tag("summary", {}, title),
     tag("ul", {}, ...near.map((link) => tag("li", {}, `${link.from} → ${link.to}: ${whole(link.chunks)} chunks`))));
 }

@@ -111,7 +111,7 @@ pub(super) fn resolve<'a>(
                 )
             });
             let all: String = each.collect();
-            Err(Failure::usage(format!("{text:?} may be any of these; give the id:{all}")))
+            Err(Failure::usage(format!("{text:?} is ambiguous; give one of these ids:{all}")))
         }
     }
 }
@@ -178,7 +178,7 @@ mod tests {
             several.contains("8f00000000000001") && several.contains("(learner, up)"),
             "{several}"
         );
-        assert!(told("8f000000").contains("give the id"));
+        assert!(told("8f000000").contains("give one of these ids"));
         assert!(told("supper-0").contains("did you mean \"super-0\"?"));
         assert!(told("somebody").contains("the tier has super-0, super-1"));
         assert!(told("node-0").contains("is a node"));

@@ -15,7 +15,7 @@ pub(super) fn text(document: &MembersDocument, colours: bool) -> String {
         of("node"),
     );
     if *joint {
-        head.push_str("a change of the voters is half-way\n");
+        head.push_str("a change of the voters is in progress\n");
     }
     if *generation > 0 {
         head.push_str(&format!("recovered from the loss of a majority: {generation} times\n"));
@@ -29,7 +29,10 @@ pub(super) fn text(document: &MembersDocument, colours: bool) -> String {
     }
     if !document.removed.is_empty() {
         let count = document.removed.len();
-        text.push_str(&format!("\n{count} removed for ever, the last {}\n", document.removed[0]));
+        text.push_str(&format!(
+            "\n{count} removed permanently, most recently {}\n",
+            document.removed[0]
+        ));
     }
     text
 }
@@ -93,7 +96,7 @@ s0    00a1  voter               up     *         0        -  h:1
 s1    00a1  learner, held back  down            12  7 s ago  h:1
 n0    00a1  node                up               -        -  h:1
 
-1 removed for ever, the last 00bb
+1 removed permanently, most recently 00bb
 ";
         assert_eq!(text(&document, false), expected);
         let coloured = text(&document, true);

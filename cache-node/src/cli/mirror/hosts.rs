@@ -170,7 +170,7 @@ fn remove(folder: &Path) -> Result<(), String> {
 
 fn refused(registry: &str, found: &Path) -> String {
     format!(
-        "{} was not written by this pool, and stays as it is: remove it, or take {registry} out of \
+        "{} was not written by this pool, and is left unchanged: remove it, or remove {registry} from \
          registryMirror.registries",
         found.display()
     )
@@ -269,7 +269,7 @@ mod tests {
                 assert_eq!(refused.len(), 1, "{file}: {refused:?}");
                 let named = refused[0].contains(&*path.parent().unwrap().to_string_lossy());
                 assert!(
-                    named && refused[0].contains(&format!("take {registry} out")),
+                    named && refused[0].contains(&format!("remove {registry} from")),
                     "{refused:?}"
                 );
                 assert_eq!(fs::read_to_string(&path).unwrap(), text, "{file}");

@@ -83,14 +83,14 @@ impl Report {
         let table =
             if purges.len() <= ROWS_MAX { table(purges, columns) + "\n" } else { String::new() };
         let done = purges.len() - failed;
-        let sum = format!("{done} purged, {failed} failed, {took_ms:.1} ms in all\n");
+        let sum = format!("{done} purged, {failed} failed, {took_ms:.1} ms in total\n");
         // A purge of a URL without an object has no effect, which its caller may not expect.
         let absent = purges.iter().filter(|purged| purged.found == Some(false));
         let absent = match name(absent.map(|purged| format!("\n  {}", purged.target)), "\n  ") {
             named if named.is_empty() => named,
             named => format!(
-                "\nNo node had an object for:{named}\nA URL is purged as clients ask for it, with its \
-                 query; --prefix covers everything under one.\n"
+                "\nNo node had an object for:{named}\nGive the URL as clients request it, with its \
+                 query; --prefix covers everything under a URL.\n"
             ),
         };
         table + &sum + &absent
@@ -111,7 +111,7 @@ fn name(mut lines: impl Iterator<Item = String>, before: &str) -> String {
     let named: String = lines.by_ref().take(NAMED_MAX).collect();
     match lines.count() {
         0 => named,
-        more => format!("{named}{before}and {more} more; --json names all"),
+        more => format!("{named}{before}and {more} more; --json lists all"),
     }
 }
 
@@ -150,7 +150,7 @@ purged      by   site  position  nodes  expired    took
 http://d/a  url  docs        12      3        0  4.2 ms
 http://d/b  url  docs         -      -        -  9.5 ms
 
-1 purged, 1 failed, 9.8 ms in all
+1 purged, 1 failed, 9.8 ms in total
 ";
         assert_eq!(report().text(), expected);
     }
@@ -160,7 +160,7 @@ http://d/b  url  docs         -      -        -  9.5 ms
         let mut report = report();
         report.purges[0].found = Some(false);
         let told = report.text();
-        assert!(told.contains("No node had an object for:\n  http://d/a\nA URL is"), "{told}");
+        assert!(told.contains("No node had an object for:\n  http://d/a\nGive the URL"), "{told}");
         report.purges = vec![report.purges[0].clone(); NAMED_MAX + 5];
         assert!(report.text().contains("  and 5 more;"));
     }

@@ -147,8 +147,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
             }
             Action::Delete { name, expect, yes, control } => {
                 if !yes {
-                    let question =
-                        format!("Delete site {name:?}, and purge all that is cached of it?");
+                    let question = format!("Delete site {name:?}, and purge its cached objects?");
                     confirm(&question, "nothing was deleted")?;
                 }
                 let expect = expect.map(|expect| expect.to_string());

@@ -54,7 +54,7 @@ pub(super) fn changes(report: &Report) -> String {
         ));
         if !site.waiting_for.is_empty() {
             text.push_str(&format!(
-                "not yet applied, as far as is known, on {}; look at `shoal status`\n",
+                "not yet confirmed on {}; check `shoal status`\n",
                 site.waiting_for.join(", ")
             ));
         }

@@ -43,10 +43,10 @@ fn read(text: &str) -> Result<Vec<(String, Value)>, String> {
         // A configuration file, or the answer to `list --json`; what else it says is not looked at.
         Value::Object(mut keys) => match keys.remove("site").or_else(|| keys.remove("sites")) {
             Some(Value::Array(sites)) => sites,
-            Some(_) => return Err("\"site\" is no list; write [[site]]".to_owned()),
+            Some(_) => return Err("\"site\" is not a list; write [[site]]".to_owned()),
             None => vec![Value::Object(keys)],
         },
-        _ => return Err("no site; write an object or a table".to_owned()),
+        _ => return Err("not a site; write an object or a table".to_owned()),
     };
     if found.is_empty() {
         return Err("no site in it".to_owned());
@@ -63,7 +63,7 @@ fn is_json(text: &str) -> bool {
 
 fn named(site: Value) -> Result<(String, Value), String> {
     let Value::Object(keys) = site else {
-        return Err("a site that is no table; write [[site]]".to_owned());
+        return Err("a site that is not a table; write [[site]]".to_owned());
     };
     let mut keys = without_answered(keys);
     let Some(Value::String(name)) = keys.remove("name") else {

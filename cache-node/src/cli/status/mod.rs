@@ -84,7 +84,7 @@ pub(super) fn unreachable(address: &str, why: &str) -> Failure {
     Failure::run(format!(
         "no status from {}: {why}\n\
          Give the admin address of a running member with --admin or SHOAL_ADMIN;\n\
-         `shoal up` prints its members' (http://127.0.0.1:18180 is its node-0's by default).",
+         `shoal up` prints these addresses (by default http://127.0.0.1:18180 for node-0).",
         url(address)
     ))
 }

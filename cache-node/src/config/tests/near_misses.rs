@@ -12,7 +12,7 @@ fn a_wrong_value_in_a_site_is_named_by_its_whole_path() {
             "ttl = { default = 5 }",
             "site.ttl.default is an unknown key; did you mean site.ttl.default_s?",
         ),
-        ("set_cookie = 3", "site.set_cookie is \"3\"; expected one of its words"),
+        ("set_cookie = 3", "site.set_cookie is \"3\"; expected one of the allowed values"),
         (
             "path = [{ prefix = \"/a\", bypass = \"no\" }]",
             "site.path.bypass is \"no\"; expected true",

@@ -25,8 +25,8 @@ missing {{ end -}}
 {{- end -}}
 
 {{/* Earlier charts had the CRDs among their templates. Helm deletes objects that an upgrade no longer has,
-unless an annotation forbids it, and deleting a CRD deletes all objects of its kind: (list $
-DEFINITION). */}}
+unless an annotation forbids it, and deleting a CRD deletes all objects of its kind:
+(list $ DEFINITION). */}}
 {{- define "shoal.kept" -}}
 {{- $release := (index . 0).Release -}}
 {{- $metadata := (index . 1).metadata -}}
