@@ -1,9 +1,9 @@
 # Written by deploy/manifests/render.sh from deploy/helm/shoal: change that.
 ---
-# Every machine's pods reach the node of their own machine by this service, and clients outside of the
-# machines by a machine's address and port: neither ever goes to another machine. What pods and
-# programs of a machine send to a machine's address and port, kube-proxy gives to any node: they are to
-# use the service.
+# This Service routes each pod to the Shoal node on the same Kubernetes node. External clients use a
+# Kubernetes node's address and port. Neither is ever routed to another Kubernetes node. Pods and programs
+# on a Kubernetes node must use the Service: if they use a Kubernetes node's address and port, kube-proxy
+# may route them to any Shoal node.
 apiVersion: v1
 kind: Service
 metadata:

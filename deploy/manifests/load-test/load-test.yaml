@@ -23,8 +23,8 @@ spec:
 
 
 ---
-# The origin: every byte of its objects follows from seed, path and offset, so that each can be
-# verified where it arrives.
+# The origin derives every byte of its objects from seed, path and offset, so the client can verify every
+# byte.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -96,8 +96,8 @@ metadata:
     app.kubernetes.io/instance: shoal
     app.kubernetes.io/component: load-test
 spec:
-  # A threshold that was missed is a result. What is tried again, after 10 s, 20 s, 40 s and so on,
-  # is a run that could not begin because the cluster is not there yet.
+  # A missed threshold is a result and is not retried. Only a run that could not start, because the
+  # cluster is not ready yet, is retried: after 10 s, 20 s, 40 s and so on.
   backoffLimit: 6
   podFailurePolicy:
     rules:
@@ -123,7 +123,8 @@ spec:
         fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
-      # One object comes through the cluster before the load begins: nodes are ready and know the site.
+      # Fetches one object through the cluster before the load starts: nodes are then ready and know the
+      # site.
       initContainers:
         - name: ready
           image: shoal-loadtest:0.1.0

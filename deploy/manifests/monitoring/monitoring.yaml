@@ -23,7 +23,7 @@ spec:
 
 
 ---
-# Members by their own names: dashboards tell them apart by `pod`, clusters by `cluster`.
+# Scrapes each member under its own name: dashboards identify members by `pod` and clusters by `cluster`.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

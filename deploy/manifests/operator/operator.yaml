@@ -29,7 +29,7 @@ rules:
   - apiGroups: [shoal.dev]
     resources: [cacheclusters, cachepools, cachesites, cachepurges, cacheprefetches, cachemembers]
     verbs: [get, list, watch]
-  # A run that is over may be deleted.
+  # The operator may delete finished purges and prefetches.
   - apiGroups: [shoal.dev]
     resources: [cachepurges, cacheprefetches]
     verbs: [delete]
@@ -45,7 +45,7 @@ rules:
       - cachepurges/status
       - cacheprefetches/status
     verbs: [patch]
-  # To own what it makes, where a server asks for that right.
+  # Some API servers require this permission to set owner references.
   - apiGroups: [shoal.dev]
     resources: [cacheclusters/finalizers, cachepools/finalizers, cachemembers/finalizers]
     verbs: [update]
@@ -55,14 +55,14 @@ rules:
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, create, patch, delete]
-  # A cluster may choose by their labels whose sites it takes.
+  # A cluster may select by label the namespaces whose sites it accepts.
   - apiGroups: [""]
     resources: [namespaces]
     verbs: [get]
   - apiGroups: [""]
     resources: [serviceaccounts, configmaps, secrets]
     verbs: [get, create, patch]
-  # What leads clients to a pool goes when its spec has it no more.
+  # The operator deletes the objects that route clients to a pool when they are removed from its spec.
   - apiGroups: [""]
     resources: [services]
     verbs: [get, create, patch, delete]
@@ -84,7 +84,7 @@ rules:
 
 
 ---
-# Pools with a node on every Kubernetes node have to know these, and nodes their zones.
+# The operator reads Kubernetes nodes to run a pool on each of them, and to give Shoal nodes their zones.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -102,7 +102,7 @@ rules:
 
 
 ---
-# For people: aggregated to Kubernetes' own roles admin, edit and view.
+# For users: aggregated to the built-in roles admin, edit and view.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
@@ -191,8 +191,8 @@ subjects:
 
 
 ---
-# One of the operator's pods acts, by a lease where it runs. Operators for different namespaces have a lease
-# each; that of version 0.1.0, which they shared, is read only.
+# A lease in the operator's namespace elects the active pod. Operators for different namespaces each have
+# their own lease. The lease that they shared in version 0.1.0 is read-only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -356,7 +356,8 @@ spec:
               app.kubernetes.io/component: operator
 
 ---
-# It needs the API server, whose address no policy can know, DNS, and the members' admin listeners.
+# Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
+# the chart cannot know.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
