@@ -26,13 +26,13 @@ Examples:
 pub(super) struct DrainArgs {
     #[command(flatten)]
     control: ControlArgs,
-    /// Stay: the node takes part again as before
+    /// Cancel the drain: the node returns to normal service
     #[arg(long, conflicts_with_all = ["status", "no_wait"])]
     cancel: bool,
-    /// Only show how far it is
+    /// Only show the progress
     #[arg(long, conflicts_with = "no_wait")]
     status: bool,
-    /// Begin, and do not wait for the end
+    /// Start the drain, and do not wait for it to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -68,7 +68,7 @@ impl DrainArgs {
             let now = line(&status);
             if clock::since(begun) > self.control.timeout {
                 return Err(Failure::run(format!(
-                    "{now}\nIt goes on; wait for longer with --timeout, or end it with --cancel."
+                    "{now}\nThe drain continues; wait longer with --timeout, or stop it with --cancel."
                 )));
             }
             if now != last {

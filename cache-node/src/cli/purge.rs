@@ -27,25 +27,26 @@ const CALL_PURGES_MAX: usize = 250;
 /// `shoal purge`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct PurgeArgs {
-    /// URLs, as clients ask for them
+    /// URLs, as clients request them
     #[arg(value_name = "URL")]
     urls: Vec<String>,
-    /// A file with a URL a line, - for standard input, which is read too when nothing is named
+    /// A file with one URL per line, or - for standard input, which is also read if no target is given
     #[arg(long, value_name = "FILE")]
     file: Option<String>,
-    /// Everything under a URL, whatever its query; can be repeated
+    /// Purge everything under a URL, with any query; can be repeated
     #[arg(long, value_name = "URL")]
     prefix: Vec<String>,
-    /// Everything of --site with a tag (Surrogate-Key, Cache-Tag); can be repeated
+    /// Purge the objects of --site with this tag (Surrogate-Key, Cache-Tag); can be repeated
     #[arg(long, value_name = "TAG", requires = "site")]
     tag: Vec<String>,
-    /// The site of the tags; or, without tags, all of that site
+    /// The site that --tag applies to; without --tag, purge the whole site
     #[arg(long, value_name = "NAME")]
     site: Option<String>,
-    /// Make it stale and not gone: it is validated before it is served again
+    /// Mark objects as stale instead of removing them: they are revalidated before they are served
+    /// again
     #[arg(long)]
     soft: bool,
-    /// Do not ask before a whole site is purged
+    /// Purge a whole site without asking for confirmation
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -65,7 +66,7 @@ struct Wish {
 /// Purges and reports.
 pub(super) fn run(args: &PurgeArgs) -> Result<(), Failure> {
     if let Some(site) = args.whole_site().filter(|_| !args.yes) {
-        confirm(&format!("Purge everything of site {site:?}?"), "nothing was purged")?;
+        confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
     }
     let list = args.list()?;
     list.check(fault)?;
@@ -161,12 +162,12 @@ fn calls(wishes: &[Wish]) -> Vec<&[Wish]> {
 fn broken_off(failure: &Failure, list: &UrlList, (done, wishes): (usize, &[Wish])) -> Failure {
     let how = match wishes.get(done) {
         Some(Wish { line: Some(line), .. }) if list.place.starts_with("standard") => {
-            format!("Go on from line {line} of standard input.")
+            format!("Resume from line {line} of standard input.")
         }
         Some(Wish { line: Some(line), .. }) => {
-            format!("Go on with: tail -n +{line} {:?} | shoal purge --file -", list.place)
+            format!("Resume with: tail -n +{line} {:?} | shoal purge --file -", list.place)
         }
-        Some(next) => format!("Go on from {:?}.", next.target),
+        Some(next) => format!("Resume from {:?}.", next.target),
         None => String::new(),
     };
     let text = failure.text();
@@ -179,7 +180,7 @@ fn fault(url: &str) -> Option<String> {
         let under = url.strip_suffix('*')?.trim_end_matches('*');
         let under = under.split(['?', '#']).next().unwrap_or(under);
         Some(format!(
-            "{url:?} ends in an asterisk, which stands for itself in a URL; to purge everything under \
+            "{url:?} ends in an asterisk, which is not a wildcard in a URL; to purge everything under \
              it, use --prefix {under}; if the URL has an asterisk, write %2A"
         ))
     })
@@ -266,7 +267,7 @@ mod tests {
         assert_eq!(calls(&long).len(), 2);
         let list = UrlList { place: "urls.txt".into(), entries: Vec::new() };
         let told = broken_off(&Failure::run("no leader"), &list, (250, &wishes)).text();
-        let expected = "no leader\nStopped after 250 of 501 purges. Go on with: \
+        let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
         assert_eq!(told, expected);
     }

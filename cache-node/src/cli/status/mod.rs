@@ -24,7 +24,7 @@ pub(super) struct StatusArgs {
     /// Print one JSON document
     #[arg(long)]
     json: bool,
-    /// Print again and again, every so often; with --json, one document a line
+    /// Print repeatedly at this interval; with --json, one document per line
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s",
           value_parser = control::timeout)]
     watch: Option<Duration>,
@@ -84,7 +84,7 @@ pub(super) fn unreachable(address: &str, why: &str) -> Failure {
     Failure::run(format!(
         "no status from {}: {why}\n\
          Give the admin address of a running member with --admin or SHOAL_ADMIN;\n\
-         `shoal up` prints its members' (http://127.0.0.1:18180 is its node-0's by default).",
+         `shoal up` prints these addresses (by default http://127.0.0.1:18180 for node-0).",
         url(address)
     ))
 }

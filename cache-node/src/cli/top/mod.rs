@@ -30,11 +30,11 @@ Keys: q quits, s changes the order of the members, arrows scroll.
 
 Examples:
   shoal top --admin 127.0.0.1:18180
-  shoal status --watch 2s     the same figures where there is no terminal")]
+  shoal status --watch 2s     the same statistics without a terminal")]
 pub(super) struct TopArgs {
     #[command(flatten)]
     whom: AdminArgs,
-    /// Between two looks
+    /// Time between refreshes
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::timeout)]
     interval: Duration,
     /// How long to wait for each member
@@ -46,7 +46,8 @@ pub(super) struct TopArgs {
 pub(super) fn run(args: &TopArgs) -> Result<(), Failure> {
     let (address, trust) = args.whom.listener()?;
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
-        let message = "shoal top needs a terminal; use shoal status --watch 2s, or --json, here";
+        let message =
+            "shoal top needs a terminal; use shoal status with --watch 2s or --json instead";
         return Err(Failure::run(message));
     }
     let (interval, timeout) = (args.interval, args.timeout);

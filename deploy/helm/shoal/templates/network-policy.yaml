@@ -27,15 +27,16 @@ spec:
               {{- include "shoal.selector" (list . "load-test") | nindent 14 }}
         {{- end }}
       {{- end }}
-    # Members among themselves.
+    # Other members. /cluster and the status page query every member's admin listener.
     - ports:
         - {port: 7400, protocol: TCP}
+        - {port: 9400, protocol: TCP}
       from:
         - podSelector:
             matchLabels:
               {{- include "shoal.members" . | nindent 14 }}
-    # The operator steers by the admin listener; who watches reads metrics there, and `helm test` the
-    # status.
+    # The admin listener: the operator makes control calls, monitors read metrics, and `helm test` reads
+    # the status.
     - ports:
         - {port: 9400, protocol: TCP}
       from:
@@ -44,7 +45,7 @@ spec:
             matchLabels:
               {{- include "shoal.selector" (list . "operator") | nindent 14 }}
         {{- else }}
-        # That of another release, or of the plain manifests: no value says where it is.
+        # The operator of another release, or of the plain manifests: its namespace is unknown.
         - namespaceSelector: {}
           podSelector:
             matchLabels:
@@ -71,7 +72,8 @@ spec:
               {{- include "shoal.members" . | nindent 14 }}
       ports:
         - {port: 7400, protocol: TCP}
-    # Names.
+        - {port: 9400, protocol: TCP}
+    # DNS.
     - ports:
         - {port: 53, protocol: UDP}
         - {port: 53, protocol: TCP}
@@ -87,7 +89,7 @@ spec:
         - {port: 9000, protocol: TCP}
     {{- end }}
     {{- with ($.Values.cluster.spec.telemetry | default dict).otlp }}
-    # The receiver of traces.
+    # The trace collector.
     {{- if $policy.traces }}
     {{- toYaml $policy.traces | nindent 4 }}
     {{- else }}
@@ -101,7 +103,8 @@ spec:
 {{- end }}
 {{- if .Values.operator.enabled }}
 ---
-# It needs the API server, whose address no policy can know, DNS, and the members' admin listeners.
+# Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
+# the chart cannot know.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
