@@ -402,6 +402,13 @@ impl Catalog {
         self.write(|to, batch| batch.put_cf(to.bodies, file.0.to_be_bytes(), body)).unwrap();
     }
 
+    /// Leaves the catalog as a failed [`Catalog::reopen`] does: every write fails until the next one.
+    #[cfg(test)]
+    pub(super) fn refuse_writes(&self) {
+        *write(&self.db) = None;
+        self.health.fail(&self.unusable("closed by a test".to_owned()));
+    }
+
     /// Notes a chunk as earlier versions did.
     #[cfg(test)]
     pub(super) fn note_hole(&self, file: FileId, chunk: u32) {

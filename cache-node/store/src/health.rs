@@ -2,19 +2,21 @@
 //!
 //! Invariants: while the disk refuses writes, no new object is stored, so that no response claims
 //! to be stored. Recovery is attempted after increasing pauses of up to [`PAUSE_MAX`]. It ends only
-//! after catalog and table agree again: removals that the catalog refused are repeated first.
+//! after catalog and table agree again: removals that the catalog refused are repeated first. It
+//! frees no body that is in use.
 
-use std::sync::Arc;
+use std::collections::HashMap;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::body::free_leftover;
+use super::body::{Body, free_leftover};
 use super::catalog::Removed;
 use super::error::{Result, StoreError};
 use super::shared::Shared;
-use super::{read, write};
+use super::{lock, read, write};
 
 /// Pause before the first attempt.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -86,15 +88,28 @@ impl Shared {
         Ok(())
     }
 
+    /// Notes bodies in use whose records the catalog refused to change. The table does not list
+    /// them, so recovery would otherwise take them for unused.
+    pub(super) fn note_unlisted<'a>(&self, bodies: impl IntoIterator<Item = &'a Arc<Body>>) {
+        let mut unlisted = lock(&self.unlisted);
+        unlisted.retain(|body| body.strong_count() > 0);
+        unlisted.extend(bodies.into_iter().map(Arc::downgrade));
+    }
+
     /// Deletes records that differ from the table: their objects were removed while the catalog
     /// refused writes. An entry of the same key has lost its manifest, and goes too.
     fn reconcile(&self) -> Result<()> {
         let turn = self.commit_turn();
+        // Held until the end, so that the last user frees a body only after its record is deleted.
+        let in_use: HashMap<_, _> =
+            lock(&self.unlisted).iter().filter_map(Weak::upgrade).map(|it| (it.id(), it)).collect();
         let mut stale = Vec::new();
         let visited = self.disk.catalog.visit_records(|key, record| {
             let listed = read(&self.table).get(&key).map(|entry| entry.file);
             if listed.is_none() || listed != record.as_ref().map(|record| record.file) {
-                stale.push(Removed { key, body: record.map(|it| it.body()), unused: true });
+                let body = record.map(|it| it.body());
+                let unused = body.is_none_or(|body| !in_use.contains_key(&body.file));
+                stale.push(Removed { key, body, unused });
             }
         });
         let damaged = |reason| StoreError::Catalog { path: self.dir.clone(), reason };
@@ -106,7 +121,7 @@ impl Shared {
         self.disk.catalog.delete(&stale)?;
         drop(turn);
         self.disk.try_reclaim_waiting()?;
-        for body in stale.into_iter().filter_map(|it| it.body) {
+        for body in stale.into_iter().filter(|it| it.unused).filter_map(|it| it.body) {
             free_leftover(body, &self.disk.catalog, &self.disk.bodies)?;
         }
         self.budget.settle_owed();

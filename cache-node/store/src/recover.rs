@@ -95,6 +95,7 @@ pub(super) fn open(
         cannot_cut: AtomicBool::new(false),
         scrub: watch::Sender::new(false),
         commit_turn: Mutex::default(),
+        unlisted: Mutex::default(),
         _lock_file: lock_file,
     };
     Ok((shared, scrub))

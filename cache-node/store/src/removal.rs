@@ -79,6 +79,9 @@ impl Shared {
         };
         let (removed, bodies): (Vec<_>, Vec<_>) = entries.into_iter().map(remove).unzip();
         let deleted = self.disk.catalog.delete(&removed);
+        if deleted.is_err() {
+            self.note_unlisted(bodies.iter().filter_map(|(reader, _)| reader.as_ref()));
+        }
         for (reader, mut reclaim) in bodies {
             reclaim.is_deleted = deleted.is_ok() && reader.is_none();
             self.disk.release(reader, reclaim);

@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, RwLock, Weak};
 
 use shoal_proto::{ObjectId, ObjectKey};
 use tokio::sync::{Semaphore, broadcast, watch};
@@ -43,6 +43,8 @@ pub(super) struct Shared {
     pub(super) cannot_cut: AtomicBool,
     pub(super) scrub: watch::Sender<bool>,
     pub(super) commit_turn: Mutex<()>,
+    /// Bodies in use that may have a record, but no entry in the table.
+    pub(super) unlisted: Mutex<Vec<Weak<Body>>>,
     /// Keeps the directory locked.
     pub(super) _lock_file: std::fs::File,
 }
@@ -112,7 +114,9 @@ impl Shared {
         };
         let replaced = read(&self.table).get(&key).map(Entry::body);
         let inline = inline.filter(|body| !body.is_empty());
-        self.disk.catalog.put(&record, manifest, inline, replaced)?;
+        let put = self.disk.catalog.put(&record, manifest, inline, replaced);
+        // A write that failed may have reached the log nevertheless.
+        put.inspect_err(|_| self.note_unlisted([body]))?;
         let entry = Entry::new(&record, reservation.take(), Arc::downgrade(body));
         let mut table = write(&self.table);
         self.disk.memory.put_manifest(record.file, Arc::clone(described));

@@ -140,6 +140,33 @@ async fn a_read_that_fails_gives_no_bytes() {
     assert!(store.get(&key(1)).await.is_none(), "dropped: the disk cannot give it back");
 }
 
+#[tokio::test]
+async fn recovery_frees_a_removed_body_only_after_its_last_reader() {
+    const LENGTHS: [usize; 4] = [100, 2 * CHUNK, 100, 2 * CHUNK];
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    let catalog = &store.shared.disk.catalog;
+    let mut readers = Vec::new();
+    for (number, length) in (0..).zip(LENGTHS) {
+        readers.push(put(&store, number, length).await);
+    }
+    readers.truncate(2);
+    catalog.refuse_writes();
+    for number in 0..4 {
+        store.remove(&key(number)).await.unwrap_err();
+    }
+    store.refusal().wait_for(Option::is_none).await.unwrap();
+
+    let count_bodies = || (catalog.small_bodies().len(), files(dir.path()).len());
+    assert_eq!(count_bodies(), (1, 1), "only the bodies with a reader are left");
+    for ((number, length), reader) in (0..).zip(LENGTHS).zip(readers) {
+        assert!(read(&reader).await.unwrap() == body(number, length));
+    }
+    store.shared.disk.reclaim_waiting();
+    assert_eq!((count_bodies(), store.usage().bytes), ((0, 0), 0));
+    assert!(catalog.leftovers().unwrap().is_empty());
+}
+
 /// Simulates a power failure: unsynced files have arbitrary content, and the catalog's log ends
 /// anywhere.
 fn cut_power(store: &Store, from: &Path, to: &Path, seed: u64) {
