@@ -190,3 +190,24 @@ fn a_stop_ends_every_process_soon() {
     // `stop` has the deadline, and fails when a process is left.
     assert_eq!(cluster.stop().code(), Some(0));
 }
+
+#[test]
+fn shoal_up_fails_once_no_member_runs_any_more() {
+    /// Longer than `shoal up` waits for a restart.
+    const RUNS_FOR: Duration = Duration::from_secs(17);
+    let _turn = alone();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let mut cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    cluster.kill("node-0");
+    cluster.kill("super-0");
+    let by_hand = cluster.revive("super-0");
+    std::thread::sleep(RUNS_FOR);
+    assert!(!cluster.up().has_ended(), "a member that was started by hand runs");
+
+    drop(by_hand);
+    assert_eq!(cluster.up().wait(SETTLE_DEADLINE).code(), Some(1));
+    let (errors, logs) = (cluster.up().last_words(), cluster.data_dir().join("logs"));
+    assert!(errors.contains("all members have ended"), "{errors}");
+    assert!(errors.contains(&format!("logs are in {}", logs.display())), "{errors}");
+}

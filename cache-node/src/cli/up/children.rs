@@ -166,6 +166,11 @@ impl Children {
         End { log: self.log(&name), name, pid, status }
     }
 
+    /// Whether any member that was started here still runs.
+    pub(super) fn has_members(&self) -> bool {
+        self.processes.iter().any(|it| it.kind != Kind::Origin && it.running().is_some())
+    }
+
     /// Makes all members open their logs again.
     pub(super) fn hang_up(&self) {
         let members = self.processes.iter().filter(|process| process.kind != Kind::Origin);

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt;
 use tokio::sync::watch;
 
 use super::control::timeout;
@@ -104,7 +105,7 @@ fn number(text: &str) -> Result<u16, String> {
     text.parse().map_err(|_| "expected a whole number within the range that --help says".to_owned())
 }
 
-/// Runs the cluster until a signal.
+/// Runs the cluster until a signal, or until all members have ended.
 pub(super) fn run(args: &UpArgs) -> Result<(), Failure> {
     let folder = args.data_dir.clone().or_else(default_data_dir).ok_or_else(|| {
         Failure::usage(
@@ -157,16 +158,27 @@ async fn serve(
     if !try_print(&if plan.args.json { json_line(&facts)? } else { facts.text() })? {
         return Err(Failure::run("standard output: nobody reads it"));
     }
-    tokio::join!(attend(children, reloads), load::run(plan));
-    Ok(())
+    tokio::select! {
+        () = attend(plan, children, reloads) => {}
+        () = load::run(plan).then(|()| std::future::pending()) => {}
+    }
+    Err(Failure::run(format!(
+        "all members have ended, and none was started again within {} s\n\
+         Their logs are in {}. `shoal up` with the same --data-dir starts the cluster again.",
+        ready::RESTART_WAIT.as_secs(),
+        layout.logs().display()
+    )))
 }
 
-/// Reports members that end, while the others go on, and passes SIGHUP on to them.
-async fn attend(children: &mut Children, mut reloads: watch::Receiver<u64>) {
+/// Reports members that end, while the others go on, and passes SIGHUP on to them. Returns when no
+/// member runs any more.
+async fn attend(plan: &Plan, children: &mut Children, mut reloads: watch::Receiver<u64>) {
+    let mut all_ended = std::pin::pin!(ready::wait_until_all_ended(plan));
     loop {
         tokio::select! {
             Ok(()) = reloads.changed() => children.hang_up(),
             end = children.next_end() => note(&format!("shoal up: {end}")),
+            () = &mut all_ended, if !children.has_members() => return,
         }
     }
 }

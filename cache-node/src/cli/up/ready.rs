@@ -1,5 +1,7 @@
-//! Waits until all members are ready, one ends, or the deadline has passed.
+//! Waits until all members are ready, one ends, or the deadline has passed; and later, until no member
+//! runs any more.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -18,6 +20,10 @@ const READY_DEADLINE: Duration = Duration::from_secs(60);
 const ASK_DEADLINE: Duration = Duration::from_secs(1);
 /// Pause between two rounds of requests.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+/// How long the cluster may be without any member, so that all of them can be restarted by hand.
+pub(super) const RESTART_WAIT: Duration = Duration::from_secs(15);
+/// Pause between two checks for members that were started by hand.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Longest answer that is quoted, in characters.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -51,6 +57,22 @@ pub(super) async fn wait(plan: &Plan, children: &mut Children) -> Result<(), Fai
             )));
         }
         tokio::time::sleep(ROUND_PAUSE).await;
+    }
+}
+
+/// Returns once all admin ports have refused connections for [`RESTART_WAIT`]. A member that was
+/// started by hand is no child of this process, so only its port shows that it runs.
+pub(super) async fn wait_until_all_ended(plan: &Plan) {
+    let mut last_seen = clock::monotonic();
+    while clock::since(last_seen) < RESTART_WAIT {
+        tokio::time::sleep(CHECK_PAUSE).await;
+        let refusals = plan.members().map(|member| async {
+            let connected = tokio::time::timeout(ASK_DEADLINE, TcpStream::connect(member.admin));
+            matches!(connected.await, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
+        });
+        if join_all(refusals).await.contains(&false) {
+            last_seen = clock::monotonic();
+        }
     }
 }
 

@@ -215,6 +215,11 @@ impl Cluster {
         series.map(|value| value.parse::<f64>().unwrap()).sum()
     }
 
+    /// The process of `shoal up` itself.
+    pub(crate) fn up(&mut self) -> &mut Process {
+        &mut self.up
+    }
+
     /// SIGTERM to `shoal up`; how it ended.
     pub(crate) fn stop(mut self) -> ExitStatus {
         self.up.terminate();
