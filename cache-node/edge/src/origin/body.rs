@@ -141,6 +141,8 @@ pub(super) struct Held {
     pub(super) metrics: OriginMetrics,
     /// Its place among its site's requests.
     pub(super) slot: Slot,
+    /// The upload of its request, which may still go on.
+    pub(super) upload: Progress,
     pub(super) _span: Option<Span>,
 }
 
@@ -171,15 +173,28 @@ impl Stream for OriginBody {
             Ok(_) => self.held.slot.note_reader(false),
             Err(_) => {
                 (self.incoming.body, self.left) = (None, None);
-                self.held.metrics.failed();
+                if self.held.upload.lock().error.is_none() {
+                    self.held.metrics.failed();
+                }
             }
         }
         Poll::Ready(piece.transpose())
     }
 }
 
-/// When an upload last made progress.
-pub(super) type Progress = Arc<Mutex<Option<Instant>>>;
+/// The state of an upload, which shows whether its client or the origin caused a failure.
+#[derive(Default)]
+pub(super) struct UploadState {
+    /// When it last made progress.
+    pub(super) moved_at: Option<Instant>,
+    /// The connection could send more, but the client has not delivered it yet.
+    pub(super) awaits_client: bool,
+    /// Why the client's body broke off.
+    pub(super) error: Option<BodyError>,
+}
+
+/// An upload's state, shared between its body and its request.
+pub(super) type Progress = Arc<Mutex<UploadState>>;
 
 /// A request's body as it is sent.
 #[derive(Default)]
@@ -232,8 +247,10 @@ impl Body for SendBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(stream) = &mut self.stream else { return Poll::Ready(None) };
-        let piece = ready!(stream.as_mut().poll_next(cx));
-        *self.progress.lock() = Some(clock::monotonic());
+        let polled = stream.as_mut().poll_next(cx);
+        self.progress.lock().awaits_client = polled.is_pending();
+        let piece = ready!(polled);
+        self.progress.lock().moved_at = Some(clock::monotonic());
         let Some(piece) = piece else {
             self.stream = None;
             let trailers = self.trailers.take();
@@ -245,13 +262,16 @@ impl Body for SendBody {
             sent.push(bytes.clone());
             Some((sent, room.checked_sub(bytes.len())?))
         });
-        Poll::Ready(Some(piece.and_then(|bytes| {
+        let frame = piece.and_then(|bytes| {
             if let Some(left) = &mut self.left {
                 let rest = left.checked_sub(bytes.len() as u64);
                 *left = rest.ok_or_else(|| BodyError::new("longer than declared"))?;
             }
             Ok(Frame::data(bytes))
-        })))
+        });
+        Poll::Ready(Some(
+            frame.inspect_err(|error| self.progress.lock().error = Some(error.clone())),
+        ))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::Error as ClientError;
 
-use super::body::{BodyError, Progress};
+use super::body::Progress;
 use super::connect::BoxError;
 use super::{Destination, OriginError};
 use crate::clock;
@@ -44,10 +44,6 @@ impl Failure {
             Self::Framing => true,
             Self::Client(error) => {
                 let hyper = error.source().and_then(|source| source.downcast_ref::<hyper::Error>());
-                let cause = hyper.filter(|error| error.is_user()).and_then(|error| error.source());
-                if cause.is_some_and(|cause| cause.is::<BodyError>()) {
-                    return OriginError::Upload { reason: chain(&self) };
-                }
                 hyper.is_some_and(hyper::Error::is_parse)
             }
             Self::Http2(error) => error.is_library(),
@@ -56,6 +52,20 @@ impl Failure {
         let reason = chain(&self);
         if is_malformed { to.malformed(reason) } else { to.unreachable(reason) }
     }
+}
+
+/// Replaces `error` by [`OriginError::Upload`] if the client caused it: its body broke off, or the time
+/// limit expired while the origin waited for more of it.
+pub(super) fn attribute_error(error: OriginError, upload: &Progress) -> OriginError {
+    let upload = upload.lock();
+    let reason = match (&upload.error, &error) {
+        (Some(cause), _) => cause.to_string(),
+        (None, OriginError::Timeout { waited_ms, .. }) if upload.awaits_client => {
+            format!("the client was silent for {waited_ms} ms")
+        }
+        _ => return error,
+    };
+    OriginError::Upload { reason }
 }
 
 /// The outcome of `connecting`, unless [`patience`] ends first.
@@ -88,7 +98,7 @@ pub(super) async fn wait<F: Future + Unpin>(
         }
         match tokio::time::timeout(left, &mut answer).await {
             Ok(answered) => return Some(answered),
-            Err(_) => since = progress.lock().filter(|last| *last > since)?,
+            Err(_) => since = progress.lock().moved_at.filter(|last| *last > since)?,
         }
     }
 }

@@ -283,16 +283,22 @@ impl OriginClient {
             if let Some(interims) = request.interims.clone() {
                 interim::listen(&mut head, interims);
             }
-            let sent = self.send_as(login.as_ref(), to, head, body.take()).await;
+            let body = SendBody::new(body.take());
+            let upload = body.progress.clone();
+            let sent = self.send_as(login.as_ref(), to, head, body).await;
+            let sent = sent.map_err(|error| failure::attribute_error(error, &upload));
             step::end(span.as_mut(), &sent);
             match sent {
                 Ok(checked) => {
                     self.health.answered(clock::monotonic(), to);
                     let metrics = self.metrics.of(site.label());
-                    return Ok(checked.into_response(site, Held { metrics, slot, _span: span }));
+                    let held = Held { metrics, slot, upload, _span: span };
+                    return Ok(checked.into_response(site, held));
                 }
                 Err(error) => {
+                    // A healthy origin may close the connection of a client that is too slow.
                     if !matches!(error, OriginError::Malformed { .. } | OriginError::Upload { .. })
+                        && !upload.lock().awaits_client
                     {
                         self.health.failed(clock::monotonic(), to, 1);
                     }
@@ -311,10 +317,10 @@ impl OriginClient {
         &self,
         to: Destination<'_>,
         mut head: Request<()>,
-        body: Option<RequestBody>,
+        mut body: SendBody,
     ) -> Result<response::Checked> {
         let Destination { site, origin } = to;
-        let (method, mut body) = (head.method().clone(), SendBody::new(body));
+        let method = head.method().clone();
         let check = |response| {
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
@@ -367,3 +373,5 @@ fn is_repeatable(method: &Method, bodyless: bool) -> bool {
 mod reuse_tests;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod upload_tests;

@@ -67,7 +67,8 @@ impl OriginClient {
         self.health.answered(clock::monotonic(), there);
         if answered.status() != StatusCode::SWITCHING_PROTOCOLS {
             let checked = response::check(answered.map(http1::received), &request.method);
-            let held = Held { metrics: self.metrics.of(site.label()), slot, _span: None };
+            let metrics = self.metrics.of(site.label());
+            let held = Held { metrics, slot, upload: Default::default(), _span: None };
             return Ok(Switched::Not(checked.map_err(malformed)?.into_response(site, held)));
         }
         let named = answered.headers().get(UPGRADE).map(HeaderValue::as_bytes);

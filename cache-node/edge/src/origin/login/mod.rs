@@ -23,8 +23,9 @@ use http::header::{AUTHORIZATION, DATE};
 use http::{HeaderMap, Request, StatusCode};
 use parking_lot::Mutex;
 
+use super::body::SendBody;
 use super::response::Checked;
-use super::{Destination, OriginClient, OriginError, OriginRequest, RequestBody, Result};
+use super::{Destination, OriginClient, OriginError, OriginRequest, Result};
 use crate::clock;
 use crate::generations::Generations;
 use crate::policy::credentials::{LoginFacts, Scheme};
@@ -110,7 +111,7 @@ impl OriginClient {
         login: Option<&Login>,
         to: Destination<'_>,
         mut head: Request<()>,
-        body: Option<RequestBody>,
+        body: SendBody,
     ) -> Result<Checked> {
         let Some(login) = login else { return self.send_to(to, head, body).await };
         let target = head.uri().path().to_owned();
@@ -136,7 +137,7 @@ impl OriginClient {
             let refused = (challenge, again.headers().get(AUTHORIZATION).cloned());
             if let Some(token) = self.token(to, &target, user.as_ref(), Some(refused)).await {
                 again.headers_mut().insert(AUTHORIZATION, token);
-                return self.send_to(to, again, None).await;
+                return self.send_to(to, again, SendBody::new(None)).await;
             }
         }
         if let Some(reason) = explain(login, to.site, (status, &answer.parts.headers)) {

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::challenge::{Challenge, Realm};
 use crate::clock;
 use crate::generations::Generations;
+use crate::origin::body::SendBody;
 use crate::origin::{Destination, OriginClient};
 
 /// Longest answer of a token server, in bytes.
@@ -149,7 +150,8 @@ impl OriginClient {
             .map_err(|error| error.to_string())?;
         head.headers_mut().extend(user.map(|user| (AUTHORIZATION, user.clone())));
         let there = Destination { origin: &server, ..to };
-        let answered = self.send_to(there, head, None).await.map_err(|error| error.to_string())?;
+        let answered = self.send_to(there, head, SendBody::new(None)).await;
+        let answered = answered.map_err(|error| error.to_string())?;
         let status = answered.parts.status;
         if status != StatusCode::OK {
             return Err(format!(
