@@ -3,10 +3,11 @@
 //!
 //! Invariants: there is one super-node at a time, in one directory. Its log and vote stay there
 //! while it is not running, and it continues with them when it is chosen again, so that no id
-//! forgets a vote. A mark in the data directory records that the tier has chosen this node: after a
-//! restart the super-node continues at once, unless the tier has given its place away in the
-//! meantime. The node's session reports it as a super-node only after the index knows it as one,
-//! and as a node only after nobody can rely on its super-node any more.
+//! forgets a vote. They are removed only when their tier no longer exists. A mark in the data
+//! directory records that the tier has chosen this node: after a restart the super-node continues
+//! at once, unless the tier has given its place away in the meantime. The node's session reports it
+//! as a super-node only after the index knows it as one, and as a node only after nobody can rely
+//! on its super-node any more.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,13 +20,14 @@ use tokio::sync::watch;
 use super::capability::Meter;
 use super::{NodeError, Running, disk, selection};
 use crate::admin::StatusDocument;
+use crate::directory::Followed;
 use crate::files::{self, FileError};
 use crate::identity::IdentityError;
 use crate::membership::{ClusterView, ConfiguredRole, Role};
 use crate::metrics::IndexMetrics;
 use crate::rpc::{Channels, MemberRouter};
 use crate::supernode::standby::{Place, Standby, place_of};
-use crate::supernode::{SuperConfig, SuperError, SuperNode, may_found, services};
+use crate::supernode::{SuperConfig, SuperError, SuperNode, may_found, raft, services};
 use crate::tasks::{self, Tasks};
 
 /// File in the data directory that marks a chosen node.
@@ -84,7 +86,17 @@ impl Auto {
         let mut config = running.super_config();
         let mark = config.dir.join(MARK_FILE);
         let marked = mark.exists();
-        config.bootstrap &= !config.dir.join(RAFT_FOLDER).exists();
+        let data = config.dir.join(RAFT_FOLDER);
+        config.bootstrap &= !data.exists();
+        // The key may be left over from an earlier loss: obeying it could found a second tier.
+        if config.replaces_lost && !config.bootstrap {
+            tracing::warn!(
+                "cluster.replace_lost_tier is ignored, since this node has the data of a super-node; \
+                 remove the key, or, if all super-nodes are lost for good, stop this node, remove \
+                 {} and start it again",
+                data.display()
+            );
+        }
         let mut wanted = marked || config.bootstrap;
         if wanted {
             let id = NodeId(config.me.node_id);
@@ -215,6 +227,7 @@ impl Auto {
         let (known, me) = (view.borrow().clone(), NodeId(config.me.node_id));
         let supers = known.members.iter().filter(|m| m.role == Role::Super && m.id != me);
         config.seeds.extend(supers.map(|member| member.cluster_address.clone()));
+        config.bootstrap &= !self.remove_lost_tier().await?;
         let tasks = Tasks::new();
         let start = || {
             let (channels, metrics) = (self.channels.clone(), self.metrics.clone());
@@ -235,6 +248,24 @@ impl Auto {
         self.line.runs.send_replace(true);
         tracing::info!("the super-node of this node runs");
         Ok(Life { node, tasks })
+    }
+
+    /// Removes the super-node's data if the node follows a tier that replaces the data's tier.
+    /// Returns whether it did.
+    async fn remove_lost_tier(&self) -> Result<bool, NodeError> {
+        let dir = self.config.dir.clone();
+        let remove = move || -> Result<bool, raft::RaftError> {
+            let Some(followed) = Followed::open(&dir, false)?.get() else { return Ok(false) };
+            let data = dir.join(RAFT_FOLDER);
+            let is_replaced = raft::is_replaced(&data, followed)?;
+            if is_replaced {
+                tracing::warn!(path = %data.display(), "removing the index of the lost tier");
+                std::fs::remove_dir_all(data)?;
+            }
+            Ok(is_replaced)
+        };
+        let removed = tasks::blocking("lost-tier", remove).await.map_err(|_| NodeError::Died)?;
+        Ok(removed.map_err(SuperError::Raft)?)
     }
 
     async fn keep(&self, life: &Life, wanted: &mut watch::Receiver<bool>, group: &Tasks) -> End {

@@ -96,6 +96,40 @@ fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
 }
 
 #[test]
+fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
+    let _turn = alone();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Versions::start();
+    let cluster = Setup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
+    let until_all_vote = || {
+        until("three nodes vote", SETTLE_DEADLINE, || {
+            let status = cluster.status("node-0");
+            let members = status["members"].as_array()?.iter();
+            (members.filter(|member| member["voter"] == true).count() == 3).then_some(())
+        });
+    };
+    until_all_vote();
+    let target = "/a/one";
+    assert_eq!(served(&cluster, target, 3), [0; 3]);
+    let nodes = ["node-0", "node-1", "node-2"];
+    nodes.iter().for_each(|name| cluster.kill(name));
+
+    configure(&cluster, "node-0", REPLACE);
+    let (with_data, data) = (cluster.launch("node-0"), cluster.member_data("node-0").join("raft"));
+    until("the founder names the remedy", SETTLE_DEADLINE, || {
+        with_data.log().contains(&format!("remove {}", data.display())).then_some(())
+    });
+    drop(with_data);
+    fs::remove_dir_all(data).unwrap();
+    let _nodes = nodes.map(|name| cluster.revive(name));
+    until_all_vote();
+    until_mode(&cluster, 3, "super-node");
+    let version = origin.change();
+    purge_everywhere(&cluster, target, 3);
+    assert_eq!(served(&cluster, target, 3), [version; 3]);
+}
+
+#[test]
 fn nodes_follow_no_other_tier_before_somebody_says_so() {
     let _turn = alone();
     let folder = tempfile::tempdir().unwrap();

@@ -40,7 +40,8 @@ impl Followed {
         Ok(Self { path: Some(path), known: RwLock::new(known) })
     }
 
-    pub(super) fn get(&self) -> Option<TierId> {
+    /// The tier that the node follows; `None` before its first session.
+    pub fn get(&self) -> Option<TierId> {
         *self.known.read()
     }
 

@@ -181,6 +181,16 @@ fn name(folder: &Path) -> Result<Option<TierId>, RaftError> {
     files::read_small(&path)?.map(|text| text.parse().map_err(spoilt)).transpose()
 }
 
+/// Whether `folder` holds data of a lost tier that `followed` replaces. A node never returns from
+/// `followed` to that tier, so the data is of no use any more.
+///
+/// # Errors
+/// When the name of the data's tier cannot be read.
+pub fn is_replaced(folder: &Path, followed: TierId) -> Result<bool, RaftError> {
+    let ours = name(folder)?.unwrap_or_default();
+    Ok(folder.exists() && !followed.is_same(&ours) && followed.admits(Some(&ours), 0).is_ok())
+}
+
 /// Why the data in `folder` must not be used; `None` if it may.
 pub(super) fn ended(folder: &Path) -> Result<Option<Ended>, RaftError> {
     // An unknown reason of a later version also counts.
@@ -365,5 +375,23 @@ impl Raft {
         let folder = self.standing.folder.clone();
         let noted = tasks::blocking("raft note", move || note(&folder, file, fact)).await;
         noted.map_err(RpcError::retry)?.map_err(RpcError::retry)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_later_replacement_makes_data_obsolete() {
+        let folder = tempfile::tempdir().unwrap();
+        let tier = |founded_us, replaces_lost| TierId { founded_us, generation: 0, replaces_lost };
+        note(folder.path(), TIER_FILE, tier(200, true)).unwrap();
+        let is_replaced_by = |followed| is_replaced(folder.path(), followed).unwrap();
+        assert!(is_replaced_by(tier(300, true)));
+        assert!(!is_replaced_by(tier(200, true)), "the same tier");
+        assert!(!is_replaced_by(tier(100, true)), "a founder still follows the lost tier");
+        assert!(!is_replaced_by(tier(300, false)), "a second tier replaces nothing");
+        assert!(!is_replaced(&folder.path().join("none"), tier(300, true)).unwrap());
     }
 }

@@ -81,7 +81,7 @@ use crate::ms;
 use crate::rpc::{Channel, Channels};
 use crate::tasks::{self, Tasks};
 
-pub use self::generation::Ended;
+pub use self::generation::{Ended, is_replaced};
 pub use self::leader::Proposed;
 pub use self::plan::{CAUGHT_UP_ENTRIES, Mark};
 pub(super) use self::service::NOT_RUNNING;
