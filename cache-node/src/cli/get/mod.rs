@@ -99,7 +99,7 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
     })?;
     on_small_runtime(async {
         let begun = clock::monotonic();
-        let (head, body) = request::send(args, uri, &headers).await?.into_parts();
+        let (head, body) = request::send(args, uri, &headers, request::SILENCE).await?.into_parts();
         let first_byte_ms = millis(clock::since(begun));
         let is_refused =
             args.fail && (head.status.is_client_error() || head.status.is_server_error());
@@ -189,6 +189,26 @@ mod tests {
         for wrong in ["", "no colon", "bad name: x", ": x"] {
             let refused = headers(&[wrong.to_owned()]).unwrap_err();
             assert_eq!(refused.code(), crate::cli::exit::USAGE, "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_address_without_an_edge_is_named_with_the_remedy() {
+        let bind = || {
+            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            socket
+        };
+        let (refusing, silent) = (bind(), bind().listen(1).unwrap());
+        for address in [refusing.local_addr().unwrap(), silent.local_addr().unwrap()] {
+            let url = format!("http://{address}/");
+            let flags = GetArgs::augment_args(clap::Command::new("get"));
+            let matches = flags.get_matches_from(["get", &url]);
+            let args = <GetArgs as clap::FromArgMatches>::from_arg_matches(&matches).unwrap();
+            let (uri, limit) = (url.parse().unwrap(), Duration::from_secs(1));
+            let sent = request::send(&args, uri, &HeaderMap::new(), limit).await;
+            let text = sent.unwrap_err().text();
+            assert!(text.contains(&url) && text.contains("`edge.listen`"), "{text}");
         }
     }
 

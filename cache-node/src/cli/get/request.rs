@@ -25,17 +25,22 @@ use crate::text::chain;
 use crate::text::units::format_size;
 
 /// Longest silence of an edge.
-const SILENCE: Duration = Duration::from_secs(60);
+pub(super) const SILENCE: Duration = Duration::from_secs(60);
 /// Bodies from this size on have their progress shown, in bytes.
 const PROGRESS_BYTES: u64 = 1024 * 1024;
 /// Interval between two updates of the progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-/// Sends the request, and returns the response once its head has arrived.
+/// The remedy for an address at which no edge answers.
+const ADDRESS_REMEDY: &str =
+    "Does a node serve there? `edge.listen` in its configuration is the address";
+
+/// Sends the request, and returns the response once its head has arrived within `limit`.
 pub(super) async fn send(
     args: &GetArgs,
     uri: Uri,
     headers: &HeaderMap,
+    limit: Duration,
 ) -> Result<Response<Incoming>, Failure> {
     let tls = client_tls(args.cacert.as_deref());
     let mut tls = tls.map_err(|error| Failure::usage(format!("--cacert: {error}")))?;
@@ -60,14 +65,13 @@ pub(super) async fn send(
     let agent = concat!("shoal/", env!("CARGO_PKG_VERSION"));
     request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(agent));
     request.headers_mut().extend(headers.clone());
-    let response = tokio::time::timeout(SILENCE, client.request(request)).await;
-    let response = response.map_err(|_| silent(&args.url))?;
+    let response = tokio::time::timeout(limit, client.request(request)).await;
+    let response =
+        response.map_err(|_| Failure::run(silent(&args.url, limit).text() + ADDRESS_REMEDY))?;
     response.map_err(|error| {
         let why = format!("{}: {}", args.url, chain(&error));
         Failure::run(match error.is_connect() {
-            true => format!(
-                "{why}\nDoes a node serve there? `edge.listen` in its configuration is the address"
-            ),
+            true => format!("{why}\n{ADDRESS_REMEDY}"),
             false => why,
         })
     })
@@ -94,7 +98,7 @@ pub(super) async fn write(
     let (mut bytes, mut shown_at) = (0, clock::monotonic());
     loop {
         let frame = tokio::time::timeout(SILENCE, body.frame()).await;
-        let Some(frame) = frame.map_err(|_| silent(&args.url))? else { break };
+        let Some(frame) = frame.map_err(|_| silent(&args.url, SILENCE))? else { break };
         let frame = frame.map_err(|error| {
             let (url, why) = (&args.url, chain(&error));
             Failure::run(format!("{url}: the body broke off after {bytes} bytes: {why}"))
@@ -140,6 +144,6 @@ fn head_text(head: &Parts) -> Vec<u8> {
     text
 }
 
-fn silent(url: &str) -> Failure {
-    Failure::run(format!("{url}: no data within {} s", SILENCE.as_secs()))
+fn silent(url: &str, limit: Duration) -> Failure {
+    Failure::run(format!("{url}: no data within {} s", limit.as_secs()))
 }
