@@ -16,6 +16,10 @@
 {{- .Values.cluster.name | default (include "shoal.name" .) -}}
 {{- end -}}
 
+{{- define "shoal.loadTestJob" -}}
+{{- printf "%s-load-test-%s" (include "shoal.name" .) (toString .Values.loadTest.run) | trimSuffix "-" -}}
+{{- end -}}
+
 {{/* Labels of every object: (list $ "component"). */}}
 {{- define "shoal.labels" -}}
 {{- $root := index . 0 -}}

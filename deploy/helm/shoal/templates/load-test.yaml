@@ -6,7 +6,7 @@
 an existing job unchanged, and creates another only for a new value of `run`, which is recorded on the
 origin. */}}
 {{- $run := toString $test.run }}
-{{- $job := trimSuffix "-" (printf "%s-%s" $name $run) }}
+{{- $job := include "shoal.loadTestJob" . }}
 {{- $there := lookup "batch/v1" "Job" .Release.Namespace $job }}
 {{- $origin := lookup "apps/v1" "Deployment" .Release.Namespace (printf "%s-origin" $name) }}
 {{- $ran := and $origin (eq $run (dig "metadata" "annotations" "shoal.dev/run" "" $origin)) }}
