@@ -88,7 +88,8 @@ fn no_endpoint(path: &str, here: &[&Endpoint]) -> ControlError {
     if here.is_empty() {
         return ControlError::not_found(
             format!("no control call at {path}"),
-            "GET /v1/calls lists this member's calls; nodes and super-nodes have different calls",
+            "purges, prefetches and drains need the admin address of a node, not of a super-node; \
+             GET /v1/calls lists this member's calls",
         );
     }
     let message = format!("{path} takes {}", methods(here));
