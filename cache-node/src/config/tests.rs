@@ -450,7 +450,7 @@ fn faults_of_tokens_are_told_without_their_secrets() {
         ("name = \"a\"\nfile = \"none\"\nscopes = [\"*\"]", "a readable file"),
         ("name = \"a\"\nfile = \"shoal.toml\"\nscopes = [\"*\"]", "one word of 32 to 512 bytes"),
         ("name = \"a\"\nfiel = \"x\"\nscopes = [\"*\"]", "did you mean admin.tokens.file?"),
-        ("name = \"a\"\nscopes = \"*\"", "admin.tokens.scopes is"),
+        ("name = \"a\"\nscopes = \"*\"", "admin.tokens.scopes has the wrong type"),
     ];
     for (token, expected) in table {
         let tables = format!("[[admin.tokens]]\n{token}\n[[site]]");

@@ -16,7 +16,7 @@ use super::reuse_tests::{Certified, certified, client_of};
 use super::tests::{collect, site, upload};
 use super::*;
 
-const PROTOCOLS: [&str; 2] = ["http/1.1", "h2"];
+const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 /// How long a client or an impatient origin waits before it gives up.
 const PAUSE: Duration = Duration::from_millis(200);
 

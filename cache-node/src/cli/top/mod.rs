@@ -46,8 +46,7 @@ pub(super) struct TopArgs {
 pub(super) fn run(args: &TopArgs) -> Result<(), Failure> {
     let (address, trust) = args.whom.listener()?;
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
-        let message =
-            "shoal top needs a terminal; use shoal status with --watch 2s or --json instead";
+        let message = "shoal top needs a terminal; use `shoal status --watch 2s` or `shoal status --json` instead";
         return Err(Failure::run(message));
     }
     let (interval, timeout) = (args.interval, args.timeout);
