@@ -34,4 +34,6 @@ if [ -n "${CI:-}" ]; then
     export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$shoal_cache/target}"
     # Every clone is built once: what would make a second build of it fast only fills the disk.
     export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
+    # Panics name their lines without it.
+    export CARGO_PROFILE_DEV_DEBUG="${CARGO_PROFILE_DEV_DEBUG:-false}"
 fi

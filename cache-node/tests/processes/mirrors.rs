@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::common::{Asked, Client, Scripted, Setup, Then, alone};
+use crate::common::{Asked, Client, Scripted, Setup, Then, wide_turn};
 use crate::redirects::set;
 
 const HOST: &str = "images.test";
@@ -60,7 +60,7 @@ fn answer(asked: &Asked, out: &mut TcpStream, whole: &[u8]) -> std::io::Result<T
 
 #[test]
 fn containerd_never_waits_long_for_a_mirror() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let whole = content();
     let served = whole.clone();

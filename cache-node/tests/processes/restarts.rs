@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Cluster, Origin, Process, Setup, alone, binary, until};
+use crate::common::{Cluster, Origin, Process, Setup, binary, until, wide_turn};
 
 /// For a new leader after the old one was killed, and for a member to be seen again.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
@@ -26,7 +26,7 @@ const TARGETS: [&str; 6] = [
 
 #[test]
 fn a_restart_serves_what_it_had() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let setup = Setup::new(folder.path(), origin.url()).members(3, 2);
@@ -56,7 +56,7 @@ fn ask(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
 /// Two nodes die, one after the other, and nothing leaves the origin again.
 #[test]
 fn what_was_lost_with_a_node_is_copied_again() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
@@ -80,7 +80,7 @@ fn what_was_lost_with_a_node_is_copied_again() {
 
 #[test]
 fn a_stop_lets_a_download_end() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&["--rate", "1MiB"]);
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
@@ -126,7 +126,7 @@ impl Load<'_> {
 
 #[test]
 fn a_killed_node_comes_back_on_its_data() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
@@ -151,7 +151,7 @@ fn a_killed_node_comes_back_on_its_data() {
 
 #[test]
 fn a_killed_leader_is_replaced_and_comes_back() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
@@ -182,7 +182,7 @@ fn leader(cluster: &Cluster, but: &str) -> Option<String> {
 
 #[test]
 fn a_stop_ends_every_process_soon() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
@@ -195,7 +195,7 @@ fn a_stop_ends_every_process_soon() {
 fn shoal_up_fails_once_no_member_runs_any_more() {
     /// Longer than `shoal up` waits for a restart.
     const RUNS_FOR: Duration = Duration::from_secs(17);
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let mut cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();

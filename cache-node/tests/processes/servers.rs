@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{Client, Finished, Origin, Process, alone, binary, run, shoal, until};
+use crate::common::{Client, Finished, Origin, Process, binary, run, shoal, until, wide_turn};
 use crate::guide::fenced;
 use crate::nginx::{in_path, temporary_files};
 
@@ -215,7 +215,7 @@ fn load(url: &str, done: &AtomicBool) -> (usize, Vec<String>) {
 
 #[test]
 fn the_page_leads_from_nothing_to_six_members_and_no_request_fails() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let mut servers = Servers::new(folder.path());
     let mut balancers = Vec::new();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, Finished, Origin, Process, Setup, Versions, alone, until, version_of,
+    Cluster, Finished, Origin, Process, Setup, Versions, until, version_of, wide_turn,
 };
 
 /// For what takes session leases and new leaders.
@@ -63,7 +63,7 @@ fn until_mode(cluster: &Cluster, nodes: usize, mode: &str) {
 
 #[test]
 fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Versions::start();
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
@@ -97,7 +97,7 @@ fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
 
 #[test]
 fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Versions::start();
     let cluster = Setup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
@@ -125,13 +125,15 @@ fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
     until_all_vote();
     until_mode(&cluster, 3, "super-node");
     let version = origin.change();
-    purge_everywhere(&cluster, target, 3);
+    // A node that has just changed its role may be between two sessions: its lease expires instead.
+    assert_eq!(purge(&cluster, "node-0", target).code, Some(0));
     assert_eq!(served(&cluster, target, 3), [version; 3]);
+    purge_everywhere(&cluster, target, 3);
 }
 
 #[test]
 fn nodes_follow_no_other_tier_before_somebody_says_so() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Versions::start();
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
@@ -166,7 +168,7 @@ fn nodes_follow_no_other_tier_before_somebody_says_so() {
 
 #[test]
 fn a_founder_with_an_empty_disk_waits_for_those_who_are_late() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
@@ -207,7 +209,7 @@ fn a_founder_with_an_empty_disk_waits_for_those_who_are_late() {
 
 #[test]
 fn a_node_with_another_secret_is_refused() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Versions::start();
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
@@ -248,7 +250,7 @@ fn a_node_with_another_secret_is_refused() {
 
 #[test]
 fn a_hung_super_node_costs_the_origin_nothing() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     // All fills together take longer than the super-node hangs.
     let origin = Origin::start(&["--rate", "256KiB"]);
@@ -281,7 +283,7 @@ fn a_hung_super_node_costs_the_origin_nothing() {
 
 #[test]
 fn a_purge_of_an_unknown_url_takes_no_lease() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Versions::start();
     let setup = Setup::new(folder.path(), origin.url()).members(1, 2);

@@ -24,10 +24,20 @@ pub(crate) use versions::{Versions, version_of};
 /// From a cluster's base port to the last port it takes.
 const CLUSTER_PORTS: u16 = 510;
 
-/// Clusters that tests may have at a time. Two wait more than they work.
-const CLUSTERS: usize = 2;
+/// Places for clusters, which tests share. Clusters wait more than they work, so two cores carry several.
+const PLACES: usize = 6;
+/// Places of a test that loads its cluster, or judges how it keeps its time-outs.
+const WIDE_PLACES: usize = 2;
 
-static TAKEN: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
+/// Tests get their places in the order of their tickets, so that wide ones do not wait until the end.
+struct Queue {
+    tickets: usize,
+    admitted: usize,
+    taken: usize,
+}
+
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { tickets: 0, admitted: 0, taken: 0 });
+static CHANGED: Condvar = Condvar::new();
 
 /// The right to have a cluster, until it goes out of scope.
 pub(crate) struct Turn(usize);
@@ -37,23 +47,27 @@ pub(crate) fn turn() -> Turn {
     take(1)
 }
 
-/// Waits until no other test has a cluster, and keeps it so: for tests that judge how a cluster keeps
-/// its time-outs under load.
-pub(crate) fn alone() -> Turn {
-    take(CLUSTERS)
+/// Like [`turn`], for a test that needs more of the machine.
+pub(crate) fn wide_turn() -> Turn {
+    take(WIDE_PLACES)
 }
 
 fn take(places: usize) -> Turn {
-    let taken = TAKEN.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let taken = TAKEN.1.wait_while(taken, |taken| *taken + places > CLUSTERS);
-    *taken.unwrap_or_else(PoisonError::into_inner) += places;
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    let ticket = queue.tickets;
+    queue.tickets += 1;
+    let waits = |queue: &mut Queue| queue.admitted < ticket || queue.taken + places > PLACES;
+    let mut queue = CHANGED.wait_while(queue, waits).unwrap_or_else(PoisonError::into_inner);
+    queue.admitted += 1;
+    queue.taken += places;
+    CHANGED.notify_all();
     Turn(places)
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        *TAKEN.0.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
-        TAKEN.1.notify_all();
+        QUEUE.lock().unwrap_or_else(PoisonError::into_inner).taken -= self.0;
+        CHANGED.notify_all();
     }
 }
 

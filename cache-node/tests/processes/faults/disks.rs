@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::lab::is_root;
 use super::load::{Load, Plan, loadtest};
-use crate::common::{Cluster, Origin, Process, Setup, alone, shoal, until};
+use crate::common::{Cluster, Origin, Process, Setup, shoal, until, wide_turn};
 
 /// Room for a super-node's start and a few seconds of its work, and less than it sets aside for its
 /// log: with room set aside it would go on for minutes on a full disk.
@@ -85,7 +85,7 @@ fn a_super_node_with_a_full_disk_costs_nothing() {
     if !is_root("a_super_node_with_a_full_disk_costs_nothing") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 2).start();
@@ -156,7 +156,7 @@ fn a_full_disk_cuts_no_response() {
     if !is_root("a_full_disk_cuts_no_response") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     // Slow enough for the disk to fill up meanwhile.
     let origin = Origin::start(&["--rate", "2MiB"]);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::load::{Load, Plan, loadtest};
-use crate::common::{Cluster, Origin, Setup, alone, until};
+use crate::common::{Cluster, Origin, Setup, until, wide_turn};
 
 /// For another leader, and for one view of the tier.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
@@ -52,8 +52,8 @@ fn others(name: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn every_super_node_is_killed_in_alone() {
-    let _turn = alone();
+fn every_super_node_is_killed_in_turn() {
+    let _turn = wide_turn();
     let Loaded { cluster, mut load, origin: _origin, folder: _folder } = start();
     let mut revived = Vec::new();
     for victim in SUPERS {
@@ -73,7 +73,7 @@ fn every_super_node_is_killed_in_alone() {
 
 #[test]
 fn a_paused_leader_steps_down_when_it_wakes() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let Loaded { cluster, load, origin: _origin, folder: _folder } = start();
     let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed(&cluster, &SUPERS));
     let paused = cluster.pause(&leader);
@@ -92,7 +92,7 @@ fn a_paused_leader_steps_down_when_it_wakes() {
 
 #[test]
 fn paused_followers_are_missed_by_nobody() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let Loaded { cluster, load, origin: _origin, folder: _folder } = start();
     let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed(&cluster, &SUPERS));
     for follower in others(&leader) {

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::common::{Cluster, Origin, Process, Setup, alone, shoal, until};
+use crate::common::{Cluster, Origin, Process, Setup, shoal, until, wide_turn};
 
 use super::load::{Load, Plan, loadtest};
 
@@ -68,7 +68,7 @@ fn start_all(cluster: &Cluster, folder: &std::path::Path) -> Vec<Process> {
 
 #[test]
 fn the_tier_is_lost_and_comes_back_under_load() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
@@ -114,7 +114,7 @@ fn the_tier_is_lost_and_comes_back_under_load() {
 
 #[test]
 fn an_invalidation_without_the_tier_reaches_it_later() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();

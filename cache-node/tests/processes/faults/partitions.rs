@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::lab::{Spread, is_root};
-use crate::common::{alone, until};
+use crate::common::{until, wide_turn};
 
 /// Longer than an election and than a session lease.
 const CUT: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ fn a_leader_without_its_followers_is_replaced() {
     if !is_root("a_leader_without_its_followers_is_replaced") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let spread = Spread::start(folder.path(), 2);
     survives(&spread, "1.1", |leader| {
@@ -62,7 +62,7 @@ fn a_leader_is_replaced_when_one_direction_is_lost() {
     if !is_root("a_leader_is_replaced_when_one_direction_is_lost") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let spread = Spread::start(folder.path(), 2);
     survives(&spread, "1.1", |leader| lines(&others(leader), &[leader]));
@@ -74,7 +74,7 @@ fn a_node_without_the_tier_goes_on() {
     if !is_root("a_node_without_the_tier_goes_on") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let spread = Spread::start(folder.path(), 2);
     // What it needs it fetches itself; the others, who still have the tier, may have it already.
@@ -91,7 +91,7 @@ fn nodes_that_cannot_meet_still_serve() {
     if !is_root("nodes_that_cannot_meet_still_serve") {
         return;
     }
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let spread = Spread::start(folder.path(), 2);
     // Nobody can hand anything over: both fetch what they need.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::load::{Load, Plan, loadtest};
-use crate::common::{Origin, Setup, alone};
+use crate::common::{Origin, Setup, wide_turn};
 
 /// A node that is told to stop is given no new requests from here on, as behind a service.
 const DRAIN: Duration = Duration::from_millis(1_200);
 
 #[test]
 fn a_rolling_restart_is_noticed_by_nobody() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();

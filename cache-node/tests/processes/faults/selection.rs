@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::load::{Load, Plan, loadtest};
-use crate::common::{Cluster, Origin, Setup, alone, until};
+use crate::common::{Cluster, Origin, Setup, until, wide_turn};
 
 /// For the wanted number of voters after a start, and for a member that is back to be seen.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
@@ -61,7 +61,7 @@ fn edges<'a>(cluster: &'a Cluster, but: &str) -> Vec<&'a str> {
 
 #[test]
 fn three_of_five_vote_and_a_lost_one_is_replaced() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let flags = ["--auto", "5", "--replace-after", REPLACE_AFTER];
@@ -108,7 +108,7 @@ fn three_of_five_vote_and_a_lost_one_is_replaced() {
 
 #[test]
 fn a_voter_that_slept_stands_by_and_is_chosen_again() {
-    let _turn = alone();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let flags = ["--auto", "4", "--replace-after", REPLACE_AFTER];
