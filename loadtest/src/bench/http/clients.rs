@@ -13,7 +13,7 @@ use super::servers::{Lab, ServerProcess, program};
 use crate::tasks;
 
 /// An object from so many bytes on gets requests for at least [`LONG`]: few of them end.
-const LARGE_FROM_BYTES: u64 = 16 << 20;
+pub(super) const LARGE_FROM_BYTES: u64 = 16 << 20;
 const LONG: Duration = Duration::from_secs(5);
 /// For a client to end after its time.
 const END: Duration = Duration::from_secs(60);

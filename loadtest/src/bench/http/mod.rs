@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{connection::Connection, medians, say};
 use crate::rng::Rng;
+use clients::LARGE_FROM_BYTES;
 pub use report::{HttpFound, HttpScenario};
 use results::{HttpMisses, HttpResults, Idle, Protocol, Server};
 use servers::{Lab, ServerProcess, fetch};
@@ -107,7 +108,8 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
             }
         }
         let rate = half_of_nginx(results, smallest);
-        for server in servers.iter().filter(|_| rate > 0.0) {
+        // Too few responses of a large object end for percentiles.
+        for server in servers.iter().filter(|_| rate > 0.0 && smallest < LARGE_FROM_BYTES) {
             paced.push(lab.pace(server, smallest, rate).await?);
         }
     }
