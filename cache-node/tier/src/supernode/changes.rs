@@ -10,7 +10,7 @@ use prost::Message;
 use shoal_proto::limits::VIEW_PART_BYTES_MAX;
 use shoal_proto::wire::v1;
 
-use super::index::MembersSince;
+use super::index::{Members, MembersSince};
 use super::raft::TierState;
 
 /// Most known states whose changes are kept.
@@ -25,24 +25,37 @@ pub(super) struct EncodedChange {
     pub(super) position: u64,
 }
 
-/// Changes to the current view, by the position that a member knows.
+/// Changes to the current view.
 #[derive(Debug, Default)]
-pub(super) struct ChangeCache(Mutex<BTreeMap<u64, EncodedChange>>);
+pub(super) struct ChangeCache(Mutex<KeptChanges>);
+
+#[derive(Debug, Default)]
+struct KeptChanges {
+    /// The members of that view. All changes end at their position, whenever they are encoded, so that
+    /// their receivers need the same change next time.
+    of_view: Option<Arc<Members>>,
+    /// By the position that a member knows.
+    by_known: BTreeMap<u64, EncodedChange>,
+}
 
 impl ChangeCache {
-    /// The view has changed.
-    pub(super) fn clear(&self) {
-        self.0.lock().clear();
+    /// Starts over for a new view with these members.
+    pub(super) fn begin(&self, members: Arc<Members>) {
+        *self.0.lock() = KeptChanges { of_view: Some(members), by_known: BTreeMap::new() };
     }
 
     /// Returns the change for members that know the state at `known`. Others wait while it is
     /// encoded, and then use it too.
-    pub(super) fn get(&self, known: u64, encode: impl FnOnce() -> EncodedChange) -> EncodedChange {
-        let mut kept = self.0.lock();
-        if kept.len() >= KEPT_MAX {
-            kept.clear();
+    pub(super) fn get(
+        &self,
+        known: u64,
+        encode: impl FnOnce(Option<&Arc<Members>>) -> EncodedChange,
+    ) -> EncodedChange {
+        let KeptChanges { of_view, by_known } = &mut *self.0.lock();
+        if by_known.len() >= KEPT_MAX {
+            by_known.clear();
         }
-        kept.entry(known).or_insert_with(encode).clone()
+        by_known.entry(known).or_insert_with(|| encode(of_view.as_ref())).clone()
     }
 }
 
@@ -123,10 +136,15 @@ mod tests {
     fn a_change_is_encoded_once_for_all_who_know_the_same() {
         let cache = ChangeCache::default();
         let change = |position| EncodedChange { parts: Arc::default(), position };
-        assert_eq!(cache.get(5, || change(7)).position, 7);
-        assert_eq!(cache.get(5, || change(8)).position, 7);
-        assert_eq!(cache.get(6, || change(8)).position, 8);
-        cache.clear();
-        assert_eq!(cache.get(5, || change(9)).position, 9);
+        assert_eq!(cache.get(5, |_| change(7)).position, 7);
+        assert_eq!(cache.get(5, |_| change(8)).position, 7);
+        assert_eq!(cache.get(6, |_| change(8)).position, 8);
+        let members = Arc::new(Members::default());
+        cache.begin(Arc::clone(&members));
+        let again = cache.get(5, |of_view| {
+            assert!(of_view.is_some_and(|of_view| Arc::ptr_eq(of_view, &members)));
+            change(9)
+        });
+        assert_eq!(again.position, 9);
     }
 }

@@ -59,7 +59,7 @@ pub(super) trait Environment: Home {
     /// What has changed of the view for a member that knows the members at the position `known`. It
     /// may lack the newest changes.
     fn view_change(&self, known: u64) -> EncodedChange {
-        changes::encode(&self.index().members_since(known), &self.tier_state())
+        changes::encode(&self.index().members_now().since(known), &self.tier_state())
     }
 
     /// Runs `use_ledger` with the sessions.

@@ -84,7 +84,7 @@ impl<'a, E: Environment, O: Outbox> Line<'a, E, O> {
         }
         // The first change may be as old as the view that others have.
         if let Some(known) = self.members_position.filter(|known| *known < members_position) {
-            let since = self.env.index().members_since(known);
+            let since = self.env.index().members_now().since(known);
             self.send_change(changes::encode(&since, &self.env.tier_state())).await?;
         }
         Ok(())

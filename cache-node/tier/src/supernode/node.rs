@@ -273,8 +273,12 @@ impl Environment for SuperNode {
     }
 
     fn view_change(&self, known: u64) -> EncodedChange {
-        let encode = || changes::encode(&self.index.members_since(known), &self.raft.state());
-        self.changes.get(known, encode)
+        self.changes.get(known, |of_view| {
+            // A member that has just joined may know more than the view.
+            let of_view = of_view.filter(|members| members.epoch() >= known);
+            let members = of_view.cloned().unwrap_or_else(|| self.index.members_now());
+            changes::encode(&members.since(known), &self.raft.state())
+        })
     }
 
     fn ledger<T>(&self, use_ledger: impl FnOnce(&mut Ledger) -> T) -> T {

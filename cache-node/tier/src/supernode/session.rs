@@ -25,6 +25,9 @@ use crate::{clock, gauge, ms, rpc};
 const DRAINING_DEADLINE_MS: u64 = 500;
 /// Between two searches for outdated sessions, in milliseconds.
 const OUTDATED_PAUSE_MS: u64 = 20;
+/// With more sessions, a changed view goes to each member with the answer to its next heartbeat. Sent to
+/// all at once, it would delay those answers until members give up, and cost a write of its own.
+const VIEWS_AT_ONCE_MAX: usize = 1_000;
 /// Most messages that wait to be sent on one session.
 pub(super) const DOWN_QUEUE_MAX: usize = 16;
 
@@ -291,6 +294,7 @@ impl Session<'_> {
         let idle = ms(self.node.timing.lease_ms());
         let mut heard = clock::monotonic();
         let closed = |why| Err(RpcError::new(ErrorKind::Closed, why));
+        let mut owes_view = false;
         self.line.send_news().await?;
         loop {
             let silence = tokio::time::sleep(idle.saturating_sub(clock::since(heard)));
@@ -300,12 +304,17 @@ impl Session<'_> {
                     Some(event) => {
                         heard = clock::monotonic();
                         self.receive(event).await?;
+                        if std::mem::take(&mut owes_view) {
+                            self.send_view(&mut views).await?;
+                        }
                     }
                 },
                 () = silence => return Err(RpcError::retry("no heartbeat in a lease's time")),
-                Ok(()) = views.changed() => {
-                    let view = views.borrow_and_update().clone();
-                    self.line.send_view(&view).await?;
+                Ok(()) = views.changed(), if !owes_view => {
+                    owes_view = self.node.sessions.open(|open| open.len()) > VIEWS_AT_ONCE_MAX;
+                    if !owes_view {
+                        self.send_view(&mut views).await?;
+                    }
                 }
                 Ok(()) = news.changed() => self.line.send_news().await?,
                 () = end.cancelled() => return closed(
@@ -314,6 +323,14 @@ impl Session<'_> {
                 ),
             }
         }
+    }
+
+    async fn send_view(
+        &mut self,
+        views: &mut watch::Receiver<ClusterView>,
+    ) -> Result<(), RpcError> {
+        let view = views.borrow_and_update().clone();
+        self.line.send_view(&view).await
     }
 
     async fn receive(&mut self, event: Up) -> Result<(), RpcError> {

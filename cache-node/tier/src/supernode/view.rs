@@ -38,7 +38,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     loop {
         let view = node.current_view();
         let members = view.members.len() as u64;
-        node.changes.clear();
+        node.changes.begin(node.index.members_now());
         let is_new = node.view.send_if_modified(|current| {
             let is_new = (&current.members, current.leader, current.term)
                 != (&view.members, view.leader, view.term);

@@ -46,7 +46,7 @@ impl Record {
 
 /// All members.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Members {
+pub(in crate::supernode) struct Members {
     records: BTreeMap<NodeId, Record>,
     names: BTreeMap<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
@@ -254,7 +254,7 @@ impl Members {
     }
 
     /// The position of the last change.
-    pub(super) fn epoch(&self) -> u64 {
+    pub(in crate::supernode) fn epoch(&self) -> u64 {
         self.epoch
     }
 
@@ -264,7 +264,7 @@ impl Members {
     }
 
     /// Returns what has changed since the state at `known`, which is 0 for nothing known.
-    pub(super) fn since(&self, known: u64) -> MembersSince {
+    pub(in crate::supernode) fn since(&self, known: u64) -> MembersSince {
         let from_scratch = known == 0 || known < self.complete_since;
         let known = if from_scratch { 0 } else { known };
         let mut since = MembersSince {

@@ -35,7 +35,6 @@ use self::apply::Group;
 use self::audit::Audits;
 use self::digest::Digests;
 use self::fences::FenceTable;
-use self::members::Members;
 use self::sites::Sites;
 use self::slots::Slots;
 use self::tables::{FenceEntry, MembersKey};
@@ -48,8 +47,8 @@ pub(super) use self::apply::{
 };
 pub use self::audit::{AuditResult, ends_group};
 pub use self::digest::{DIGEST_VERSION, Digest, DigestAt};
-pub(super) use self::members::MembersSince;
 pub use self::members::Record;
+pub(super) use self::members::{Members, MembersSince};
 pub use self::slot_list::Slot;
 pub use self::slots::VoidSlot;
 pub use self::storage::{Interest, descriptors};
@@ -322,9 +321,9 @@ impl Index {
         self.read(|live| live.tables.members.epoch())
     }
 
-    /// Returns the changes of members after the position `known`.
-    pub(super) fn members_since(&self, known: u64) -> MembersSince {
-        self.read(|live| live.tables.members.since(known))
+    /// Returns the members as they are now; later changes leave them alone.
+    pub(super) fn members_now(&self) -> Arc<Members> {
+        self.read(|live| Arc::clone(&live.tables.members))
     }
 
     /// Returns the members that are super-nodes.
