@@ -44,7 +44,7 @@ pub enum ClusterPhase {
 #[command(after_help = "\
 Starts super-nodes and one node as processes on loopback with mutual TLS, and simulated nodes in this process,
 each with a certificate, a connection and a session of its own. Build with --release for meaningful figures.
-10,000 nodes need 17,000 open files and 4 GiB of memory.")]
+10,000 nodes need 17,000 open files and 12 GiB of memory.")]
 pub struct ClusterScenario {
     /// Sizes of the cluster in nodes, ascending.
     #[arg(long, value_name = "N,N", value_delimiter = ',', default_value = "1000,3000,9990")]
