@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::time::MissedTickBehavior;
 
-use crate::common::{Cluster, Origin, Setup, wide_turn};
+use crate::common::{Cluster, Origin, Setup, whole_turn};
 
 /// More than the requests that one site's origin gets at a time.
 const CLIENTS: usize = 600;
@@ -138,7 +138,7 @@ fn others(cluster: &Cluster, done: impl Fn() -> bool) -> Seen {
 
 /// Has everybody download an object of its own.
 fn all_download(bodies: Bodies) {
-    let _turn = wide_turn();
+    let _turn = whole_turn();
     many_files();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);

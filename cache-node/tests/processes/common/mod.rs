@@ -52,6 +52,11 @@ pub(crate) fn wide_turn() -> Turn {
     take(WIDE_PLACES)
 }
 
+/// Waits until no other test has a cluster, for a test that needs the whole machine.
+pub(crate) fn whole_turn() -> Turn {
+    take(PLACES)
+}
+
 fn take(places: usize) -> Turn {
     let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
     let ticket = queue.tickets;
