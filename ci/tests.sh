@@ -53,7 +53,7 @@ compute() {
 
 compute >"$work/compute" &
 computing=$!
-programs apiserver --test-threads 3 >"$work/apiserver" &
+programs apiserver >"$work/apiserver" &
 waiting=$!
 programs '(?!apiserver|processes)\w+' --test-threads 4 --skip "$simulation"
 wait "$waiting"
