@@ -184,7 +184,9 @@ fn credentials_of_one_client_cost_the_others_nothing() {
         answer(out, "200 OK", "cache-control: max-age=60\r\n", &user)
     });
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
-    for target in ["/a", "/b"] {
+    // Many rounds: the next request races with the release of the first one's lease.
+    for round in 0..20 {
+        let target = &format!("/{round}");
         let headers = [("Authorization", "one")];
         let reply = cluster.edge(0).request("GET", target, &headers).unwrap();
         assert_eq!(text(&reply), "one");

@@ -2,7 +2,9 @@
 //! A flight is a task of its own, so that it outlives the client that started it.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use shoal_proto::ObjectKey;
@@ -13,6 +15,9 @@ use super::types::FetchError;
 use crate::locks::Locks;
 use crate::metrics::Tier;
 use crate::transfer::{End, Live};
+
+/// How long a flight waits for the one before it to give back its lease.
+const RELEASE_WAIT: Duration = Duration::from_secs(1);
 
 /// The outcome of a flight.
 #[derive(Clone)]
@@ -43,6 +48,8 @@ pub(super) async fn landed(flight: &mut watch::Receiver<Outcome>) -> Outcome {
 pub(super) struct Flights {
     by_key: Mutex<HashMap<ObjectKey, Joinable>>,
     growing: Mutex<HashMap<ObjectKey, (Weak<Live>, Tier)>>,
+    /// Flights that have landed without an object, and may still hold the key's lease.
+    releasing: Mutex<HashMap<ObjectKey, watch::Receiver<Outcome>>>,
     /// Let one flight per key at a time validate. Requests that arrive meanwhile wait, and share the next
     /// turn.
     pub(super) turns: Locks<ObjectKey>,
@@ -128,6 +135,21 @@ impl Flight {
         }
     }
 
+    /// Lands without an object. Later flights wait for the end of this one before they ask for the lease.
+    pub(super) fn land_unfilled(&self) {
+        self.flights.releasing.lock().insert(self.key, self.outcome.subscribe());
+        self.land();
+    }
+
+    /// Waits until the flight before this one has given back the key's lease. The key's home would hand
+    /// the same lease to this flight, and its release would then let a second node fill.
+    pub(super) async fn wait_for_release(&self) {
+        let before = self.flights.releasing.lock().get(&self.key).cloned();
+        if let Some(mut before) = before {
+            let _ = tokio::time::timeout(RELEASE_WAIT, before.wait_for(|_| false)).await;
+        }
+    }
+
     /// From here on the flight follows an answer of the tier.
     pub(super) fn decided(&self) {
         self.note(|known| known.decided = true);
@@ -155,6 +177,11 @@ impl Flight {
 impl Drop for Flight {
     fn drop(&mut self) {
         self.land();
+        if let Entry::Occupied(releasing) = self.flights.releasing.lock().entry(self.key)
+            && releasing.get().same_channel(&self.outcome.subscribe())
+        {
+            releasing.remove();
+        }
         if let Outcome::Found(found) = &*self.outcome.borrow()
             && let Some(live) = found.growing()
         {
@@ -205,6 +232,21 @@ mod tests {
         assert!(flights.join(key, false).1.is_none(), "the end of the first is not the second's");
         second.set(Outcome::Pass);
         assert!(waiting.wait_for(|o| matches!(o, Outcome::Pass)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_flight_waits_until_the_one_before_it_has_given_back_the_lease() {
+        let flights = Arc::new(Flights::default());
+        let key = ObjectKey::new([5; 32]);
+        let first = flights.join(key, true).1.unwrap();
+        first.land_unfilled();
+        let second = flights.join(key, true).1.unwrap();
+        let mut waits = Box::pin(second.wait_for_release());
+        first.set(Outcome::Personal);
+        assert!(futures::poll!(&mut waits).is_pending());
+        drop(first);
+        assert!(futures::poll!(&mut waits).is_ready());
+        assert!(flights.releasing.lock().is_empty());
     }
 
     #[tokio::test]

@@ -234,7 +234,7 @@ impl Job {
     ) -> Step {
         tracing::debug!(reason, "a response is passed through");
         self.entry.ended(Reason::NotStorable, reason);
-        self.flight.land();
+        self.flight.land_unfilled();
         self.send_to_client(response);
         let (outcome, pass_ms) = match used {
             Some(Use::Unshared) | None => (Outcome::Pass, PASS_MS),

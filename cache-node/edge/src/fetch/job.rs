@@ -193,7 +193,7 @@ impl Job {
 
     /// Ends the flight without a response; a growing object breaks off.
     pub(super) fn fail(&self, error: FetchError) -> Step {
-        self.flight.land();
+        self.flight.land_unfilled();
         match &self.live {
             Some(live) => live.fail(error.to_string()),
             None => self.flight.set(Outcome::Failed(error)),
@@ -208,7 +208,7 @@ impl Job {
 
     /// Ends the flight when what was received cannot be continued: its readers are cut off.
     pub(super) fn break_off(&self, reason: &str) -> Step {
-        self.flight.land();
+        self.flight.land_unfilled();
         if let Some(live) = &self.live {
             live.fail(reason);
         }

@@ -116,7 +116,7 @@ impl Job {
 
     /// Ends a growing object that has no reader.
     pub(super) fn give_up(&self, live: &Live) -> Step {
-        self.flight.land();
+        self.flight.land_unfilled();
         live.give_up(UNREAD);
         Step::Landed
     }

@@ -282,6 +282,7 @@ impl Job {
     async fn locate(&mut self) -> Step {
         let directory = self.inner.directory.clone();
         let site = self.request.site.name().to_owned();
+        self.flight.wait_for_release().await;
         self.tierless = directory.is_tierless().await;
         if !self.tierless {
             let acquired = directory.acquire(self.key(), &site, &self.known).await;

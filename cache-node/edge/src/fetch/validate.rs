@@ -252,7 +252,7 @@ impl Job {
             self.stale = Some(stale);
             self.remove_stale().await;
         }
-        self.flight.land();
+        self.flight.land_unfilled();
         self.land_with(found);
         self.inner.directory.release(self.key(), self.lease, 0).await;
         Step::Landed
