@@ -50,8 +50,8 @@ pub(crate) struct Tier {
     pub(crate) slow: bool,
     /// Much comes from origins that a larger store would have had.
     pub(crate) thrashes: bool,
-    /// Prefetches go on for ever.
-    pub(crate) prefetches: bool,
+    /// The number of a prefetch that goes on for ever.
+    pub(crate) endless_run: Option<u64>,
     /// Prefetches that were asked for.
     pub(crate) runs: u64,
     /// Why nobody may be stopped now.
@@ -288,9 +288,10 @@ impl Tier {
             }
             ("/v1/prefetch", _) => {
                 self.runs += 1;
-                (200, json!({ "id": "p1", "total": 2, "finished": false }))
+                let id = if self.endless_run == Some(self.runs) { "endless" } else { "p1" };
+                (200, json!({ "id": id, "total": 2, "finished": false }))
             }
-            ("/v1/prefetch/p1", _) if self.prefetches => {
+            ("/v1/prefetch/endless", _) => {
                 (200, json!({ "total": 2, "done": 1, "finished": false }))
             }
             ("/v1/prefetch/p1", _) => {

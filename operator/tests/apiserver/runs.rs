@@ -75,7 +75,7 @@ async fn run_that_comes_before_its_site(stage: &Stage) {
 async fn prefetch_whose_node_goes(stage: &Stage) {
     let asked_before = {
         let mut tier = locked(&stage.tier);
-        tier.prefetches = true;
+        tier.endless_run = Some(tier.runs + 1);
         tier.runs
     };
     let urls = json!({ "urls": ["http://docs.example.com/c"] });
@@ -88,11 +88,7 @@ async fn prefetch_whose_node_goes(stage: &Stage) {
     let all = pods.list(&ListParams::default()).await.unwrap();
     let has = |pod: &&Pod| pod.status.as_ref().and_then(|it| it.pod_ip.as_ref()) == Some(&host);
     let node = all.iter().find(has).unwrap().name_any();
-    {
-        let mut tier = locked(&stage.tier);
-        tier.prefetches = false;
-        tier.bereft.insert(node.clone());
-    }
+    locked(&stage.tier).bereft.insert(node.clone());
     pods.delete(&node, &DeleteParams::default()).await.unwrap();
     stage.comes::<CachePrefetch>("moved", "Complete", "True").await;
     assert_eq!(locked(&stage.tier).runs - asked_before, 2, "asked of two nodes, once each");
