@@ -313,8 +313,10 @@ SUPER = ("shoal-super-nodes", "Shoal: super-node tier", "pod", [
             (f"shoal_index_leases{POD}", "{{pod}} held"),
             (rate("shoal_index_leases_given_total", "pod", POD), "{{pod}} given a second")],
               "A lease is the right to fetch one object from its origin."),
-        graph("Sessions", "short", [(f"shoal_index_sessions{POD}", "{{pod}}")],
-              "Open now, by super-node."),
+        graph("Sessions", "short", [
+            (f"shoal_index_sessions{POD}", "{{pod}}"),
+            (f"shoal_index_sessions_waiting{POD}", "{{pod}} waiting")],
+              "Open sessions, and members that wait for their turn to begin one, by super-node."),
         graph("Slots to be cleared", "short", [(f"shoal_index_void_slots{POD}", "{{pod}}")],
               "Of nodes that are gone."),
         graph("Snapshots", "binBps", [

@@ -43,8 +43,11 @@ pub const CLUSTER_ID_BYTES_MAX: usize = 64;
 pub const ADDRESS_BYTES_MAX: usize = 256;
 /// Most members of a cluster.
 pub const MEMBERS_MAX: usize = 10_000;
-/// Longest part of a change of the view, in bytes. Larger changes are sent in several parts.
-pub const VIEW_PART_BYTES_MAX: usize = 1024 * 1024;
+/// Longest part of a change of the view, in bytes. Larger changes are sent in several parts. Both
+/// sides of a session keep buffers of this size.
+pub const VIEW_PART_BYTES_MAX: usize = 32 * 1024;
+/// Most parts of one change of the view.
+pub const VIEW_PARTS_MAX: usize = 1_024;
 
 /// Most holders in one reply.
 pub const HOLDERS_ANSWERED_MAX: usize = 16;
@@ -77,6 +80,10 @@ pub const SITES_REMOVED_MAX: usize = 1_024;
 pub const SESSION_LEASE_MS: u32 = 6_000;
 /// Interval between two heartbeats, in milliseconds.
 pub const HEARTBEAT_MS: u32 = 500;
+/// How long a member waits for its welcome, and again for its view, in milliseconds.
+pub const WELCOME_DEADLINE_MS: u64 = 5_000;
+/// How long a super-node lets a member wait for its turn to be welcomed, in milliseconds.
+pub const WELCOME_WAIT_MS: u64 = 3_000;
 /// Duration of a fill lease without renewal, in milliseconds.
 pub const FILL_LEASE_MS: u32 = 10_000;
 /// Interval between two renewals, in milliseconds.
@@ -104,6 +111,7 @@ const _: () = {
     assert!(ANNOUNCE_BYTES_MAX + ANNOUNCE_CHANGES_MAX * 16 <= RPC_MESSAGE_BYTES_MAX / 2);
     assert!(LOCATE_OBJECTS_MAX * HOLDERS_ANSWERED_MAX * 2 * 9 <= RPC_MESSAGE_BYTES_MAX);
     assert!(VIEW_PART_BYTES_MAX <= RPC_MESSAGE_BYTES_MAX / 4);
+    assert!(WELCOME_WAIT_MS < WELCOME_DEADLINE_MS);
     assert!(SITE_BYTES_MAX <= SITES_BYTES_MAX);
     let names_bytes = (SITES_MAX + SITES_REMOVED_MAX) * (NAME_BYTES_MAX + 32);
     assert!(SITES_BYTES_MAX + names_bytes <= RPC_MESSAGE_BYTES_MAX / 2);

@@ -6194,7 +6194,7 @@ data:
        "id": 20,
        "type": "timeseries",
        "title": "Sessions",
-       "description": "Open now, by super-node.",
+       "description": "Open sessions, and members that wait for their turn to begin one, by super-node.",
        "fieldConfig": {
         "defaults": {
          "unit": "short",
@@ -6233,6 +6233,15 @@ data:
          },
          "expr": "shoal_index_sessions{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}",
          "legendFormat": "{{pod}}"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "shoal_index_sessions_waiting{namespace=~\"$namespace\", cluster=~\"$cluster\", pool=~\"$pool\", pod=~\"$pod\"}",
+         "legendFormat": "{{pod}} waiting"
         }
        ],
        "gridPos": {

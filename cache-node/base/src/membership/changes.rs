@@ -7,13 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_proto::NodeId;
-use shoal_proto::limits::MEMBERS_MAX;
+use shoal_proto::limits::{MEMBERS_MAX, VIEW_PARTS_MAX};
 use shoal_proto::wire::{WireError, v1};
 
 use super::{ClusterView, Member, Role};
-
-/// Most parts of one change.
-const PARTS_MAX: usize = 64;
 
 /// What a node knows of the changes of its view.
 #[derive(Debug, Default)]
@@ -45,7 +42,7 @@ impl ViewChanges {
     ) -> Result<Option<ClusterView>, WireError> {
         let continues = part.continues;
         self.parts.push(part);
-        if continues && self.parts.len() < PARTS_MAX {
+        if continues && self.parts.len() < VIEW_PARTS_MAX {
             return Ok(None);
         }
         let parts = std::mem::take(&mut self.parts);

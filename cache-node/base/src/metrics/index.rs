@@ -32,6 +32,8 @@ metrics! {
         leases_given: IntCounter = counter("shoal_index_leases_given_total");
         /// Open sessions.
         sessions: IntGauge = gauge("shoal_index_sessions");
+        /// Members that wait for their turn to begin a session.
+        sessions_waiting: IntGauge = gauge("shoal_index_sessions_waiting");
         /// Object heads in the index.
         heads: IntGauge = gauge("shoal_index_heads");
         /// Slots of removed nodes whose holdings have not been deleted yet.

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message;
-use shoal_proto::limits::{HEARTBEAT_MS, RPC_DEADLINE_MS};
+use shoal_proto::limits::{HEARTBEAT_MS, RPC_DEADLINE_MS, WELCOME_DEADLINE_MS};
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::wire::v1::{self, session_down::Event as Down, session_up::Event as Up};
 use shoal_proto::{ErrorKind, RpcError};
@@ -29,9 +29,6 @@ use crate::{clock, ms};
 const UP_QUEUE_MAX: usize = 16;
 /// How long a heartbeat may be unanswered before another super-node is tried, in milliseconds.
 const UNANSWERED_MS_MAX: u64 = 4 * HEARTBEAT_MS as u64;
-/// How long a super-node that has answered may take to welcome this node, in milliseconds. If thousands
-/// of nodes come at once, they wait their turn: attempts that are given up would only add to the work.
-const WELCOME_MS: u64 = 5_000;
 /// Pause after every known super-node has failed, in milliseconds. It doubles up to
 /// [`ROUND_PAUSE_MS_MAX`] while they go on to fail.
 const ROUND_PAUSE_MS: u64 = 200;
@@ -127,7 +124,7 @@ impl Directory {
         let deadline = ms(RPC_DEADLINE_MS);
         let mut down = with_deadline(deadline, client.session(outgoing)).await?;
         let late = |_| RpcError::retry("no welcome in time");
-        let deadline = ms(WELCOME_MS);
+        let deadline = ms(WELCOME_DEADLINE_MS);
         let first = tokio::time::timeout(deadline, next(&mut down)).await.map_err(late)??;
         let Down::Welcome(welcome) = first else {
             return Err(RpcError::bug("a session began without a welcome"));

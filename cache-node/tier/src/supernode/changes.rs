@@ -97,7 +97,7 @@ pub(super) fn encode(since: &MembersSince, tier: &TierState) -> EncodedChange {
 #[cfg(test)]
 mod tests {
     use shoal_proto::NodeId;
-    use shoal_proto::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX};
+    use shoal_proto::limits::{ADDRESS_BYTES_MAX, MEMBERS_MAX, NAME_BYTES_MAX, VIEW_PARTS_MAX};
 
     use super::*;
     use crate::membership::changes::ViewChanges;
@@ -108,6 +108,7 @@ mod tests {
         let long = |id: u64| Member {
             cluster_address: "a".repeat(ADDRESS_BYTES_MAX),
             edge_address: "e".repeat(ADDRESS_BYTES_MAX),
+            admin_address: "d".repeat(ADDRESS_BYTES_MAX),
             ..Member::node(NodeId(id), format!("{id:0width$}", width = NAME_BYTES_MAX))
         };
         let count = MEMBERS_MAX as u64;
@@ -119,7 +120,7 @@ mod tests {
             ..Default::default()
         };
         let change = encode(&since, &TierState::default());
-        assert!(change.parts.len() > 3);
+        assert!((4..=VIEW_PARTS_MAX).contains(&change.parts.len()));
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         for (at, part) in change.parts.iter().enumerate() {
             assert!(part.len() < 2 * VIEW_PART_BYTES_MAX, "{}", part.len());

@@ -10,6 +10,7 @@
 //! | `index` | the replicated state machine |
 //! | `batch` | commands gathered into entries of the log |
 //! | `session`, `line`, `admission` | sessions with members, and whose session is refused |
+//! | `turns` | lets only a few sessions begin at a time |
 //! | `ledger` | PURE: sessions, what their members acknowledged, until when they trust |
 //! | `lookup` | finds holders, publishes objects |
 //! | `purge`, `sites`, `verify` | purges, changes of sites, audits |
@@ -63,6 +64,7 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod timing;
+mod turns;
 mod verify;
 mod view;
 
@@ -231,6 +233,7 @@ impl SuperNode {
             index,
             leases: Mutex::new(LeaseTable::new(timing.fill_lease_ms.into())),
             sessions: Arc::new(Sessions::new(Ledger::new(timing, former_until_ms))),
+            turns: turns::Turns::new(metrics.sessions_waiting.clone()),
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),

@@ -24,6 +24,7 @@ use super::selecting::Selected;
 use super::session::Sessions;
 use super::standbys::Reports;
 use super::timing::Timing;
+use super::turns::Turns;
 use super::{changes, lookup};
 use crate::home::{Ask, Claim, Decision, Found, Home, LeaseTable, Probes};
 use crate::membership::tier::TierId;
@@ -51,6 +52,7 @@ pub struct SuperNode {
     pub(super) batcher: Batcher,
     pub(super) leases: Mutex<LeaseTable>,
     pub(super) sessions: Arc<Sessions>,
+    pub(super) turns: Turns,
     pub(super) reports: Reports,
     /// How the leader selects voters, if this super-node is the leader.
     pub(super) selected: watch::Sender<Option<Selected>>,

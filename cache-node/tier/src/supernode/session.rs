@@ -16,6 +16,7 @@ use tonic::{Request, Status, Streaming};
 use super::environment::Environment;
 use super::ledger::{Ledger, Opened};
 use super::line::{self, Line, Outbox};
+use super::turns::{SILENT_TURN_MS, Turn};
 use super::{SuperNode, admission, checks};
 use crate::membership::{ClusterView, Role};
 use crate::{clock, gauge, ms, rpc};
@@ -25,11 +26,15 @@ use crate::{clock, gauge, ms, rpc};
 const DRAINING_DEADLINE_MS: u64 = 500;
 /// Between two searches for outdated sessions, in milliseconds.
 const OUTDATED_PAUSE_MS: u64 = 20;
+/// This number of sessions makes that pause a millisecond longer.
+const SESSIONS_PER_MS: u64 = 20;
 /// With more sessions, a changed view goes to each member with the answer to its next heartbeat. Sent to
 /// all at once, it would delay those answers until members give up, and cost a write of its own.
 const VIEWS_AT_ONCE_MAX: usize = 1_000;
 /// Most messages that wait to be sent on one session.
 pub(super) const DOWN_QUEUE_MAX: usize = 16;
+/// The answer to a member whose turn does not come.
+const BUSY: &str = "too many members begin a session with this super-node: try again";
 
 type Messages = mpsc::Sender<Result<v1::SessionDown, Status>>;
 
@@ -126,15 +131,20 @@ pub(super) async fn run(
     mut up: Streaming<v1::SessionUp>,
     down: Messages,
 ) {
-    let ended = match greet(&node, &caller, &mut up).await {
-        Ok((opened, hello)) => serve(&node, opened, hello, (&mut up, &down)).await,
-        Err(error) => Err(error),
+    let served = async {
+        let (opened, hello) = greet(&node, &caller, &mut up).await?;
+        let turn = tokio::select! {
+            turn = wait_for_turn(&node, opened, &hello) => turn?,
+            () = down.closed() => return Ok(()),
+        };
+        serve(&node, (opened, turn), hello, (&mut up, &down)).await
     };
-    if let Err(error) = ended {
+    if let Err(error) = served.await {
         let refused = error.kind == ErrorKind::Denied;
         match refused && node.refused.first(error.message.clone(), ()) {
             true => tracing::warn!(%error, "a member is refused"),
             false if refused => tracing::debug!(%error, "a member is refused again"),
+            false if error.message == BUSY => tracing::debug!("a member's turn did not come"),
             false => tracing::info!(%error, "session ended"),
         }
         // A caller that is gone, or does not listen, needs no reason.
@@ -168,10 +178,6 @@ async fn greet(
         return Err(refused(&info));
     }
     node.until_in_touch().await?;
-    if !node.ledger(|ledger| ledger.has_room()) {
-        return Err(RpcError::retry("too many sessions with this super-node"));
-    }
-    admission::check_secret(node, &info, &hello.secret_fingerprint).await?;
     let opened = Opened {
         session_id: clock::random_u64().map_err(RpcError::bug)?,
         node: id,
@@ -179,6 +185,28 @@ async fn greet(
         fence_position: hello.fence_position,
     };
     Ok((opened, hello))
+}
+
+/// Waits until the session may begin, and checks what may have changed meanwhile. Super-nodes do not
+/// wait.
+async fn wait_for_turn<'a>(
+    node: &'a SuperNode,
+    opened: Opened,
+    hello: &v1::Hello,
+) -> Result<Option<Turn<'a>>, RpcError> {
+    let knows_members = hello.members_position.is_some_and(|position| position > 0);
+    let members = if knows_members { 0 } else { node.view.borrow().members.len() };
+    let turn = match opened.keeps_itself {
+        true => None,
+        false => Some(node.turns.take(members).await.ok_or_else(|| RpcError::retry(BUSY))?),
+    };
+    node.until_in_touch().await?;
+    if !node.ledger(|ledger| ledger.has_room()) {
+        return Err(RpcError::retry("too many sessions with this super-node"));
+    }
+    let info = hello.node.clone().unwrap_or_default();
+    admission::check_secret(node, &info, &hello.secret_fingerprint).await?;
+    Ok(turn)
 }
 
 fn refused(info: &v1::NodeInfo) -> RpcError {
@@ -192,7 +220,7 @@ fn refused(info: &v1::NodeInfo) -> RpcError {
 /// Serves a session until it ends: `Ok` when the member closed it in order.
 async fn serve(
     node: &SuperNode,
-    opened: Opened,
+    (opened, turn): (Opened, Option<Turn<'_>>),
     hello: v1::Hello,
     (up, down): (&mut Streaming<v1::SessionUp>, &Messages),
 ) -> Result<(), RpcError> {
@@ -224,7 +252,7 @@ async fn serve(
         let mut line = Line::new(node, mailbox, opened, &hello);
         let views = node.view();
         line.welcome(announce_all).await?;
-        Session { node, line, info, agreed: true }.keep(up, views, end).await
+        Session { node, line, info, agreed: true, turn }.keep(up, views, end).await
     };
     let ended = served.await;
     node.ledger(|ledger| ledger.closed(node.now_ms(), id, ended.is_ok()));
@@ -245,7 +273,7 @@ pub(super) async fn end_outdated(node: Arc<SuperNode>) {
         });
         let outdated = |(id, member): &(u64, NodeId)| !line::is_assigned(&node.index, *member, *id);
         assigned.iter().filter(|it| outdated(it)).for_each(|(id, _)| node.sessions.end(*id));
-        tokio::time::sleep(ms(OUTDATED_PAUSE_MS)).await;
+        tokio::time::sleep(ms(OUTDATED_PAUSE_MS + assigned.len() as u64 / SESSIONS_PER_MS)).await;
     }
 }
 
@@ -281,6 +309,8 @@ struct Session<'a> {
     info: v1::NodeInfo,
     /// The tier has agreed to `info`; otherwise it may also have another one.
     agreed: bool,
+    /// Its turn to begin, until the member is heard from.
+    turn: Option<Turn<'a>>,
 }
 
 impl Session<'_> {
@@ -294,28 +324,26 @@ impl Session<'_> {
         let idle = ms(self.node.timing.lease_ms());
         let mut heard = clock::monotonic();
         let closed = |why| Err(RpcError::new(ErrorKind::Closed, why));
-        let mut owes_view = false;
         self.line.send_news().await?;
         loop {
-            let silence = tokio::time::sleep(idle.saturating_sub(clock::since(heard)));
+            let patience = if self.turn.is_some() { idle.min(ms(SILENT_TURN_MS)) } else { idle };
+            let silence = tokio::time::sleep(patience.saturating_sub(clock::since(heard)));
+            let is_one_of_few = self.node.sessions.open(|open| open.len()) <= VIEWS_AT_ONCE_MAX;
             tokio::select! {
                 event = next(up) => match event? {
                     None => return Ok(()),
                     Some(event) => {
-                        heard = clock::monotonic();
+                        (heard, self.turn) = (clock::monotonic(), None);
                         self.receive(event).await?;
-                        if std::mem::take(&mut owes_view) {
+                        if views.has_changed().unwrap_or_default() {
                             self.send_view(&mut views).await?;
                         }
                     }
                 },
-                () = silence => return Err(RpcError::retry("no heartbeat in a lease's time")),
-                Ok(()) = views.changed(), if !owes_view => {
-                    owes_view = self.node.sessions.open(|open| open.len()) > VIEWS_AT_ONCE_MAX;
-                    if !owes_view {
-                        self.send_view(&mut views).await?;
-                    }
-                }
+                () = silence => if self.turn.take().is_none() {
+                    return Err(RpcError::retry("no heartbeat in a lease's time"));
+                },
+                Ok(()) = views.changed(), if is_one_of_few => self.send_view(&mut views).await?,
                 Ok(()) = news.changed() => self.line.send_news().await?,
                 () = end.cancelled() => return closed(
                     "this session no longer counts, or this super-node is shutting down: begin \

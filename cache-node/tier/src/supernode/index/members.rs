@@ -6,11 +6,14 @@
 //! super-node again. Only the newest retired ids are kept; an older one is still refused by its own
 //! data directory, which knows of the removal.
 //!
-//! Each group of positions that changes a member copies all of this, so members are shared.
+//! Each group of positions that changes a member copies this. The copies share what has not changed,
+//! so that a change costs little more in a large cluster than in a small one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use immutable_chunkmap::map::MapS;
+use immutable_chunkmap::set::SetS;
 use shoal_proto::NodeId;
 use shoal_proto::limits::MEMBERS_MAX;
 use shoal_proto::wire::{WireError, check_node_info, v1};
@@ -47,14 +50,16 @@ impl Record {
 /// All members.
 #[derive(Clone, Debug, Default)]
 pub(in crate::supernode) struct Members {
-    records: BTreeMap<NodeId, Record>,
-    names: BTreeMap<Arc<str>, NodeId>,
+    records: MapS<NodeId, Record>,
+    names: MapS<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
     retired: BTreeMap<NodeId, u64>,
     /// Members by the position of their last change.
-    changes: BTreeSet<(u64, NodeId)>,
+    changes: SetS<(u64, NodeId)>,
+    /// The same of nodes that are down.
+    spare: BTreeSet<(u64, NodeId)>,
     /// The position since which a member has its facts, if only its state has changed since then.
-    described: BTreeMap<NodeId, u64>,
+    described: MapS<NodeId, u64>,
     /// Removed members by position, oldest first. All removals after `complete_since` are here.
     removals: VecDeque<(u64, NodeId)>,
     complete_since: u64,
@@ -117,7 +122,9 @@ impl Members {
         let super_node = NodeId(put.super_node_id);
         let member = Arc::new(member);
         self.insert(Record { member, session_id: put.session_id, super_node, position });
-        self.described.extend(described.map(|since| (id, since)));
+        if let Some(since) = described {
+            self.described.insert_cow(id, since);
+        }
         nodes.push(id);
         Some(Changed { nodes, renamed })
     }
@@ -132,9 +139,9 @@ impl Members {
         let described = self.described.get(&id).copied().unwrap_or(record.position);
         let member = Arc::new(Member { up: false, ..(*record.member).clone() });
         self.insert(Record { member, position, ..record });
-        self.described.insert(id, described);
+        self.described.insert_cow(id, described);
         let mut nodes = vec![id];
-        if self.records.values().filter(|record| is_spare(record)).count() > DOWN_MEMBERS_MAX {
+        if self.spare.len() > DOWN_MEMBERS_MAX {
             let oldest = self.oldest_down()?;
             self.forget(position, oldest);
             nodes.push(oldest);
@@ -178,25 +185,28 @@ impl Members {
     }
 
     fn oldest_down(&self) -> Option<NodeId> {
-        let down = self.records.values().filter(|record| is_spare(record));
-        down.min_by_key(|record| (record.position, record.member.id)).map(|r| r.member.id)
+        self.spare.first().map(|(_, id)| *id)
     }
 
     /// Adds or replaces a record.
     fn insert(&mut self, record: Record) {
         let (id, position) = (record.member.id, record.position);
         self.remove(id);
-        self.names.insert(record.member.name.as_str().into(), id);
-        self.changes.insert((position, id));
+        self.names.insert_cow(record.member.name.as_str().into(), id);
+        self.changes.insert_cow((position, id));
+        if is_spare(&record) {
+            self.spare.insert((position, id));
+        }
         self.epoch = self.epoch.max(position);
-        self.records.insert(id, record);
+        self.records.insert_cow(id, record);
     }
 
     fn remove(&mut self, id: NodeId) -> Option<Record> {
-        let record = self.records.remove(&id)?;
-        self.names.remove(record.member.name.as_str());
-        self.changes.remove(&(record.position, id));
-        self.described.remove(&id);
+        let record = self.records.remove_cow(&id)?;
+        self.names.remove_cow(&Arc::<str>::from(record.member.name.as_str()));
+        self.changes.remove_cow(&(record.position, id));
+        self.spare.remove(&(record.position, id));
+        self.described.remove_cow(&id);
         Some(record)
     }
 
@@ -250,7 +260,7 @@ impl Members {
 
     /// All records by id.
     pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
-        self.records.values()
+        self.records.into_iter().map(|(_, record)| record)
     }
 
     /// The position of the last change.
@@ -260,7 +270,7 @@ impl Members {
 
     /// All members by id.
     pub(super) fn list(&self) -> Arc<[Member]> {
-        self.records.values().map(|record| (*record.member).clone()).collect()
+        self.records().map(|record| (*record.member).clone()).collect()
     }
 
     /// Returns what has changed since the state at `known`, which is 0 for nothing known.
@@ -283,7 +293,7 @@ impl Members {
             }
         }
         let removals = self.removals.iter().rev().take_while(|(at, _)| *at > known);
-        let gone = removals.map(|(_, id)| *id).filter(|id| !self.records.contains_key(id));
+        let gone = removals.map(|(_, id)| *id).filter(|id| self.records.get(id).is_none());
         since.removed.extend(gone.filter(|_| !from_scratch));
         since
     }

@@ -10,6 +10,7 @@ use tonic::Code;
 use super::rig::{Rig, TIMING, eventually, info, key};
 use crate::clock;
 use crate::membership::ClusterView;
+use crate::supernode::turns::PLACES;
 
 fn is_up(view: &ClusterView, id: u64) -> bool {
     view.member(NodeId(id)).is_some_and(|member| member.up)
@@ -44,6 +45,32 @@ async fn members_are_welcomed_and_told_of_one_another() {
     assert!(!b.welcome.announce_all);
     a.sees("b again", |view| is_up(view, 12)).await;
     eventually("answers", || a.told.answered.load(Ordering::Relaxed) > 10).await;
+    tier.kill().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_wait_for_their_turn_while_heartbeats_are_answered() {
+    let rig = Rig::new();
+    let tier = rig.single().await;
+    let a = rig.member("a", 11, &tier).await;
+    let mut turns = Vec::new();
+    for _ in 0..PLACES {
+        turns.push(tier.node.turns.take(0).await.expect("a has ended its turn"));
+    }
+    let answered = a.told.answered.load(Ordering::Relaxed);
+    let b = || rig.member_at(info("b", 12, v1::Role::Node, "127.0.0.1:1"), &tier, 0);
+    let refused = b().await.err().unwrap();
+    assert_eq!(refused.kind, ErrorKind::Retry);
+    assert!(refused.message.contains("too many members begin"), "{refused:?}");
+    assert!(tier.node.index.member(NodeId(12)).is_none(), "it has cost the log nothing");
+    assert!(a.told.answered.load(Ordering::Relaxed) > answered);
+
+    let free = async {
+        eventually("b's waiting", || tier.node.metrics.sessions_waiting.get() == 1).await;
+        drop(turns);
+    };
+    let (b, ()) = tokio::join!(b(), free);
+    assert!(b.unwrap().welcome.announce_all);
     tier.kill().await;
 }
 
