@@ -2,6 +2,9 @@
 //! heartbeats, keeps count of its lease, receives the changes of the view, and acknowledges fences and sites
 //! like a real one. Of a view it only reads how far it goes, so that ten thousand nodes fit into one process.
 //!
+//! A real node has connections to all super-nodes, and tries them in turn. These have one, since a process
+//! may open only so many files: they wait for their turn at the same super-node, and connect anew to move on.
+//!
 //! Invariant: nobody answers at the addresses of these nodes; they are all on loopback.
 
 use std::collections::VecDeque;
@@ -17,7 +20,7 @@ use prost::Message;
 use shoal_node::ca::Authority;
 use shoal_node::rpc::{Channel, Channels};
 use shoal_node::tls::Security;
-use shoal_proto::limits::RPC_MESSAGE_BYTES_MAX;
+use shoal_proto::limits::{RPC_MESSAGE_BYTES_MAX, WELCOME_DEADLINE_MS};
 use shoal_proto::wire::v1::{
     self, index_client::IndexClient, session_down::Event as Down, session_up::Event as Up,
 };
@@ -37,12 +40,14 @@ use crate::tasks::Group;
 const UP_QUEUE_MAX: usize = 16;
 /// How long a heartbeat may be unanswered before a node tries another super-node, as nodes do.
 const UNANSWERED: Duration = Duration::from_secs(2);
-/// Pause after all super-nodes have failed.
+/// Pause after as many failures as there are super-nodes. It doubles while they go on, as that of nodes.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// The longest such pause.
+const ROUND_PAUSE_MAX: Duration = Duration::from_millis(1_600);
 /// From a node's stop to its next start: longer than the tier waits before it counts the node as down.
 const RESTART: Duration = Duration::from_secs(2);
-/// For the beginning of a session, as nodes have it.
-const WELCOMED: Duration = Duration::from_secs(5);
+/// For each step of a session's beginning.
+const WELCOMED: Duration = Duration::from_millis(WELCOME_DEADLINE_MS);
 /// Between two looks at how many sessions are open.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// Sessions that are opened before those already begun are open.
@@ -66,9 +71,9 @@ struct Progress {
 pub struct Seen {
     /// Times from a node's hello until it had its lease and the whole view.
     pub begun: Latency,
-    /// Sessions that ended without the node's doing, and attempts that failed.
+    /// Sessions that ended without the node's doing.
     pub broken: u64,
-    /// The last reason.
+    /// The last reason for that, or for an attempt that failed.
     pub reason: Option<String>,
     /// How often a running node was without a lease.
     pub lapses: u64,
@@ -88,14 +93,37 @@ pub struct Node {
     /// Its id.
     pub id: u64,
     info: v1::NodeInfo,
-    channels: Channels,
+    channels: Mutex<Channels>,
     shared: Arc<Shared>,
     /// The super-node that it has, or wants, a session with.
     at: AtomicUsize,
     is_open: AtomicBool,
+    /// It is to restart, and has not stopped yet.
+    restarts: AtomicBool,
     /// The position up to which it knows all members.
     position: AtomicU64,
     restart: Notify,
+}
+
+/// A session that has begun.
+struct Session {
+    up: mpsc::Sender<v1::SessionUp>,
+    down: Streaming<v1::SessionDown>,
+    welcome: v1::Welcome,
+}
+
+/// Why a session has not begun.
+enum Unwelcome {
+    /// The super-node is busy or slow.
+    Waiting(Status),
+    /// The call failed.
+    Unreachable(Status),
+}
+
+impl From<Status> for Unwelcome {
+    fn from(status: Status) -> Self {
+        Self::Waiting(status)
+    }
 }
 
 /// All simulated nodes.
@@ -177,10 +205,11 @@ impl Crowd {
         Ok(Arc::new(Node {
             id,
             info,
-            channels: Channels::new(security),
+            channels: Mutex::new(Channels::new(security)),
             shared: Arc::clone(&self.shared),
             at: AtomicUsize::new(at),
             is_open: AtomicBool::new(false),
+            restarts: AtomicBool::new(false),
             position: AtomicU64::new(0),
             restart: Notify::new(),
         }))
@@ -188,7 +217,9 @@ impl Crowd {
 
     /// How many nodes have no session.
     pub fn missing(&self) -> usize {
-        self.nodes.iter().filter(|node| !node.is_open.load(Relaxed)).count()
+        let is_missing =
+            |node: &&Arc<Node>| node.restarts.load(Relaxed) || !node.is_open.load(Relaxed);
+        self.nodes.iter().filter(is_missing).count()
     }
 
     /// Waits until at most `missing` nodes have no session.
@@ -225,7 +256,7 @@ impl Crowd {
 impl Node {
     /// Stops the node, and starts it again a moment later.
     pub fn restart(&self) {
-        self.is_open.store(false, Relaxed);
+        self.restarts.store(true, Relaxed);
         self.restart.notify_one();
     }
 
@@ -240,33 +271,50 @@ impl Node {
     /// When its address cannot be used.
     pub fn connect(&self, at: usize) -> Result<Channel, Status> {
         let (address, name) = &self.shared.super_nodes[at % self.shared.super_nodes.len()];
-        Ok(self.channels.to(address, name)?)
+        Ok(self.channels.lock().to(address, name)?)
+    }
+
+    /// Closes its connections, except those that are in use.
+    pub fn disconnect(&self) {
+        let mut channels = self.channels.lock();
+        *channels = Channels::new(channels.security().clone());
     }
 
     /// Keeps a session for as long as it is polled.
     async fn live(self: Arc<Self>) {
         let (first, count) = (self.at.load(Relaxed), self.shared.super_nodes.len());
-        let (mut lease, mut failures) = (None, 0_usize);
+        let (mut lease, mut failures, mut pause) = (None, 0_usize, ROUND_PAUSE);
         loop {
-            let ended = self.session(&mut lease).await;
-            self.is_open.store(false, Relaxed);
-            let Err(status) = ended else {
-                // The next process knows nothing of this one.
-                (lease, failures) = (None, 0);
-                self.position.store(0, Relaxed);
-                self.at.store(first, Relaxed);
-                tokio::time::sleep(RESTART).await;
-                continue;
+            let (status, moves) = match self.begin(&mut lease).await {
+                Err(Unwelcome::Waiting(status)) => (status, false),
+                Err(Unwelcome::Unreachable(status)) => (status, true),
+                Ok(session) => {
+                    (failures, pause) = (0, ROUND_PAUSE);
+                    let ended = self.keep(session, &mut lease).await;
+                    self.is_open.store(false, Relaxed);
+                    let Err(status) = ended else {
+                        // The next process knows nothing of this one.
+                        lease = None;
+                        self.restarts.store(false, Relaxed);
+                        self.position.store(0, Relaxed);
+                        self.at.store(first, Relaxed);
+                        self.disconnect();
+                        tokio::time::sleep(RESTART).await;
+                        continue;
+                    };
+                    self.shared.seen.lock().broken += 1;
+                    (status, true)
+                }
             };
-            {
-                let mut seen = self.shared.seen.lock();
-                seen.broken += 1;
-                seen.reason = Some(status.message().to_owned());
+            self.shared.seen.lock().reason = Some(status.message().to_owned());
+            if moves {
+                self.at.fetch_add(1, Relaxed);
+                self.disconnect();
             }
-            self.at.fetch_add(1, Relaxed);
             failures += 1;
             if failures.is_multiple_of(count) {
-                tokio::time::sleep(ROUND_PAUSE).await;
+                tokio::time::sleep(pause).await;
+                pause = (2 * pause).min(ROUND_PAUSE_MAX);
             }
         }
     }
@@ -280,32 +328,34 @@ impl Node {
         }
     }
 
-    /// One session, which ends in order when the node is to restart.
-    async fn session(&self, lease: &mut Option<Duration>) -> Result<(), Status> {
+    /// Begins a session: receives the welcome and the view.
+    async fn begin(&self, lease: &mut Option<Duration>) -> Result<Session, Unwelcome> {
         let clock = self.shared.clock;
         let (up, events) = mpsc::channel(UP_QUEUE_MAX);
         let sent_at = clock.now();
         send(&up, Up::Hello(self.hello())).await?;
-        let mut client = IndexClient::new(self.connect(self.at.load(Relaxed))?)
-            .max_decoding_message_size(RPC_MESSAGE_BYTES_MAX);
-        let begin = async {
-            let mut down = client.session(ReceiverStream::new(events)).await?.into_inner();
-            let Down::Welcome(welcome) = next(&mut down).await? else {
-                return Err(Status::internal("a session began without a welcome"));
-            };
-            while self.position.load(Relaxed) < welcome.members_position {
-                if let Down::ViewChange(part) = next(&mut down).await? {
-                    self.advance(&part)?;
-                }
-            }
-            Ok((down, welcome))
+        let channel = self.connect(self.at.load(Relaxed)).map_err(Unwelcome::Unreachable)?;
+        let mut client = IndexClient::new(channel).max_decoding_message_size(RPC_MESSAGE_BYTES_MAX);
+        let called = in_time(client.session(ReceiverStream::new(events))).await?;
+        let mut down = called.map_err(Unwelcome::Unreachable)?.into_inner();
+        let Down::Welcome(welcome) = in_time(next(&mut down)).await?? else {
+            return Err(Status::internal("a session began without a welcome").into());
         };
-        let late = |_| Status::deadline_exceeded("no welcome in time");
-        let (mut down, welcome) = tokio::time::timeout(WELCOMED, begin).await.map_err(late)??;
-        let lease_time = Duration::from_millis(welcome.lease_ms.into());
-        self.trust(lease, sent_at + lease_time);
+        while self.position.load(Relaxed) < welcome.members_position {
+            if let Down::ViewChange(part) = in_time(next(&mut down)).await?? {
+                self.advance(&part)?;
+            }
+        }
+        self.trust(lease, sent_at + Duration::from_millis(welcome.lease_ms.into()));
         self.shared.seen.lock().begun.record(clock.now().saturating_sub(sent_at));
         self.is_open.store(true, Relaxed);
+        Ok(Session { up, down, welcome })
+    }
+
+    /// Keeps a session, which ends in order when the node is to restart.
+    async fn keep(&self, session: Session, lease: &mut Option<Duration>) -> Result<(), Status> {
+        let (Session { up, mut down, welcome }, clock) = (session, self.shared.clock);
+        let lease_time = Duration::from_millis(welcome.lease_ms.into());
         let mut beat = tokio::time::interval(Duration::from_millis(welcome.heartbeat_ms.into()));
         let mut unanswered: VecDeque<(u64, Duration)> = VecDeque::new();
         let mut sequence = 0;
@@ -360,6 +410,11 @@ impl Node {
         }
         *lease = (*lease).max(Some(until));
     }
+}
+
+async fn in_time<T>(step: impl Future<Output = T>) -> Result<T, Status> {
+    let late = |_| Status::deadline_exceeded("no welcome in time");
+    tokio::time::timeout(WELCOMED, step).await.map_err(late)
 }
 
 async fn send(up: &mpsc::Sender<v1::SessionUp>, event: Up) -> Result<(), Status> {

@@ -37,6 +37,8 @@ const CALM: Duration = Duration::from_secs(3);
 const RESTART_EVERY: Duration = Duration::from_millis(50);
 /// For the tasks of simulated nodes to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
+/// Nodes that connect at the same time before a rollout.
+const CONNECTING_MAX: usize = 16;
 /// Stream of the seed that objects come from.
 const OBJECT_STREAM: u64 = 12;
 /// The name that `shoal up` gives the first node.
@@ -70,7 +72,7 @@ pub async fn bench(scenario: &ClusterScenario, stop: &CancellationToken) -> Resu
         found: ClusterResults::default(),
     };
     for &nodes in &scenario.nodes {
-        if stop.is_cancelled() || !bench.measure(nodes, stop).await {
+        if stop.run_until_cancelled(bench.measure(nodes)).await != Some(true) {
             break;
         }
     }
@@ -107,17 +109,17 @@ struct Meter {
 
 impl Bench<'_> {
     /// Measures all stages at one size; false if the sessions do not open.
-    async fn measure(&mut self, nodes: u32, stop: &CancellationToken) -> bool {
+    async fn measure(&mut self, nodes: u32) -> bool {
         let meter = self.meter();
-        let opened = tokio::select! {
-            opened = self.crowd.grow(nodes as usize, self.scenario.join_rate, OPEN_DEADLINE) => opened,
-            () = stop.cancelled() => return false,
-        };
+        let opened = self.crowd.grow(nodes as usize, self.scenario.join_rate, OPEN_DEADLINE).await;
         let is_open = opened.is_ok();
         self.end("sessions open", &meter, None, opened);
         for phase in self.scenario.phases.clone() {
-            if stop.is_cancelled() || !is_open {
+            if !is_open {
                 return false;
+            }
+            if phase == ClusterPhase::Rollout {
+                self.connect_to_home().await;
             }
             tokio::time::sleep(CALM).await;
             drop(self.crowd.take_seen());
@@ -138,7 +140,7 @@ impl Bench<'_> {
                     self.end("a super-node restarts", &meter, None, restarted);
                 }
                 ClusterPhase::Restarts => {
-                    let restarted = self.restart_all(stop).await;
+                    let restarted = self.restart_all().await;
                     self.end(RESTARTS, &meter, None, restarted);
                 }
             }
@@ -252,6 +254,20 @@ impl Bench<'_> {
         }
         self.end("all have it", &meter, Some(&times), announced);
         self.found.rollouts.push(rollout);
+        self.crowd.nodes.iter().for_each(|node| node.disconnect());
+    }
+
+    /// Connects every node to the home of a rollout, as real nodes are that have served requests. A
+    /// connection that fails shows in the rollout.
+    async fn connect_to_home(&self) {
+        let connect = async |node: &Arc<Node>| {
+            if let Ok(channel) = node.connect(0) {
+                let _ = wire::whois(&channel).await;
+            }
+        };
+        for nodes in self.crowd.nodes.chunks(CONNECTING_MAX) {
+            join_all(nodes.iter().map(connect)).await;
+        }
     }
 
     /// Every node asks the object's home, which is the first super-node here.
@@ -287,11 +303,11 @@ impl Bench<'_> {
     }
 
     /// Restarts every node once, at the wanted rate.
-    async fn restart_all(&self, stop: &CancellationToken) -> Result<()> {
+    async fn restart_all(&self) -> Result<()> {
         let clock = Clock::start();
         let mut turns = tokio::time::interval(RESTART_EVERY);
         let (mut begun, nodes) = (0, &self.crowd.nodes);
-        while begun < nodes.len() && !stop.is_cancelled() {
+        while begun < nodes.len() {
             turns.tick().await;
             let due = (clock.now().as_secs_f64() * f64::from(self.scenario.restart_rate)) as usize;
             let due = due.clamp(begun, nodes.len());
