@@ -86,17 +86,8 @@ impl Auto {
         let mut config = running.super_config();
         let mark = config.dir.join(MARK_FILE);
         let marked = mark.exists();
-        let data = config.dir.join(RAFT_FOLDER);
-        config.bootstrap &= !data.exists();
-        // The key may be left over from an earlier loss: obeying it could found a second tier.
-        if config.replaces_lost && !config.bootstrap {
-            tracing::warn!(
-                "cluster.replace_lost_tier is ignored, since this node has the data of a super-node; \
-                 remove the key, or, if all super-nodes are lost for good, stop this node, remove \
-                 {} and start it again",
-                data.display()
-            );
-        }
+        config.bootstrap &= !config.dir.join(RAFT_FOLDER).exists();
+        warn_if_not_replacing(&config);
         let mut wanted = marked || config.bootstrap;
         if wanted {
             let id = NodeId(config.me.node_id);
@@ -331,4 +322,18 @@ async fn on_mark(
     let mark = mark.to_owned();
     let done = tasks::blocking("mark", move || work(&mark)).await;
     Ok(done.map_err(|_| NodeError::Died)?.map_err(IdentityError::File)?)
+}
+
+/// Warns if `cluster.replace_lost_tier` has no effect. The key may be left over from an earlier loss:
+/// obeying it could found a second tier.
+pub(super) fn warn_if_not_replacing(config: &SuperConfig) {
+    let data = config.dir.join(RAFT_FOLDER);
+    if config.replaces_lost && data.exists() {
+        tracing::warn!(
+            "cluster.replace_lost_tier is ignored, since this member has the data of a super-node; \
+             remove the key, or, if all super-nodes are lost for good, stop this member, remove {} \
+             and start it again",
+            data.display()
+        );
+    }
 }

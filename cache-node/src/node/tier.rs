@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::calls::{self, TierCalls};
 use super::may_stop::MayStop;
 use super::members::Members;
-use super::{NodeError, Running, disk, listen, mode, selection};
+use super::{NodeError, Running, auto, disk, listen, mode, selection};
 use crate::admin::Control;
 use crate::membership::mode::Sight;
 use crate::metrics::IndexMetrics;
@@ -74,6 +74,7 @@ async fn live(
     let (tasks, serving) = (Tasks::new(), Tasks::new());
     let channels = Channels::new(running.config.cluster.security.clone());
     let config = running.super_config();
+    auto::warn_if_not_replacing(&config);
     // A founder first waits for others that may know a tier.
     let node = tokio::select! {
         started = SuperNode::start(config, channels, tasks.clone(), metrics.clone()) => started?,
