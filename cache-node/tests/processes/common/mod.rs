@@ -26,8 +26,9 @@ const CLUSTER_PORTS: u16 = 510;
 
 /// Places for clusters, which tests share. Clusters wait more than they work, so two cores carry several.
 const PLACES: usize = 6;
-/// Places of a test that loads its cluster, or judges how it keeps its time-outs.
-const WIDE_PLACES: usize = 2;
+/// Places of a test that loads its cluster, or judges how it keeps its time-outs. Three loaded clusters
+/// starve one another on two slow cores.
+const WIDE_PLACES: usize = 3;
 
 /// Tests get their places in the order of their tickets, so that wide ones do not wait until the end.
 struct Queue {

@@ -107,6 +107,11 @@ impl Process {
         lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n")
     }
 
+    /// Its standard output, once it has ended.
+    pub(crate) fn output(&mut self) -> String {
+        self.child.stdout.take().and_then(|it| std::io::read_to_string(it).ok()).unwrap_or_default()
+    }
+
     /// All of its standard error.
     pub(crate) fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()

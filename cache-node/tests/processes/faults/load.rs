@@ -71,7 +71,8 @@ impl Load {
         self.still_runs();
         self.process.terminate();
         let status = self.process.wait(END_DEADLINE);
-        assert!(status.success(), "{status}: {}", self.process.last_words());
+        let (progress, verdict) = (self.process.last_words(), self.process.output());
+        assert!(status.success(), "{status}: {progress}\n{verdict}");
     }
 
     /// Fails when the load has ended before its time.
