@@ -1,6 +1,7 @@
 //! PURE. Selects the holders of an object that are named to a node.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use shoal_proto::limits::HOLDERS_ANSWERED_MAX;
 use shoal_proto::wire::v1;
@@ -20,7 +21,7 @@ pub enum Holding {
 /// A member that has chunks of an object.
 #[derive(Clone, Debug)]
 pub(crate) struct LiveHolder {
-    pub(crate) member: Member,
+    pub(crate) member: Arc<Member>,
     pub(crate) holding: Holding,
 }
 
@@ -66,7 +67,7 @@ pub(crate) fn choose(
 
 impl From<LiveHolder> for v1::Holder {
     fn from(holder: LiveHolder) -> Self {
-        let node = Some(v1::NodeInfo::from(&holder.member));
+        let node = Some(v1::NodeInfo::from(&*holder.member));
         match holder.holding {
             Holding::Complete => Self { node, complete: true, chunks: Default::default() },
             Holding::Bitmap(bitmap) => Self { node, complete: false, chunks: bitmap.into() },
@@ -83,7 +84,7 @@ mod tests {
     }
 
     fn holder(id: u64, zone: &str, holding: Holding) -> LiveHolder {
-        LiveHolder { member: member(id, zone), holding }
+        LiveHolder { member: member(id, zone).into(), holding }
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub(super) fn find_holders(
 ) -> Result<Vec<LiveHolder>, RpcError> {
     let all = index.some_holders(object, interest).map_err(RpcError::bug)?.into_iter();
     Ok(all
-        .filter_map(|(id, holding)| Some(LiveHolder { member: index.member(id)?, holding }))
+        .filter_map(|(id, holding)| Some(LiveHolder { member: index.record(id)?.member, holding }))
         .collect())
 }
 

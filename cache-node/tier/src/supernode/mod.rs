@@ -231,6 +231,7 @@ impl SuperNode {
             batcher: Batcher::start(&tasks, propose),
             raft,
             index,
+            reads: node::read_places(),
             leases: Mutex::new(LeaseTable::new(timing.fill_lease_ms.into())),
             sessions: Arc::new(Sessions::new(Ledger::new(timing, former_until_ms))),
             turns: turns::Turns::new(metrics.sessions_waiting.clone()),

@@ -10,7 +10,7 @@ use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ClusterId, LeaseId, NodeId, RpcError};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tonic::Request;
 
 use super::batch::{Batcher, Outcome};
@@ -39,6 +39,15 @@ use crate::{as_ms, clock, gauge, ms};
 const LOOK_EVERY_MS: u64 = 50;
 /// After a look that took long, since there are many members, the pause is this many times as long.
 const LOOK_PAUSE_TIMES: u32 = 4;
+/// Most reads of the index's disk at a time, per processor. Each has a thread, and hundreds of them would
+/// leave no time for heartbeats. Further ones wait until their callers give up.
+const READS_PER_PROCESSOR: usize = 4;
+
+/// Creates the places for reads of the index's disk.
+pub(super) fn read_places() -> Arc<Semaphore> {
+    let processors = std::thread::available_parallelism().map_or(1, usize::from);
+    Arc::new(Semaphore::new(READS_PER_PROCESSOR * processors))
+}
 
 /// A running super-node.
 pub struct SuperNode {
@@ -49,6 +58,8 @@ pub struct SuperNode {
     pub(super) life: u64,
     pub(super) raft: Arc<Raft>,
     pub(super) index: Arc<Index>,
+    /// Places for reads of the index's disk.
+    pub(super) reads: Arc<Semaphore>,
     pub(super) batcher: Batcher,
     pub(super) leases: Mutex<LeaseTable>,
     pub(super) sessions: Arc<Sessions>,
@@ -183,7 +194,12 @@ impl SuperNode {
         read: impl FnOnce(&Index) -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
         let index = Arc::clone(&self.index);
-        tasks::blocking("index read", move || read(&index)).await.map_err(RpcError::bug)?
+        let place = Arc::clone(&self.reads).acquire_owned().await.map_err(RpcError::bug)?;
+        let read = move || {
+            let _place = place;
+            read(&index)
+        };
+        tasks::blocking("index read", read).await.map_err(RpcError::bug)?
     }
 
     /// Returns a function that tells whether a member is up and its session did not just end.

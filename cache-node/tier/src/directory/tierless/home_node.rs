@@ -150,7 +150,8 @@ impl Home for Directory {
             publisher_node_id: members.first().map_or(0, |holder| holder.id.0),
             ..Default::default()
         };
-        let complete = |member| LiveHolder { member, holding: Holding::Complete };
+        let complete =
+            |member: Member| LiveHolder { member: member.into(), holding: Holding::Complete };
         let holders = members.into_iter().map(complete).collect();
         Ok(Found { head: Some(head), holders, fresh: true })
     }

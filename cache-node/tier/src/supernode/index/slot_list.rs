@@ -16,6 +16,8 @@ pub type Slot = u16;
 /// The operator's name, which RocksDB stores. Another format needs another name.
 const OPERATOR: &std::ffi::CStr = c"shoal-slots-1";
 const FILTER: &std::ffi::CStr = c"shoal-held-1";
+/// More entries are merged faster in a table of all slots than by sorting.
+const SORTED_MAX: usize = 512;
 
 /// Entries of a list: slots, and whether each holds the object.
 #[derive(Clone, Debug)]
@@ -85,15 +87,32 @@ pub(super) fn encode_into(bytes: &mut Vec<u8>, entries: impl IntoIterator<Item =
     }
 }
 
-/// Merges `lists`, oldest first.
+/// Merges `lists`, oldest first. An object that all nodes of a large cluster have just fetched has
+/// thousands of them, and they are merged for every read.
 pub(super) fn fold<'a>(lists: impl IntoIterator<Item = &'a [u8]>) -> Vec<(Slot, bool)> {
-    let mut all: Vec<(Slot, bool)> = Vec::new();
-    for list in lists {
-        for entry in entries(list) {
-            apply(&mut all, entry);
-        }
+    let mut all: Vec<(Slot, bool)> = lists.into_iter().flat_map(entries).collect();
+    if all.len() > SORTED_MAX {
+        return fold_by_table(&all);
     }
+    all.sort_by_key(|(slot, _)| *slot);
+    all.dedup_by(|later, kept| {
+        let is_same = later.0 == kept.0;
+        if is_same {
+            *kept = *later;
+        }
+        is_same
+    });
     all
+}
+
+/// The last entry of each slot, in ascending order of slots.
+fn fold_by_table(all: &[(Slot, bool)]) -> Vec<(Slot, bool)> {
+    let highest = all.iter().map(|(slot, _)| *slot).max().unwrap_or_default();
+    let mut table = vec![None; usize::from(highest) + 1];
+    for &(slot, holds) in all {
+        table[usize::from(slot)] = Some(holds);
+    }
+    (0..=highest).zip(table).filter_map(|(slot, holds)| Some((slot, holds?))).collect()
 }
 
 /// Applies one change to entries in ascending order of slots.
@@ -179,6 +198,18 @@ mod tests {
         fn lists_round_trip(slots in prop::collection::btree_map(1u16.., any::<bool>(), 0..40)) {
             let bytes = encode(slots.clone());
             prop_assert_eq!(entries(&bytes).collect::<Vec<_>>(), slots.into_iter().collect::<Vec<_>>());
+        }
+
+        #[test]
+        fn the_last_entry_of_a_slot_counts_in_few_lists_and_in_many(
+            changes in prop::collection::vec((1u16..400, any::<bool>()), 0..2 * SORTED_MAX),
+        ) {
+            let lists: Vec<_> = changes.iter().map(|change| encode([*change])).collect();
+            let mut expected = Vec::new();
+            for change in changes {
+                apply(&mut expected, change);
+            }
+            prop_assert_eq!(fold(lists.iter().map(Vec::as_slice)), expected);
         }
 
         #[test]
