@@ -7,7 +7,7 @@
 //!
 //! Invariant: nobody answers at the addresses of these nodes; they are all on loopback.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -93,7 +93,9 @@ pub struct Node {
     /// Its id.
     pub id: u64,
     info: v1::NodeInfo,
-    channels: Mutex<Channels>,
+    security: Security,
+    /// Its connections, by the number of the super-node.
+    channels: Mutex<BTreeMap<usize, Channel>>,
     shared: Arc<Shared>,
     /// The super-node that it has, or wants, a session with.
     at: AtomicUsize,
@@ -205,7 +207,8 @@ impl Crowd {
         Ok(Arc::new(Node {
             id,
             info,
-            channels: Mutex::new(Channels::new(security)),
+            security,
+            channels: Mutex::default(),
             shared: Arc::clone(&self.shared),
             at: AtomicUsize::new(at),
             is_open: AtomicBool::new(false),
@@ -270,14 +273,20 @@ impl Node {
     /// # Errors
     /// When its address cannot be used.
     pub fn connect(&self, at: usize) -> Result<Channel, Status> {
-        let (address, name) = &self.shared.super_nodes[at % self.shared.super_nodes.len()];
-        Ok(self.channels.lock().to(address, name)?)
+        let at = at % self.shared.super_nodes.len();
+        let mut channels = self.channels.lock();
+        if let Some(channel) = channels.get(&at) {
+            return Ok(channel.clone());
+        }
+        let (address, name) = &self.shared.super_nodes[at];
+        let channel = Channels::new(self.security.clone()).to(address, name)?;
+        Ok(channels.entry(at).or_insert(channel).clone())
     }
 
-    /// Closes its connections, except those that are in use.
-    pub fn disconnect(&self) {
-        let mut channels = self.channels.lock();
-        *channels = Channels::new(channels.security().clone());
+    /// Closes its connections to other super-nodes than its own.
+    pub fn disconnect_others(&self) {
+        let own = self.super_node();
+        self.channels.lock().retain(|at, _| *at == own);
     }
 
     /// Keeps a session for as long as it is polled.
@@ -298,7 +307,7 @@ impl Node {
                         self.restarts.store(false, Relaxed);
                         self.position.store(0, Relaxed);
                         self.at.store(first, Relaxed);
-                        self.disconnect();
+                        self.channels.lock().clear();
                         tokio::time::sleep(RESTART).await;
                         continue;
                     };
@@ -309,7 +318,7 @@ impl Node {
             self.shared.seen.lock().reason = Some(status.message().to_owned());
             if moves {
                 self.at.fetch_add(1, Relaxed);
-                self.disconnect();
+                self.disconnect_others();
             }
             failures += 1;
             if failures.is_multiple_of(count) {

@@ -37,7 +37,7 @@ const CALM: Duration = Duration::from_secs(3);
 const RESTART_EVERY: Duration = Duration::from_millis(50);
 /// For the tasks of simulated nodes to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
-/// Nodes that connect at the same time before a rollout.
+/// Nodes that connect at the same time before a stage.
 const CONNECTING_MAX: usize = 16;
 /// Stream of the seed that objects come from.
 const OBJECT_STREAM: u64 = 12;
@@ -118,8 +118,10 @@ impl Bench<'_> {
             if !is_open {
                 return false;
             }
-            if phase == ClusterPhase::Rollout {
-                self.connect_to_home().await;
+            match phase {
+                ClusterPhase::Rollout => self.connect(0, |_| true).await,
+                ClusterPhase::SuperNode => self.connect(1, |node| node.super_node() == 0).await,
+                _ => {}
             }
             tokio::time::sleep(CALM).await;
             drop(self.crowd.take_seen());
@@ -243,25 +245,32 @@ impl Bench<'_> {
         self.end("all want one object", meter, Some(&times), Ok(()));
         let meter = self.meter();
         let (mut times, announced) = (Latency::default(), self.spread(object, fill).await);
+        let mut answered = Ok(());
         if announced.is_ok() {
             for (time, answer) in self.ask_all(object).await {
                 times.record(time);
                 match answer {
                     Ok(Answered::Have(holders)) if holders > 0 => rollout.haves += 1,
-                    _ => rollout.failures += 1,
+                    other => {
+                        rollout.failures += 1;
+                        answered = other.and_then(|it| Err(anyhow!("a node was told {it:?}")));
+                    }
                 }
             }
         }
-        self.end("all have it", &meter, Some(&times), announced);
+        let recovered = self.crowd.wait_open(0, OPEN_DEADLINE).await;
+        self.end("all have it", &meter, Some(&times), announced.and(answered).and(recovered));
         self.found.rollouts.push(rollout);
-        self.crowd.nodes.iter().for_each(|node| node.disconnect());
+        self.crowd.nodes.iter().for_each(|node| node.disconnect_others());
     }
 
-    /// Connects every node to the home of a rollout, as real nodes are that have served requests. A
-    /// connection that fails shows in the rollout.
-    async fn connect_to_home(&self) {
+    /// Connects nodes to the super-node that a stage makes them call, as real nodes are that have served
+    /// requests. A connection that fails shows in that stage.
+    async fn connect(&self, super_node: usize, calls: impl Fn(&Node) -> bool) {
         let connect = async |node: &Arc<Node>| {
-            if let Ok(channel) = node.connect(0) {
+            if calls(node)
+                && let Ok(channel) = node.connect(super_node)
+            {
                 let _ = wire::whois(&channel).await;
             }
         };
