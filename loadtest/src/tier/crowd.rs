@@ -104,6 +104,8 @@ pub struct Node {
     restarts: AtomicBool,
     /// The position up to which it knows all members.
     position: AtomicU64,
+    /// The tier to whose log that position belongs.
+    tier: Mutex<Option<v1::TierIdentity>>,
     restart: Notify,
 }
 
@@ -214,6 +216,7 @@ impl Crowd {
             is_open: AtomicBool::new(false),
             restarts: AtomicBool::new(false),
             position: AtomicU64::new(0),
+            tier: Mutex::default(),
             restart: Notify::new(),
         }))
     }
@@ -332,6 +335,7 @@ impl Node {
         v1::Hello {
             cluster_id: self.shared.cluster_id.clone(),
             node: Some(self.info.clone()),
+            tier: *self.tier.lock(),
             members_position: Some(self.position.load(Relaxed)),
             ..Default::default()
         }
@@ -350,6 +354,7 @@ impl Node {
         let Down::Welcome(welcome) = in_time(next(&mut down)).await?? else {
             return Err(Status::internal("a session began without a welcome").into());
         };
+        *self.tier.lock() = welcome.tier;
         while self.position.load(Relaxed) < welcome.members_position {
             if let Down::ViewChange(part) = in_time(next(&mut down)).await?? {
                 self.advance(&part)?;

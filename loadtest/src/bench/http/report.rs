@@ -168,11 +168,15 @@ fn says(ratios: &[HttpRatio]) -> Vec<String> {
         ratios[..*at].iter().all(|earlier| earlier.against != ratio.against)
     };
     let sentence = |(_, ratio): (usize, &HttpRatio)| {
+        // A very large object is not sent even once in the time of a run.
+        let (verb, times, what) = match ratio.requests_per_core_s > 0.0 {
+            true => ("answers", ratio.requests_per_core_s, "requests"),
+            false => ("sends", ratio.gb_per_core_s, "bytes"),
+        };
         format!(
-            "For objects of {} over {}, a core of Shoal answers {:.2} times as many requests as one of {}.",
+            "For objects of {} over {}, a core of Shoal {verb} {times:.2} times as many {what} as one of {}.",
             show_bytes(ratio.object_bytes),
             ratio.protocol,
-            ratio.requests_per_core_s,
             ratio.against
         )
     };
