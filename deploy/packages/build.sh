@@ -61,9 +61,11 @@ printf '%s\n' "$out/$name.tar.gz"
 
 command -v dpkg-deb >/dev/null || exit 0
 mkdir "$root/DEBIAN"
+# dpkg sorts 0.2.0~dev before 0.2.0, but 0.2.0-dev after it.
+debian_version=$(sed -E 's/-([a-z])/~\1/' <<<"$version")
 cat >"$root/DEBIAN/control" <<EOF
 Package: shoal
-Version: $version
+Version: $debian_version
 Architecture: $architecture
 Maintainer: Shoal
 Section: web
@@ -71,7 +73,6 @@ Priority: optional
 Depends: libc6 (>= $needed), libgcc-s1, libstdc++6, passwd
 Recommends: logrotate, ca-certificates
 Installed-Size: $(du -sk "$root" | cut -f1)
-Homepage: https://shoal.dev
 Description: peer-to-peer HTTP cache
  Shoal stands between clients and a web server, object store or registry.
  Nodes share what they have fetched, so each object leaves the origin once.

@@ -2,8 +2,8 @@ apiVersion: v2
 name: shoal
 description: A peer-to-peer HTTP content cache, its operator, and optionally a cluster
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 0.2.0-dev
+appVersion: 0.2.0-dev
 kubeVersion: ">=1.33.0-0"
 home: https://shoal.dev
 keywords: [cache, cdn, http, peer-to-peer, registry-mirror]

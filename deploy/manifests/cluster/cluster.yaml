@@ -6,7 +6,7 @@ metadata:
   name: shoal
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -14,7 +14,7 @@ metadata:
 spec:
   image:
     repository: shoal
-    tag: 0.1.0
+    tag: 0.2.0-dev
 
 
 ---
@@ -24,7 +24,7 @@ metadata:
   name: nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -6,7 +6,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -31,7 +31,7 @@ metadata:
   name: shoal-load-test-origin
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -60,7 +60,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: origin
-          image: shoal-loadtest:0.1.0
+          image: shoal-loadtest:0.2.0-dev
           args: [origin, --listen=0.0.0.0:9000]
           ports:
             - name: http
@@ -90,7 +90,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -127,7 +127,7 @@ spec:
       # site.
       initContainers:
         - name: ready
-          image: shoal-loadtest:0.1.0
+          image: shoal-loadtest:0.2.0-dev
           args:
             - run
             - --edge=http://shoal.shoal.svc
@@ -150,7 +150,7 @@ spec:
               drop: [ALL]
       containers:
         - name: load-test
-          image: shoal-loadtest:0.1.0
+          image: shoal-loadtest:0.2.0-dev
           args:
             - play
             - quick-look
@@ -180,7 +180,7 @@ metadata:
   name: shoal-load-test
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -30,7 +30,7 @@ metadata:
   name: shoal-members
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -59,7 +59,7 @@ metadata:
   name: shoal
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -396,7 +396,7 @@ metadata:
   name: shoal-dashboard-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -2066,7 +2066,7 @@ metadata:
   name: shoal-dashboard-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -2809,7 +2809,7 @@ metadata:
   name: shoal-dashboard-overview
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -4542,7 +4542,7 @@ metadata:
   name: shoal-dashboard-sites
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -5121,7 +5121,7 @@ metadata:
   name: shoal-dashboard-super-nodes
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -6427,7 +6427,7 @@ metadata:
   name: shoal-dashboard-swarm
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

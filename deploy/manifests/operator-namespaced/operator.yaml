@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -21,7 +21,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -93,7 +93,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -115,7 +115,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -137,7 +137,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -159,7 +159,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -181,7 +181,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -211,7 +211,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.1.0
+          image: shoal-operator:0.2.0-dev
           args:
             - run
             - --namespaces=shoal
@@ -282,7 +282,7 @@ metadata:
   name: shoal-operator
   namespace: shoal
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

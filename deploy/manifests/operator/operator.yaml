@@ -6,7 +6,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -20,7 +20,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -90,7 +90,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -108,7 +108,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-edit
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -127,7 +127,7 @@ kind: ClusterRole
 metadata:
   name: shoal-operator-view
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -154,7 +154,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -175,7 +175,7 @@ kind: ClusterRoleBinding
 metadata:
   name: shoal-operator-machines
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -199,7 +199,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -221,7 +221,7 @@ metadata:
   name: shoal-operator-lease
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -243,7 +243,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -265,7 +265,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal
@@ -295,7 +295,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: shoal-operator:0.1.0
+          image: shoal-operator:0.2.0-dev
           args:
             - run
             - --listen=0.0.0.0:8081
@@ -364,7 +364,7 @@ metadata:
   name: shoal-operator
   namespace: shoal-system
   labels:
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
     app.kubernetes.io/part-of: shoal
     app.kubernetes.io/name: shoal
     app.kubernetes.io/instance: shoal

@@ -2,7 +2,7 @@
 # The proof that nothing fails while the operator works: `make e2e`. Without KUBECONFIG it builds
 # images of this version and of the next, starts a cluster of real pods here, runs the proof in it
 # (operator/tests/proof) and ends it again. With KUBECONFIG it runs the same proof on that cluster,
-# which can pull the images: push what `make images` built, and the same built with VERSION=0.2.0.
+# which can pull the images: push what `make images` built, and the same built with VERSION=0.3.0.
 #
 #   STEPS=upgrade,pool   only steps whose names contain one of these; `install` is one. The cluster
 #                        of an earlier run with KEEP=1 is used. Two are run only when they are named:
@@ -24,7 +24,8 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=$(cd "$here/../../.." && pwd)
 cd "$root"
 target=$(cargo metadata --format-version 1 --no-deps --locked | jq -r .target_directory)
-export E2E_OUT=${E2E_OUT:-$target/e2e} E2E_VERSION=${E2E_VERSION:-0.1.0} E2E_NEXT=${E2E_NEXT:-0.2.0}
+version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
+export E2E_OUT=${E2E_OUT:-$target/e2e} E2E_VERSION=${E2E_VERSION:-$version} E2E_NEXT=${E2E_NEXT:-0.3.0}
 export NODES=${NODES:-3}
 images=$target/images
 # Where the cluster has its files, and what is there once it is up and has the images.

@@ -49,7 +49,10 @@ impl Settings {
                 .map(|s| s.trim().to_owned())
                 .filter(|s| !s.is_empty())
                 .collect(),
-            versions: [variable("E2E_VERSION", "0.1.0"), variable("E2E_NEXT", "0.2.0")],
+            versions: [
+                variable("E2E_VERSION", env!("CARGO_PKG_VERSION")),
+                variable("E2E_NEXT", "0.3.0"),
+            ],
             registry: variable("REGISTRY", ""),
             pull_policy: variable("E2E_PULL_POLICY", "IfNotPresent"),
             nginx: variable("E2E_NGINX", "nginx:1.29"),
