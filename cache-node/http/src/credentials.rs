@@ -4,6 +4,9 @@
 //! directory that each node's own configuration allows. Whoever may change sites can therefore use
 //! these files as credentials, and cannot read any file. Only requests that read get credentials.
 
+mod paths;
+mod request;
+
 use std::collections::BTreeMap;
 
 use http::header::AUTHORIZATION;
@@ -14,6 +17,8 @@ use super::choices::Wrong;
 use super::hosts::HostList;
 use super::rights::Access;
 use super::rights::credentials::without;
+use paths::AllowedPaths;
+pub use request::headers_with_secret;
 
 /// Longest name of a secret, in bytes.
 const SECRET_NAME_BYTES_MAX: usize = 63;
@@ -56,6 +61,9 @@ pub struct CredentialsConfig {
     /// Secrets with `user:password` for the site's `registries`, by the registry's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub registries: BTreeMap<String, String>,
+    /// Globs of the paths for which the credentials are used; all paths if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
 }
 
 impl Default for CredentialsConfig {
@@ -68,6 +76,7 @@ impl Default for CredentialsConfig {
             service: "s3".to_owned(),
             token_hosts: Vec::new(),
             registries: BTreeMap::new(),
+            paths: Vec::new(),
         }
     }
 }
@@ -87,6 +96,7 @@ pub struct Credentials {
     pub token_hosts: HostList,
     /// The names of secrets for registries that clients select.
     registries: BTreeMap<String, String>,
+    paths: AllowedPaths,
     /// Clients need no right of their own.
     is_open: bool,
 }
@@ -135,20 +145,31 @@ impl Credentials {
         self.scheme != Scheme::None && !self.is_open && !self.is_anonymous()
     }
 
+    /// Whether `credentials.paths` allows these credentials for a path and query.
+    pub fn covers(&self, target: &str) -> bool {
+        self.paths.contains(target)
+    }
+
     /// Whether a request to the site's origin gets these credentials.
     ///
     /// With `everyone_may_read`, a client's own credentials are left alone. With `access =
     /// "origin"`, only requests of clients whose right was confirmed get the site's, instead of the
     /// client's. Anonymous tokens open nothing private: clients without credentials get them.
     pub fn are_for(&self, login: LoginFacts<'_>) -> bool {
-        let reads = [Method::GET, Method::HEAD].contains(login.method) && !login.has_body;
+        if self.scheme == Scheme::None || !self.covers(login.target) {
+            return false;
+        }
+        let reads = [Method::GET, Method::HEAD].contains(login.method)
+            && !login.has_body
+            && !request::overrides_method(login.target, login.headers)
+            && !request::impersonates(login.target);
         let presigned = without(login.target).len() < login.target.len();
         let has_own = login.headers.contains_key(AUTHORIZATION) || presigned;
         let allowed = match self.replace_clients() {
             true => login.confirmed,
             false => !has_own,
         };
-        self.scheme != Scheme::None && reads && allowed
+        reads && allowed
     }
 }
 
@@ -160,6 +181,12 @@ pub(super) fn read_credentials(
     let no = |value: &str, remedy| Err((value.to_owned(), remedy));
     let has_registries = !config.registries.is_empty();
     match (*scheme == Scheme::None, secret.is_empty()) {
+        (true, true) if !has_registries && !config.paths.is_empty() => {
+            return no(
+                "paths",
+                "credentials.paths limits credentials: write scheme and secret too",
+            );
+        }
         (true, true) if !has_registries => return Ok(Credentials::default()),
         (true, false) => {
             return no("scheme = \"none\"", "write the scheme: basic, bearer, registry or s3");
@@ -213,6 +240,7 @@ pub(super) fn read_credentials(
         service: service.clone(),
         token_hosts: HostList::read(&config.token_hosts)?,
         registries: config.registries.iter().map(lower_name).collect(),
+        paths: AllowedPaths::read(&config.paths)?,
         is_open: access == Access::Shared,
     })
 }
@@ -284,6 +312,16 @@ mod tests {
             let refused = format!("{:?}", read(registries, more).unwrap_err());
             assert!(refused.contains(part), "{refused}");
         }
+    }
+
+    /// Members of earlier versions refuse unknown keys.
+    #[test]
+    fn paths_are_written_only_if_set_and_need_credentials() {
+        let mut config = CredentialsConfig::default();
+        assert!(!serde_json::to_string(&config).unwrap().contains("paths"));
+        config.paths.push("/a/*".to_owned());
+        assert!(serde_json::to_string(&config).unwrap().contains("paths"));
+        assert!(read_credentials(&config, Access::Origin).unwrap_err().1.contains("scheme"));
     }
 
     #[test]

@@ -147,7 +147,8 @@ impl FetchRequest {
     /// Whether only the request as its client sent it is valid, since its signature covers the range
     /// or the conditions.
     pub(super) fn is_sealed(&self) -> bool {
-        let replaced = self.site.credentials.replace_clients();
+        let credentials = &self.site.credentials;
+        let replaced = credentials.replace_clients() && credentials.covers(&self.target);
         !replaced && covers_conditions(&self.headers, &self.conditions)
     }
 

@@ -81,6 +81,17 @@ impl Checked {
         read.map(|read| Some(read.ok()?.to_bytes())).boxed()
     }
 
+    /// Wraps the body in one of the same length.
+    pub(super) fn map_body(self, wrap: impl FnOnce(Received) -> Received) -> Self {
+        Self { incoming: wrap(self.incoming), ..self }
+    }
+
+    /// Replaces the body by one of `length` bytes, and returns the previous body.
+    pub(super) fn replace_body(&mut self, body: Received, length: Option<u64>) -> Received {
+        (self.declared, self.expected) = (length, length);
+        std::mem::replace(&mut self.incoming, body)
+    }
+
     /// The response as the rest of Shoal sees it.
     pub(super) fn into_response(self, site: &Site, held: Held) -> OriginResponse {
         let Parts { status, mut headers, .. } = self.parts;

@@ -1,6 +1,7 @@
 //! Origins that want credentials: the site's own, from the node's directory of secrets, and clients'
 //! signatures, which must arrive as they were made.
 
+mod limits;
 mod signature;
 
 use std::fs;
@@ -152,7 +153,7 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
             (bench.status(site, target) == 403).then_some(())
         });
         let before = origin.requests();
-        assert_eq!(bench.get(0, site, target).body, b"refused");
+        assert_eq!(bench.status(site, target), 403);
         assert_eq!(origin.requests(), before + 1, "{site}: a refusal was stored");
         // The right one, as an editor on Windows leaves it.
         bench.keep(&format!("{site}-login"), &format!("\u{feff}{secret}\r\n"));

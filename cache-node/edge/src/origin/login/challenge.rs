@@ -4,7 +4,7 @@
 use http::header::WWW_AUTHENTICATE;
 use http::uri::Scheme;
 use http::{HeaderMap, Uri};
-use percent_encoding::{AsciiSet, utf8_percent_encode};
+use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
 
 use super::s3::RESERVED;
 use crate::origin::Destination;
@@ -25,13 +25,11 @@ pub(super) enum Challenge {
     Bearer(Realm),
 }
 
-/// Who issues tokens, and for what.
+/// Who issues tokens. The scope in a challenge is ignored: it may ask for more than a pull.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Realm {
     url: String,
     service: Option<String>,
-    /// Separated by blanks.
-    scope: String,
 }
 
 impl Challenge {
@@ -64,7 +62,6 @@ fn read(text: &str) -> Vec<Challenge> {
             match name.to_ascii_lowercase().as_str() {
                 "realm" => realm.url = unquoted(value),
                 "service" => realm.service = Some(unquoted(value)),
-                "scope" => realm.scope = unquoted(value),
                 _ => {}
             }
         }
@@ -84,11 +81,16 @@ fn unquoted(value: &str) -> String {
 }
 
 impl Realm {
-    /// Where to request a token, with path and query.
+    /// Where to request a token that may pull `repository`, with path and query. Without a
+    /// repository the token has no scope.
     ///
     /// # Errors
     /// When the site does not allow that host, with the remedy.
-    pub(super) fn locate(&self, to: Destination<'_>) -> Result<(OriginUrl, String), String> {
+    pub(super) fn locate(
+        &self,
+        to: Destination<'_>,
+        repository: &str,
+    ) -> Result<(OriginUrl, String), String> {
         let url: Uri = self.url.parse().unwrap_or_default();
         let parts = url.scheme().cloned().zip(url.authority().cloned());
         let (scheme, authority) = parts
@@ -96,26 +98,39 @@ impl Realm {
             .filter(|(_, authority)| !authority.as_str().contains('@'))
             .ok_or("the registry names no valid URL for tokens")?;
         let host = authority.host().to_ascii_lowercase();
-        let is_own = host_of(to.origin.authority.as_str()) == host;
+        let server = OriginUrl { scheme, authority };
+        // Another port may belong to somebody else, which matters if a password is sent.
+        let is_same_service = server.scheme == to.origin.scheme && port(&server) == port(to.origin);
+        let is_own = host_of(to.origin.authority.as_str()) == host
+            && (is_same_service || to.site.credentials.secret.is_empty());
         if !is_own && !to.site.credentials.token_hosts.contains(&host) {
             return Err(format!(
-                "the registry's tokens are issued by {host}; if that is right, add {host:?} to \
+                "the registry's tokens are issued by {server}; if that is right, add {host:?} to \
                  credentials.token_hosts"
             ));
         }
-        if scheme == Scheme::HTTP && to.origin.scheme == Scheme::HTTPS {
+        if server.scheme == Scheme::HTTP && to.origin.scheme == Scheme::HTTPS {
             return Err("the registry wants the password in plain text, by http://".to_owned());
         }
-        let mut target = url.path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        let is_kept = |pair: &&str| {
+            let pair = percent_decode_str(pair).decode_utf8_lossy().to_ascii_lowercase();
+            !pair.is_empty() && !pair.starts_with("scope")
+        };
+        let query = url.query().unwrap_or_default().split(['&', ';']);
+        let mut query: Vec<String> = query.filter(is_kept).map(str::to_owned).collect();
+        let scope = (!repository.is_empty()).then(|| format!("repository:{repository}:pull"));
         let service = self.service.iter().map(|service| ("service", service.as_str()));
-        let scopes = self.scope.split(' ').filter(|scope| !scope.is_empty());
-        for (name, value) in service.chain(scopes.map(|scope| ("scope", scope))) {
-            let before = if target.contains('?') { '&' } else { '?' };
-            let value = utf8_percent_encode(value, IN_PARAMETERS);
-            target.push_str(&format!("{before}{name}={value}"));
+        for (name, value) in service.chain(scope.as_deref().map(|scope| ("scope", scope))) {
+            query.push(format!("{name}={}", utf8_percent_encode(value, IN_PARAMETERS)));
         }
-        Ok((OriginUrl { scheme, authority }, target))
+        let mark = if query.is_empty() { "" } else { "?" };
+        Ok((server, format!("{}{mark}{}", url.path(), query.join("&"))))
     }
+}
+
+/// The port of a URL, or the default of its scheme.
+pub(super) fn port(url: &OriginUrl) -> u16 {
+    url.authority.port_u16().unwrap_or(if url.scheme == Scheme::HTTPS { 443 } else { 80 })
 }
 
 #[cfg(test)]
@@ -139,7 +154,8 @@ mod tests {
     fn site(hosts: &str) -> Arc<Site> {
         let text = format!(
             "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://registry.docker.test\"\n\
-             credentials = {{ scheme = \"registry\", token_hosts = [{hosts}] }}"
+             access = \"origin\"\n\
+             credentials = {{ scheme = \"registry\", secret = \"a\", token_hosts = [{hosts}] }}"
         );
         Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
     }
@@ -149,7 +165,7 @@ mod tests {
         let site = site(hosts);
         let origin = site.origins().next().unwrap();
         realm
-            .locate(Destination { site: &site, origin })
+            .locate(Destination { site: &site, origin }, "library/alpine")
             .map(|(url, target)| format!("{url}{target}"))
     }
 
@@ -166,9 +182,18 @@ mod tests {
         ] {
             assert_eq!(challenge(lines).as_ref(), Some(&bearer), "{lines:?}");
         }
-        let odd = "Bearer realm=\"a\\\"b\", service=x, scope=\"un";
-        let expected = Realm { url: "a\"b".into(), service: Some("x".into()), scope: "un".into() };
+        let odd = "Bearer realm=\"a\\\"b\", service=\"un";
+        let expected = Realm { url: "a\"b".into(), service: Some("un".into()) };
         assert_eq!(challenge(&[odd]), Some(Challenge::Bearer(expected)));
+    }
+
+    #[test]
+    fn tokens_may_only_pull_the_requested_repository() {
+        let greedy = "Bearer realm=\"https://registry.docker.test/t?a=b&%73cope=registry:catalog:*\",\
+                      service=\"x&scope=y\",scope=\"repository:library/alpine:pull,push other\"";
+        let url = "https://registry.docker.test/t?a=b&service=x%26scope%3Dy&\
+                   scope=repository:library/alpine:pull";
+        assert_eq!(locate(greedy, ""), Ok(url.to_owned()));
     }
 
     #[test]
@@ -178,9 +203,10 @@ mod tests {
         assert_eq!(locate(DOCKER, "\"auth.docker.test\""), Ok(url.to_owned()));
         let refused = locate(DOCKER, "").unwrap_err();
         assert!(refused.contains("\"auth.docker.test\" to credentials.token_hosts"), "{refused}");
-        let own = "Bearer realm=\"https://registry.docker.test:5001/t?a=b\",scope=\"x y&z\"";
-        let url = "https://registry.docker.test:5001/t?a=b&scope=x&scope=y%26z";
-        assert_eq!(locate(own, ""), Ok(url.to_owned()));
+        assert!(locate("Bearer realm=\"https://registry.docker.test:443/t\"", "").is_ok());
+        let other_port = "Bearer realm=\"https://registry.docker.test:5001/t\"";
+        assert!(locate(other_port, "").unwrap_err().contains("credentials.token_hosts"));
+        assert!(locate(other_port, "\"registry.docker.test\"").is_ok());
         for wrong in [
             "http://registry.docker.test/t",
             "file:///etc/passwd",

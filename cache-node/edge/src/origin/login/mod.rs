@@ -10,8 +10,10 @@
 //! | `s3` | PURE: signatures for object stores |
 //! | `challenge` | PURE: what a registry wants |
 //! | `tokens` | a registry's tokens |
+//! | `echo` | keeps the secret out of responses |
 
 mod challenge;
+mod echo;
 mod s3;
 mod secret;
 mod tokens;
@@ -28,11 +30,12 @@ use super::response::Checked;
 use super::{Destination, OriginClient, OriginError, OriginRequest, Result};
 use crate::clock;
 use crate::generations::Generations;
-use crate::policy::credentials::{LoginFacts, Scheme};
+use crate::policy::credentials::{LoginFacts, Scheme, headers_with_secret};
 use crate::policy::date;
 use crate::policy::rights::credentials::without;
 use crate::policy::site::Site;
 use challenge::Challenge;
+use echo::SentSecret;
 pub(super) use secret::Login;
 use secret::SecretFolder;
 use tokens::RegistryTokens;
@@ -97,8 +100,11 @@ impl OriginClient {
             self.logins.report(site, &reason);
             OriginError::Credentials { site: site.name().to_owned(), reason }
         })?;
-        // The client's own have been confirmed, and the site's replace them.
-        request.headers.remove(AUTHORIZATION);
+        if login.has_secret() {
+            request.headers = headers_with_secret(site, &request.headers);
+            // Informational responses could quote the secret too.
+            request.interims = None;
+        }
         if site.credentials.scheme == Scheme::S3 {
             request.target = s3::canonical(&without(&request.target));
         }
@@ -128,7 +134,7 @@ impl OriginClient {
             }
         }
         let mut again = head.clone();
-        let answer = self.send_to(to, head, body).await?;
+        let answer = self.send_guarded(login, to, head, body).await?;
         let status = answer.parts.status;
         if let Login::Registry(user) = login
             && status == StatusCode::UNAUTHORIZED
@@ -137,13 +143,32 @@ impl OriginClient {
             let refused = (challenge, again.headers().get(AUTHORIZATION).cloned());
             if let Some(token) = self.token(to, &target, user.as_ref(), Some(refused)).await {
                 again.headers_mut().insert(AUTHORIZATION, token);
-                return self.send_to(to, again, SendBody::new(None)).await;
+                return self.send_guarded(login, to, again, SendBody::new(None)).await;
             }
         }
         if let Some(reason) = explain(login, to.site, (status, &answer.parts.headers)) {
             self.logins.report(to.site, &reason);
         }
         Ok(answer)
+    }
+
+    /// Sends a request, and removes the secret that it carries from the response.
+    async fn send_guarded(
+        &self,
+        login: &Login,
+        to: Destination<'_>,
+        head: Request<()>,
+        body: SendBody,
+    ) -> Result<Checked> {
+        let secret = login.has_secret().then(|| SentSecret::find(head.headers())).flatten();
+        let method = head.method().clone();
+        // Boxed, so that requests without credentials need no stack for these steps.
+        let answer = Box::pin(self.send_to(to, head, body)).await?;
+        let Some(secret) = secret else { return Ok(answer) };
+        Box::pin(secret.remove_from(answer, to.site, &method)).await.map_err(|reason| {
+            self.logins.report(to.site, reason);
+            to.malformed(reason.to_owned())
+        })
     }
 }
 

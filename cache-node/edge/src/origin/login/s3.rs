@@ -16,7 +16,7 @@ const EMPTY: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b785
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
-const SESSION: HeaderName = HeaderName::from_static("x-amz-security-token");
+pub(super) const SESSION: HeaderName = HeaderName::from_static("x-amz-security-token");
 const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
 
 /// All bytes except the unreserved ones of RFC 3986.
@@ -72,11 +72,15 @@ pub(super) fn sign(head: &mut Request<()>, key: &AccessKey, scope: Scope<'_>, no
         Some(session) => insert(headers, SESSION, session),
         None => drop(headers.remove(SESSION)),
     }
-    let mut names: Vec<&str> = head.headers().keys().map(HeaderName::as_str).collect();
-    names.retain(|name| [HOST, RANGE].iter().any(|it| it == name) || name.starts_with("x-amz-"));
-    names.sort_unstable();
-    let lines: String = names.iter().map(|name| line(head.headers(), name)).collect();
-    let signed = names.join(";");
+    // Servers disagree about bytes outside ASCII, and `Range` may stay unsigned.
+    let signs_range = headers.get_all(RANGE).iter().all(|range| range.as_bytes().is_ascii());
+    let is_signed = |name: &&HeaderName| {
+        *name == HOST || (*name == RANGE && signs_range) || name.as_str().starts_with("x-amz-")
+    };
+    let mut names: Vec<HeaderName> = headers.keys().filter(is_signed).cloned().collect();
+    names.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+    let lines: Vec<u8> = names.iter().flat_map(|name| normalise_header(headers, name)).collect();
+    let signed = names.iter().map(HeaderName::as_str).collect::<Vec<_>>().join(";");
     let (method, path) = (head.method(), head.uri().path());
     let query = head.uri().query().unwrap_or_default().split('&');
     let query: Vec<String> = query
@@ -84,8 +88,9 @@ pub(super) fn sign(head: &mut Request<()>, key: &AccessKey, scope: Scope<'_>, no
         .map(|it| if it.contains('=') { it.to_owned() } else { format!("{it}=") })
         .collect();
     let query = query.join("&");
-    let request = format!("{method}\n{path}\n{query}\n{lines}\n{signed}\n{EMPTY}");
-    let request = HEXLOWER.encode(digest::digest(&digest::SHA256, request.as_bytes()).as_ref());
+    let (before, after) = (format!("{method}\n{path}\n{query}\n"), format!("\n{signed}\n{EMPTY}"));
+    let request = [before.as_bytes(), &lines, after.as_bytes()].concat();
+    let request = HEXLOWER.encode(digest::digest(&digest::SHA256, &request).as_ref());
     let scope = format!("{day}/{region}/{service}/aws4_request");
     let text = format!("{ALGORITHM}\n{time}\n{scope}\n{request}");
     let secret = format!("AWS4{}", key.secret).into_bytes();
@@ -98,13 +103,19 @@ pub(super) fn sign(head: &mut Request<()>, key: &AccessKey, scope: Scope<'_>, no
     insert(head.headers_mut(), AUTHORIZATION, &value);
 }
 
-/// A header as it is signed: all its values, with single blanks.
-fn line(headers: &HeaderMap, name: &str) -> String {
+/// Rewrites a header as one line with single spaces, which every server signs in the same way.
+/// Returns its line in the canonical request.
+fn normalise_header(headers: &mut HeaderMap, name: &HeaderName) -> Vec<u8> {
     let values = headers.get_all(name).iter().map(|value| {
-        let text = String::from_utf8_lossy(value.as_bytes());
-        text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
+        let words = value.as_bytes().split(u8::is_ascii_whitespace);
+        words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
     });
-    format!("{name}:{}\n", values.collect::<Vec<_>>().join(","))
+    let value = values.collect::<Vec<_>>().join(&b',');
+    if let Ok(mut normal) = HeaderValue::from_bytes(&value) {
+        normal.set_sensitive(headers.get(name).is_some_and(HeaderValue::is_sensitive));
+        headers.insert(name, normal);
+    }
+    [name.as_str().as_bytes(), b":", &value, b"\n"].concat()
 }
 
 fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
@@ -195,6 +206,18 @@ mod tests {
             assert_eq!(canonical(target), sent);
             assert_eq!(canonical(sent), sent);
         }
+    }
+
+    #[test]
+    fn headers_are_sent_as_they_are_signed() {
+        let name = HeaderName::from_static("x-amz-meta-a");
+        let mut headers = HeaderMap::new();
+        for value in [&b" a \t b"[..], b"\xe9"] {
+            headers.append(&name, HeaderValue::from_bytes(value).unwrap());
+        }
+        assert_eq!(normalise_header(&mut headers, &name), b"x-amz-meta-a:a b,\xe9\n");
+        assert_eq!((headers.len(), headers[&name].as_bytes()), (1, &b"a b,\xe9"[..]));
+        assert_eq!(signature("h", "/a", &[("range", "\u{e9}")]), signature("h", "/a", &[]));
     }
 
     #[test]

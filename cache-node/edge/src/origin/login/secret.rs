@@ -5,18 +5,20 @@
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use data_encoding::BASE64;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use shoal_base::input::{self, InputError};
 
+use super::challenge::port;
 use super::s3::AccessKey;
 use crate::clock;
 use crate::generations::Generations;
 use crate::policy::credentials::{Credentials, Scheme};
 use crate::policy::hosts::HostList;
-use crate::policy::site::Site;
+use crate::policy::site::{OriginUrl, Site};
 use crate::secrets::SecretFile;
 use crate::tasks;
 
@@ -40,8 +42,47 @@ pub(in crate::origin) enum Login {
     Signed(AccessKey),
 }
 
-/// A secret, and the only hosts that may get it, if its owner has limited them.
-type Kept = (Login, Option<HostList>);
+impl Login {
+    /// False for a registry's anonymous tokens, which anybody can get.
+    pub(super) fn has_secret(&self) -> bool {
+        !matches!(self, Self::Registry(None))
+    }
+}
+
+/// An entry of a file `NAME.hosts`: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.
+#[derive(Clone)]
+struct Recipient {
+    /// `None` allows both.
+    scheme: Option<&'static str>,
+    host: HostList,
+    /// `None` allows all.
+    port: Option<u16>,
+}
+
+impl Recipient {
+    fn read(entry: &str) -> Option<Self> {
+        let (scheme, default_port, authority) = match entry.split_once("://") {
+            Some(("https", rest)) => (Some("https"), Some(443), rest.trim_end_matches('/')),
+            Some(("http", rest)) => (Some("http"), Some(80), rest.trim_end_matches('/')),
+            _ => (None, None, entry),
+        };
+        let read_host = |host: &str| HostList::read(&[host.to_owned()]).ok();
+        if let Some(host) = read_host(authority) {
+            return Some(Self { scheme, host, port: default_port });
+        }
+        let (host, port) = authority.rsplit_once(':')?;
+        Some(Self { scheme, host: read_host(host)?, port: Some(port.parse().ok()?) })
+    }
+
+    fn matches(&self, url: &OriginUrl) -> bool {
+        self.host.contains(url.authority.as_str())
+            && self.scheme.is_none_or(|scheme| scheme == url.scheme.as_str())
+            && self.port.is_none_or(|own| own == port(url))
+    }
+}
+
+/// A secret, and the only servers that may get it, if its owner has limited them.
+type Kept = (Login, Option<Arc<[Recipient]>>);
 type Known = Generations<(Scheme, String), (u64, Result<Kept, String>), SECRETS_MAX>;
 
 /// The secrets in the node's directory.
@@ -65,16 +106,25 @@ impl SecretFolder {
         if secret.is_empty() {
             return Ok(Login::Registry(None));
         }
-        let (login, hosts) = self.kept(*scheme, secret).await?;
-        let Some(hosts) = hosts else { return Ok(login) };
-        match site.origins().find(|origin| !hosts.contains(origin.authority.as_str())) {
-            None => Ok(login),
-            Some(origin) => Err(format!(
-                "secret {secret:?} is not for {}; if that is right, add the host to the file \
-                 {secret}{HOSTS} in node.secrets_dir",
-                origin.authority
-            )),
+        let kept = self.kept(*scheme, secret).await?;
+        site.origins().try_for_each(|origin| check_listed(&kept, secret, origin))?;
+        Ok(kept.0)
+    }
+
+    /// Checks that the owner of the site's secret allows `server` to receive it.
+    ///
+    /// # Errors
+    /// When the file `NAME.hosts` does not list the server, with the remedy.
+    pub(super) async fn check_recipient(
+        &self,
+        site: &Site,
+        server: &OriginUrl,
+    ) -> Result<(), String> {
+        let Credentials { scheme, secret, .. } = &site.credentials;
+        if secret.is_empty() {
+            return Ok(());
         }
+        check_listed(&self.kept(*scheme, secret).await?, secret, server)
     }
 
     async fn kept(&self, scheme: Scheme, secret: &str) -> Result<Kept, String> {
@@ -107,21 +157,40 @@ impl SecretFolder {
     }
 }
 
+fn check_listed((_, recipients): &Kept, secret: &str, server: &OriginUrl) -> Result<(), String> {
+    if recipients.as_ref().is_none_or(|all| all.iter().any(|one| one.matches(server))) {
+        return Ok(());
+    }
+    Err(format!(
+        "secret {secret:?} is not for {server}; if that is right, add it to the file \
+         {secret}{HOSTS} in node.secrets_dir"
+    ))
+}
+
 fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
     let login = read_login(path, scheme)?;
     let mut name = path.as_os_str().to_owned();
     name.push(HOSTS);
     let list = match input::read_text(Path::new(&name), HOSTS_BYTES_MAX) {
         Ok(list) => list,
-        Err(InputError::Unreadable(error)) if error.kind() == ErrorKind::NotFound => {
+        // A broken link must not lift the limit.
+        Err(InputError::Unreadable(error))
+            if error.kind() == ErrorKind::NotFound && !Path::new(&name).is_symlink() =>
+        {
             return Ok((login, None));
         }
         Err(error) => return Err(format!("its file {HOSTS}: {error}")),
     };
-    let hosts: Vec<_> = list.split_whitespace().map(str::to_owned).collect();
-    let hosts = HostList::read(&hosts)
-        .map_err(|(wrong, remedy)| format!("its file {HOSTS} has {wrong:?}: {remedy}"))?;
-    Ok((login, Some(hosts)))
+    // Entries are not quoted: a secret may have been written into the wrong file.
+    let recipients = list.split_whitespace().zip(1_usize..).map(|(entry, number)| {
+        Recipient::read(entry).ok_or_else(|| {
+            format!(
+                "entry {number} of its file {HOSTS} is invalid: write \"example.com\", \
+                 \"*.example.com\", \"example.com:5000\" or \"https://example.com\""
+            )
+        })
+    });
+    Ok((login, Some(recipients.collect::<Result<_, _>>()?)))
 }
 
 /// Parses a secret; errors say what is wrong, and never quote it.
@@ -220,7 +289,19 @@ mod tests {
         assert_eq!(login("https://hub.test:5000").await, Ok(()));
         assert_eq!(login("https://a.cdn.test").await, Ok(()));
         assert!(login("https://evil.test").await.unwrap_err().contains("hub.hosts"));
-        fs::write(folder.path().join("hub.hosts"), "https://hub.test").unwrap();
-        assert!(login("https://hub.test").await.is_err());
+        let list = folder.path().join("hub.hosts");
+        fs::write(&list, "https://hub.test own.test:5000 [::1]:81").unwrap();
+        for listed in ["https://hub.test:443", "http://own.test:5000", "http://[::1]:81"] {
+            assert_eq!(login(listed).await, Ok(()));
+        }
+        for other in ["http://hub.test:443", "https://hub.test:5000", "https://own.test"] {
+            assert!(login(other).await.is_err(), "{other}");
+        }
+        fs::write(&list, "hub.test me:hunter2").unwrap();
+        let error = login("https://hub.test").await.unwrap_err();
+        assert!(error.contains("entry 2") && !error.contains("hunter2"), "{error}");
+        fs::remove_file(&list).unwrap();
+        std::os::unix::fs::symlink("missing", &list).unwrap();
+        assert!(login("https://hub.test").await.is_err(), "a broken link");
     }
 }

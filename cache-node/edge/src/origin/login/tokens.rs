@@ -1,9 +1,10 @@
-//! Tokens of registries: requested when a registry asks for one, per repository and scope, and
+//! Tokens of registries: requested when a registry asks for one, per repository, and
 //! renewed before they expire.
 //!
 //! Invariants: requests that arrive together share one request for a token; the password goes only
-//! to the registry's own host and to those that the site lists; a refusal is remembered for a
-//! moment, so that a wrong password is not tried for every request.
+//! to the registry itself and to hosts that the site lists, and only if the secret's owner allows
+//! them; a token may only pull one repository; a refusal is remembered for a moment, so that a wrong
+//! password is not tried for every request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use crate::clock;
 use crate::generations::Generations;
 use crate::origin::body::SendBody;
 use crate::origin::{Destination, OriginClient};
+use crate::policy::target::normal_path;
 
 /// Longest answer of a token server, in bytes.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
@@ -70,7 +72,7 @@ impl RegistryToken {
 
 impl RegistryTokens {
     fn entry(&self, to: Destination<'_>, target: &str, is_new: bool) -> Option<Entry> {
-        let repository = repository(target).to_owned();
+        let repository = repository(target);
         let place = (to.site.name().to_owned(), to.origin.to_string(), repository);
         let mut entries = self.0.lock();
         if is_new && entries.get(&place).is_none() {
@@ -80,12 +82,18 @@ impl RegistryTokens {
     }
 }
 
-/// The repository in a target of a registry; empty if there is none.
-fn repository(target: &str) -> &str {
-    let path = target.split('?').next().unwrap_or_default();
-    let Some(rest) = path.strip_prefix("/v2/") else { return "" };
+/// The repository in a target of a registry; empty if there is none, or its name is invalid. An
+/// invalid name could add actions or other repositories to a scope.
+fn repository(target: &str) -> String {
+    let path = normal_path(target);
+    let rest = path.strip_prefix("/v2/").unwrap_or_default();
     let ends = MARKERS.iter().filter_map(|marker| rest.rfind(&format!("/{marker}/")));
-    ends.max().map_or("", |end| &rest[..end])
+    let name = ends.max().map_or("", |end| &rest[..end]);
+    let is_component = |text: &str| {
+        text.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
+    };
+    if name.split('/').all(is_component) { name.to_owned() } else { String::new() }
 }
 
 impl OriginClient {
@@ -110,7 +118,7 @@ impl OriginClient {
                 .ok_or("the registry wants a user and a password; name a secret".to_owned()),
             Challenge::Bearer(realm) => {
                 // Boxed: a request within a request would need too much of a thread's stack.
-                let request = Box::pin(self.request_token(to, realm, user));
+                let request = Box::pin(self.request_token(to, realm, target, user));
                 let waited = tokio::time::timeout(TOKEN_WAIT, request).await;
                 waited.unwrap_or_else(|_| Err("the token server does not answer".to_owned()))
             }
@@ -140,9 +148,11 @@ impl OriginClient {
         &self,
         to: Destination<'_>,
         realm: &Realm,
+        target: &str,
         user: Option<&HeaderValue>,
     ) -> Result<(HeaderValue, u64), String> {
-        let (server, target) = realm.locate(to)?;
+        let (server, target) = realm.locate(to, &repository(target))?;
+        self.logins.secrets.check_recipient(to.site, &server).await?;
         let mut head = Request::get(format!("{server}{target}"))
             .header(HOST, server.authority.as_str())
             .header(ACCEPT, "application/json")
@@ -153,6 +163,12 @@ impl OriginClient {
         let answered = self.send_to(there, head, SendBody::new(None)).await;
         let answered = answered.map_err(|error| error.to_string())?;
         let status = answered.parts.status;
+        if status.is_redirection() {
+            return Err(format!(
+                "the token server {server} redirects, and the password follows no redirect; make \
+                 the registry name the final URL as its realm"
+            ));
+        }
         if status != StatusCode::OK {
             return Err(format!(
                 "the token server {server} answered {status}; check user and password in the secret"
@@ -186,6 +202,10 @@ mod tests {
             ("/v2/a/blobs/sha256:00", "a"),
             ("/v2/blobs/tags/tags/list", "blobs/tags"),
             ("/v2/a/referrers/sha256:00", "a"),
+            ("/v2/%61/blobs/sha256:00", "a"),
+            ("/v2/a:push,x/blobs/sha256:00", ""),
+            ("/v2/a%20repository:b/blobs/sha256:00", ""),
+            ("/v2/a/../b/blobs/sha256:00", ""),
             ("/v2/", ""),
             ("/v2/_catalog", ""),
             ("/", ""),

@@ -1,0 +1,169 @@
+//! PURE. What a client may add to a request that carries the site's secret.
+//!
+//! Invariant: a client's header is sent with the secret only if it is listed here or the site names
+//! it. Any other header could change what the request does, or on whose behalf.
+
+use http::header::{AUTHORIZATION, COOKIE};
+use http::{HeaderMap, HeaderName};
+use percent_encoding::percent_decode_str;
+
+use crate::hop;
+use crate::site::Site;
+
+/// Headers that select a representation, trace the request or detect loops. Ranges and conditions
+/// are sent too.
+const FORWARDED_WITH_SECRET: [&str; 14] = [
+    "accept",
+    "accept-charset",
+    "accept-encoding",
+    "accept-language",
+    "cache-control",
+    "cdn-loop",
+    "docker-distribution-api-version",
+    "origin",
+    "pragma",
+    "traceparent",
+    "tracestate",
+    "user-agent",
+    "via",
+    "x-request-id",
+];
+
+/// Headers that replace the method. Requests whose response may be stored never have them, so they
+/// cannot cause an anonymous response to be stored.
+const OVERRIDE_HEADERS: [&str; 3] =
+    ["x-http-method", "x-http-method-override", "x-method-override"];
+/// Methods that do more than read.
+const WRITING_METHODS: [&str; 11] = [
+    "copy",
+    "delete",
+    "lock",
+    "merge",
+    "mkcol",
+    "move",
+    "patch",
+    "post",
+    "proppatch",
+    "purge",
+    "put",
+];
+
+/// Whether a header or a parameter asks the origin to treat the request as another method.
+pub(super) fn overrides_method(target: &str, headers: &HeaderMap) -> bool {
+    let overrides = |pair: &str| {
+        let pair = percent_decode_str(pair).decode_utf8_lossy().to_ascii_lowercase();
+        let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+        let writes = WRITING_METHODS.contains(&value.trim_matches([' ', '+']));
+        // `method=fit` and `payment_method=card` are ordinary parameters.
+        (name != "method" && is_override_name(name)) || (name.contains("method") && writes)
+    };
+    OVERRIDE_HEADERS.iter().any(|name| headers.contains_key(*name))
+        || target.split(['?', '&', ';']).skip(1).any(overrides)
+}
+
+/// Whether a parameter asks the origin to act as another user, as GitLab's and Gitea's `sudo` does.
+pub(super) fn impersonates(target: &str) -> bool {
+    target.split(['?', '&', ';']).skip(1).any(|pair| {
+        let pair = percent_decode_str(pair).decode_utf8_lossy().to_ascii_lowercase();
+        let name = pair.split(['=', '[']).next().unwrap_or_default().trim_matches([' ', '+']);
+        name == "sudo" || name.starts_with("impersonate")
+    })
+}
+
+/// Compares letters only: PHP reads `.method` as `_method`, and CGI reads `_` as `-`.
+fn is_override_name(name: &str) -> bool {
+    let name = name.split('[').next().unwrap_or(name);
+    let letters: String = name.chars().filter(char::is_ascii_alphabetic).collect();
+    let letters = letters.strip_prefix('x').unwrap_or(&letters);
+    let letters = letters.strip_prefix("http").unwrap_or(letters);
+    matches!(letters, "method" | "methodoverride")
+}
+
+/// Selects the client's headers that are sent together with the site's secret.
+pub fn headers_with_secret(site: &Site, client: &HeaderMap) -> HeaderMap {
+    let is_keyed = |name: &HeaderName| {
+        site.key.headers.contains(name) && name != AUTHORIZATION && !is_override_name(name.as_str())
+    };
+    let mut headers = client.clone();
+    hop::retain(&mut headers, |name| {
+        hop::conditional().chain(FORWARDED_WITH_SECRET).any(|known| name == known) || is_keyed(name)
+    });
+    if !headers.contains_key(COOKIE) {
+        let lines = client.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let keyed = lines.flat_map(|line| line.split(';')).map(str::trim).filter(|cookie| {
+            let name = cookie.split('=').next().unwrap_or(cookie);
+            site.key.cookies.iter().any(|keyed| keyed == name)
+        });
+        let keyed = keyed.collect::<Vec<_>>().join("; ");
+        if !keyed.is_empty() {
+            hop::set(&mut headers, COOKIE, keyed);
+        }
+    }
+    site.forwarded.keep(client, &mut headers);
+    headers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::headers_tests::headers;
+    use crate::site::Sites;
+
+    #[test]
+    fn method_overrides_are_found_in_every_spelling() {
+        let none = HeaderMap::new();
+        for target in [
+            "/a?_method=DELETE",
+            "/a?x=1&%5FMethod=anything",
+            "/a?x=1;_method=PUT",
+            "/a;_method=PUT",
+            "/a?.method=PUT",
+            "/a?_method[]=PUT",
+            "/a?$httpMethod=PUT",
+            "/a?X-HTTP-Method-Override=PUT",
+            "/a?method=delete",
+            "/a?request_method=%50OST",
+        ] {
+            assert!(overrides_method(target, &none), "{target}");
+        }
+        for target in ["/_method", "/a?method=fit", "/a?payment_method=card", "/a?q=_method"] {
+            assert!(!overrides_method(target, &none), "{target}");
+        }
+        for name in OVERRIDE_HEADERS {
+            let client = headers(&format!("{name}: DELETE"));
+            assert!(overrides_method("/a", &client), "{name}");
+            assert!(hop::fill_headers(&client).is_empty(), "{name}");
+        }
+    }
+
+    #[test]
+    fn parameters_that_name_another_user_are_found() {
+        for target in ["/a?sudo=root", "/a?x=1&%53udo[]=1", "/a?impersonate_user=root"] {
+            assert!(impersonates(target), "{target}");
+        }
+        assert!(!impersonates("/sudo?package=sudo&sudoku=1"));
+    }
+
+    #[test]
+    fn only_listed_and_keyed_headers_travel_with_the_secret() {
+        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\n[key]\n\
+                    headers = [\"X-Theme\", \"X-HTTP-Method\"]\ncookies = [\"lang\"]";
+        let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
+        let kept = "accept: a/b | range: bytes=0-1 | x-theme: dark";
+        let dropped = [
+            "authorization",
+            "impersonate-user",
+            "sudo",
+            "upgrade",
+            "x-amz-copy-source",
+            "x-forwarded-host",
+            "x-http-method",
+            "x-original-url",
+            "x_http_method_override",
+        ];
+        let dropped = dropped.join(": x | ");
+        let client = headers(&format!("{kept} | {dropped}: x | cookie: session=1; lang=de"));
+        let expected = headers(&format!("{kept} | cookie: lang=de"));
+        assert_eq!(headers_with_secret(&site, &client), expected);
+    }
+}

@@ -1,0 +1,180 @@
+//! Where a site's secret goes, what a client can make it do, and what comes back of it.
+
+use std::io::Write;
+use std::net::TcpStream;
+
+use super::{Bench, PASSWORD, answer, header};
+use crate::common::{Asked, Client, Reply, Scripted, Then, turn};
+
+/// In lower case, as the scripted origin keeps and quotes heads.
+const TOKEN: &str = "hf_4711token";
+const OPEN: &str = "credentials.secret=login credentials.everyone_may_read=true";
+
+fn plain(_: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+    answer(out, "200 OK", "", b"content")
+}
+
+fn get_with(bench: &Bench, site: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
+    let mut client = Client::for_host(bench.cluster.edge_url(0), &format!("{site}.test"));
+    client.request("GET", target, headers).unwrap()
+}
+
+#[test]
+fn a_client_cannot_change_what_the_secret_does() {
+    let _turn = turn();
+    let origin = Scripted::start(plain);
+    let bench = Bench::new(&origin, 1);
+    bench.keep("login", TOKEN);
+    let more = "credentials.scheme=bearer credentials.paths=[\"/pub/*\",\"/api/*\"] \
+                path=[{prefix=\"/api/\",bypass=true}] upgrade.protocols=[\"websocket\"] \
+                key.headers=[\"x-theme\"] request_headers.set.x-own=site";
+    bench.set("api", origin.url(), &format!("{OPEN} {more}"));
+    let sent = |target: &str, headers: &[(&str, &str)]| {
+        get_with(&bench, "api", target, headers);
+        origin.asked_for(target).pop().unwrap()
+    };
+    let foreign = [
+        "sudo",
+        "impersonate-user",
+        "x-original-url",
+        "x-amz-copy-source",
+        "cookie",
+        "x_http_method",
+    ];
+    let mut headers = vec![("x-theme", "dark"), ("accept", "a/b"), ("upgrade", "h2c")];
+    headers.extend(foreign.map(|name| (name, "chosen")));
+    for target in ["/pub/a", "/api/a"] {
+        let asked = sent(target, &headers);
+        assert!(header(&asked, "authorization").contains(TOKEN), "{}", asked.head);
+        assert!(!asked.head.contains("chosen") && !asked.head.contains("h2c"), "{}", asked.head);
+        let kept = ["x-theme", "accept", "x-own"].map(|name| header(&asked, name));
+        assert_eq!(kept, ["dark", "a/b", "site"]);
+    }
+    for (target, headers) in [
+        ("/api/b", &[("x-http-method-override", "DELETE")][..]),
+        ("/api/b", &[("x-method-override", "DELETE")]),
+        ("/pub/b?_method=DELETE", &[]),
+        ("/pub/c", &[("connection", "upgrade"), ("upgrade", "websocket")]),
+        ("/pub/b?sudo=root", &[]),
+        ("/private", &[]),
+        ("/pub/../private", &[]),
+        ("/pub/%2e%2e%2fprivate", &[]),
+    ] {
+        assert_eq!(header(&sent(target, headers), "authorization"), "", "{target} {headers:?}");
+    }
+}
+
+/// Quotes the request in the way that the path names.
+fn quoting(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+    let head = &asked.head;
+    let quote =
+        format!("{} {}", header(asked, "authorization"), header(asked, "x-amz-security-token"));
+    let lines = format!("x-was: {quote}\r\nset-cookie: sid=of-the-site\r\nx-error-code: Gated\r\n");
+    match asked.target.as_str() {
+        "/s3" => {
+            let body = format!("<Error><Code>NoSuchKey</Code><Request>{head}</Request></Error>");
+            answer(out, "404 Not Found", &lines, body.as_bytes())
+        }
+        "/registry" => {
+            let body = format!("{{\"errors\":[{{\"code\":\"DENIED\",\"detail\":{head:?}}}]}}");
+            answer(out, "403 Forbidden", &lines, body.as_bytes())
+        }
+        "/page" => answer(out, "500 Oops", &lines, head.as_bytes()),
+        "/moved" => answer(out, "302 Found", &format!("{lines}location: /b\r\n"), head.as_bytes()),
+        "/location" => answer(out, "302 Found", &format!("location: /b?was={quote}\r\n"), b""),
+        "/debug" => answer(out, "200 OK", "", head.as_bytes()),
+        _ => {
+            write!(out, "HTTP/1.1 103 Early Hints\r\n{lines}\r\n")?;
+            write!(
+                out,
+                "HTTP/1.1 200 OK\r\n{lines}transfer-encoding: chunked\r\ntrailer: x-was\r\n"
+            )?;
+            write!(out, "\r\n7\r\ncontent\r\n0\r\nx-was: {quote}\r\n\r\n")?;
+            Ok(Then::Keep)
+        }
+    }
+}
+
+/// Every byte of the response, also of one that is aborted.
+fn raw_response(bench: &Bench, site: &str, target: &str) -> String {
+    let address = bench.cluster.edge_url(0).trim_start_matches("http://");
+    let mut stream = TcpStream::connect(address).unwrap();
+    let lines = format!("host: {site}.test\r\nte: trailers\r\nconnection: close");
+    write!(stream, "GET {target} HTTP/1.1\r\n{lines}\r\n\r\n").unwrap();
+    let mut bytes = Vec::new();
+    drop(std::io::Read::read_to_end(&mut stream, &mut bytes));
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[test]
+fn the_secret_returns_to_no_client() {
+    let _turn = turn();
+    let origin = Scripted::start(quoting);
+    let bench = Bench::new(&origin, 1);
+    bench.keep("login", TOKEN);
+    bench.keep("key", &format!("id:secret:{TOKEN}"));
+    bench.set("hub", origin.url(), &format!("{OPEN} credentials.scheme=bearer"));
+    let more = "credentials.scheme=s3 credentials.secret=key bypass=true";
+    bench.set("bucket", origin.url(), &format!("credentials.everyone_may_read=true {more}"));
+    for site in ["hub", "bucket"] {
+        for (target, parts) in [
+            ("/s3", &["1.1 404", "<Code>NoSuchKey</Code>"][..]),
+            ("/registry", &["1.1 403", "\"code\":\"DENIED\""]),
+            ("/page", &["1.1 500", "x-error-code: Gated"]),
+            ("/moved", &["1.1 302", "location: /b"]),
+            ("/location", &["1.1 502"]),
+            ("/debug", &[]),
+            ("/content", &["1.1 200", "\r\ncontent\r\n"]),
+        ] {
+            let text = raw_response(&bench, site, target);
+            assert!(!origin.asked_for(target).is_empty(), "{target}");
+            assert!(parts.iter().all(|part| text.contains(part)), "{site}{target}: {text}");
+            assert!(!text.contains(TOKEN) && !text.contains("of-the-site"), "{target}: {text}");
+        }
+    }
+    bench.has_nowhere(&[TOKEN]);
+}
+
+#[test]
+fn the_password_reaches_only_servers_that_site_and_owner_list() {
+    let _turn = turn();
+    let other = Scripted::start(plain);
+    let elsewhere = format!("location: {}/stolen\r\n", other.url());
+    let tokens = Scripted::start(move |asked, out| match asked.target.contains("moved") {
+        true => answer(out, "307 Temporary Redirect", &elsewhere, b""),
+        false => answer(out, "200 OK", "", b"{\"token\":\"issued\"}"),
+    });
+    let challenge = format!(
+        "www-authenticate: Bearer realm=\"{}/token\",scope=\"repository:all:pull,push\"\r\n",
+        tokens.url()
+    );
+    let origin = Scripted::start(move |asked, out| match header(asked, "authorization") {
+        "bearer issued" => plain(asked, out),
+        _ => answer(out, "401 Unauthorized", &challenge, b""),
+    });
+    let bench = Bench::new(&origin, 1);
+    let set = |site: &str, hosts: &str, more: &str| {
+        bench.keep(site, PASSWORD);
+        bench.keep(&format!("{site}.hosts"), hosts);
+        let credentials = "credentials.scheme=registry credentials.everyone_may_read=true";
+        bench.set(site, origin.url(), &format!("{credentials} credentials.secret={site}{more}"));
+    };
+    let (listed, manifest) = (" credentials.token_hosts=[\"127.0.0.1\"]", "/v2/app/manifests/1");
+    set("port", "127.0.0.1", "");
+    assert_eq!(bench.status("port", manifest), 401, "another port is another server");
+    set("realm", origin.url(), listed);
+    assert_eq!(bench.status("realm", manifest), 401);
+    assert!(bench.log().contains("realm.hosts"), "{}", bench.log());
+    set("more", origin.url(), &format!(" more_origins=[{:?}]", other.url()));
+    assert_eq!(bench.status("more", manifest), 502);
+    let registries = format!(" registries=[\"r={}\"] credentials.registries.r=ns", other.url());
+    set("ns", origin.url(), &registries);
+    assert_eq!(bench.status("ns", &format!("{manifest}?ns=r")), 502);
+    assert_eq!(tokens.requests(), 0);
+
+    set("right", &format!("{} {}", origin.url(), tokens.url()), listed);
+    assert_eq!(bench.status("right", manifest), 200);
+    assert_eq!(tokens.asked_for("/token?scope=repository:app:pull").len(), 1);
+    assert_eq!(bench.status("right", "/v2/moved/manifests/1"), 401);
+    assert_eq!((tokens.requests(), other.requests()), (2, 0));
+}
