@@ -47,6 +47,7 @@
 //! | [`signed`] | what the signatures of object stores' clients cover |
 //! | [`named`] | finds the site and key of a URL |
 //! | [`invalidate`] | finds what an unsafe request invalidates |
+//! | [`redact`] | removes secrets from URLs for logs and traces |
 //! | [`raw`] | accepts request targets that the URI parser refuses |
 //!
 //! Where the RFCs leave a choice, Shoal uses no heuristic freshness, does not store `Set-Cookie`
@@ -84,6 +85,7 @@ pub mod presets;
 mod query;
 pub mod range;
 pub mod raw;
+pub mod redact;
 pub mod redirect;
 mod registries;
 pub mod resume;

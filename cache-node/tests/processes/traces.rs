@@ -134,7 +134,7 @@ fn spans_of(batch: &Value) -> Vec<Span> {
 
 /// The node that takes no copy of what node 0 has filled: it has to ask a peer.
 fn without_copy(cluster: &Cluster) -> usize {
-    let url = format!("{}/big?secret=1", cluster.edge_url(0));
+    let url = format!("{}/big;sid=hunter2?secret=1", cluster.edge_url(0));
     until("a copy is taken", DEADLINE, || {
         let told = cluster.call("node-0", ("POST", "/v1/swarm"), &json!({ "url": url }));
         let has = |node: usize| {
@@ -163,7 +163,7 @@ fn beneath(spans: &[Span], parent: &str, (member, name, kind): (&str, &str, u64)
 }
 
 fn get(cluster: &Cluster, node: usize, headers: &[(&str, &str)]) -> String {
-    let reply = cluster.edge(node).request("GET", "/big?secret=1", headers).unwrap();
+    let reply = cluster.edge(node).request("GET", "/big;sid=hunter2?secret=1", headers).unwrap();
     assert_eq!((reply.head.status, reply.body.len()), (200, BODY_BYTES));
     reply.head.header("x-request-id").to_owned()
 }
@@ -196,7 +196,8 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     });
     assert_eq!((&edge.trace, &fetched.trace), (&TRACE.to_owned(), &TRACE.to_owned()));
     assert_eq!(edge.facts["shoal.request_id"], "of-the-client");
-    assert_eq!((&*edge.facts["url.path"], &*edge.facts["shoal.tier"]), ("/big", "origin"));
+    assert_eq!((&*edge.facts["url.path"], &*edge.facts["shoal.tier"]), ("/big;sid=*", "origin"));
+    assert!(fetched.facts["url.full"].ends_with("/big;sid=*"));
     assert_eq!(edge.facts["http.response.status_code"], "200");
     let head = heads.lock().unwrap().last().cloned().unwrap();
     assert_eq!(line(&head, "x-request-id"), "of-the-client");

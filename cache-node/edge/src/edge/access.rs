@@ -2,7 +2,7 @@
 //! last byte was handed to the connection or the client has disconnected.
 //!
 //! Invariants: there is no log unless a file is configured. Client addresses are truncated unless
-//! the operator wants them complete. Signatures and tokens in queries are removed. An entry is
+//! the operator wants them complete. Passwords, signatures and tokens in URLs are removed. An entry is
 //! always one line, whatever the client sent. Requests never wait for the log: lines for which
 //! there is no room are counted and dropped.
 
@@ -22,7 +22,7 @@ use tokio::sync::{mpsc, watch};
 use crate::clock;
 use crate::policy::date;
 use crate::policy::raw::Mark;
-use crate::policy::rights::credentials;
+use crate::policy::redact::{redact_authority, redact_quoted, redact_target};
 
 /// Most lines waiting to be written.
 const LINES_MAX: usize = 8_192;
@@ -163,7 +163,7 @@ impl Entry {
             "status": self.status.as_u16(),
             "bytes": self.bytes,
             "whole": self.whole,
-            "cache": self.cache,
+            "cache": redact_quoted(&self.cache, &[]),
             "tier": self.tier,
             "request_id": self.request_id.as_ref().and_then(|id| id.to_str().ok()),
             "first_byte_ms": self.first_byte_ms,
@@ -234,8 +234,8 @@ impl Pending {
             at_ms: clock::unix_ms(),
             client,
             method: request.method().clone(),
-            host: named.unwrap_or_default().into_owned(),
-            target: credentials::hidden(&mark.reveal(target)).into_owned(),
+            host: redact_authority(&named.unwrap_or_default()).into_owned(),
+            target: redact_target(&mark.reveal(target), &[]),
             version: request.version(),
             status: StatusCode::OK,
             cache: String::new(),
@@ -303,6 +303,31 @@ mod tests {
         assert_eq!((&read["client"], &read["target"]), (&json!("192.0.2.77"), &json!("/a\"\n")));
         assert_eq!(read["request_id"], json!("a-1"));
         assert_eq!((&read["status"], &read["tier"]), (&json!(200), &json!("memory")));
+    }
+
+    #[tokio::test]
+    async fn no_secret_of_a_client_is_logged() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, mark) = (folder.path().join("access.log"), Mark::draw(|_| Ok(())));
+        for format in [AccessFormat::Json, AccessFormat::Common] {
+            let lost = IntCounter::new("lost", "lost").unwrap();
+            let opened = AccessLog::open(&path, (format, AccessAddresses::None), lost).await;
+            let (log, mut lines) = opened.map(|(log, lines)| (Arc::new(log), lines)).unwrap();
+            for (target, host) in [
+                ("http://me:hunter2@a.test/file", "a.test"),
+                ("/file", "me:hunter2@a.test"),
+                ("/file;jsessionid=hunter2?jwt=hunter2&next=http://me:hunter2@b.test", "a.test"),
+            ] {
+                let request = Request::get(target).header(HOST, host);
+                let request = request.header("referer", "http://me:hunter2@b.test").body(());
+                let mut pending =
+                    Pending::new(&log, clock::monotonic(), &request.unwrap(), &mark, None);
+                pending.entry.cache = "cdn; key=\"/file?code=hunter2\"".to_owned();
+                drop(pending);
+                let line = lines.lines.recv().await.unwrap();
+                assert!(line.contains("/file") && !line.contains("hunter2"), "{line}");
+            }
+        }
     }
 
     #[test]

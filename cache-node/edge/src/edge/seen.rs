@@ -9,6 +9,7 @@ use http::{HeaderValue, Request, Response, Version};
 use super::Edge;
 use crate::metrics::Tier;
 use crate::policy::raw::Mark;
+use crate::policy::redact::{redact_authority, redact_path};
 use crate::trace::{self, KeyValue, REQUEST_ID, Span, SpanKind, Trace};
 
 /// The id and span of a request.
@@ -73,12 +74,12 @@ fn begin<B>(id: HeaderValue, request: &Request<B>, secure: bool, mark: &Mark) ->
             _ => "1.1",
         };
         let target = mark.reveal(request.uri().path_and_query().map_or("/", |it| it.as_str()));
-        let path = target.split('?').next().unwrap_or_default();
+        let address = redact_authority(named.or(host).unwrap_or_default());
         vec![
             KeyValue::new("http.request.method", method),
-            KeyValue::new("url.path", path.to_owned()),
+            KeyValue::new("url.path", redact_path(&target, &[])),
             KeyValue::new("url.scheme", if secure { "https" } else { "http" }),
-            KeyValue::new("server.address", named.or(host).unwrap_or_default().to_owned()),
+            KeyValue::new("server.address", address.into_owned()),
             KeyValue::new("network.protocol.version", version),
             trace::request_id(&trace),
         ]

@@ -5,6 +5,7 @@ use http::uri::Scheme;
 
 use super::response::Checked;
 use super::{Destination, OriginError, OriginRequest, Result};
+use crate::policy::redact::redact_path;
 use crate::trace::{self, KeyValue, Span, SpanKind};
 
 /// The span of a request, if it is made for a request that has one.
@@ -15,9 +16,9 @@ pub(super) fn begin(to: Destination<'_>, request: &OriginRequest) -> Option<Span
     Some(trace.span(name, SpanKind::Client, || {
         let (host, port) = (origin.authority.host(), origin.authority.port_u16());
         let port = port.unwrap_or(if origin.scheme == Scheme::HTTPS { 443 } else { 80 });
-        let path = request.target.split('?').next().unwrap_or_default();
+        let path = redact_path(&request.target, &[]);
         // Redirects may lead to signed paths.
-        let path = if site.is_elsewhere() { "" } else { path };
+        let path = if site.is_elsewhere() { "" } else { &path };
         vec![
             KeyValue::new("http.request.method", method),
             KeyValue::new("url.full", format!("{}://{}{path}", origin.scheme, origin.authority)),
