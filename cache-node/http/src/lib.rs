@@ -38,6 +38,7 @@
 //! | [`parts`] | large objects that are stored in parts |
 //! | [`label`] | labels for purges by prefix and by tag |
 //! | [`hosts`] | lists of host names and wildcards |
+//! | [`ownership`] | finds the site that loses clients to a new host pattern |
 //! | [`links`] | leads links in documents through the cache |
 //! | [`presets`] | settings for the usual kinds of upstreams |
 //! | `registries` | registries that clients select by `ns` |
@@ -80,6 +81,7 @@ pub mod key;
 pub mod label;
 pub mod links;
 pub mod named;
+pub mod ownership;
 pub mod parts;
 pub mod presets;
 mod query;

@@ -168,7 +168,10 @@ pub fn whole(site: &SiteConfig) -> Map<String, Value> {
 pub fn kept(site: &SiteConfig) -> Vec<u8> {
     let usual = serde_json::from_value(least(&site.name)).map(|site| whole(&site));
     let usual = usual.unwrap_or_default();
-    let differs = |(key, value): &(String, Value)| usual.get(key) != Some(value) || key == "name";
+    let differs = |(key, value): &(String, Value)| {
+        // Required keys have no default, even if they equal the placeholders in `least`.
+        usual.get(key) != Some(value) || ["name", "hosts", "origin"].contains(&key.as_str())
+    };
     let keys: Map<_, _> = whole(site).into_iter().filter(differs).collect();
     Value::Object(keys).to_string().into_bytes()
 }
@@ -222,6 +225,13 @@ mod tests {
         }
         let rules = site["path"].as_array().unwrap().iter().flat_map(keys);
         assert_eq!(keys(&own["path"]["items"]["properties"]), rules.collect());
+    }
+
+    /// An unreadable site would block the changes of all other sites.
+    #[test]
+    fn required_keys_are_always_kept() {
+        let site = read("a", &least("a")).unwrap();
+        assert_eq!(read_kept("a", &kept(&site)), Ok(site));
     }
 
     #[test]

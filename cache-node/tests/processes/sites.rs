@@ -217,6 +217,61 @@ fn what_is_wrong_is_refused_before_anything_happens() {
 }
 
 #[test]
+fn a_token_for_one_site_takes_no_clients_of_another() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Versions::start();
+    let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
+    let cluster = setup.start();
+    cluster.kill("node-0");
+    let secret = |name: &str| format!("{name}-{}", "0".repeat(32));
+    let mut config = fs::read_to_string(cluster.config_file("node-0")).unwrap();
+    for (name, other) in [("team", "renamed"), ("both", "shop")] {
+        let file = folder.path().join(name);
+        fs::write(&file, secret(name)).unwrap();
+        config.push_str(&format!(
+            "\n[[admin.tokens]]\nname = {name:?}\nfile = {file:?}\n\
+             scopes = [\"read\", \"sites:site=team\", \"sites:site={other}\"]\n"
+        ));
+    }
+    fs::write(cluster.config_file("node-0"), config).unwrap();
+    let _node = cluster.revive("node-0");
+    let key = origin_key(&origin);
+    let call = |token: &str, arguments: &[&str]| {
+        let mut command = shoal(&["site"]);
+        command.args(arguments).args(["--admin", cluster.admin_url("node-0")]);
+        run(command.env("SHOAL_TOKEN", secret(token)))
+    };
+    let set = |token: &str, name: &str, hosts: &[&str]| {
+        call(token, &["set", name, &key, &format!("hosts={hosts:?}")])
+    };
+    let allowed = |done: Finished| assert_eq!(done.code, Some(0), "{}", done.errors);
+    let refused = |done: Finished, words: &str| {
+        assert!(done.code == Some(1) && done.errors.contains(words), "{words}: {}", done.errors);
+    };
+    allowed(set("both", "shop", &["*.shop.test"]));
+    allowed(set("team", "team", &["team.test", "shop.test", "*.test"]));
+    for host in ["pay.shop.test", "PAY.Shop.test", "*.eu.shop.test"] {
+        refused(set("team", "team", &["team.test", host]), "\"sites:site=shop\"");
+        refused(set("team", "renamed", &[host]), "would take clients from site \"shop\"");
+    }
+    refused(set("team", "team", &["pay.shop.test."]), "write a host name");
+    let site = |name: &str, host: &str| serde_json::json!({ "name": name, "hosts": [host], "origin": origin.url() });
+    let sites = [site("team", "team.test"), site("renamed", "pay.shop.test")];
+    let file = folder.path().join("several.json");
+    fs::write(&file, serde_json::json!({ "sites": sites }).to_string()).unwrap();
+    refused(call("team", &["set", file.to_str().unwrap()]), "would take clients");
+
+    // A site keeps what it was given, until it gives it up.
+    allowed(set("both", "team", &["*.eu.shop.test"]));
+    allowed(set("team", "team", &["*.eu.shop.test", "pay.eu.shop.test"]));
+    allowed(call("team", &["delete", "team", "--yes"]));
+    refused(set("team", "team", &["*.eu.shop.test"]), "would take clients");
+    allowed(set("both", "shop", &["*"]));
+    refused(set("team", "team", &["team.test"]), "which has \"*\"");
+}
+
+#[test]
 fn sites_outlive_restarts_and_a_tier_that_is_away() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a definition is checked, by itself and together with all others, before a change is
 //! proposed. The change applies only to the table against which it was checked. Several sites are
-//! written in one change or not at all.
+//! written in one change or not at all. A caller takes clients only from sites that it may change.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -13,6 +13,7 @@ use crate::admin::tokens::Target;
 use crate::admin::{Call, ControlError};
 use crate::config::definition::{self, Fault};
 use crate::node::calls::{Answer, TierCalls, check_count};
+use crate::policy::ownership::find_owner;
 use crate::policy::site::{SiteConfig, Sites};
 
 /// Attempts of a change while others change the table.
@@ -51,7 +52,7 @@ impl TierCalls {
         let name = call.name();
         call.allow(Target::Site(name))?;
         let wanted = Wanted::read(name, &call.body, expected(&call)?)?;
-        let (mut answer, written) = self.write(&[wanted], call.caller()).await?;
+        let (mut answer, written) = self.write(&[wanted], &call).await?;
         for one in written {
             for key in ["revision", "created"] {
                 answer[key] = one[key].clone();
@@ -80,7 +81,7 @@ impl TierCalls {
                 faults.into_iter().map(|fault| (fault.message, fault.remedy)).unzip();
             return Err(ControlError::invalid(messages.join("\n"), remedies.join("\n")));
         }
-        let (mut answer, written) = self.write(&wanted, call.caller()).await?;
+        let (mut answer, written) = self.write(&wanted, &call).await?;
         answer["sites"] = written.into();
         Ok(answer)
     }
@@ -108,7 +109,7 @@ impl TierCalls {
     async fn write(
         &self,
         wanted: &[Wanted],
-        caller: &str,
+        call: &Call,
     ) -> Result<(Value, Vec<Value>), ControlError> {
         let put = |table: &v1::SiteTable| {
             let mut changed = Vec::new();
@@ -121,6 +122,7 @@ impl TierCalls {
             }
             if !changed.is_empty() {
                 check_together(table, &changed)?;
+                check_takeover(table, &changed, call)?;
             }
             let put = changed.iter().map(|site| v1::SiteDefinition {
                 name: site.config.name.clone(),
@@ -131,6 +133,7 @@ impl TierCalls {
             Ok((put.collect(), Vec::new()))
         };
         let (table, reply) = self.change(put).await?;
+        let caller = call.caller();
         let written = wanted.iter().map(|site| {
             let name = &site.config.name;
             let known = find(&table, name);
@@ -264,6 +267,46 @@ fn check_together(table: &v1::SiteTable, changed: &[&Wanted]) -> Result<(), Cont
         let faults: Vec<_> = errors.into_iter().map(Fault::from).collect();
         invalid(&site, &faults)
     })
+}
+
+/// Checks that the caller may change every site that loses clients to the changed sites. A host
+/// that a site has already is its own, so overlaps that an administrator made remain valid.
+fn check_takeover(
+    table: &v1::SiteTable,
+    changed: &[&Wanted],
+    call: &Call,
+) -> Result<(), ControlError> {
+    /// The part of a definition that every version can read.
+    #[derive(Default, Deserialize)]
+    struct StoredHosts {
+        hosts: Vec<String>,
+    }
+    let stored = table.sites.iter().map(|site| {
+        let stored: StoredHosts = serde_json::from_slice(&site.definition).unwrap_or_default();
+        (site.name.as_str(), stored.hosts)
+    });
+    let stored: Vec<_> = stored.collect();
+    let patterns =
+        stored.iter().flat_map(|(name, hosts)| hosts.iter().map(|host| (*name, host.as_str())));
+    for Wanted { config: site, .. } in changed {
+        for host in &site.hosts {
+            let Some((owner, pattern)) = find_owner(host, patterns.clone()) else { continue };
+            call.allow(Target::Site(owner)).map_err(|mut error| {
+                error.message = format!(
+                    "site {:?}: the host {host:?} would take clients from site {owner:?}, which \
+                     has {pattern:?}, and token {:?} may not change that site",
+                    site.name,
+                    call.caller()
+                );
+                error.remedy = format!(
+                    "choose another host, or add this one with a token that also has the scope \
+                     \"sites:site={owner}\""
+                );
+                error
+            })?;
+        }
+    }
+    Ok(())
 }
 
 fn invalid(name: &str, faults: &[Fault]) -> ControlError {
