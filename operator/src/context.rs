@@ -2,6 +2,7 @@
 //! looks.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use k8s_openapi::ByteString;
@@ -11,6 +12,7 @@ use kube::runtime::events::{Event, EventType, Recorder, Reporter};
 use kube::{Api, Client, Resource, ResourceExt};
 use parking_lot::Mutex;
 use shoal_base::clock;
+use tokio::sync::OwnedMutexGuard;
 
 use crate::apply::Writable;
 use crate::autoscale::{Bound, Memory};
@@ -155,6 +157,8 @@ pub struct Context {
     recorder: Recorder,
     failures: Mutex<HashMap<String, Failures>>,
     samples: Mutex<HashMap<String, Sample>>,
+    /// The locks for hosts that are in use, by the cluster's namespace and name.
+    host_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
 
 impl Context {
@@ -168,8 +172,21 @@ impl Context {
     ) -> Self {
         let reporter = Reporter { controller: MANAGER.to_owned(), instance: Some(instance) };
         let recorder = Recorder::new(client.clone(), reporter);
-        let (failures, samples) = Default::default();
-        Self { client, metrics, admin_port, platform, recorder, failures, samples }
+        let (failures, samples, host_locks) = Default::default();
+        Self { client, metrics, admin_port, platform, recorder, failures, samples, host_locks }
+    }
+
+    /// Waits until no other site of the cluster is adding hosts.
+    pub async fn lock_hosts(&self, namespace: &str, cluster: &str) -> OwnedMutexGuard<()> {
+        let lock = {
+            let mut locks = self.host_locks.lock();
+            locks.retain(|_, lock| lock.strong_count() > 0);
+            let known = locks.entry(format!("{namespace}/{cluster}")).or_default();
+            let lock = known.upgrade().unwrap_or_default();
+            *known = Arc::downgrade(&lock);
+            lock
+        };
+        lock.lock_owned().await
     }
 
     /// Accesses the objects of a kind in the namespace of `neighbour`.

@@ -57,7 +57,7 @@ spec:
                     default:
                       from: Same
                     description: |-
-                      Their namespaces. Users who may write CacheSites there can serve any host that no older site
+                      Their namespaces. Users who may write CacheSites there can serve any host that no other site
                       has, from any origin that the nodes can reach.
                     properties:
                       from:

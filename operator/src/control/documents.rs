@@ -96,8 +96,17 @@ pub struct Site {
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct StoredSite {
+    /// Its name in the cluster.
+    pub name: String,
     /// The hosts that it serves.
     pub hosts: Vec<String>,
+}
+
+/// `GET /v1/sites`.
+#[derive(Debug, Deserialize)]
+pub struct StoredSites {
+    /// All sites, including those that were made by hand.
+    pub sites: Vec<StoredSite>,
 }
 
 /// `POST /v1/purge`.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AllowedSites {
-    /// Their namespaces. Users who may write CacheSites there can serve any host that no older site
+    /// Their namespaces. Users who may write CacheSites there can serve any host that no other site
     /// has, from any origin that the nodes can reach.
     #[serde(default)]
     pub namespaces: SiteNamespaces,

@@ -181,12 +181,13 @@ fn parse(map: &ConfigMap) -> List {
     map.data.iter().flatten().map(entry).collect()
 }
 
-/// Whether a site may have its hosts. Of several sites with one host, the oldest has it.
+/// Whether a site may have its hosts. Of several sites of one namespace with one host, the oldest
+/// has it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Claim<'a> {
     /// No other site has one of them.
     Free,
-    /// An older site has this host.
+    /// An older site, or a site of another namespace, has this host.
     Taken { by: &'a str, host: &'a str },
     /// These younger sites must give hosts up.
     Younger(Vec<&'a str>),
@@ -199,7 +200,8 @@ pub(super) fn claim<'a>(name: &str, own: &Listed, list: &'a List) -> Claim<'a> {
         let Some(host) = listed.hosts.iter().find(|host| own.hosts.contains(*host)) else {
             continue;
         };
-        if (listed.created_s, &**other) < (own.created_s, name) {
+        let is_older = (listed.created_s, &**other) < (own.created_s, name);
+        if is_older || listed.namespace != own.namespace {
             return Claim::Taken { by: other, host };
         }
         younger.push(&**other);
@@ -236,6 +238,13 @@ mod tests {
                 "{name} {hosts:?}"
             );
         }
+    }
+
+    #[test]
+    fn age_displaces_no_site_of_another_namespace() {
+        let list = List::from([("young".to_owned(), listed(30, &["a.test"]))]);
+        let old = Listed { namespace: "team".to_owned(), ..listed(10, &["a.test"]) };
+        assert_eq!(claim("team_old", &old, &list), Claim::Taken { by: "young", host: "a.test" });
     }
 
     #[test]

@@ -15,6 +15,7 @@
 //! | `scaling` | the number of nodes of a pool with autoscaling |
 //! | `site` | CacheSite |
 //! | `listed` | the list of a cluster's sites, and which ones it accepts |
+//! | `takeover` | keeps a site from taking the clients of another namespace |
 //! | `zones` | writes the zone of each node |
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
@@ -34,6 +35,7 @@ mod scaling;
 pub mod site;
 mod starting;
 mod steps;
+mod takeover;
 pub mod trouble;
 mod zones;
 

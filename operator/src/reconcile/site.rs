@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use super::listed::{self, Claim, Listed, SiteList};
-use super::{call_nodes, cluster_of};
+use super::{call_nodes, cluster_of, takeover};
 use crate::clock::unix_s;
 use crate::context::{Context, Doing, Error, Result};
 use crate::control::documents::{Site, StoredSite};
@@ -77,14 +77,14 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
     Ok(Action::requeue(wait))
 }
 
-/// Lists the site, and creates or updates it in the cluster unless an older one has its hosts. Returns
+/// Lists the site, and creates or updates it in the cluster unless another one has its hosts. Returns
 /// the nodes' answer; `None` if the CacheSite was deleted meanwhile.
 async fn bring(context: &Context, site: &CacheSite) -> Result<Option<Site>> {
     let (namespace, cluster) = listed::cluster_of(site);
     let remedy = || format!("make the CacheCluster {cluster}, or name another in a new CacheSite");
     let found = cluster_of(context, &namespace, cluster).await?;
     let cluster = &found.ok_or_else(|| Error::Report(("ClusterMissing", remedy())))?;
-    let sites = SiteList::read(context, cluster).await?;
+    let mut sites = SiteList::read(context, cluster).await?;
     if let Some(why) = sites.refusal(site).await? {
         return Err(Error::Report(("NotAllowed", why)));
     }
@@ -95,11 +95,17 @@ async fn bring(context: &Context, site: &CacheSite) -> Result<Option<Site>> {
     if !sites.list.contains_key(name) && !exists(&sites, name).await {
         sites.write(name, Some(&without_hosts)).await?;
     }
+    let is_listed = |host: &String| sites.list.get(name).is_some_and(|it| it.hosts.contains(host));
+    let mut _adding_hosts = None;
+    if !takeover::wanted_hosts(site).iter().all(is_listed) {
+        _adding_hosts = Some(context.lock_hosts(&namespace, &cluster.name_any()).await);
+        sites = SiteList::read(context, cluster).await?;
+        takeover::check_hosts(&sites, site).await?;
+    }
     match listed::claim(name, &own, &sites.list) {
         Claim::Free => {}
         Claim::Taken { by, host } => {
-            let remedy =
-                format!("the older site {by} has the host {host}: remove it from one of them");
+            let remedy = format!("the site {by} has the host {host}: remove it from one of them");
             return Err(Error::Report(("HostTaken", remedy)));
         }
         Claim::Younger(others) => displace(&sites, site, &own, &others).await?,
@@ -251,9 +257,13 @@ async fn remove(context: &Context, cluster: &CacheCluster) -> Result<bool> {
             Ok(_) | Err(Error::Call(_)) => {}
             Err(error) => return Err(error),
         }
-        if let Some(site) = sites.object(name, entry).await? {
-            // It was created again meanwhile, perhaps before this removal.
-            complete &= call::<Site>(&sites, Method::PUT, name, document(&site)).await.is_ok();
+        if let Some(site) = sites.object(name, entry).await?
+            && sites.refusal(&site).await?.is_none()
+        {
+            // It was created again meanwhile, perhaps before this removal. It is checked like any
+            // new site.
+            sites.write(name, Some(&Listed::new(&site, []))).await?;
+            complete &= Box::pin(bring(context, &site)).await.is_ok();
             continue;
         }
         sites.write(name, None).await?;

@@ -41,6 +41,9 @@ pub const ISSUED_AT: &str = "shoal.dev/issued-at";
 pub const TOKEN_REVISION: &str = "shoal.dev/token-revision";
 /// Annotation of applied objects: which fields they were given.
 pub const FIELDS: &str = "shoal.dev/fields";
+/// Annotation of a CacheSite: the namespaces whose sites may take hosts under its wildcards,
+/// separated by commas, or `*`.
+pub const SHARE_HOSTS: &str = "shoal.dev/share-hosts-with";
 /// The field manager of everything that the operator writes.
 pub const MANAGER: &str = "shoal-operator";
 /// Longest `cluster.id` that members accept.

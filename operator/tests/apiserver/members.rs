@@ -247,6 +247,7 @@ impl Tier {
         let site = path.strip_prefix("/v1/sites/");
         match (path, site) {
             (_, Some(site)) => self.site(method, site, body),
+            ("/v1/sites", _) => (200, json!({ "sites": self.sites.values().collect::<Vec<_>>() })),
             ("/v1/members", _) if !self.voters.contains(name) && !self.learners.contains(name) => {
                 refusal(503, "this node is no super-node")
             }

@@ -99,23 +99,33 @@ async fn the_older_site_has_the_host(stage: &Stage) {
     stage.api::<CacheSite>().patch("young", &by, &own).await.unwrap();
     stage.comes::<CacheSite>("young", "Ready", "True").await;
 
-    // The older one asks for more, and gets it.
+    // The older one asks for more, but it is in another namespace.
     let sites: Api<CacheSite> = Api::namespaced(stage.client.clone(), TEAM);
-    let more = Patch::Merge(json!({ "spec": { "hosts": ["docs.test", "young.test"] } }));
-    sites.patch("docs", &by, &more).await.unwrap();
-    eventually("another owner", || async {
-        let hosts = locked(&stage.tier).sites["spaces-team_docs"]["hosts"].clone();
-        (hosts == json!(["docs.test", "young.test"])).then_some(())
-    })
-    .await;
-    eventually("the younger site's condition", || async {
-        stage.touch().await;
-        let site = stage.api::<CacheSite>().get("young").await.unwrap();
-        let told = serde_json::to_value(site.status).unwrap().to_string();
-        told.contains("HostTaken").then_some(())
-    })
-    .await;
+    let hosts = |hosts: &[&str]| Patch::Merge(json!({ "spec": { "hosts": hosts } }));
+    let wildcard = hosts(&["young.test", "*.young.test"]);
+    stage.api::<CacheSite>().patch("young", &by, &wildcard).await.unwrap();
+    let served = |name: &str| locked(&stage.tier).sites[name]["hosts"].clone();
+    eventually("the wildcard", || async { served("young").get(1).map(drop) }).await;
+    for host in ["young.test", "*.eu.young.test", "Pay.young.test"] {
+        sites.patch("docs", &by, &hosts(&["docs.test", host])).await.unwrap();
+        eventually(host, || async {
+            let message = told(stage, "HostTaken").await["message"].to_string();
+            message.contains(&format!("the host {} ", host.to_lowercase())).then_some(())
+        })
+        .await;
+        assert_eq!(served("spaces-team_docs"), json!(["docs.test"]));
+    }
+    let shared = json!({ "metadata": { "annotations": { "shoal.dev/share-hosts-with": TEAM } } });
+    stage.api::<CacheSite>().patch("young", &by, &Patch::Merge(shared)).await.unwrap();
+    told(stage, "Served").await;
+
+    // A host is free once its site is gone.
     stage.api::<CacheSite>().delete("young", &DeleteParams::default()).await.unwrap();
+    sites.patch("docs", &by, &hosts(&["docs.test", "young.test"])).await.unwrap();
+    eventually("another owner", || async {
+        (served("spaces-team_docs") == json!(["docs.test", "young.test"])).then_some(())
+    })
+    .await;
 }
 
 /// Members know the hosts of a preset, and the Ingress has them too, except what no Ingress may have.
