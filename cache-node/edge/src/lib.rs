@@ -5,7 +5,6 @@
 //! | [`edge`] | HTTP towards clients |
 //! | [`fetch`] | the read path: store, peers, origin; `fetch/read.rs` shows it from top to bottom |
 //! | [`origin`] | HTTP towards origins |
-//! | `rights` | which clients may read what, where origins decide |
 //! | `splice` | bodies that the kernel sends without a copy |
 //! | `generations`, `locks` | a bounded map; locks by key |
 //! | `silence`, `socket` | a limit for silence; TCP connections with or without TLS |
@@ -16,7 +15,6 @@ pub mod origin;
 
 mod generations;
 mod locks;
-mod rights;
 mod silence;
 mod socket;
 mod splice;

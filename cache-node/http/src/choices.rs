@@ -282,7 +282,7 @@ pub(super) fn read_key(config: &KeyConfig) -> Result<KeyRules, Wrong> {
         headers,
         cookies: cookies.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
         scheme: *scheme,
-        bare: false,
+        bare: None,
     })
 }
 

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead};
 
 use super::links::DIGESTS;
-use super::{date, hop};
+use super::{date, digest, hop};
 
 /// `Last-Modified` is a strong validator if it is at least this much older than `Date` (RFC 9110
 /// section 8.8.2.2), in milliseconds.
@@ -215,8 +215,8 @@ pub fn validators(stored: &ObjectHead) -> HeaderMap {
 }
 
 /// Updates stored headers from a `304` (RFC 9111 section 3.2): its fields replace stored ones,
-/// other fields are kept, and `Age` is reset. `None` if the `304` has a strong entity-tag of
-/// another version and therefore does not apply to the stored response (section 4.3.4).
+/// other fields are kept, and `Age` is reset. `None` if the `304` has a digest or a strong
+/// entity-tag of another version and therefore does not apply to the stored response (section 4.3.4).
 ///
 /// Tags are compared weakly, like `If-None-Match`: a server that compresses sends `W/"x"` with a
 /// 200 and `"x"` with a 304. The stored response then keeps its weak tag, since `"x"` identifies
@@ -227,6 +227,10 @@ pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Head
     let now = not_modified.get(ETAG).and_then(|value| only_tag(value.as_bytes()));
     let strong = matches!(now, Some(Tag::Strong(_)));
     if strong && then.is_some_and(|then| !then.matches_weakly(now)) {
+        return None;
+    }
+    let (named, had) = (digest::stated(not_modified), digest::stated(&hop::from_stored(stored)));
+    if !had.is_empty() && named.iter().any(|digest| !had.contains(digest)) {
         return None;
     }
     let stays_weak = strong && matches!(then, Some(Tag::Weak(_)));

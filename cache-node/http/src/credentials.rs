@@ -17,6 +17,7 @@ use super::choices::Wrong;
 use super::hosts::HostList;
 use super::rights::Access;
 use super::rights::credentials::without;
+use super::upstream::Resource;
 use paths::AllowedPaths;
 pub use request::headers_with_secret;
 
@@ -52,6 +53,9 @@ pub struct CredentialsConfig {
     pub secret: String,
     /// Whether everybody who reaches this site may read what the credentials open.
     pub everyone_may_read: bool,
+    /// Whether the credentials also read listings of objects, tags and repositories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub listings: bool,
     /// The region in signatures, for `s3`.
     pub region: String,
     /// The service in signatures, for `s3`.
@@ -72,6 +76,7 @@ impl Default for CredentialsConfig {
             scheme: Scheme::None,
             secret: String::new(),
             everyone_may_read: false,
+            listings: false,
             region: "us-east-1".to_owned(),
             service: "s3".to_owned(),
             token_hosts: Vec::new(),
@@ -88,6 +93,8 @@ pub struct Credentials {
     pub scheme: Scheme,
     /// The name of the secret; empty for anonymous tokens of a registry.
     pub secret: String,
+    /// The credentials also read listings.
+    pub listings: bool,
     /// The region in signatures.
     pub region: String,
     /// The service in signatures.
@@ -110,6 +117,8 @@ pub struct LoginFacts<'a> {
     pub target: &'a str,
     /// Its headers.
     pub headers: &'a HeaderMap,
+    /// What the target stands for.
+    pub resource: Resource,
     /// It has a body.
     pub has_body: bool,
     /// The origin has confirmed that the client may read the target.
@@ -134,6 +143,22 @@ impl Credentials {
         self.scheme == Scheme::Registry && self.secret.is_empty()
     }
 
+    /// Whether everybody may read what a secret opens.
+    pub fn are_open(&self) -> bool {
+        self.scheme != Scheme::None && self.is_open && !self.is_anonymous()
+    }
+
+    /// Whether these credentials may read a target, within `credentials.paths`. A secret reads content only: tokens, settings and
+    /// listings are made for the account that requests them.
+    pub fn may_read(&self, target: &str, resource: Resource) -> bool {
+        let is_content = match resource {
+            Resource::Content => true,
+            Resource::Listing => self.listings,
+            Resource::Control | Resource::Other => false,
+        };
+        (is_content || self.is_anonymous()) && self.paths.contains(target)
+    }
+
     /// The registries that have credentials.
     pub(super) fn registries(&self) -> impl Iterator<Item = &str> {
         self.registries.keys().map(String::as_str)
@@ -145,18 +170,13 @@ impl Credentials {
         self.scheme != Scheme::None && !self.is_open && !self.is_anonymous()
     }
 
-    /// Whether `credentials.paths` allows these credentials for a path and query.
-    pub fn covers(&self, target: &str) -> bool {
-        self.paths.contains(target)
-    }
-
     /// Whether a request to the site's origin gets these credentials.
     ///
     /// With `everyone_may_read`, a client's own credentials are left alone. With `access =
     /// "origin"`, only requests of clients whose right was confirmed get the site's, instead of the
     /// client's. Anonymous tokens open nothing private: clients without credentials get them.
     pub fn are_for(&self, login: LoginFacts<'_>) -> bool {
-        if self.scheme == Scheme::None || !self.covers(login.target) {
+        if self.scheme == Scheme::None || !self.may_read(login.target, login.resource) {
             return false;
         }
         let reads = [Method::GET, Method::HEAD].contains(login.method)
@@ -236,6 +256,7 @@ pub(super) fn read_credentials(
     Ok(Credentials {
         scheme: *scheme,
         secret: secret.clone(),
+        listings: config.listings,
         region: region.clone(),
         service: service.clone(),
         token_hosts: HostList::read(&config.token_hosts)?,
@@ -362,7 +383,14 @@ mod tests {
             (Method::GET, signed, &plain, false, false, false, false),
             (Method::GET, signed, &plain, false, true, false, true),
         ] {
-            let login = LoginFacts { method: &method, target, headers, has_body, confirmed };
+            let login = LoginFacts {
+                method: &method,
+                target,
+                headers,
+                resource: Resource::Content,
+                has_body,
+                confirmed,
+            };
             assert_eq!(open.are_for(login), of_open, "{login:?}");
             assert_eq!(asking.are_for(login), of_asking, "{login:?}");
             assert!(!Credentials::default().are_for(login));

@@ -18,17 +18,18 @@ use super::address::parse_origin;
 use super::conditional::{Tag, any_tag, only_tag};
 use super::directives::ResponseDirectives;
 use super::freshness::{Times, explicit_lifetime_ms};
+use super::hash::add_part;
 use super::hop::{self, conditional};
 use super::invalidate::{relative, split_reference};
 use super::rules::Rules;
 use super::site::{OriginUrl, Site};
-use super::target;
+use super::{target, upstream};
 
 /// Most redirects that are followed for one request.
 pub const REDIRECTS_MAX: usize = 5;
 
 /// The entity-tag of the file that a redirect leads to.
-const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
+pub(crate) const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-etag");
 /// The length of that file in bytes.
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 
@@ -69,6 +70,40 @@ impl std::fmt::Debug for Place {
     }
 }
 
+/// Where a response came from, which says what its entity-tag is valid for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ContentSource {
+    /// The requested URL.
+    #[default]
+    Requested,
+    /// A redirect of the origin named the entity-tag for the requested URL, but the final response did
+    /// not repeat it. That response may be anything, such as a login page.
+    Linked,
+    /// A redirect led to the URL with this hash. Its entity-tag is valid for that URL alone: another
+    /// client may be led to another file with the same entity-tag.
+    Redirected([u8; 32]),
+}
+
+impl ContentSource {
+    /// The source of the final `answer` from `place`. `linked` is the entity-tag that a redirect of the
+    /// site's own origin named.
+    pub fn new(
+        site: &Site,
+        place: &Place,
+        linked: Option<&HeaderValue>,
+        answer: &HeaderMap,
+    ) -> Self {
+        if let Some(linked) = linked {
+            return if answer.get(ETAG) == Some(linked) { Self::Requested } else { Self::Linked };
+        }
+        let mut hasher = blake3::Hasher::new();
+        let host = place.elsewhere.as_ref().map(ToString::to_string).unwrap_or_default();
+        add_part(&mut hasher, host.as_bytes());
+        add_part(&mut hasher, site.identity.resource(&place.target).as_bytes());
+        Self::Redirected(*hasher.finalize().as_bytes())
+    }
+}
+
 /// What a response says about where the content is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Leads {
@@ -82,7 +117,7 @@ pub enum Leads {
 
 /// Whether any redirect of the site may be followed.
 pub fn is_on(site: &Site) -> bool {
-    site.model_hub || !site.follow.is_empty()
+    upstream::follows_own_redirects(site) || !site.follow.is_empty()
 }
 
 /// Where a response from `from` leads.
@@ -114,16 +149,18 @@ pub fn leads(site: &Site, from: &Place, status: StatusCode, headers: &HeaderMap)
         return Leads::Unlisted(origin.to_string());
     }
     let target = target::with_slash(path).into_owned();
-    Leads::To(Place { elsewhere: (!is_own).then_some(origin), target })
+    // A path that another host chose gets no credentials, even at the site's own origin.
+    let is_trusted = is_own && from.elsewhere.is_none();
+    Leads::To(Place { elsewhere: (!is_trusted).then_some(origin), target })
 }
 
 fn follows(site: &Site, authority: &str, is_own: bool) -> bool {
-    site.follow.contains(authority) || (site.model_hub && is_own)
+    site.follow.contains(authority) || (is_own && upstream::follows_own_redirects(site))
 }
 
 /// The entity-tag that a redirect gives the file it leads to. The redirect's own `ETag` may be that of
 /// its hypertext.
-fn linked_tag(redirect: &HeaderMap) -> Option<HeaderValue> {
+pub fn linked_tag(redirect: &HeaderMap) -> Option<HeaderValue> {
     let tag = redirect.get(LINKED_ETAG)?;
     match only_tag(tag.as_bytes()) {
         Some(_) => Some(tag.clone()),

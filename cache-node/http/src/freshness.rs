@@ -10,6 +10,7 @@ use shoal_proto::Freshness;
 
 use super::date;
 use super::directives::{ResponseDirectives, delta_seconds};
+use super::rights::Version;
 use super::rules::{Lifetimes, Rules, UnclearAge};
 
 const SECOND_MS: u64 = 1_000;
@@ -53,7 +54,7 @@ pub fn freshness(headers: &HeaderMap, times: Times, rules: &Rules) -> Freshness 
     let is_ever_fresh = !stated.validate_always && stated.lifetime_ms > 0;
     match rules.lifetimes {
         Lifetimes::Immutable => unchanging(IMMUTABLE_LIFETIME_MS, false),
-        Lifetimes::Confirmed if !is_ever_fresh && has_validator(headers) => {
+        Lifetimes::Confirmed if !is_ever_fresh && Version::is_named_in(headers) => {
             unchanging(PER_USE_LIFETIME_MS, true)
         }
         Lifetimes::Confirmed | Lifetimes::Stated => stated,

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
-use shoal_proto::Header;
+use shoal_proto::{Header, ObjectHead};
 
 use super::{parts, vary};
 
@@ -94,6 +94,24 @@ static SPECIAL: [(&str, u8); 58] = [
     ("x-real-ip", CLIENT),
     ("x-rewrite-url", OVERRIDE),
 ];
+
+/// Reads the headers of a stored response and of a received one alike.
+pub trait HeaderLookup {
+    /// The first value of a header, by its name in lower case.
+    fn value(&self, name: &str) -> Option<&[u8]>;
+}
+
+impl HeaderLookup for HeaderMap {
+    fn value(&self, name: &str) -> Option<&[u8]> {
+        self.get(name).map(HeaderValue::as_bytes)
+    }
+}
+
+impl HeaderLookup for ObjectHead {
+    fn value(&self, name: &str) -> Option<&[u8]> {
+        self.header(name).map(|value| &value[..])
+    }
+}
 
 /// Selects a client's headers for a request that bypasses the cache.
 pub fn pass_headers(client: &HeaderMap) -> HeaderMap {

@@ -12,10 +12,15 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::ObjectKey;
 
 use super::choices::glob_matches;
+use super::digest::Digest;
 use super::hash::{add_part, to_key};
-use super::rights::credentials;
+use super::rights::credentials::IdentityRules;
 use super::site::Site;
-use super::target;
+use super::{target, upstream};
+
+/// The domains of keys for sites without and with `access = "origin"`.
+const SHARED: &[u8] = b"shoal key v1";
+const PRIVATE: &[u8] = b"shoal asks v1";
 
 /// The parts of a request, besides the path, that belong to the cache key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,15 +32,15 @@ pub struct KeyRules {
     pub(super) headers: Vec<HeaderName>,
     pub(super) cookies: Vec<String>,
     pub(super) scheme: bool,
-    /// Without credentials: clients with other ones read the same content.
-    pub(super) bare: bool,
+    /// The credentials to leave out, if clients with different ones read the same content.
+    pub(super) bare: Option<IdentityRules>,
 }
 
 impl KeyRules {
     /// Removes query parameters that are not part of the key. The origin is requested with the same
     /// target, so these parameters cannot change what other clients receive.
     pub fn target<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        match self.bare.then(|| credentials::without(target)) {
+        match self.bare.as_ref().map(|rules| rules.resource(target)) {
             Some(Cow::Owned(bare)) => Cow::Owned(self.counted(&bare).into_owned()),
             Some(Cow::Borrowed(bare)) => self.counted(bare),
             None => self.counted(target),
@@ -120,11 +125,47 @@ pub fn object_key(
     client_authority: &str,
     target: &str,
 ) -> ObjectKey {
-    spelled_key(secret, site, client_authority, &target::normal(target))
+    request_key(secret, site, client_authority, target, upstream::shared_digest(site, target))
+}
+
+/// The key of `target` for a request that is classified already, with the digest that replaces its URL.
+pub fn request_key(
+    secret: &[u8; 32],
+    site: &Site,
+    client_authority: &str,
+    target: &str,
+    digest: Option<Digest>,
+) -> ObjectKey {
+    let domain = domain(site, target);
+    spelled_key(secret, (domain, site), client_authority, &target::normal(target), digest)
+}
+
+/// The key of the content that a redirect leads to, below the key of the requested URL.
+pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, place: &[u8; 32]) -> ObjectKey {
+    let mut hasher = blake3::Hasher::new_keyed(secret);
+    to_key(hasher.update(b"shoal redirected v1").update(key.as_bytes()).update(place))
+}
+
+/// Separates the keys of content that is stored under different rules, so that a change of the rules
+/// cannot publish it.
+fn domain(site: &Site, target: &str) -> &'static [u8] {
+    if site.asks_origin() {
+        PRIVATE
+    } else if site.credentials.are_open()
+        && !site.credentials.may_read(target, upstream::resource(site, target))
+    {
+        // Release 0.1 read such URLs with the site's credentials, as did the site before a limit.
+        b"shoal closed v1"
+    } else if upstream::has_adapter(site) {
+        // Release 0.1 stored private responses for these sites.
+        b"shoal adapted v1"
+    } else {
+        SHARED
+    }
 }
 
 /// All keys that a purge of `target` covers, starting with its current one. Release 0.1 used a
-/// separate key for every spelling. `%2A` also means an asterisk, since commands treat a plain one
+/// separate key for every spelling, and other keys for content with a digest. `%2A` also means an asterisk, since commands treat a plain one
 /// as a pattern.
 pub fn purged_keys(
     secret: &[u8; 32],
@@ -137,8 +178,12 @@ pub fn purged_keys(
     spellings.extend(target::earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
     let mut seen = HashSet::new();
-    let keys = spellings.iter().map(|text| spelled_key(secret, site, client_authority, text));
-    keys.filter(|key| seen.insert(*key)).collect()
+    let former = (if site.asks_origin() { PRIVATE } else { SHARED }, site);
+    let digest = upstream::former_key_digest(site, target);
+    let keys =
+        spellings.iter().map(|text| spelled_key(secret, former, client_authority, text, digest));
+    let current = object_key(secret, site, client_authority, target);
+    std::iter::once(current).chain(keys).filter(|key| seen.insert(*key)).collect()
 }
 
 /// The key under which release 0.1 may have stored `target`; `None` if that is the current key, or
@@ -149,24 +194,25 @@ pub fn earlier_key(
     client_authority: &str,
     target: &str,
 ) -> Option<ObjectKey> {
-    if site.asks_origin() || site.digests {
-        // Release 0.1 had no such sites.
-        return None;
-    }
     let normal = target::normal(target);
     let is_known = normal != target
-        && target::earlier_spellings(&normal).iter().any(|spelling| spelling == target);
-    is_known.then(|| spelled_key(secret, site, client_authority, target))
+        && target::earlier_spellings(&normal).iter().any(|spelling| spelling == target)
+        && domain(site, target) == SHARED;
+    is_known.then(|| spelled_key(secret, (SHARED, site), client_authority, target, None))
 }
 
-fn spelled_key(secret: &[u8; 32], site: &Site, client_authority: &str, target: &str) -> ObjectKey {
+fn spelled_key(
+    secret: &[u8; 32],
+    (domain, site): (&[u8], &Site),
+    client_authority: &str,
+    target: &str,
+    digest: Option<Digest>,
+) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
-    // What was stored for clients that the origin allowed is unknown to the site once it shares
-    // everything.
-    hasher.update(if site.asks_origin() { b"shoal asks v1" } else { b"shoal key v1" });
+    hasher.update(domain);
     let mut part = |bytes: &[u8]| add_part(&mut hasher, bytes);
     part(site.name().as_bytes());
-    if let Some(digest) = site.digest(target) {
+    if let Some(digest) = digest {
         // No host has this name.
         part(b"sha256:");
         part(digest.kind.name().as_bytes());
@@ -262,8 +308,12 @@ mod tests {
             |site: &Site, target: &str| object_key(&SECRET, site, "edge", &site.key.target(target));
         let hex = "ab".repeat(32);
         let of = |name: &str, kind: &str| format!("/v2/{name}/{kind}/sha256:{hex}");
-        let (plain, shared) = (site(""), site("digests = true"));
-        assert_ne!(key(&plain, &of("a", "blobs")), key(&plain, &of("b", "blobs")));
+        let shared = site("digests = true\naccess = \"origin\"");
+        for plain in [site(""), site("digests = true")] {
+            assert_ne!(key(&plain, &of("a", "blobs")), key(&plain, &of("b", "blobs")));
+        }
+        let purged = purged_keys(&SECRET, &site("model_hub = true"), "edge", "/a");
+        assert_eq!(purged[1..], [key(&site(""), "/a")], "what release 0.1 stored is only purged");
         assert_eq!(key(&shared, &of("a", "blobs")), key(&shared, &of("b", "blobs")));
         assert_ne!(key(&shared, &of("a", "blobs")), key(&shared, &of("a", "manifests")));
         assert_ne!(key(&shared, "/v2/a/manifests/1"), key(&shared, "/v2/b/manifests/1"));
@@ -286,7 +336,7 @@ mod tests {
         let site = site("a", "origin");
         let purged = |target| purged_keys(&SECRET, &site, "edge", target);
         let own = |target| object_key(&SECRET, &site, "edge", target);
-        let earlier = |target| spelled_key(&SECRET, &site, "edge", target);
+        let earlier = |target| spelled_key(&SECRET, (SHARED, &site), "edge", target, None);
         assert_eq!(purged("/x-y?q=1"), [own("/x-y?q=1")], "one key for most");
         for named in ["/é%2f", "/%c3%a9%2F", "/%C3%A9%2F"] {
             let found = purged(named);

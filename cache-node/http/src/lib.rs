@@ -22,7 +22,7 @@
 //! | [`doors`] | the method `PURGE`, and upgrades to other protocols |
 //! | [`forwarded`] | tells origins how clients reached a site |
 //! | [`follow`] | follows redirects inside the cache |
-//! | [`hub`] | what clients of a model hub need of its responses |
+//! | [`upstream`] | what is specific to registries, model hubs and object stores |
 //! | [`redirect`] | rewrites redirects to a site's own origin |
 //! | [`directives`] | parses `Cache-Control` and targeted fields |
 //! | [`surrogate`] | parses `Surrogate-Control` |
@@ -41,11 +41,9 @@
 //! | [`ownership`] | finds the site that loses clients to a new host pattern |
 //! | [`links`] | leads links in documents through the cache |
 //! | [`presets`] | settings for the usual kinds of upstreams |
-//! | `registries` | registries that clients select by `ns` |
 //! | [`rights`] | who decides which clients may read stored content |
-//! | [`digest`] | URLs that name the digest of their content |
+//! | [`digest`] | SHA-256 digests in URLs and headers |
 //! | [`credentials`] | a site's own credentials for its origin |
-//! | [`signed`] | what the signatures of object stores' clients cover |
 //! | [`named`] | finds the site and key of a URL |
 //! | [`invalidate`] | finds what an unsafe request invalidates |
 //! | [`redact`] | removes secrets from URLs for logs and traces |
@@ -75,7 +73,6 @@ mod hash;
 mod headers_tests;
 pub mod hop;
 pub mod hosts;
-pub mod hub;
 pub mod invalidate;
 pub mod key;
 pub mod label;
@@ -89,15 +86,14 @@ pub mod range;
 pub mod raw;
 pub mod redact;
 pub mod redirect;
-mod registries;
 pub mod resume;
 pub mod rights;
 pub mod rules;
 pub mod serve;
-pub mod signed;
 pub mod site;
 pub mod storable;
 pub mod surrogate;
 pub mod target;
+pub mod upstream;
 pub mod validation;
 pub mod vary;

@@ -21,10 +21,9 @@ use super::address::parse_origin;
 use super::choices::Wrong;
 use super::forwarded::Front;
 use super::hash::add_part;
-use super::hop;
+use super::hop::{self, HeaderLookup};
 use super::hosts::HostList;
 use super::invalidate::without_own_port;
-use super::rights::credentials;
 use super::site::{OriginUrl, Site};
 use super::target;
 
@@ -111,7 +110,7 @@ pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str
 /// for the host that they know.
 pub fn withhold_credentials(site: &Site, target: &str, headers: &mut HeaderMap) {
     if route(site, target).is_some() {
-        credentials::remove(headers);
+        site.identity.remove_headers(headers);
     }
 }
 
@@ -173,12 +172,9 @@ pub(super) fn lead<'a>(
 }
 
 /// Whether links in a response's body are rewritten: in whole HTML and JSON documents that are not
-/// compressed. `header` returns the response's headers.
-pub fn is_document<'a>(
-    site: &Site,
-    status: u16,
-    header: impl Fn(&HeaderName) -> Option<&'a [u8]>,
-) -> bool {
+/// compressed.
+pub fn is_document(site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
+    let header = |name: &HeaderName| head.value(name.as_str());
     if site.links.is_empty() || !(200..300).contains(&status) || status == 206 {
         return false;
     }

@@ -159,7 +159,7 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 fn documents_are_known_by_their_type() {
     let is = |links: &str, status: u16, lines: &[(&'static str, &'static str)]| {
         let headers = headers(lines);
-        is_document(&site(links), status, |name| headers.get(name).map(HeaderValue::as_bytes))
+        is_document(&site(links), status, &headers)
     };
     for kind in [
         "text/html",

@@ -4,39 +4,70 @@
 //!
 //! Invariants: only references to such a host, with the same scheme and port, are changed; path,
 //! query and fragment are kept. A redirect from an `http` origin to its `https`
-//! address is not changed, since that would cause a redirect loop.
+//! address is not changed, since that would cause a redirect loop. A reference to the cache leads to
+//! the upstream that sent it, since clients follow it with their credentials for that upstream.
 
 use http::header::{CONTENT_LOCATION, LINK, LOCATION, REFRESH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::forwarded::Front;
+use super::invalidate::split_reference;
 use super::site::Site;
-use super::{hub, links};
+use super::{links, upstream};
+
+/// Whether [`rewrite`] may change this header.
+pub fn may_rewrite(site: &Site, name: &str) -> bool {
+    let is_reference = matches!(name, "location" | "content-location" | "refresh")
+        || (name == "link" && upstream::pages_by_link(site));
+    is_reference && (site.rewrite_redirects || upstream::routes_by_query(site))
+}
 
 /// Rewrites references to the site's origins in a response.
 pub fn rewrite(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
-    if !site.rewrite_redirects {
-        return;
-    }
     for name in [LOCATION, CONTENT_LOCATION] {
         change(headers, &name, |value| rewrite_url(site, front, value));
     }
     change(headers, &REFRESH, |value| {
         let at = find_url(value)?;
-        Some([&value[..at], &rewrite_url(site, front, &value[at..])?[..]].concat())
+        let quote = value.last().filter(|last| b"\"'".contains(last) && value[at - 1] == **last);
+        let end = (value.len() - usize::from(quote.is_some())).max(at);
+        Some(
+            [&value[..at], &rewrite_url(site, front, &value[at..end])?[..], &value[end..]].concat(),
+        )
     });
-    if site.model_hub {
-        // The next page of a listing.
+    if headers.contains_key(LINK) && may_rewrite(site, LINK.as_str()) {
         change(headers, &LINK, |value| Some(rewrite_links(site, front, value)));
     }
 }
 
 fn rewrite_links(site: &Site, front: Front<'_>, links: &[u8]) -> Vec<u8> {
-    let rewrite_link = |link: &&[u8]| {
-        let url = link.strip_prefix(b"<").and_then(|url| rewrite_url(site, front, url));
-        url.map_or_else(|| link.to_vec(), |url| [&b"<"[..], &url].concat())
+    let rewrite_link = |link: &[u8]| {
+        let link = link.strip_prefix(b"<")?;
+        let (url, rest) = link.split_at(link.iter().position(|byte| *byte == b'>')?);
+        Some([&b"<"[..], &rewrite_url(site, front, url)?, rest].concat())
     };
-    hub::members(links).iter().map(rewrite_link).collect::<Vec<_>>().join(&b", "[..])
+    let links = members(links).into_iter();
+    let links = links.map(|link| rewrite_link(link).unwrap_or_else(|| link.to_vec()));
+    links.collect::<Vec<_>>().join(&b", "[..])
+}
+
+/// The members of a list, whose commas within `<>` and quotes separate nothing.
+pub(crate) fn members(list: &[u8]) -> Vec<&[u8]> {
+    let (mut closing, mut start, mut members) = (None, 0, Vec::new());
+    for (at, byte) in list.iter().enumerate() {
+        match (closing, byte) {
+            (Some(end), _) if *byte == end => closing = None,
+            (None, b'<') => closing = Some(b'>'),
+            (None, b'"') => closing = Some(b'"'),
+            (None, b',') => {
+                members.push(&list[start..at]);
+                start = at + 1;
+            }
+            _ => {}
+        }
+    }
+    members.push(&list[start..]);
+    members.into_iter().map(<[u8]>::trim_ascii).filter(|member| !member.is_empty()).collect()
 }
 
 fn change(
@@ -58,10 +89,21 @@ fn find_url(refresh: &[u8]) -> Option<usize> {
     Some(at + usize::from(quoted))
 }
 
-/// Replaces the host in a reference that [`links::lead`] leads to the cache; `None` for others.
+/// Leads a reference to the cache if [`links::lead`] does, and to the same upstream there; `None` if it
+/// stays as it is.
 fn rewrite_url(site: &Site, front: Front<'_>, reference: &[u8]) -> Option<Vec<u8>> {
-    let (start, rest) = links::lead(site, front, reference)?;
-    Some([start.as_bytes(), rest].concat())
+    let led = site.rewrite_redirects.then(|| links::lead(site, front, reference)).flatten();
+    let led = led.map(|(start, rest)| [start.as_bytes(), rest].concat());
+    if !upstream::routes_by_query(site) {
+        return led;
+    }
+    let text = String::from_utf8_lossy(led.as_deref().unwrap_or(reference)).into_owned();
+    let (_, authority, path) = split_reference(&text);
+    let is_cache = authority.is_none_or(|named| named.eq_ignore_ascii_case(front.authority));
+    match is_cache && links::route(site, path).is_none() {
+        true => Some(upstream::keep_route(site, &text).into_bytes()),
+        false => led,
+    }
 }
 
 #[cfg(test)]
@@ -138,6 +180,28 @@ mod tests {
         let back = links.replace("http://o.test:81", "https://edge.test:8443");
         assert_eq!(led(LINK, links, CLIENT, "model_hub = true"), back);
         assert_eq!(led(LINK, links, CLIENT, ""), links);
+    }
+
+    #[test]
+    fn references_of_a_registry_keep_selecting_it() {
+        let site = site("registries = [\"own.test\", \"other.test\"]");
+        for (target, name, reference, expected) in [
+            ("/v2/?ns=own.test", LOCATION, "/signed", "/signed?ns=own.test"),
+            ("/v2/?ns=own.test", LOCATION, "a?b=1#c", "a?b=1&ns=own.test#c"),
+            ("/v2/?ns=own.test", LOCATION, "/é?n%73=other.test", "/é?ns=own.test"),
+            ("/v2/?ns=own.test", LOCATION, "https://own.test/a", "CACHE/a?ns=own.test"),
+            ("/v2/?ns=own.test", LOCATION, "CACHE/a", "CACHE/a?ns=own.test"),
+            ("/v2/?ns=own.test", LOCATION, "https://cdn.test/a", "https://cdn.test/a"),
+            ("/v2/?ns=own.test", REFRESH, "0; url='/a'", "0; url='/a?ns=own.test'"),
+            ("/v2/?ns=own.test", LINK, "</a?n=2>; rel=next", "</a?n=2&ns=own.test>; rel=next"),
+            ("/v2/", LOCATION, "/a?ns=other.test", "/a"),
+        ] {
+            let full = |text: &str| text.replace("CACHE", "https://edge.test:8443");
+            let mut headers = HeaderMap::new();
+            headers.insert(&name, HeaderValue::from_bytes(full(reference).as_bytes()).unwrap());
+            rewrite(&site.clone().at(target), CLIENT, &mut headers);
+            assert_eq!(headers[&name].as_bytes(), full(expected).as_bytes(), "{reference}");
+        }
     }
 
     #[test]

@@ -1,24 +1,31 @@
 //! PURE. Who decides which clients may read stored content.
 //!
-//! With `access = "origin"` the origin does. A [`Claim`] names what a client wants to read and who
-//! it is, without containing either; a [`Question`] is the client's own request, made cheap; a
-//! [`Verdict`] is what the origin's status means.
+//! With `access = "origin"` the origin does: **a client gets stored bytes only if the origin's final
+//! answer to that client's own request names exactly these bytes.** [`may_serve`] decides that.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`credentials`] | which headers and parameters say who a client is |
+//! | `claim` | whom and what a remembered permission covers |
+//! | `probe` | the client's own request, made cheap, and what its status means |
+//! | `permission` | the bytes that an answer names, and the decision |
+//! | [`headers`] | which headers of private content reach which client |
 
-use http::{HeaderMap, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::amounts;
-use super::follow::{Leads, Place, leads};
 use super::rules::Lifetimes;
-use super::site::Site;
 
 mod claim;
 pub mod credentials;
-mod question;
+pub mod headers;
+mod permission;
+mod probe;
 
-pub use claim::{Claim, Right};
-pub use question::{Question, Version};
+pub use claim::{Claim, Right, ScopeClaim};
+pub use permission::{Basis, Decision, Permission, Version, may_serve};
+pub use probe::{Probe, ProbeResult, validator};
 
 /// Who decides which clients may read what is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
@@ -63,90 +70,29 @@ pub struct RightsConfig {
     /// What clients get whose permission has expired while the origin is unreachable: `refuse` or
     /// `allow`.
     pub unreachable: Unreachable,
+    /// Request headers that say who the client is, although they usually do not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub credential_headers: Vec<String>,
+    /// Query parameters that are signatures or tokens, besides the known ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub credential_parameters: Vec<String>,
+    /// Request headers that say nothing about who the client is, besides the known ones.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harmless_headers: Vec<String>,
+    /// Query parameters that select neither a client nor content.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub harmless_parameters: Vec<String>,
 }
 
 impl Default for RightsConfig {
     fn default() -> Self {
-        Self { remember_s: 300, unreachable: Unreachable::Refuse }
-    }
-}
-
-/// What the origin's answer says about a client's right.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
-    /// The client may read it. A redirect that the site follows counts too.
-    Allowed,
-    /// It may not, or there is nothing to read.
-    Refused,
-    /// The origin cannot decide now.
-    Unavailable,
-}
-
-impl Verdict {
-    /// What a response with this status says.
-    pub fn of(status: StatusCode) -> Self {
-        match status {
-            StatusCode::TOO_MANY_REQUESTS => Self::Unavailable,
-            // An empty body has no first byte, which the question asks for.
-            StatusCode::RANGE_NOT_SATISFIABLE => Self::Allowed,
-            status if status.is_success() || status.is_redirection() => Self::Allowed,
-            status if status.is_server_error() => Self::Unavailable,
-            _ => Self::Refused,
-        }
-    }
-
-    /// What the origin's answer to a question about `target` says. A redirect counts only if it leads to
-    /// content that the site follows: web applications send strangers to a page where they log in.
-    pub fn of_answer(site: &Site, target: &str, status: StatusCode, headers: &HeaderMap) -> Self {
-        let from = Place { elsewhere: None, target: target.to_owned() };
-        match leads(site, &from, status, headers) {
-            Leads::Here => Self::of(status),
-            Leads::To(place) if place.elsewhere.is_some() || site.model_hub => Self::Allowed,
-            Leads::To(_) | Leads::Unlisted(_) => Self::Refused,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_redirect_to_a_login_page_is_no_permission() {
-        let verdict = |more: &str, location: &str| {
-            let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\n{more}");
-            let sites = crate::site::Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap();
-            let headers = crate::headers_tests::headers(&format!("location: {location}"));
-            Verdict::of_answer(&sites.get("a").unwrap(), "/private", StatusCode::FOUND, &headers)
-        };
-        let (follow, hub) = ("follow = [\"cdn.test\"]", "model_hub = true");
-        for (more, location, expected) in [
-            ("", "/login", Verdict::Refused),
-            ("", "https://cdn.test/a", Verdict::Refused),
-            (follow, "/login", Verdict::Refused),
-            (follow, "https://o.test/login", Verdict::Refused),
-            (follow, "https://sso.test/", Verdict::Refused),
-            (follow, "https://cdn.test/a?Signature=1", Verdict::Allowed),
-            (hub, "/api/resolve-cache/a", Verdict::Allowed),
-        ] {
-            assert_eq!(verdict(more, location), expected, "{more} {location}");
-        }
-    }
-
-    #[test]
-    fn a_status_decides() {
-        for (statuses, verdict) in [
-            (&[200, 204, 206, 301, 302, 304, 307, 416][..], Verdict::Allowed),
-            (&[400, 401, 403, 404, 405, 410, 451], Verdict::Refused),
-            (&[429, 500, 502, 503, 504], Verdict::Unavailable),
-        ] {
-            for status in statuses {
-                assert_eq!(
-                    Verdict::of(StatusCode::from_u16(*status).unwrap()),
-                    verdict,
-                    "{status}"
-                );
-            }
+        Self {
+            remember_s: 300,
+            unreachable: Unreachable::Refuse,
+            credential_headers: Vec::new(),
+            credential_parameters: Vec::new(),
+            harmless_headers: Vec::new(),
+            harmless_parameters: Vec::new(),
         }
     }
 }

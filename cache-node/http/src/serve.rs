@@ -5,8 +5,10 @@
 //! were once fresh are served stale, within `stale-while-revalidate` or `stale-if-error`. Fences
 //! take precedence over all of this and are handled elsewhere.
 
+use http::HeaderMap;
 use shoal_proto::{Freshness, ObjectHead};
 
+use super::conditional::{Preconditions, preconditions};
 use super::directives::{RequestDirectives, delta_seconds};
 
 /// How to use a stored response for a request.
@@ -73,6 +75,18 @@ pub fn answers_others(head: &ObjectHead, waited: bool, now_ms: u64) -> bool {
 /// request goes to the origin, and the response is not stored.
 pub fn wants_origin(client: &RequestDirectives) -> bool {
     client.no_cache || client.no_store
+}
+
+/// Whether a stored response may answer a client with these directives and conditions. If the client
+/// wants a younger response or, by `If-Match`, another version, it gets the origin's own answer (RFC 9111
+/// section 4.3.2).
+pub fn is_accepted(
+    stored: &ObjectHead,
+    (client, conditions): (&RequestDirectives, &HeaderMap),
+    now_ms: u64,
+) -> bool {
+    accepts(&stored.freshness, client, now_ms)
+        && preconditions(conditions, stored) != Preconditions::Failed
 }
 
 /// Whether the client accepts the age of a stored response (RFC 9111 sections 5.2.1.1 and 5.2.1.3).

@@ -15,17 +15,17 @@ use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 use super::address::{canonical, host_is_valid, parse_origin};
 use super::choices::{self, HEALTH_FORM, HeaderEdits, PathConfig, Paths, TTL_S_MAX};
 use super::credentials::{self, Credentials};
-use super::digest::{self, Digest};
 use super::doors::{self, PurgeRules, UPGRADE_FORM};
 use super::forwarded::{self, ForwardedRules};
 use super::hosts::HostList;
 use super::key::KeyRules;
 use super::links::LinkHosts;
 use super::parts::InParts;
-use super::registries;
 use super::rights::Access;
+use super::rights::credentials::IdentityRules;
 use super::rules::{self, Lifetimes, Rules};
 use super::target;
+use super::upstream::{self, registry};
 
 mod config;
 mod faults;
@@ -72,9 +72,11 @@ pub struct Site {
     /// The host is another than the site's own origins.
     elsewhere: bool,
     /// The site for each registry that clients may select.
-    registries: Vec<(String, Arc<Self>)>,
+    by_registry: Vec<(String, Arc<Self>)>,
     /// The registry that this is for, as metrics name it.
     registry: Option<String>,
+    /// Which headers and parameters say who a client is.
+    pub identity: IdentityRules,
     /// The parts of a request that belong to the cache key.
     pub key: KeyRules,
     /// Changes to the headers of requests to origins.
@@ -146,14 +148,11 @@ impl Site {
 
     fn at_digest(self: Arc<Self>, target: &str) -> Arc<Self> {
         match &self.immutable {
-            Some(immutable) if self.digest(target).is_some() => Arc::clone(immutable),
+            Some(immutable) if upstream::named_digest(&self, target).is_some() => {
+                Arc::clone(immutable)
+            }
             _ => self,
         }
-    }
-
-    /// The digest by which the content of this URL is stored, if it is.
-    pub fn digest(&self, target: &str) -> Option<Digest> {
-        self.digests.then(|| digest::named(target)).flatten()
     }
 
     /// Whether the origin decides which clients may read stored content.
@@ -162,43 +161,46 @@ impl Site {
     }
 
     /// Adds the settings for URLs that name the digest of their content. It is filled whole, since
-    /// only the whole can be compared with the digest.
+    /// only the whole can be compared with the digest. It lasts for ever only if the origin goes on
+    /// authorising its readers.
     fn with_digests(self) -> Self {
         let immutable = self.digests.then(|| {
-            let rules = Rules { lifetimes: Lifetimes::Immutable, ..self.rules.clone() };
+            let mut rules = self.rules.clone();
+            if self.asks_origin() {
+                rules.lifetimes = Lifetimes::Immutable;
+            }
             Arc::new(Self { rules, parts: InParts::Off, ..self.clone() })
         });
         Self { immutable, ..self }
     }
 
     fn registry_for(&self, target: &str) -> Option<Arc<Self>> {
-        if self.registries.is_empty() {
+        if self.by_registry.is_empty() {
             return None;
         }
-        let selected = registries::selected(target)?;
-        let found = self.registries.iter().find(|(name, _)| *name == selected);
+        let selected = registry::selected(target)?;
+        let found = self.by_registry.iter().find(|(name, _)| *name == selected);
         found.map(|(_, site)| Arc::clone(site))
     }
 
     /// Whether a request selects a registry that the site does not have.
-    pub fn lacks_registry(&self, target: &str) -> bool {
-        !self.registries.is_empty()
-            && registries::selected(target).is_some()
+    pub(crate) fn lacks_registry(&self, target: &str) -> bool {
+        !self.by_registry.is_empty()
+            && registry::selected(target).is_some()
             && self.registry_for(target).is_none()
     }
 
     /// The path and query that the origin gets for `target`.
     pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
         match self.registry.is_some() && !self.elsewhere {
-            true => registries::without_selection(target),
+            true => registry::without_selection(target),
             false => Cow::Borrowed(target),
         }
     }
 
-    /// Whether a client has selected the registry, as containerd does with a mirror: it goes to the registry
-    /// itself when it gets an error here.
-    pub fn is_mirror(&self) -> bool {
-        self.registry.is_some()
+    /// The name of the registry that the client has selected.
+    pub(crate) fn selected_registry(&self) -> Option<&str> {
+        Some(self.registry.as_deref()?.split_once('/')?.1)
     }
 
     /// The site's name in metrics, which each registry has for itself.
@@ -208,7 +210,7 @@ impl Site {
 
     /// All names of the site in metrics.
     pub fn labels(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(self.label()).chain(self.registries.iter().map(|(_, site)| site.label()))
+        std::iter::once(self.label()).chain(self.by_registry.iter().map(|(_, site)| site.label()))
     }
 
     fn with_registries(self, registries: Vec<(String, OriginUrl)>) -> Self {
@@ -216,15 +218,15 @@ impl Site {
             let registry = Arc::new(self.for_registry(&name, origin));
             (name, registry)
         });
-        Self { registries: registries.collect(), ..self }
+        Self { by_registry: registries.collect(), ..self }
     }
 
     /// The same site for one of its registries. What is for the site's own origin does not reach it.
     fn for_registry(&self, name: &str, origin: OriginUrl) -> Self {
         let registry = Some(format!("{}/{name}", self.name));
         // The parameter `ns` has to stay in keys.
-        let key = KeyRules { bare: self.key.bare, ..KeyRules::default() };
-        let between_bytes_timeout = self.between_bytes_timeout.min(registries::SILENCE_MAX);
+        let key = KeyRules { bare: self.key.bare.clone(), ..KeyRules::default() };
+        let between_bytes_timeout = self.between_bytes_timeout.min(registry::SILENCE_MAX);
         let credentials = self.credentials.of_registry(name);
         let there = self.elsewhere(origin);
         Self { elsewhere: false, registry, key, between_bytes_timeout, credentials, ..there }
@@ -242,7 +244,7 @@ impl Site {
             paths: Vec::new(),
             immutable: None,
             elsewhere: true,
-            registries: Vec::new(),
+            by_registry: Vec::new(),
             request_headers: HeaderEdits::default(),
             forwarded: ForwardedRules::default(),
             credentials: Credentials::default(),
@@ -390,9 +392,10 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     let forwarded = faults.take("forwarded", forwarded::read_forwarded(&config.forwarded));
     let mut key = faults.take("key", choices::read_key(&config.key));
     key.scheme |= forwarded.is_on();
-    key.bare |= config.access == Access::Origin;
+    let identity = faults.take("rights", IdentityRules::read(&config.rights));
+    key.bare = (config.access == Access::Origin).then(|| identity.clone());
     let follow = faults.take("follow", HostList::read(&config.follow));
-    let registries = faults.take("registries", registries::read_registries(&config.registries));
+    let registries = faults.take("registries", registry::read_registries(&config.registries));
     let links = faults.take("links", LinkHosts::read(&config.links));
     let credentials = faults
         .take("credentials", credentials::read_credentials(&config.credentials, config.access));
@@ -410,8 +413,9 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
         paths: Vec::new(),
         immutable: None,
         elsewhere: false,
-        registries: Vec::new(),
+        by_registry: Vec::new(),
         registry: None,
+        identity,
         key,
         request_headers,
         response_headers,

@@ -14,7 +14,8 @@ use super::choices::SetCookie;
 use super::credentials::Scheme;
 use super::directives::ResponseDirectives;
 use super::freshness::{Times, explicit_lifetime_ms, freshness, has_validator};
-use super::rights::Verdict;
+use super::resume::is_transient;
+use super::rights::Version;
 use super::rules::{Lifetimes, Rules};
 use super::site::Site;
 use super::{serve, target, vary};
@@ -83,6 +84,9 @@ pub enum NotStorable {
     /// The origin refused this client; others may be allowed.
     #[error("refused to this client")]
     Refused,
+    /// The origin authorises each client, but the response has neither a strong entity-tag nor a digest.
+    #[error("no strong entity-tag")]
+    Unnamed,
     /// The URL names the digest of the content, but the response is encoded.
     #[error("content-encoding")]
     Encoded,
@@ -149,9 +153,8 @@ pub fn storable(
     if refused && site.credentials.scheme != Scheme::None {
         return Err(NotStorable::Status);
     }
-    // Each client's right to read it is asked at the origin, and whether it is the client's version.
-    let asks = site.asks_origin()
-        && (has_validator(response.headers) || rules.lifetimes == Lifetimes::Immutable);
+    // The origin authorises each client, and each client gets only its own headers.
+    let asks = site.asks_origin();
     if directives.private && !asks {
         return Err(NotStorable::Private);
     }
@@ -160,7 +163,7 @@ pub fn storable(
         return Err(NotStorable::Authorization);
     }
     // RFC 9111 section 7.3 and RFC 6265 section 8 describe the risks of cached cookies.
-    let passes = site.rules.set_cookie == SetCookie::Pass;
+    let passes = site.rules.set_cookie == SetCookie::Pass && !asks;
     if passes && response.headers.contains_key(SET_COOKIE) {
         return Err(NotStorable::SetCookie);
     }
@@ -185,18 +188,19 @@ pub fn storable(
     Ok(())
 }
 
-/// Where clients' rights differ, or other URLs have the same content, only content is stored.
+/// Where the origin authorises each client, only content is stored that its answers can name.
 fn has_content(response: ResponseFacts<'_>, site: &Site) -> Result<(), NotStorable> {
-    let by_digest = site.rules.lifetimes == Lifetimes::Immutable;
-    if !by_digest && !site.asks_origin() {
+    if !site.asks_origin() {
         return Ok(());
     }
+    let by_digest = site.rules.lifetimes == Lifetimes::Immutable;
     if by_digest && response.headers.contains_key(CONTENT_ENCODING) {
         return Err(NotStorable::Encoded);
     }
     match response.status {
-        StatusCode::OK => Ok(()),
-        status if Verdict::of(status) == Verdict::Refused => Err(NotStorable::Refused),
+        StatusCode::OK if by_digest || Version::is_named_in(response.headers) => Ok(()),
+        StatusCode::OK => Err(NotStorable::Unnamed),
+        status if status.is_client_error() && !is_transient(status) => Err(NotStorable::Refused),
         _ => Err(NotStorable::Status),
     }
 }

@@ -35,6 +35,7 @@ mod nginx_over_tls;
 mod origins;
 mod page;
 mod privacy;
+mod private_content;
 mod purges;
 mod ranges;
 mod redirects;

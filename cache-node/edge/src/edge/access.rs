@@ -23,6 +23,7 @@ use crate::clock;
 use crate::policy::date;
 use crate::policy::raw::Mark;
 use crate::policy::redact::{redact_authority, redact_quoted, redact_target};
+use crate::policy::site::Sites;
 
 /// Most lines waiting to be written.
 const LINES_MAX: usize = 8_192;
@@ -247,6 +248,16 @@ impl Pending {
             whole: false,
         };
         Self { entry, log: Arc::clone(log), start }
+    }
+
+    /// Also redacts the parameters that the request's site lists as credentials.
+    pub(super) fn redact_for_site(&mut self, sites: &Sites) {
+        let host = self.entry.host.rsplit('@').next().unwrap_or_default();
+        let site = sites.find(host).filter(|site| !site.rights.credential_parameters.is_empty());
+        if let Some(site) = site {
+            self.entry.target =
+                redact_target(&self.entry.target, &site.rights.credential_parameters);
+        }
     }
 }
 

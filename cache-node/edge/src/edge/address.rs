@@ -13,10 +13,12 @@ use shoal_proto::ObjectKey;
 use super::Edge;
 use super::connection::ClientConnection;
 use super::request::ClientRequest;
+use crate::policy::digest::Digest;
 use crate::policy::directives::RequestDirectives;
 use crate::policy::forwarded::Front;
-use crate::policy::key::object_key;
+use crate::policy::key::request_key;
 use crate::policy::site::Site;
+use crate::policy::upstream;
 
 /// How often a request may have come through Shoal before it is taken for a loop.
 const HOPS_MAX: usize = 4;
@@ -54,9 +56,8 @@ impl<'a> Address<'a> {
         if target.len() > TARGET_BYTES_MAX {
             return Err((StatusCode::URI_TOO_LONG, "target too long"));
         }
-        if site.lacks_registry(&target) {
-            // containerd goes on to the registry itself.
-            return Err((StatusCode::NOT_FOUND, "unknown registry"));
+        if let Some(refusal) = upstream::refusal(&site, &target) {
+            return Err(refusal);
         }
         let site = site.at(&target);
         let front = site.forwarded.front(headers, seen);
@@ -71,6 +72,7 @@ impl<'a> Address<'a> {
         cached: Option<CacheRequest<'static>>,
     ) -> ClientRequest {
         ClientRequest {
+            policy: upstream::classify(&self.site, &self.target, request.headers()).into(),
             site: self.site,
             authority: self.front.authority.to_owned(),
             target: self.target.into_owned(),
@@ -93,15 +95,16 @@ pub(super) struct CacheRequest<'a> {
 }
 
 impl<'a> CacheRequest<'a> {
+    /// `shared` is the digest that replaces the URL in the key.
     pub(super) fn new(
         secret: &[u8; 32],
         site: &Site,
         front: Front<'_>,
-        target: &'a str,
+        (target, shared): (&'a str, Option<Digest>),
         headers: &HeaderMap,
     ) -> Self {
         let target = site.key.target(target);
-        let url = object_key(secret, site, front.authority, &target);
+        let url = request_key(secret, site, front.authority, &target, shared);
         let key = site.key.key(secret, url, headers, front.secure);
         let client = RequestDirectives::of(headers, site.rules.client_directives);
         Self { target, key, client }

@@ -6,7 +6,7 @@
 //! they are sent.
 //!
 //! Invariants: no waiting, and no lock is held longer than it takes to copy a pointer or headers.
-//! Anything unusual takes the general path.
+//! [`find`] alone decides which hits take a fast path; anything unusual takes the general one.
 
 use std::sync::{Arc, Weak};
 
@@ -24,10 +24,9 @@ use super::address::{Address, CacheRequest};
 use super::connection::ClientConnection;
 use super::request::ClientRequest;
 use super::respond::{self, Reply};
-use super::{Edge, ReadPath, documents};
+use super::{Edge, ReadPath, filters};
 use crate::clock;
 use crate::fetch::{FetchedObject, Hit, Question};
-use crate::policy::rights::Claim;
 use crate::policy::site::Site;
 
 /// With one of these headers, the response may differ from the whole object.
@@ -44,14 +43,13 @@ pub(super) fn reply<R: ReadPath, B: Body>(
     let (method, headers) = (request.method(), request.headers());
     let reads = *method == Method::GET || *method == Method::HEAD;
     let plain = reads && request.body().is_end_stream() && !headers.contains_key(UPGRADE);
-    if !plain || address.site.bypass || !address.site.allows(method) {
-        return Either::Right(address.into_request(request, connection, None));
-    }
     let now_ms = clock::unix_ms();
-    let (cached, hit) = look_up(edge, &address, headers, now_ms);
-    let Some(hit) = hit else {
-        let cached = cached.into_owned();
-        return Either::Right(address.into_request(request, connection, Some(cached)));
+    let hit = match plain.then(|| find(edge, &address, (method, headers), now_ms)) {
+        Some(Ok(hit)) => hit,
+        missed => {
+            let cached = missed.and_then(Result::err).flatten().map(CacheRequest::into_owned);
+            return Either::Right(address.into_request(request, connection, cached));
+        }
     };
     let wants_all = !CONDITIONS.iter().any(|name| headers.contains_key(name));
     let reply = match hit.note(|_| Composed::default()).filter(|_| wants_all) {
@@ -62,51 +60,39 @@ pub(super) fn reply<R: ReadPath, B: Body>(
         None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
     };
     let Address { site, front, .. } = address;
-    let reply = reply.edited(&site);
-    Either::Left(reply.of(site, front))
+    Either::Left(reply.filtered(site, front))
 }
 
 /// The response to a plain `GET` for the whole object, if it is in memory: the head as it is sent over
-/// HTTP/1.1, without its empty line, and the body. `None` also where the head depends on the client.
+/// HTTP/1.1, without its empty line, and the body.
 pub(super) fn whole<R: ReadPath>(
     edge: &Edge<R>,
     address: &Address<'_>,
     headers: &HeaderMap,
 ) -> Option<(Bytes, Bytes)> {
-    let site = &address.site;
-    if site.bypass || !site.allows(&Method::GET) {
-        return None;
-    }
     let now_ms = clock::unix_ms();
-    let (_, hit) = look_up(edge, address, headers, now_ms);
-    let hit = hit?;
-    let head = hit.note(|_| Composed::default())?.text(site, &hit, now_ms)?;
+    let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
+    let head = hit.note(|_| Composed::default())?.text(address, &hit, now_ms)?;
     Some((head, hit.body().clone()))
 }
 
-/// Looks for the response in memory, and returns what was looked up.
-fn look_up<'a, R: ReadPath>(
+/// Finds the response in memory if it may take a fast path: it needs no permission, the read path would
+/// serve it at once, and all clients get the same. Otherwise returns what was looked up, if anything.
+fn find<'a, R: ReadPath>(
     edge: &Edge<R>,
     address: &'a Address<'_>,
-    headers: &HeaderMap,
+    (method, headers): (&Method, &HeaderMap),
     now_ms: u64,
-) -> (CacheRequest<'a>, Option<Hit>) {
+) -> Result<Hit, Option<CacheRequest<'a>>> {
     let Address { site, front, target } = address;
-    let cached = CacheRequest::new(&edge.secret, site, *front, target, headers);
-    let allowed = !site.asks_origin() || is_allowed(edge, address, headers);
+    if site.bypass || site.asks_origin() || !site.allows(method) {
+        return Err(None);
+    }
+    // Only private content is stored by its digest.
+    let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
     let question = Question { key: cached.key, headers, client: &cached.client, now_ms };
-    let hit = allowed.then(|| edge.read_path.hit(&question)).flatten();
-    let hit = hit.filter(|hit| !documents::is_document(site, hit.manifest().head()));
-    (cached, hit)
-}
-
-/// Whether the site's origin has recently allowed this client to read the object in any version.
-/// Where clients may have different versions, the general path compares them.
-fn is_allowed<R>(edge: &Edge<R>, address: &Address<'_>, headers: &HeaderMap) -> bool {
-    let Address { site, front, target } = address;
-    let claim = Claim::new(&edge.secret, site, front.authority, (target, headers));
-    let found = edge.permissions.find(&claim, &site.rights, clock::monotonic());
-    found.is_some_and(|version| version.is_none())
+    let hit = edge.read_path.hit(&question);
+    hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())).ok_or(Some(cached))
 }
 
 /// The age and the remaining lifetime that headers contain, in seconds.
@@ -139,8 +125,9 @@ impl Composed {
         headers
     }
 
-    /// Returns the same for HTTP/1.1, with the site's changes; `None` if it depends on the client.
-    fn text(&self, site: &Arc<Site>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
+    /// Returns the same for HTTP/1.1, after the site's filters.
+    fn text(&self, address: &Address<'_>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
+        let Address { site, front, .. } = address;
         let head = hit.manifest().head();
         let ages = ages(head, now_ms);
         if let Some((of_ages, of_site, text)) = &*self.text.read()
@@ -149,7 +136,7 @@ impl Composed {
         {
             return Some(text.clone());
         }
-        let text = respond::text_of_hit(site, head, hit.body().len(), now_ms)?;
+        let text = respond::text_of_hit((site, *front), head, hit.body().len(), now_ms)?;
         *self.text.write() = Some((ages, Arc::downgrade(site), text.clone()));
         Some(text)
     }

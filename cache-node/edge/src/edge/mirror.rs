@@ -82,10 +82,10 @@ struct Limits {
 impl Mirror {
     /// For a request whose URL has this key.
     pub(super) fn of<R>(edge: &Edge<R>, request: &ClientRequest, key: ObjectKey) -> Self {
-        let ClientRequest { site, target, headers, .. } = request;
+        let ClientRequest { site, policy, headers, .. } = request;
         let later = |range: &HeaderValue| !range.as_bytes().starts_with(b"bytes=0-");
-        let is_later = site.digest(target).is_some() && headers.get(RANGE).is_some_and(later);
-        Self(site.is_mirror().then(|| Limits {
+        let is_later = policy.digest.is_some() && headers.get(RANGE).is_some_and(later);
+        Self(policy.client_has_fallback.then(|| Limits {
             troubles: Arc::clone(&edge.troubles),
             registry: Slow::Registry(site.label().to_owned()),
             content: Slow::Content(key),

@@ -2,8 +2,8 @@
 //! knowledge.
 //!
 //! A request goes through steps (`request.rs`): received, looked up, answered from an object or passed
-//! to its origin, or answered here if none of these works. `respond.rs` composes the response;
-//! connections begin and end in `accept.rs`.
+//! to its origin, or answered here if none of these works. `respond.rs` composes the response,
+//! and `filters.rs` lists the changes to it. Connections begin and end in `accept.rs`.
 //!
 //! Invariants: a host that no site serves never causes a fetch; a response is whole or its
 //! connection is cut; whatever a client sends or withholds, no connection stays open forever; error
@@ -22,8 +22,8 @@ mod address;
 mod batch;
 mod body;
 mod connection;
-mod documents;
 mod earlier;
+mod filters;
 mod heads;
 mod health;
 mod hit;
@@ -31,7 +31,6 @@ mod http2;
 mod interim;
 mod mirror;
 mod multipart;
-mod permit;
 mod plain;
 mod purge;
 mod quiet;
@@ -45,7 +44,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use http::StatusCode;
-use shoal_proto::{ObjectHead, ObjectKey, RpcError};
+use shoal_proto::{ObjectKey, RpcError};
 use tokio::sync::Semaphore;
 
 pub use accept::{Door, serve};
@@ -60,7 +59,6 @@ use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
 use crate::policy::raw::Mark;
 use crate::policy::site::{Site, Sites};
-use crate::rights::Permissions;
 pub use crate::tls::ServedTls as EdgeTls;
 use crate::trace::RequestIds;
 use mirror::Troubles;
@@ -105,16 +103,8 @@ pub trait ReadPath: Send + Sync + 'static {
     /// The response for a key if it is at hand, without waiting; for `None`, call [`ReadPath::get`].
     fn hit(&self, question: &Question<'_>) -> Option<Hit>;
 
-    /// The head of what is stored here under a key, whether it may be served or not.
-    fn stored(&self, key: &ObjectKey) -> impl Future<Output = Option<Arc<ObjectHead>>> + Send;
-
     /// The response for a key, for `GET` and `HEAD`.
     fn get(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send;
-
-    /// The response to a request for a range that its signature covers.
-    fn get_sealed(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send {
-        self.get(request)
-    }
 
     /// Sends requests straight to origins.
     fn origin(&self) -> &OriginClient;
@@ -137,16 +127,8 @@ impl ReadPath for Fetcher {
         Self::hit(self, question)
     }
 
-    async fn stored(&self, key: &ObjectKey) -> Option<Arc<ObjectHead>> {
-        Self::stored(self, key).await
-    }
-
     async fn get(&self, request: FetchRequest) -> Result<Fetched> {
         Self::get(self, request).await
-    }
-
-    async fn get_sealed(&self, request: FetchRequest) -> Result<Fetched> {
-        Self::get_sealed(self, request).await
     }
 
     fn origin(&self) -> &OriginClient {
@@ -186,9 +168,7 @@ pub struct Edge<R> {
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
     mark: Mark,
-    /// What clients may read, at sites whose origin decides.
-    permissions: Permissions,
-    /// Registries that this node was too slow a mirror for.
+    /// Upstreams that were recently too slow for clients with a fallback.
     troubles: Arc<Troubles>,
 }
 
@@ -216,7 +196,6 @@ impl<R: ReadPath> Edge<R> {
             metrics,
             ids: RequestIds::new(clock::random_u64().unwrap_or_else(|_| clock::unix_ms())),
             mark: Mark::draw(clock::random),
-            permissions: Permissions::default(),
             troubles: Arc::default(),
         }
     }

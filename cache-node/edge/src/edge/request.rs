@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, Either, join_all};
-use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, RANGE, TRANSFER_ENCODING, UPGRADE};
+use http::header::{AUTHORIZATION, CONNECTION, IF_RANGE, RANGE, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -25,17 +25,19 @@ use super::connection::{ClientConnection, Turn};
 use super::mirror::Mirror;
 use super::respond::{self, Reply};
 use super::seen::Seen;
-use super::{Edge, ReadPath, documents, earlier, health, hit, permit, purge, tunnel};
+use super::{Edge, ReadPath, earlier, filters, health, hit, purge, tunnel};
 use crate::clock;
-use crate::fetch::{FetchRequest, Fetched, Interims, OriginRequest};
+use crate::fetch::{self, FetchRequest, Fetched, Interims, OriginRequest};
 use crate::policy::forwarded::Front;
 use crate::policy::key::purged_keys;
 use crate::policy::site::Site;
+use crate::policy::upstream::RequestPolicy;
 use crate::policy::{hop, invalidate, links, serve};
 
 /// A client's request.
 pub(super) struct ClientRequest {
     pub(super) site: Arc<Site>,
+    pub(super) policy: Arc<RequestPolicy>,
     pub(super) authority: String,
     pub(super) target: String,
     pub(super) method: Method,
@@ -54,18 +56,16 @@ impl ClientRequest {
         Front { address: self.connection.client, secure: self.secure, authority: &self.authority }
     }
 
-    /// A request to the origin with the client's own headers.
+    /// A request to the origin with the client's own headers, and with what the site tells its origin
+    /// about the client.
     pub(super) fn for_origin(&self) -> OriginRequest {
-        self.with_headers(self.headers.clone())
-    }
-
-    /// A request to the origin with `headers`, and with what the site tells its origin about the client.
-    pub(super) fn with_headers(&self, headers: HeaderMap) -> OriginRequest {
+        let headers = self.headers.clone();
         OriginRequest {
             method: self.method.clone(),
             target: self.target.clone(),
             client_authority: self.authority.clone(),
             headers: self.site.forwarded.headers(headers, &self.headers, self.front(), false),
+            policy: Arc::clone(&self.policy),
             ..OriginRequest::default()
         }
     }
@@ -148,7 +148,9 @@ impl Ending {
             closes: request.headers().contains_key(TRANSFER_ENCODING),
             seen: Seen::of(edge, request, connection.secure),
             log: log.map(|log| {
-                Box::new(Pending::new(log, start, request, &edge.mark, connection.client))
+                let mut pending = Pending::new(log, start, request, &edge.mark, connection.client);
+                edge.sites.with(|sites| pending.redact_for_site(sites));
+                Box::new(pending)
             }),
             turn: connection.turn(),
         }
@@ -206,7 +208,7 @@ async fn decide<R: ReadPath>(
         hop::add_zero_length(&request.method, &mut request.headers);
     }
     let reply = step(edge, &mut request, body, upgrade).await;
-    reply.of(Arc::clone(&request.site), request.front())
+    reply.filtered(Arc::clone(&request.site), request.front())
 }
 
 /// Decides which step answers.
@@ -242,17 +244,17 @@ async fn look_up<R: ReadPath>(
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
-    let ClientRequest { site, method, headers: own, connection, .. } = request;
+    let ClientRequest { site, policy, method, headers: own, connection, .. } = request;
     let cached = cached.unwrap_or_else(|| {
         let front = request.front();
-        CacheRequest::new(&edge.secret, site, front, &request.target, own).into_owned()
+        CacheRequest::new(&edge.secret, site, front, (&request.target, policy.shared_digest), own)
+            .into_owned()
     });
     let (target, interims) = (cached.target.into_owned(), request.interims());
-    let mut headers = site.forwarded.headers(hop::fill_headers(own), own, request.front(), true);
-    if site.digest(&target).is_some() {
-        // The digest is that of the content without an encoding.
-        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    }
+    // An origin that authorises each client may judge it by its address.
+    let is_shared = !site.asks_origin();
+    let headers = site.forwarded.headers(hop::fill_headers(own), own, request.front(), is_shared);
+    let is_signed = !is_shared && site.identity.is_signed(&request.target);
     let mut ranges = own.get_all(RANGE).iter();
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
     let authority = request.authority.clone();
@@ -264,7 +266,8 @@ async fn look_up<R: ReadPath>(
         client: cached.client,
         range: range.cloned(),
         interims: interims.clone(),
-        ..FetchRequest::new(Arc::clone(site), cached.key, target, authority)
+        signed: is_signed.then(|| request.target.clone()),
+        ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
     if let Some(key) = earlier::key(edge, request, &fetch).await {
@@ -272,20 +275,32 @@ async fn look_up<R: ReadPath>(
     }
     let mirror = Mirror::of(edge, request, fetch.key);
     let fetched = {
-        let answer = permit::get(edge, request, fetch);
+        let answer = read(edge, fetch);
         mirror.answer_in_time(pin!(connection.outlet.relay(interims, answer))).await
     };
     let reply = match fetched {
-        Ok(Fetched::Object(object)) => {
-            let mut object = documents::object(request, object);
-            let kernel_sends = request.version < Version::HTTP_2 && !connection.secure;
-            object.parts = kernel_sends.then(|| connection.parts.clone());
-            respond::object(method, own, object, clock::unix_ms())
-        }
-        Ok(Fetched::Pass(response)) => respond::passed(request, response, forwarded),
+        Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
-    mirror.watch(reply).edited(site)
+    mirror.watch(reply)
+}
+
+/// Reads a response. If the origin sends only the client's range of a body that a filter transforms,
+/// the whole body is read instead.
+async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Result<Fetched> {
+    let ranged = request.range.is_some().then(|| request.clone());
+    let fetched = edge.read_path.get(request).await?;
+    let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
+    if part.status != StatusCode::PARTIAL_CONTENT
+        || !filters::transforms(&whole.site, 200, &part.headers)
+    {
+        return Ok(fetched);
+    }
+    (whole.range, whole.interims) = (None, None);
+    for name in [RANGE, IF_RANGE] {
+        whole.conditions.remove(name);
+    }
+    Box::pin(edge.read_path.get(whole)).await
 }
 
 /// Everything else: straight to the origin, streamed both ways.
@@ -301,16 +316,15 @@ async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Inco
     let interims = request.interims();
     let sent = OriginRequest { body, interims: interims.clone(), ..request.for_origin() };
     let answer = edge.read_path.origin().fetch(site, sent, false);
-    let reply = match request.connection.outlet.relay(interims, answer).await {
+    match request.connection.outlet.relay(interims, answer).await {
         Ok(response) => {
             if invalidate::is_unsafe(method) {
                 invalidate(edge, request, response.status, &response.headers).await;
             }
-            respond::passed(request, response, forwarded)
+            respond::fetched(request, Fetched::Pass(response), forwarded)
         }
         Err(error) => Reply::failed(site, &error.into(), forwarded),
-    };
-    reply.edited(site)
+    }
 }
 
 /// Invalidates what an unsafe request has changed, before its client learns of the success.

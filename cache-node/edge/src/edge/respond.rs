@@ -8,32 +8,30 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{
-    AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_LOCATION, CONTENT_RANGE, CONTENT_TYPE, DATE,
-    LINK, LOCATION, RANGE, REFRESH, TRAILER, VIA,
+    AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, DATE, RANGE, TRAILER,
+    VIA,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
 use shoal_proto::ObjectHead;
 
 use super::body::ClientBody;
 use super::request::ClientRequest;
-use super::{documents, multipart};
-use crate::fetch::{FetchError, FetchedObject, Hit, Lookup, OriginResponse};
+use super::{filters, multipart};
+use crate::clock;
+use crate::fetch::{FetchError, Fetched, FetchedObject, Hit, Lookup, OriginResponse};
 use crate::metrics::Tier;
 use crate::origin::{OriginError, append_member};
 use crate::policy::conditional::{self, Preconditions};
 use crate::policy::doors::takes_trailers;
 use crate::policy::forwarded::Front;
+use crate::policy::hop;
 use crate::policy::range::{self, Part};
 use crate::policy::site::Site;
-use crate::policy::{hop, redirect};
 use crate::trace::REQUEST_ID;
 
 pub(super) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 /// Largest `ttl` in `Cache-Status`, in seconds: the limit of a Structured Field integer.
 const TTL_S_MAX: u64 = 999_999_999_999_999;
-
-/// Headers that [`redirect::rewrite`] may change for a client.
-const REFERENCES: [HeaderName; 4] = [LOCATION, CONTENT_LOCATION, REFRESH, LINK];
 
 /// A response, and what the metrics need of it.
 pub(super) struct Reply {
@@ -56,17 +54,10 @@ impl Reply {
         Self { response, tier, failed: false, site: None }
     }
 
-    /// Sets the site of the request, and rewrites references to its origin so that they lead to this
-    /// cache.
-    pub(super) fn of(mut self, site: Arc<Site>, front: Front<'_>) -> Self {
-        redirect::rewrite(&site, front, self.response.headers_mut());
+    /// Sets the site of the request, and applies its filters to the head.
+    pub(super) fn filtered(mut self, site: Arc<Site>, front: Front<'_>) -> Self {
+        filters::edit(&site, front, self.response.headers_mut());
         Self { site: Some(site), ..self }
-    }
-
-    /// Applies the site's changes to headers, and removes those that carry tags.
-    pub(super) fn edited(mut self, site: &Site) -> Self {
-        edit(self.response.headers_mut(), site);
-        self
     }
 
     /// Refuses a request without a lookup or a request to the origin.
@@ -152,13 +143,6 @@ impl Reply {
     }
 }
 
-fn edit(headers: &mut HeaderMap, site: &Site) {
-    for name in &site.rules.tags {
-        headers.remove(name);
-    }
-    site.response_headers.apply(headers);
-}
-
 fn status_of(head: &ObjectHead) -> StatusCode {
     StatusCode::from_u16(head.status).unwrap_or(StatusCode::BAD_GATEWAY)
 }
@@ -190,20 +174,17 @@ pub(super) fn headers_of_hit(head: &ObjectHead, now_ms: u64) -> HeaderMap {
 }
 
 /// The head of a whole hit in memory as it is sent over HTTP/1.1, without the empty line at its end.
-/// `None` if it contains a reference that may lead to the client's host, or needs a `Date`.
+/// `None` if hyper has to complete it.
 pub(super) fn text_of_hit(
-    site: &Site,
+    (site, front): (&Site, Front<'_>),
     head: &ObjectHead,
     length: usize,
     now_ms: u64,
 ) -> Option<Bytes> {
     let status = status_of(head);
     let mut headers = headers_of_hit(head, now_ms);
-    edit(&mut headers, site);
-    let changes = |name: &HeaderName| *name != LINK || site.model_hub;
-    let refers = REFERENCES.iter().any(|name| headers.contains_key(name) && changes(name));
-    let is_fixed = !refers || !site.rewrite_redirects;
-    if !is_fixed || !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
+    filters::edit(site, front, &mut headers);
+    if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
         return None;
     }
     headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
@@ -299,10 +280,21 @@ fn part(method: &Method, headers: &HeaderMap, head: &ObjectHead) -> Part {
     if ignored { Part::Whole } else { range::select(wanted, head.length) }
 }
 
+/// The response for what the read path or the origin has returned.
+pub(super) fn fetched(request: &ClientRequest, fetched: Fetched, why: Forwarded) -> Reply {
+    match filters::transform(&request.site, request.front(), fetched) {
+        Fetched::Object(mut found) => {
+            let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
+            found.parts = kernel_sends.then(|| request.connection.parts.clone());
+            object(&request.method, &request.headers, found, clock::unix_ms())
+        }
+        Fetched::Pass(response) => passed(request, response, why),
+    }
+}
+
 /// The origin's response, forwarded.
-pub(super) fn passed(request: &ClientRequest, response: OriginResponse, why: Forwarded) -> Reply {
-    let response = documents::passed(request, response);
-    let OriginResponse { status, mut headers, length, body, trailers } = response;
+fn passed(request: &ClientRequest, response: OriginResponse, why: Forwarded) -> Reply {
+    let OriginResponse { status, mut headers, length, body, trailers, .. } = response;
     let code = status.as_u16();
     let cache_status = format!("shoal; fwd={why}; fwd-status={code}; detail=pass");
     append_member(&mut headers, VIA, "1.1 shoal");

@@ -26,7 +26,7 @@ use super::request::ClientRequest;
 use super::respond::{self, Reply};
 use super::{Edge, ReadPath};
 use crate::clock;
-use crate::fetch::{Duplex, Switched};
+use crate::fetch::{Duplex, Fetched, Switched};
 use crate::tasks::Tasks;
 
 /// Longest wait for the client's side of the switch.
@@ -115,7 +115,7 @@ pub(super) async fn open<R: ReadPath>(
     let (headers, origin) = match switching.await {
         Ok(Switched::To { headers, stream }) => (headers, stream),
         Ok(Switched::Not(response)) => {
-            return respond::passed(request, response, "bypass").edited(site);
+            return respond::fetched(request, Fetched::Pass(response), "bypass");
         }
         Err(error) => return Reply::failed(site, &error.into(), "bypass"),
     };
@@ -128,7 +128,7 @@ pub(super) async fn open<R: ReadPath>(
         }
         drop((place, turn));
     });
-    let mut reply = Reply::switched(headers).edited(site);
+    let mut reply = Reply::switched(headers);
     let headers = reply.response.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(VIA, HeaderValue::from_static("1.1 shoal"));

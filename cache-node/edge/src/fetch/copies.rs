@@ -4,6 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use http::HeaderMap;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{NodeId, ObjectId, ObjectKey};
 use tokio::sync::{Semaphore, mpsc};
@@ -16,6 +17,7 @@ use super::{FetchParts, Fetcher, Inner};
 use crate::membership::placement;
 use crate::policy::parts::Part;
 use crate::policy::serve::is_ever_fresh;
+use crate::policy::upstream;
 use crate::transfer::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
 
 /// Copies being taken at a time.
@@ -49,7 +51,8 @@ impl Fetcher {
             let site = self.inner.sites.with(|sites| sites.get(&copy.source.site));
             let Some(site) = site.map(|site| site.at(&copy.source.target)) else { continue };
             let Source { authority, target, part, .. } = copy.source.clone();
-            let mut request = FetchRequest::new(site, copy.key, target, authority);
+            let policy = upstream::classify(&site, &target, &HeaderMap::new());
+            let mut request = FetchRequest::new((site, policy.into()), copy.key, target, authority);
             if let Some(SourcePart { number, total, tag, modified }) = part {
                 let part = Arc::new(Part { number, total, tag, modified });
                 request.extent = Extent::Part { part, reads: None };

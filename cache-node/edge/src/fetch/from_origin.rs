@@ -129,7 +129,7 @@ impl Job {
             return headers;
         }
         // What has a digest is fetched whole, whatever range or version the client wants.
-        let shared = self.request.digest().is_some()
+        let shared = self.request.policy.digest.is_some()
             || self.inner.recent.lock().is_shared(clock::unix_ms(), &self.request.key);
         match shared || self.request.conditions.is_empty() {
             true => self.choose_range(),

@@ -14,10 +14,9 @@ use super::{FetchParts, Fetcher, Hit, Inner};
 use crate::clock;
 use crate::directory::Verdict;
 use crate::policy::choices::SetCookie;
-use crate::policy::freshness::is_confirmed_per_use;
 use crate::policy::key::object_key;
-use crate::policy::serve::{OnHit, accepts, is_ever_fresh, on_hit, wants_origin};
-use crate::policy::{hop, label, parts, vary};
+use crate::policy::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
+use crate::policy::{hop, label, parts, rights, vary};
 use crate::store::StoredObject;
 
 /// Keys that are tried for one request in memory: the URL's, its variant's, and more where the headers
@@ -106,10 +105,9 @@ impl Inner {
 
     /// Whether a stored response may be served at once, provided that the request selects it.
     fn answers(&self, head: &ObjectHead, asked: &Question<'_>) -> bool {
-        let Question { client, now_ms, .. } = *asked;
+        let Question { client, headers, now_ms, .. } = *asked;
         on_hit(&head.freshness, client, now_ms) == OnHit::Serve
-            && !is_confirmed_per_use(&head.freshness)
-            && accepts(&head.freshness, client, now_ms)
+            && is_accepted(head, (client, headers), now_ms)
             && parts::total(head).is_none()
             && self.directory.verdict(head) == Verdict::Clear
             && self.directory.session_holds()
@@ -145,9 +143,12 @@ impl Job {
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
         }
-        if self.request.digest().is_some() {
-            // The digest leaves no choice between variants.
-            headers.retain(|header| header.name != "vary");
+        let FetchRequest { site, policy, .. } = &self.request;
+        if site.asks_origin() {
+            // A digest leaves no choice between variants.
+            let is_variant = |name: &str| name == "vary" && policy.digest.is_some();
+            headers
+                .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));
         }
         vary::marked(headers, &self.inner.secret, &self.request.headers)
     }

@@ -39,7 +39,10 @@ impl Fetcher {
         let head = known.as_ref().map(|known| parts::whole(known.head()));
         let validation = Validation::new(&request.conditions, head.as_ref());
         let headers = validation.headers.clone();
-        let answer = self.inner.fetch_answer(request.method.clone(), request, headers).await?;
+        let answer = match request.take_answer() {
+            Some(answer) => answer,
+            None => self.inner.fetch_own_answer(request.method.clone(), request, headers).await?,
+        };
         let (Some(head), StatusCode::NOT_MODIFIED) = (head, answer.response.status) else {
             return self.store_or_pass(request, known, answer).await;
         };
@@ -78,7 +81,10 @@ impl Fetcher {
 
     /// The origin's answer to the client's own request.
     pub(super) async fn pass_request(&self, request: &FetchRequest) -> Result<OriginResponse> {
-        self.inner.send(request.method.clone(), request, request.conditions.clone()).await
+        if let Some(answer) = request.take_answer() {
+            return Ok(answer.response);
+        }
+        self.inner.send_own(request.method.clone(), request, request.conditions.clone()).await
     }
 }
 

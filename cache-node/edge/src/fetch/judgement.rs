@@ -2,23 +2,25 @@
 //! requests for its key share a response?
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::header::COOKIE;
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
 use super::Inner;
 use super::recent::Use;
-use super::types::{FetchRequest, OriginRequest, OriginResponse, Result};
+use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
 use crate::policy::freshness::Times;
-use crate::policy::parts;
 use crate::policy::resume::ResponseHead;
 use crate::policy::rules::Rules;
 use crate::policy::storable::{
     NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, storable,
 };
+use crate::policy::{follow, parts, rights};
 
 impl OriginResponse {
     /// Status, headers and length.
@@ -51,7 +53,7 @@ impl OriginAnswer {
     ) -> Option<HeaderMap> {
         let headers = parts::whole_headers(&self.response.headers);
         let whole = self.facts(StatusCode::OK, &headers, length);
-        request.may_store(whole).is_ok().then_some(headers)
+        (request.is_at_place(&self.response) && request.may_store(whole).is_ok()).then_some(headers)
     }
 
     /// The facts of an object that the response completes or confirms.
@@ -91,9 +93,29 @@ impl FetchRequest {
         storable(request, response, &self.site)
     }
 
-    /// Judges the response to this request: whether it may be stored, and whether the next requests for
-    /// its key can share a response.
-    fn judge(&self, response: &OriginResponse, times: Times) -> (Storable, Option<Use>) {
+    /// Whether content comes from where the request's key says.
+    fn is_at_place(&self, response: &OriginResponse) -> bool {
+        let is_content =
+            response.status.is_success() || response.status == StatusCode::NOT_MODIFIED;
+        !self.site.asks_origin() || !is_content || response.source.place(&self.policy) == self.place
+    }
+
+    /// Judges the response to this request. `position` is the last fence that was known before it.
+    pub(super) fn judge(
+        &self,
+        response: OriginResponse,
+        times: Times,
+        position: u64,
+    ) -> OriginAnswer {
+        let (storable, used) = match self.is_at_place(&response) {
+            true => self.judge_sharing(&response, times),
+            false => (Err(NotStorable::Refused), None),
+        };
+        OriginAnswer { response, times, position, storable, used }
+    }
+
+    /// Whether a response may be stored, and whether the next requests for its key can share a response.
+    fn judge_sharing(&self, response: &OriginResponse, times: Times) -> (Storable, Option<Use>) {
         let (status, headers, length) = response.head();
         let storable = self.may_store(ResponseFacts { status, headers, length, times });
         let of_whole = match status {
@@ -118,43 +140,121 @@ impl FetchRequest {
 }
 
 impl Inner {
-    /// Sends a request to its origin, with `extra` beside its own headers, and follows redirects to hosts
-    /// that the site lists.
-    pub(super) async fn send(
+    /// Sends a request with `extra` beside its own headers, and follows redirects to hosts that the site
+    /// lists. With `as_site`, the site's credentials replace the client's.
+    async fn send(
+        &self,
+        (method, as_site): (Method, bool),
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<OriginResponse> {
+        let has_body = method == Method::GET;
+        let mut headers = request.headers.clone();
+        headers.extend(extra);
+        let sent = OriginRequest {
+            method,
+            target: if as_site { &request.target } else { request.own_target() }.to_owned(),
+            client_authority: request.client_authority.clone(),
+            headers,
+            body: None,
+            interims: request.interims.clone(),
+            confirmed: as_site,
+            policy: Arc::clone(&request.policy),
+        };
+        // In a box: the steps to an origin and those before them would fill a thread's stack together.
+        let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        if has_body {
+            request.verify_if_empty(&response)?;
+        }
+        Ok(response)
+    }
+
+    /// Sends a request with the client's own credentials. Its response may go to that client.
+    pub(super) async fn send_own(
         &self,
         method: Method,
         request: &FetchRequest,
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
-        let mut headers = request.headers.clone();
-        headers.extend(extra);
-        let sent = OriginRequest {
-            method,
-            target: request.signed.as_ref().unwrap_or(&request.target).clone(),
-            client_authority: request.client_authority.clone(),
-            headers,
-            body: None,
-            interims: request.interims.clone(),
-            // Nothing comes from here before the client's right is confirmed.
-            confirmed: request.site.asks_origin(),
-        };
-        // In a box: the steps to an origin and those before them would fill a thread's stack together.
-        Ok(self.origin.fetch(&request.site, sent, true).boxed().await?)
+        let sent = clock::monotonic();
+        let response = self.send((method, false), request, extra).await?;
+        self.update_permission(request, sent, &response);
+        Ok(response)
     }
 
-    /// Sends a request to its origin, and judges the response.
+    /// Requests content for the store.
+    ///
+    /// # Errors
+    /// [`FetchError::OtherVersion`] when the content does not belong under the request's key, or the
+    /// site's credentials bring other bytes than the client was shown.
+    pub(super) async fn send_fill(
+        &self,
+        request: &FetchRequest,
+        mut extra: HeaderMap,
+    ) -> Result<OriginResponse> {
+        let FetchRequest { site, policy, .. } = request;
+        let other_version = || FetchError::OtherVersion { origin: site.origin() };
+        let shown =
+            request.grant().map(|grant| grant.permission).filter(|shown| shown.names_any(policy));
+        let response = match shown.filter(|_| request.fills_as_site()) {
+            Some(shown) => {
+                shown.restrict(policy, &mut extra);
+                let mut response = self.send((Method::GET, true), request, extra.clone()).await?;
+                if !shown.names_answer(policy, response.head(), &extra) {
+                    return Err(other_version());
+                }
+                rights::headers::keep_stored(site, &mut response.headers);
+                response
+            }
+            // A prefetch or a copy, whose response reaches no client without a permission.
+            None if request.authorization.is_none() && request.fills_as_site() => {
+                let mut response = self.send((Method::GET, true), request, extra).await?;
+                rights::headers::keep_stored(site, &mut response.headers);
+                response
+            }
+            None => self.send_own(Method::GET, request, extra).await?,
+        };
+        if request.is_at_place(&response) { Ok(response) } else { Err(other_version()) }
+    }
+
+    /// Finds where a prefetch is redirected to, if that belongs to its key.
+    pub(super) async fn find_place(&self, request: &FetchRequest) -> Result<Option<[u8; 32]>> {
+        if !request.site.asks_origin() || !follow::is_on(&request.site) {
+            return Ok(None);
+        }
+        let sender = (Method::GET, request.fills_as_site());
+        let response = self.send(sender, request, parts::question(&(0..1))).await?;
+        Ok(response.source.place(&request.policy))
+    }
+
+    /// Sends a fill's request like [`Inner::send_fill`], and judges the response.
     pub(super) async fn fetch_answer(
+        &self,
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<OriginAnswer> {
+        self.judge_response(request, self.send_fill(request, extra).boxed()).await
+    }
+
+    /// Sends a request like [`Inner::send_own`], and judges the response.
+    pub(super) async fn fetch_own_answer(
         &self,
         method: Method,
         request: &FetchRequest,
         extra: HeaderMap,
     ) -> Result<OriginAnswer> {
+        self.judge_response(request, self.send_own(method, request, extra).boxed()).await
+    }
+
+    async fn judge_response(
+        &self,
+        request: &FetchRequest,
+        response: BoxFuture<'_, Result<OriginResponse>>,
+    ) -> Result<OriginAnswer> {
         let position = self.directory.fence_position();
         let request_ms = clock::unix_ms();
-        let response = self.send(method, request, extra).await?;
-        let times = Times { request_ms, response_ms: clock::unix_ms() };
-        let (storable, used) = request.judge(&response, times);
-        Ok(OriginAnswer { response, times, position, storable, used })
+        let response = response.await?;
+        Ok(request.judge(response, Times { request_ms, response_ms: clock::unix_ms() }, position))
     }
 
     /// Whether the response to a request is known to be for that request alone.

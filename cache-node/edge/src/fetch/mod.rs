@@ -5,6 +5,10 @@
 //! | `read` | the path: the states of a request, and the steps of the flight that it waits for |
 //! | `flight` | one flight per key and node; who waits for it |
 //! | `job` | the state of a flight, and what all sources do with it |
+//! | **private content** | for sites whose origin authorises each client |
+//! | `private` | reads under a permission, and releases only what that names |
+//! | `authorization` | obtains a client's permission from the origin |
+//! | `permissions` | the permissions that this node remembers |
 //! | **sources** | each takes a flight one step further |
 //! | `from_store` | what is stored here, variants and stale answers included |
 //! | `from_peers` | whole objects on other nodes, and fills that run there |
@@ -21,7 +25,7 @@
 //! | **ranges and parts** | |
 //! | `outline` | what is kept of the response to a range |
 //! | `stretch` | one response of the origin that brings many parts |
-//! | `sealed` | ranges that only their clients can request |
+//! | `signed_range` | ranges that only their clients can request |
 //! | `parts` | responses that are put together out of parts |
 //! | **responses** | |
 //! | `found` | what answers a request |
@@ -33,6 +37,7 @@
 //!
 //! Must not know HTTP's wire form, RPCs, or who is home to a key.
 
+mod authorization;
 mod body;
 mod copies;
 mod flight;
@@ -46,13 +51,15 @@ mod judgement;
 mod missing;
 mod outline;
 mod parts;
+mod permissions;
 mod pour;
 mod prefetch;
+mod private;
 mod purges;
 mod read;
 mod recent;
 mod rest;
-mod sealed;
+mod signed_range;
 mod stretch;
 mod types;
 mod validate;
@@ -62,7 +69,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use shoal_proto::{ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::ObjectId;
 
 pub use copies::Given;
 pub use prefetch::PREFETCH_QUEUE_MAX;
@@ -70,7 +77,7 @@ pub use purges::Purged;
 pub use types::{
     BodyError, BodyStream, Duplex, Extent, FetchError, FetchRequest, Fetched, FetchedObject,
     Interim, Interims, Lookup, OriginRequest, OriginResponse, Piece, Question, Reads, RequestBody,
-    Result, Standing, Switched, Trailers,
+    Result, Switched, Trailers,
 };
 
 pub use crate::store::Hit;
@@ -80,11 +87,14 @@ use crate::directory::Directory;
 use crate::locks::Locks;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
+use crate::policy::rights::Right;
 use crate::policy::site::Sites;
 use crate::store::Store;
 use crate::tasks::Tasks;
 use crate::transfer::{Fills, Gatherer, Peers};
+use authorization::SharedProbe;
 use flight::Flights;
+use permissions::Permissions;
 use purges::Gate;
 use recent::Recent;
 
@@ -126,6 +136,9 @@ struct Inner {
     recent: Mutex<Recent>,
     /// Let one reader at a time fetch missing chunks of an object.
     pages: Locks<ObjectId>,
+    permissions: Permissions,
+    /// Let one request at a time ask the origin for a permission.
+    probes: Locks<Right, SharedProbe>,
     tasks: Tasks,
     gate: Gate,
 }
@@ -148,15 +161,12 @@ impl Fetcher {
             flights: Arc::default(),
             recent: Mutex::default(),
             pages: Locks::default(),
+            permissions: Permissions::default(),
+            probes: Locks::default(),
             tasks,
             gate: Gate::default(),
         };
         Self { inner: Arc::new(inner) }
-    }
-
-    /// The head of what this node has stored under a key, whether it may be served or not.
-    pub async fn stored(&self, key: &ObjectKey) -> Option<Arc<ObjectHead>> {
-        Some(self.inner.store.get(key).await?.manifest().shared_head())
     }
 
     /// Sends requests straight to origins.

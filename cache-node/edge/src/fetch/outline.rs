@@ -151,6 +151,9 @@ impl Job {
         let Some(headers) = answer.headers_of_whole(&self.request, Some(total)) else {
             return self.retry_whole("it may not be stored");
         };
+        if self.request.has_digest(&headers) {
+            return self.retry_whole("only the whole can be verified");
+        }
         let facts = answer.facts(StatusCode::OK, &headers, Some(total));
         let head = self.head(facts, answer.position);
         if total >= PARTS_FROM_BYTES {
@@ -241,7 +244,9 @@ impl Job {
         };
         let facts = answer.facts(StatusCode::OK, &headers, Some(total));
         let head = self.head(facts, answer.position);
-        let kept_whole = total < PARTS_FROM_BYTES || self.request.site.parts == InParts::Off;
+        let kept_whole = total < PARTS_FROM_BYTES
+            || self.request.site.parts == InParts::Off
+            || self.request.has_digest(&headers);
         if !kept_whole && parts::has_strong_tag(&headers) {
             return self.fill_parts(head, range, answer).await;
         }
@@ -315,9 +320,10 @@ impl Job {
 pub(super) async fn store_parts(rest: Rest, answer: OriginAnswer) -> OriginResponse {
     let (status, headers, length) = answer.response.head();
     let (headers, trailers) = (headers.clone(), answer.response.trailers.clone());
+    let source = answer.response.source;
     let has_parts = !parts::within(&rest.range, rest.whole.length.unwrap_or(0)).is_empty();
     let body = if has_parts { cut(&rest, answer).await } else { answer.response.body };
-    OriginResponse { status, headers, length, body: rest.unbroken(body, None), trailers }
+    OriginResponse { status, headers, length, body: rest.unbroken(body, None), trailers, source }
 }
 
 /// Cuts a response, whose body is the range `rest`, into parts; returns the same bytes for its client.

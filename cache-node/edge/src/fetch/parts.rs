@@ -85,6 +85,10 @@ impl Fetcher {
     /// # Errors
     /// [`FetchError::OtherVersion`] when the first part that the client wants is no longer available.
     pub(super) async fn combine(&self, outline: &Found, request: &FetchRequest) -> Result<Fetched> {
+        if request.has_digest(outline.head()) {
+            // Release 0.1 stored such content in parts, which nobody has verified.
+            return Err(FetchError::OtherVersion { origin: request.site.origin() });
+        }
         let head = Arc::new(parts::whole(outline.head()));
         let length = head.length.unwrap_or(0);
         let (mut tier, mut lookup) = (outline.tier, outline.lookup);

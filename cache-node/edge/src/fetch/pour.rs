@@ -21,18 +21,10 @@ use super::types::{BodyStream, FetchRequest};
 use crate::policy::resume::is_nearly_complete;
 use crate::transfer::{Live, Tail};
 
-/// How long a fill without readers waits for the next one. The origin's body is not read meanwhile.
-const GRACE: Duration = Duration::from_secs(2);
-/// How long it waits for those who found it just before it ended.
+/// How long a fill waits for readers who found it just before it ended.
 const LATE: Duration = Duration::from_millis(100);
 /// Why such a fill ends.
 const UNREAD: &str = "the last reader has left";
-/// How long the client of a range waits until a growing object has reached the range.
-const REACH: Duration = Duration::from_secs(2);
-/// The same for content with a digest, which is always filled whole: clients such as containerd request
-/// its ranges in parallel, and continue it after a break.
-const REACH_OF_DIGEST: Duration = Duration::from_secs(20);
-const GRACE_OF_DIGEST: Duration = Duration::from_secs(30);
 
 /// Where the last bytes of a body ended, or why they did not arrive.
 pub(super) type Poured = Result<u64, String>;
@@ -50,8 +42,7 @@ impl FetchRequest {
         let reached = progress.wait_for(|progress| {
             progress.end.is_some() || live.has_chunk(chunk) || live.tail_from(chunk, 0).is_some()
         });
-        let reach = if self.digest().is_some() { REACH_OF_DIGEST } else { REACH };
-        tokio::time::timeout(reach, reached).await.is_ok()
+        tokio::time::timeout(self.policy.range_wait, reached).await.is_ok()
     }
 }
 
@@ -91,7 +82,8 @@ impl Job {
         {
             return true;
         }
-        let grace = if self.request.digest().is_some() { GRACE_OF_DIGEST } else { GRACE };
+        // The origin's body is not read meanwhile.
+        let grace = self.request.policy.reader_wait;
         if tokio::time::timeout(grace, live.wait_for_readers(true)).await.is_ok() {
             return true;
         }

@@ -12,6 +12,7 @@ use super::{FetchRequest, Fetched, Fetcher, Lookup};
 use crate::policy::forwarded::Front;
 use crate::policy::key::object_key;
 use crate::policy::parts::{self, Part};
+use crate::policy::upstream;
 use crate::transfer::{PrefetchWish, Source};
 
 /// Prefetches under way at a time.
@@ -53,10 +54,16 @@ impl Fetcher {
         let front = Front { address: None, secure: source.secure, authority: &source.authority };
         let headers = site.forwarded.headers(HeaderMap::new(), &none, front, true);
         let key = site.key.key(secret, url, &none, source.secure);
-        let request =
-            FetchRequest { headers, ..FetchRequest::new(site, key, target, source.authority) };
+        let policy = upstream::classify(&site, &target, &none).into();
+        let request = FetchRequest {
+            headers,
+            ..FetchRequest::new((site, policy), key, target, source.authority)
+        };
+        let place = self.inner.find_place(&request).await.map_err(|error| error.to_string())?;
+        let request = request.at_place(secret, place);
         let before = self.absent(&request.key).await;
-        let object = match self.get(request).await.map_err(|error| error.to_string())? {
+        // No client gets these bytes, so none needs a permission.
+        let object = match self.read(request).await.map_err(|error| error.to_string())? {
             Fetched::Object(object) => object,
             Fetched::Pass(response) => {
                 return Err(format!("the response, {}, may not be stored", response.status));

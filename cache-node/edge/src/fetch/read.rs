@@ -13,22 +13,22 @@
 //! the disk has lost are read by requests of their own.
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::Method;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
-use super::Fetcher;
 use super::flight::{Outcome, landed};
 use super::found::{Answer, Found};
 use super::from_peers::{Filler, Holders};
 use super::from_store::Local;
 use super::job::{Job, Purpose, Step};
 use super::types::{Extent, FetchError, FetchRequest, Fetched, Lookup, Result};
+use super::{Fetcher, verify};
 use crate::clock;
 use crate::directory::Acquired;
 use crate::origin::OriginError;
-use crate::policy::conditional::{Preconditions, preconditions};
 use crate::policy::serve;
 
 /// How often one request looks in the store or waits for a flight, all variants and versions together,
@@ -58,11 +58,29 @@ enum State {
 }
 
 impl Fetcher {
-    /// The response for a key; under the key of a variant where the URL's has another.
+    /// The response to a client's request.
     ///
     /// # Errors
     /// When the origin has to be asked and gives no usable answer.
-    pub async fn get(&self, mut request: FetchRequest) -> Result<Fetched> {
+    pub async fn get(&self, request: FetchRequest) -> Result<Fetched> {
+        let (site, policy) = (Arc::clone(&request.site), Arc::clone(&request.policy));
+        let has_body = request.method == Method::GET;
+        let fetched = match site.asks_origin() {
+            // Boxed: these steps and the others would fill a thread's stack together.
+            true => Box::pin(self.get_private(request)).await?,
+            false => self.read(request).await?,
+        };
+        Ok(match fetched {
+            Fetched::Pass(response) if has_body => {
+                Fetched::Pass(verify::passed((&site, &policy), response))
+            }
+            fetched => fetched,
+        })
+    }
+
+    /// The response for a key, whoever may read it; under the key of a variant where the URL's has
+    /// another.
+    pub(super) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
         let url = request.key;
         let mut attempts = 0..ATTEMPTS_MAX;
         loop {
@@ -74,7 +92,7 @@ impl Fetcher {
                 return Ok(Fetched::Object(found.with_body(&self.inner, request, true)));
             }
             // Parts that are missing would be requested by other ranges than the signed one.
-            if !found.is_outline() || request.is_sealed() {
+            if !found.is_outline() || request.has_signed_conditions() {
                 break;
             }
             let outline = found.wait_until_stored().await?;
@@ -122,25 +140,22 @@ impl Fetcher {
                 State::LookUp => match self.find_stored(request).await {
                     Local::Found(found) => State::Check(found),
                     Local::Stale(found) => {
-                        if !request.is_sealed() {
+                        if !request.has_signed_conditions() {
                             self.inner.start_flight("refresh", request.clone().for_nobody());
                         }
                         State::Check(found)
                     }
                     _ if request.client.only_if_cached => return Err(FetchError::NotCached),
-                    _ if request.is_sealed() => State::Pass,
+                    _ if request.has_signed_conditions() => State::Pass,
                     Local::Unconfirmed(found) => State::Validate(Some(found)),
                     Local::Nothing if self.inner.is_unshared(request) => State::Validate(None),
                     Local::Nothing => State::Join,
                 },
                 State::Join => self.join(request).await?,
                 State::Check(found) if self.inner.selects(found.head(), request) => {
-                    match is_accepted(&found, request) {
-                        true if request.is_confirmed(found.head()) => {
-                            State::Answered(Answer::Object(found))
-                        }
-                        true if request.client.only_if_cached => return Err(FetchError::NotCached),
-                        true => State::Validate(Some(found)),
+                    let (client, conditions) = (&request.client, &request.conditions);
+                    match serve::is_accepted(found.head(), (client, conditions), clock::unix_ms()) {
+                        true => State::Answered(Answer::Object(found)),
                         false => State::Pass,
                     }
                 }
@@ -173,6 +188,7 @@ impl Fetcher {
         let waited = matches!(*outcome.borrow(), Outcome::Pending);
         let mut own = flight.map(|flight| {
             let mut job = Job::new(&self.inner, request.clone(), flight);
+            *job.answer() = request.take_answer();
             let response = job.begin_serving();
             job.spawn("flight");
             response
@@ -208,14 +224,6 @@ impl Fetcher {
             Outcome::Pass | Outcome::Personal => State::Validate(None),
         })
     }
-}
-
-/// Whether the client accepts what was found. If not, because it wants a younger response or, by
-/// `If-Match`, another version, it gets the origin's own (RFC 9111 section 4.3.2).
-fn is_accepted(found: &Found, request: &FetchRequest) -> bool {
-    let head = found.head();
-    serve::accepts(&head.freshness, &request.client, clock::unix_ms())
-        && preconditions(&request.conditions, head) != Preconditions::Failed
 }
 
 impl Job {

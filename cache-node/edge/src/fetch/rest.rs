@@ -10,7 +10,6 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::Method;
 use shoal_proto::ObjectHead;
 
 use super::Inner;
@@ -75,7 +74,7 @@ impl Rest {
             return Err(FetchError::OtherVersion { origin: self.request.site.origin() });
         }
         let headers = resume::headers(&self.whole, &self.range);
-        let response = self.inner.send(Method::GET, &self.request, headers).await?;
+        let response = self.inner.send_fill(&self.request, headers).await?;
         Ok((resume::continues(&self.whole, &self.range, response.head()), response))
     }
 

@@ -223,6 +223,7 @@ impl Stretch {
                 length: Some(length),
                 body,
                 trailers: Trailers::default(),
+                source: Default::default(),
             };
             // The response was judged as a whole.
             let (times, position, storable) = (self.times, self.position, Err(NotStorable::Status));

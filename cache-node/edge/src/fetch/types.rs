@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use shoal_proto::{ManifestId, ObjectHead, ObjectKey};
 use tokio::sync::watch;
 
+use super::authorization::Authorization;
 use super::body::StoredBody;
 use crate::metrics::Tier;
 use crate::origin::OriginError;
@@ -16,13 +17,10 @@ pub use crate::origin::{
     BodyError, BodyStream, Duplex, Interim, Interims, OriginRequest, OriginResponse, Piece,
     RequestBody, Switched, Trailers,
 };
-use crate::policy::digest::Digest;
 use crate::policy::directives::RequestDirectives;
-use crate::policy::freshness::is_confirmed_per_use;
 use crate::policy::parts::Part;
-use crate::policy::rights::Version;
-use crate::policy::signed::covers_conditions;
 use crate::policy::site::Site;
+use crate::policy::upstream::{Conditions, RequestPolicy};
 use crate::splice::PartQueue;
 use crate::store::Hit;
 
@@ -31,6 +29,8 @@ use crate::store::Hit;
 pub struct FetchRequest {
     /// The site that the host selected.
     pub site: Arc<Site>,
+    /// How the request is treated.
+    pub policy: Arc<RequestPolicy>,
     /// The key.
     pub key: ObjectKey,
     /// `GET` or `HEAD`.
@@ -58,24 +58,13 @@ pub struct FetchRequest {
     pub interims: Option<Interims>,
     /// Path and query with the client's signature or token, if the query has one: for the origin alone.
     pub signed: Option<String>,
-    /// What the origin has said about the request already.
-    pub standing: Standing,
-    /// The client's signature is valid for its own range alone: what is missing in the cluster is not
-    /// requested from the origin.
-    pub only_cluster: bool,
-}
-
-/// What an origin that is asked for each client's rights has said about a request. The default accepts
-/// every response that HTTP's rules accept.
-#[derive(Clone, Debug, Default)]
-pub struct Standing {
-    /// Unix time in milliseconds from which on responses of the origin are as good as an answer to this
-    /// request.
-    pub since_ms: u64,
-    /// The origin's version of the content for this client.
-    pub version: Option<Version>,
-    /// The origin was asked for this request, and not for an earlier one.
-    pub asked: bool,
+    /// The client's right, if the origin authorises each client.
+    pub(crate) authorization: Option<Arc<Authorization>>,
+    /// The target of the redirect that the key stands for, as a hash. Only content from there is stored
+    /// under the key.
+    pub(crate) place: Option<[u8; 32]>,
+    /// What is missing in the cluster is not requested from the origin.
+    pub(crate) only_cluster: bool,
 }
 
 /// How much of an object a request fetches.
@@ -97,9 +86,15 @@ pub enum Extent {
 
 impl FetchRequest {
     /// A `GET` that no client has sent: it has no headers.
-    pub fn new(site: Arc<Site>, key: ObjectKey, target: String, client_authority: String) -> Self {
+    pub fn new(
+        (site, policy): (Arc<Site>, Arc<RequestPolicy>),
+        key: ObjectKey,
+        target: String,
+        client_authority: String,
+    ) -> Self {
         Self {
             site,
+            policy,
             key,
             method: Method::GET,
             target,
@@ -113,43 +108,37 @@ impl FetchRequest {
             avoid: None,
             interims: None,
             signed: None,
-            standing: Standing::default(),
+            authorization: None,
+            place: None,
             only_cluster: false,
         }
     }
 
     /// The same request without what only its client needs.
     pub(super) fn for_nobody(self) -> Self {
-        let standing = Standing::default();
-        Self { conditions: HeaderMap::new(), interims: None, standing, ..self }
+        Self { conditions: HeaderMap::new(), interims: None, ..self }
     }
 
-    /// Whether the origin has confirmed the response to this request, as far as that is necessary.
-    pub(super) fn is_confirmed(&self, head: &ObjectHead) -> bool {
-        let Standing { since_ms, version, asked } = self.standing;
-        match version.and_then(|version| version.is_of(head)) {
-            _ if self.digest().is_some() => true,
-            // It may have been made for another client.
-            Some(false) => false,
-            Some(true) if asked => true,
-            _ => {
-                head.freshness.response_time_ms >= since_ms
-                    || !is_confirmed_per_use(&head.freshness)
-            }
-        }
+    /// The target of requests with the client's own credentials.
+    pub(super) fn own_target(&self) -> &str {
+        self.signed.as_deref().unwrap_or(&self.target)
     }
 
-    /// The digest that the content must have.
-    pub(super) fn digest(&self) -> Option<Digest> {
-        self.site.digest(&self.target)
-    }
-
-    /// Whether only the request as its client sent it is valid, since its signature covers the range
-    /// or the conditions.
-    pub(super) fn is_sealed(&self) -> bool {
+    /// Whether fills use the site's credentials instead of the client's.
+    pub(super) fn fills_as_site(&self) -> bool {
         let credentials = &self.site.credentials;
-        let replaced = credentials.replace_clients() && credentials.covers(&self.target);
-        !replaced && covers_conditions(&self.headers, &self.conditions)
+        credentials.replace_clients() && credentials.may_read(&self.target, self.policy.resource)
+    }
+
+    /// Whether a fill would break the client's signature, which covers the range or the conditions.
+    pub(super) fn has_signed_conditions(&self) -> bool {
+        let is_covered = match self.policy.conditions {
+            Conditions::Free => false,
+            // Requests for parts have none of the client's conditions.
+            Conditions::Signed => !self.conditions.is_empty(),
+            Conditions::Fixed => true,
+        };
+        is_covered && !self.fills_as_site()
     }
 
     /// The part, if the request is for one.

@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, StatusCode};
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
@@ -101,7 +101,7 @@ impl Job {
         if self.tierless {
             self.flight.land();
         }
-        self.inner.fetch_answer(Method::GET, &self.request, extra).await
+        self.inner.fetch_answer(&self.request, extra).await
     }
 
     /// Whether an object is current, by the answer at hand or by a new one.
@@ -275,6 +275,11 @@ impl Job {
     /// Ends the flight because the origin gave no answer; with the stale object where that may be
     /// served.
     pub(super) fn end_unanswered(&mut self, error: FetchError) -> Step {
+        if matches!(error, FetchError::OtherVersion { .. }) {
+            // The origin is up, and may have the right bytes for the clients of other nodes.
+            self.entry.ended(Reason::Gone, error.to_string());
+            return self.fail(error);
+        }
         if self.serve_stale(OriginTrouble::Unreachable, &error.to_string()) {
             return Step::Landed;
         }

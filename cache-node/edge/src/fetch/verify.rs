@@ -1,7 +1,8 @@
 //! Compares what an origin sends with the SHA-256 digests that its URL and its headers name.
 //!
 //! Invariants: the last bytes of a body are handed on only once all of it has proved right, so that a
-//! wrong body is never stored, published or complete at a client.
+//! wrong body is never stored, published or complete at a client. Parts cannot be verified, so content
+//! with a digest is never stored in parts.
 
 use std::sync::Arc;
 
@@ -13,11 +14,13 @@ use shoal_proto::ObjectHead;
 
 use super::body;
 use super::job::Job;
-use super::types::{BodyError, BodyStream, FetchRequest};
-use crate::policy::digest;
+use super::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
+use crate::origin::OriginError;
+use crate::policy::digest::{self, Sha256};
+use crate::policy::hop::HeaderLookup;
+use crate::policy::site::Site;
+use crate::policy::upstream::RequestPolicy;
 use crate::transfer::Live;
-
-type Sha256 = [u8; 32];
 
 struct Verified {
     body: BodyStream,
@@ -31,29 +34,61 @@ struct Verified {
     held: Option<Bytes>,
 }
 
+/// The digests that the whole body of such a response must have.
+fn expected(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Vec<Sha256> {
+    if status != 200 || !policy.verifies_headers {
+        return Vec::new();
+    }
+    let named = policy.digest.filter(|_| !digest::is_encoded(head));
+    named.into_iter().chain(digest::stated(head)).collect()
+}
+
+/// A whole body, which breaks off before its end if it does not have these digests.
+fn verified(site: &Site, digests: Vec<Sha256>, body: BodyStream, left: Option<u64>) -> BodyStream {
+    if digests.is_empty() {
+        return body;
+    }
+    let (site, hash) = (site.name().to_owned(), Some(Context::new(&SHA256)));
+    let verified = Verified { body, digests, site, hash, left, held: None };
+    Box::pin(stream::try_unfold(verified, |mut verified| async move {
+        Ok(verified.next().await?.map(|piece| (piece, verified)))
+    }))
+}
+
+/// Verifies the response to a `GET` that passes through.
+pub(super) fn passed(
+    (site, policy): (&Site, &RequestPolicy),
+    response: OriginResponse,
+) -> OriginResponse {
+    let digests = expected(policy, response.status.as_u16(), &response.headers);
+    OriginResponse { body: verified(site, digests, response.body, response.length), ..response }
+}
+
 impl FetchRequest {
     /// The digests that a whole body with this head must have.
     fn digests(&self, head: &ObjectHead) -> Vec<Sha256> {
-        if self.part().is_some() || !self.site.digests {
-            return Vec::new();
-        }
-        let named = self.digest().map(|digest| digest.sha256);
-        let stated = if head.status == 200 { digest::stated(head) } else { Vec::new() };
-        named.into_iter().chain(stated).collect()
+        if self.part().is_some() { Vec::new() } else { expected(&self.policy, head.status, head) }
+    }
+
+    /// Whether content with these headers must be verified, and so be stored whole.
+    pub(super) fn has_digest(&self, head: &impl HeaderLookup) -> bool {
+        !expected(&self.policy, 200, head).is_empty()
     }
 
     /// A whole body with this head; it breaks off before its end if it does not have the digests that
     /// the URL and the head name.
     pub(super) fn verified(&self, body: BodyStream, head: &ObjectHead) -> BodyStream {
-        let digests = self.digests(head);
-        if digests.is_empty() {
-            return body;
+        verified(&self.site, self.digests(head), body, head.length)
+    }
+
+    /// Verifies an empty body at once: its head alone would be a complete response.
+    pub(super) fn verify_if_empty(&self, response: &OriginResponse) -> Result<(), OriginError> {
+        if response.length != Some(0) {
+            return Ok(());
         }
-        let (site, hash) = (self.site.name().to_owned(), Some(Context::new(&SHA256)));
-        let verified = Verified { body, digests, site, hash, left: head.length, held: None };
-        Box::pin(stream::try_unfold(verified, |mut verified| async move {
-            Ok(verified.next().await?.map(|piece| (piece, verified)))
-        }))
+        let digests = expected(&self.policy, response.status.as_u16(), &response.headers);
+        check(&digests, self.site.name(), Context::new(&SHA256))
+            .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
     }
 }
 
@@ -125,6 +160,7 @@ mod tests {
 
     use super::*;
     use crate::policy::site::Sites;
+    use crate::policy::upstream::classify;
 
     /// The SHA-256 of `hello`.
     const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -135,7 +171,13 @@ mod tests {
         let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
         let key = ObjectKey::new([1; 32]);
         let request = |target: &str| {
-            FetchRequest::new(Arc::clone(&site), key, target.to_owned(), "a.test".to_owned())
+            let policy = classify(&site, target, &http::HeaderMap::new()).into();
+            FetchRequest::new(
+                (Arc::clone(&site), policy),
+                key,
+                target.to_owned(),
+                "a.test".to_owned(),
+            )
         };
         let head = |length, digest: &str| ObjectHead {
             key,

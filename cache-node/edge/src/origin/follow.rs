@@ -5,18 +5,20 @@
 //! between two requests; what another host says when it refuses stays here, since it may quote the signed
 //! request. Requests to other hosts have the site's time-outs, places and metrics.
 
+use std::sync::Arc;
+
 use futures::stream;
 use http::header::{CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
-use super::hub::HubRequest;
 use super::{Answered, OriginClient, OriginError, OriginRequest, OriginResponse, Result, Trailers};
-use crate::policy::follow::{self, Leads, Place};
+use crate::policy::follow::{self, ContentSource, Leads, Place};
 use crate::policy::site::Site;
+use crate::policy::upstream::redirected_resource;
 
 impl OriginRequest {
     /// The same request without a body, to be sent to one of several places.
-    fn copy(&self) -> Self {
+    pub(super) fn copy(&self) -> Self {
         Self {
             method: self.method.clone(),
             target: self.target.clone(),
@@ -25,32 +27,15 @@ impl OriginRequest {
             body: None,
             interims: self.interims.clone(),
             confirmed: self.confirmed,
+            policy: Arc::clone(&self.policy),
         }
     }
 }
 
 impl OriginClient {
-    /// Sends a request like [`OriginClient::send`], and adapts the responses of model hubs. With `follows`,
-    /// redirects of reads to hosts that the site lists are followed.
-    ///
-    /// # Errors
-    /// When there is no response that can be trusted, or redirects lead in a circle or too far.
-    pub async fn fetch(&self, site: &Site, mut request: OriginRequest, follows: bool) -> Answered {
-        let hub = HubRequest::new(site, &request.target, &mut request.headers);
-        let reads = request.method == Method::GET || request.method == Method::HEAD;
-        let response = match follows && reads && request.body.is_none() && follow::is_on(site) {
-            true => self.send_following(site, request).await?,
-            false => self.send(site, request).await?,
-        };
-        Ok(match hub {
-            Some(hub) => hub.adapt(site, response),
-            None => response,
-        })
-    }
-
     /// Follows redirects, and once more from the start if the host that they lead to refuses the request,
     /// as it does when a signature has expired.
-    async fn send_following(&self, site: &Site, request: OriginRequest) -> Answered {
+    pub(super) async fn send_following(&self, site: &Site, request: OriginRequest) -> Answered {
         let mut answered = self.follow(site, request.copy()).await?;
         if let Err(error) = &answered {
             tracing::debug!(site = site.name(), %error, "resolving a redirect again");
@@ -61,12 +46,12 @@ impl OriginClient {
 
     /// Follows redirects to their end. The inner error says that the last host does not accept what a
     /// redirect promised: then the next attempt may succeed.
-    async fn follow(&self, site: &Site, request: OriginRequest) -> Result<Answered> {
+    async fn follow(&self, site: &Site, mut request: OriginRequest) -> Result<Answered> {
         let misled = |reason| OriginError::Malformed { origin: site.origin(), reason };
         let mut place = Place { elsewhere: None, target: request.target.clone() };
         let mut headers = request.headers.clone();
         let mut redirects: Vec<(StatusCode, HeaderMap)> = Vec::new();
-        let mut seen = Vec::new();
+        let (mut seen, mut linked) = (Vec::new(), None);
         let mut response = loop {
             let (target, headers_here) = (place.target.clone(), headers.clone());
             let sent = OriginRequest { target, headers: headers_here, ..request.copy() };
@@ -93,6 +78,11 @@ impl OriginClient {
                 return Err(misled(reason.to_owned()));
             }
             let leaves = next.elsewhere != place.elsewhere;
+            if place.elsewhere.is_none() {
+                linked = linked.or_else(|| follow::linked_tag(&response.headers));
+                let resource = redirected_resource(site, request.policy.resource, &next.target);
+                Arc::make_mut(&mut request.policy).resource = resource;
+            }
             seen.push(std::mem::replace(&mut place, next));
             let OriginResponse { status, headers: redirect, .. } = response;
             let answer = follow::answer_of_redirect(&request.method, &headers, &redirect);
@@ -107,6 +97,9 @@ impl OriginClient {
         {
             let reason = format!("its redirect to {origin} is answered with {}", response.status);
             return Ok(Err(misled(reason)));
+        }
+        if !redirects.is_empty() {
+            response.source = ContentSource::new(site, &place, linked.as_ref(), &response.headers);
         }
         for (status, redirect) in redirects.iter().rev() {
             response.headers = follow::joined((*status, redirect), &response.headers, &site.rules);
@@ -156,5 +149,5 @@ fn is_error(status: StatusCode) -> bool {
 
 fn without_body(status: StatusCode, headers: HeaderMap, length: Option<u64>) -> OriginResponse {
     let (body, trailers) = (Box::pin(stream::empty()), Trailers::default());
-    OriginResponse { status, headers, length, body, trailers }
+    OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
 }

@@ -22,7 +22,7 @@
 //! | `login` | a site's own credentials |
 //! | `response`, `framing` | what a response head must be to be trusted |
 //! | `follow` | requests whose redirects are followed here |
-//! | `hub` | responses of model hubs |
+//! | `adapt` | applies a request's policy |
 //! | `failure` | why there was no response |
 //! | `body` | bodies, and the trailers after them |
 //! | `upgrade` | connections that switch to another protocol |
@@ -31,6 +31,7 @@
 //! | `slots` | how many requests a site's origin gets at a time |
 //! | `step` | spans of requests |
 
+mod adapt;
 mod body;
 mod connect;
 mod failure;
@@ -40,7 +41,6 @@ mod head;
 mod health;
 mod http1;
 mod http2;
-mod hub;
 mod interim;
 mod login;
 mod response;
@@ -67,8 +67,10 @@ pub use upgrade::{Duplex, Switched};
 
 use crate::clock;
 use crate::metrics::OriginMetrics;
+use crate::policy::follow::ContentSource;
 use crate::policy::links;
 use crate::policy::site::{OriginUrl, Site};
+use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
 use body::{Held, SendBody};
 use connect::Connector;
@@ -102,6 +104,8 @@ pub struct OriginRequest {
     /// The origin has confirmed that the client may read the target, so that the site's own
     /// credentials may replace the client's.
     pub confirmed: bool,
+    /// How the request is treated.
+    pub policy: Arc<RequestPolicy>,
 }
 
 /// A response streamed straight from the origin: end-to-end headers only, without
@@ -117,6 +121,8 @@ pub struct OriginResponse {
     pub body: BodyStream,
     /// The trailers that may follow the body.
     pub trailers: Trailers,
+    /// Where it came from, if redirects were followed.
+    pub source: ContentSource,
 }
 
 impl std::fmt::Debug for OriginResponse {

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt, Limited};
 use super::OriginResponse;
 use super::body::{Held, IncomingBody, OriginBody, Received, Trailers};
 use crate::clock;
+use crate::policy::follow::ContentSource;
 use crate::policy::site::Site;
 use crate::policy::{date, hop};
 
@@ -107,7 +108,7 @@ impl Checked {
         let incoming = IncomingBody::new(self.incoming, "origin", silence_max, trailers.clone());
         held.slot.note_reader(false);
         let body = Box::pin(OriginBody { incoming, left: self.expected, held });
-        OriginResponse { status, headers, length, body, trailers }
+        OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
     }
 }
 

@@ -212,7 +212,7 @@ impl Secure {
             headers: HeaderMap::new(),
             body: None,
             interims: None,
-            confirmed: false,
+            ..OriginRequest::default()
         };
         client.send(&site(&self.url, more), request).await
     }

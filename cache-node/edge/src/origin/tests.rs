@@ -79,7 +79,7 @@ impl Rig {
             headers: HeaderMap::new(),
             body,
             interims: None,
-            confirmed: false,
+            ..OriginRequest::default()
         };
         self.client.send(site, request).await
     }
@@ -190,7 +190,7 @@ async fn the_origin_sees_what_was_asked_and_no_more() {
             headers: headers.clone(),
             body: None,
             interims: None,
-            confirmed: false,
+            ..OriginRequest::default()
         };
         collect(rig.client.send(&rig.site(more), request).await).await.unwrap();
     }

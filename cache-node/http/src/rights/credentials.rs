@@ -1,18 +1,25 @@
 //! PURE. The credentials in a request: signature parameters and tokens in the query, and headers.
 //!
-//! Invariants: parameters are recognised in every spelling. A header is a credential unless it is
-//! known not to be one, so that no client with an unknown kind of key is taken for an anonymous one.
+//! Invariants: parameters are recognised in every spelling. Every header and parameter is part of a
+//! client's identity unless it is known to be harmless, so that no client with an unknown kind of key
+//! counts as anonymous. An unknown parameter also stays in the cache key.
 
 use std::borrow::Cow;
 
+use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
-use crate::hop::retain;
+use super::RightsConfig;
+use crate::choices::{Wrong, header_name, read_list};
+use crate::hop::{self, retain};
 use crate::target;
+
+/// Most names in each of a site's lists.
+const NAMES_MAX: usize = 64;
 
 /// Query parameters that are credentials or parts of a signature, in lower case. A dash at the end
 /// stands for all names that begin so.
-const PARAMETERS: [&str; 18] = [
+const PARAMETERS: [&str; 19] = [
     "__token__",
     "access_token",
     "api_key",
@@ -23,6 +30,7 @@ const PARAMETERS: [&str; 18] = [
     "hdnea",
     "hdnts",
     "job_token",
+    "jwt",
     "key-pair-id",
     "ossaccesskeyid",
     "private_token",
@@ -42,9 +50,14 @@ const BESIDE_SIGNATURE: [&str; 20] = [
 
 /// Request headers that say nothing about who the client is. A dash at the end stands for all names
 /// that begin so.
-const HARMLESS: [&str; 34] = [
+const HARMLESS: [&str; 44] = [
     "accept",
-    "accept-",
+    "accept-charset",
+    "accept-encoding",
+    "accept-language",
+    "amz-sdk-invocation-id",
+    "amz-sdk-request",
+    "b3",
     "cache-control",
     "cdn-loop",
     "connection",
@@ -54,29 +67,35 @@ const HARMLESS: [&str; 34] = [
     "dnt",
     "docker-distribution-api-version",
     "expect",
-    "forwarded",
+    "grpc-trace-bin",
     "host",
-    "if-",
     "keep-alive",
-    "origin",
     "pragma",
     "priority",
-    "range",
-    "referer",
-    "sec-",
+    "request-id",
+    "sec-ch-ua",
+    "sec-ch-ua-",
+    "sec-fetch-",
+    "sec-gpc",
+    "sentry-trace",
     "te",
     "traceparent",
     "tracestate",
     "trailer",
     "transfer-encoding",
+    "uber-trace-id",
     "upgrade",
     "upgrade-insecure-requests",
     "user-agent",
     "via",
-    "x-forwarded-",
-    "x-real-ip",
+    "x-amzn-trace-id",
+    "x-b3-",
+    "x-cloud-trace-context",
+    "x-correlation-id",
+    // These two reach an origin only as Shoal writes them, and are then part of the cache key.
+    "x-forwarded-host",
+    "x-forwarded-proto",
     "x-request-id",
-    "x-requested-with",
 ];
 
 fn is_listed(list: &[&str], name: &str) -> bool {
@@ -86,92 +105,196 @@ fn is_listed(list: &[&str], name: &str) -> bool {
     })
 }
 
-/// Whether a header may be a credential.
-pub(super) fn is_credential(name: &HeaderName) -> bool {
-    !is_listed(&HARMLESS, name.as_str())
+/// A site's additions to the known credentials and harmless names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct IdentityRules {
+    credential_headers: Vec<HeaderName>,
+    harmless_headers: Vec<HeaderName>,
+    /// Normalised, and in lower case.
+    credential_parameters: Vec<String>,
+    harmless_parameters: Vec<String>,
 }
 
-/// Removes all headers that may be credentials.
-pub(crate) fn remove(headers: &mut HeaderMap) {
-    retain(headers, |name| !is_credential(name));
+/// What a query parameter stands for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parameter {
+    Credential,
+    Harmless,
+    /// It may select content, a client, or both.
+    Unknown,
+}
+
+impl IdentityRules {
+    /// Validates the site's lists.
+    pub(crate) fn read(config: &RightsConfig) -> Result<Self, Wrong> {
+        const HEADERS: &str = "write at most 64 names of headers in each list";
+        const PARAMETERS: &str = "write at most 64 whole names of parameters in each list, without '&', '=', ',' and '*'";
+        let headers = |list| read_list(list, (NAMES_MAX, "names"), HEADERS, header_name);
+        let parameter = |name: &str| {
+            let is_plain = !name.is_empty() && !name.contains(['&', '=', '#', ' ', ',', '*']);
+            is_plain.then(|| name_of(name))
+        };
+        let parameters = |list| read_list(list, (NAMES_MAX, "names"), PARAMETERS, parameter);
+        let rules = Self {
+            credential_headers: headers(&config.credential_headers)?,
+            harmless_headers: headers(&config.harmless_headers)?,
+            credential_parameters: parameters(&config.credential_parameters)?,
+            harmless_parameters: parameters(&config.harmless_parameters)?,
+        };
+        let header = rules.harmless_headers.iter().find(|name| {
+            [AUTHORIZATION, COOKIE].contains(name) || rules.credential_headers.contains(name)
+        });
+        let parameter = rules.harmless_parameters.iter().find(|name| {
+            is_listed(&self::PARAMETERS, name) || rules.credential_parameters.contains(name)
+        });
+        match header.map(HeaderName::as_str).or(parameter.map(String::as_str)) {
+            Some(name) => {
+                Err((name.to_owned(), "this is a credential: do not list it as harmless"))
+            }
+            None => Ok(rules),
+        }
+    }
+
+    /// Whether a header may say who the client is.
+    fn is_identity(&self, name: &HeaderName) -> bool {
+        let is_harmless = is_listed(&HARMLESS, name.as_str())
+            || hop::conditional().any(|condition| name == condition)
+            || self.harmless_headers.contains(name);
+        !is_harmless || self.credential_headers.contains(name)
+    }
+
+    /// Removes all headers that may say who the client is.
+    pub(crate) fn remove_headers(&self, headers: &mut HeaderMap) {
+        retain(headers, |name| !self.is_identity(name));
+    }
+
+    /// The query's parameters, and what each stands for.
+    fn parameters<'a>(&self, query: &'a str) -> impl Iterator<Item = (&'a str, Parameter)> {
+        let signed = query.split('&').any(|pair| is_listed(&["sig", "signature"], &name_of(pair)));
+        query.split('&').map(move |pair| {
+            let name = name_of(pair);
+            let is_credential = is_listed(&PARAMETERS, &name)
+                || (signed && is_listed(&BESIDE_SIGNATURE, &name))
+                || self.credential_parameters.contains(&name);
+            match (is_credential, self.harmless_parameters.contains(&name)) {
+                (true, _) => (pair, Parameter::Credential),
+                (false, true) => (pair, Parameter::Harmless),
+                (false, false) => (pair, Parameter::Unknown),
+            }
+        })
+    }
+
+    fn keep<'a>(&self, target: &'a str, is_kept: impl Fn(Parameter) -> bool) -> Cow<'a, str> {
+        let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
+        let kept = self.parameters(query).filter(|(_, kind)| is_kept(*kind));
+        let kept: Vec<&str> = kept.map(|(pair, _)| pair).collect();
+        match kept.len() == query.split('&').count() {
+            true => Cow::Borrowed(target),
+            false => target::with_parameters(path, &kept),
+        }
+    }
+
+    /// The target without credentials and harmless parameters: what selects the content.
+    pub fn resource<'a>(&self, target: &'a str) -> Cow<'a, str> {
+        self.keep(target, |kind| kind == Parameter::Unknown)
+    }
+
+    /// The target without harmless parameters: what selects the content or the client.
+    pub(super) fn claimed<'a>(&self, target: &'a str) -> Cow<'a, str> {
+        self.keep(target, |kind| kind != Parameter::Harmless)
+    }
+
+    /// Whether the query has a signature or a token.
+    pub fn is_signed(&self, target: &str) -> bool {
+        let query = target.split_once('?').map_or("", |(_, query)| query);
+        self.parameters(query).any(|(_, kind)| kind == Parameter::Credential)
+    }
+
+    /// Whether no header and no known parameter says who the client is.
+    pub fn is_anonymous(&self, target: &str, headers: &HeaderMap) -> bool {
+        !self.is_signed(target) && !headers.keys().any(|name| self.is_identity(name))
+    }
+
+    /// The headers that may say who the client is, sorted by name.
+    pub(super) fn headers<'a>(&self, headers: &'a HeaderMap) -> Vec<(&'a str, &'a [u8])> {
+        let identity = headers.iter().filter(|(name, _)| self.is_identity(name));
+        let mut lines: Vec<_> =
+            identity.map(|(name, value)| (name.as_str(), value.as_bytes())).collect();
+        lines.sort_by_key(|(name, _)| *name);
+        lines
+    }
 }
 
 fn name_of(pair: &str) -> String {
     target::normal(pair.split('=').next().unwrap_or(pair)).to_ascii_lowercase()
 }
 
-/// The query's parameters, and for each whether it is a credential.
-fn parameters(query: &str) -> impl Iterator<Item = (&str, bool)> {
-    let signed = query.split('&').any(|pair| is_listed(&["sig", "signature"], &name_of(pair)));
-    query.split('&').map(move |pair| {
-        let name = name_of(pair);
-        let beside = signed && is_listed(&BESIDE_SIGNATURE, &name);
-        (pair, beside || is_listed(&PARAMETERS, &name))
-    })
-}
-
-/// The target without the credentials in its query.
+/// The target without the known credentials in its query.
 pub fn without(target: &str) -> Cow<'_, str> {
-    let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
-    let is_open = |(pair, secret): (_, bool)| (!secret).then_some(pair);
-    let kept: Vec<&str> = parameters(query).filter_map(is_open).collect();
-    match kept.len() == query.split('&').count() {
-        true => Cow::Borrowed(target),
-        false => target::with_parameters(path, &kept),
-    }
-}
-
-/// The target as it may be logged: with `*` instead of credentials.
-pub fn hidden(target: &str) -> Cow<'_, str> {
-    let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
-    if !parameters(query).any(|(_, secret)| secret) {
-        return Cow::Borrowed(target);
-    }
-    let shown = parameters(query).map(|(pair, secret)| match pair.split_once('=') {
-        Some((name, _)) if secret => Cow::Owned(format!("{name}=*")),
-        _ => Cow::Borrowed(pair),
-    });
-    Cow::Owned(format!("{path}?{}", shown.collect::<Vec<_>>().join("&")))
-}
-
-/// Whether headers and query contain credentials; each is given to `found`.
-pub(super) fn for_each(headers: &HeaderMap, target: &str, mut found: impl FnMut(&str, &[u8])) {
-    let mut names: Vec<_> = headers.keys().filter(|name| is_credential(name)).collect();
-    names.sort_unstable_by_key(|name| name.as_str());
-    for name in names {
-        for value in headers.get_all(name) {
-            found(name.as_str(), value.as_bytes());
-        }
-    }
-    let query = target.split_once('?').map_or("", |(_, query)| query);
-    for (pair, _) in parameters(query).filter(|(_, secret)| *secret) {
-        found("?", pair.as_bytes());
-    }
+    IdentityRules::default().keep(target, |kind| kind != Parameter::Credential)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::headers_tests::headers;
+
+    fn read(text: &str) -> Result<IdentityRules, Wrong> {
+        IdentityRules::read(&toml::from_str(text).unwrap())
+    }
 
     #[test]
     fn signatures_and_tokens_are_taken_out_of_queries() {
-        for (target, bare, shown) in [
-            ("/a", "/a", "/a"),
-            ("/a?b=1&expires=2&sp=3", "/a?b=1&expires=2&sp=3", "/a?b=1&expires=2&sp=3"),
-            (
-                "/a?X-Amz-Date=1&versionId=7&X-Amz-Signature=ab",
-                "/a?versionId=7",
-                "/a?X-Amz-Date=*&versionId=7&X-Amz-Signature=*",
-            ),
-            ("/a?%58-Amz-Signature=ab", "/a", "/a?%58-Amz-Signature=*"),
-            ("/a?Expires=1&Signature=2&Key-Pair-Id=3&x=4", "/a?x=4", ""),
-            ("/a?sv=1&se=2&sr=b&sp=r&sig=x%3D", "/a", "/a?sv=*&se=*&sr=*&sp=*&sig=*"),
-            ("/a?token=x", "/a", "/a?token=*"),
-            ("/a?", "/a", "/a?"),
+        for (target, bare) in [
+            ("/a", "/a"),
+            ("/a?b=1&expires=2&sp=3", "/a?b=1&expires=2&sp=3"),
+            ("/a?X-Amz-Date=1&versionId=7&X-Amz-Signature=ab", "/a?versionId=7"),
+            ("/a?%58-Amz-Signature=ab", "/a"),
+            ("/a?Expires=1&Signature=2&Key-Pair-Id=3&x=4", "/a?x=4"),
+            ("/a?sv=1&se=2&sr=b&sp=r&sig=x%3D", "/a"),
+            ("/a?token=x", "/a"),
+            ("/a?", "/a?"),
         ] {
-            let bare = if target == "/a?" { "/a?" } else { bare };
             assert_eq!(without(target), bare, "{target}");
-            assert!(shown.is_empty() || hidden(target) == shown, "{target}");
+        }
+    }
+
+    #[test]
+    fn only_known_harmless_headers_leave_a_client_anonymous() {
+        let own = read("credential_headers = [\"User-Agent\"]\nharmless_headers = [\"X-Build\"]");
+        let (usual, own) = (IdentityRules::default(), own.unwrap());
+        for (lines, usually, here) in [
+            ("accept: */* | range: bytes=0- | x-amzn-trace-id: 1", true, true),
+            ("x-forwarded-user: ann", false, false),
+            ("x-forwarded-for: 10.0.0.1", false, false),
+            ("referer: http://shop.test/", false, false),
+            ("sec-websocket-protocol: token", false, false),
+            ("user-agent: key", true, false),
+            ("x-build: 7", false, true),
+        ] {
+            let found = [&usual, &own].map(|rules| rules.is_anonymous("/a", &headers(lines)));
+            assert_eq!(found, [usually, here], "{lines}");
+        }
+    }
+
+    #[test]
+    fn a_site_adds_parameters_to_both_lists() {
+        let rules =
+            read("credential_parameters = [\"HMAC\"]\nharmless_parameters = [\"t\"]").unwrap();
+        let target = "/a?hmac=1&t=2&v=3";
+        assert_eq!(
+            (&*rules.resource(target), &*rules.claimed(target)),
+            ("/a?v=3", "/a?hmac=1&v=3")
+        );
+        assert!(rules.is_signed(target) && !rules.is_signed("/a?t=2&v=3"));
+        for (text, wrong) in [
+            ("harmless_headers = [\"Cookie\"]", "cookie"),
+            ("harmless_parameters = [\"X-Amz-Signature\"]", "x-amz-signature"),
+            ("harmless_parameters = [\"a\"]\ncredential_parameters = [\"A\"]", "a"),
+            ("credential_parameters = [\"a,b\"]", "a,b"),
+            ("credential_headers = [\"a b\"]", "a b"),
+        ] {
+            assert_eq!(read(text).unwrap_err().0, wrong);
         }
     }
 }

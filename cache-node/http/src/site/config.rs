@@ -118,7 +118,7 @@ pub struct SiteConfig {
     /// How long the origin's decisions hold, with `access = "origin"`.
     #[serde(default)]
     pub rights: RightsConfig,
-    /// Whether content with a SHA-256 digest in its URL or headers is stored once, by that digest.
+    /// Whether content is verified against the SHA-256 digest in its URL or headers.
     #[serde(default)]
     pub digests: bool,
     /// Hosts to which redirects are followed inside the cache, exact or as `*.example.com`.

@@ -70,7 +70,7 @@ fn quoting(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
     let quote =
         format!("{} {}", header(asked, "authorization"), header(asked, "x-amz-security-token"));
     let lines = format!("x-was: {quote}\r\nset-cookie: sid=of-the-site\r\nx-error-code: Gated\r\n");
-    match asked.target.as_str() {
+    match asked.target.trim_start_matches("/bucket") {
         "/s3" => {
             let body = format!("<Error><Code>NoSuchKey</Code><Request>{head}</Request></Error>");
             answer(out, "404 Not Found", &lines, body.as_bytes())
@@ -126,6 +126,7 @@ fn the_secret_returns_to_no_client() {
             ("/debug", &[]),
             ("/content", &["1.1 200", "\r\ncontent\r\n"]),
         ] {
+            let target = &format!("/bucket{target}");
             let text = raw_response(&bench, site, target);
             assert!(!origin.asked_for(target).is_empty(), "{target}");
             assert!(parts.iter().all(|part| text.contains(part)), "{site}{target}: {text}");

@@ -66,10 +66,6 @@ impl ReadPath for Arc<Direct> {
         Some(Hit::of(manifest, bytes))
     }
 
-    async fn stored(&self, key: &ObjectKey) -> Option<Arc<ObjectHead>> {
-        Some(self.stored.lock().unwrap().get(key)?.0.clone())
-    }
-
     async fn get(&self, request: FetchRequest) -> Result<Fetched, FetchError> {
         if let Some(found) = self.found(&request.key) {
             return Ok(found);
@@ -85,7 +81,7 @@ impl ReadPath for Arc<Direct> {
             headers: request.headers,
             body: None,
             interims: request.interims,
-            confirmed: false,
+            ..OriginRequest::default()
         };
         let response = self.origin.send(&request.site, asked).await?;
         let times = Times { request_ms, response_ms: clock::unix_ms() };

@@ -77,7 +77,7 @@ impl Rig {
             headers: http::HeaderMap::new(),
             body,
             interims: None,
-            confirmed: false,
+            ..OriginRequest::default()
         };
         self.client.send(&site(&self.url, &format!("http2 = true\n{more}")), request).await
     }

@@ -72,6 +72,20 @@ impl Logins {
     }
 }
 
+impl OriginRequest {
+    /// What decides whether the request gets the site's credentials.
+    pub(super) fn login_facts(&self) -> LoginFacts<'_> {
+        LoginFacts {
+            method: &self.method,
+            target: &self.target,
+            headers: &self.headers,
+            resource: self.policy.resource,
+            has_body: self.body.is_some(),
+            confirmed: self.confirmed,
+        }
+    }
+}
+
 impl OriginClient {
     /// Reads the secrets of sites from `folder`; without one, sites can have none.
     #[must_use]
@@ -86,14 +100,7 @@ impl OriginClient {
         site: &Site,
         request: &mut OriginRequest,
     ) -> Result<Option<Login>> {
-        let facts = LoginFacts {
-            method: &request.method,
-            target: &request.target,
-            headers: &request.headers,
-            has_body: request.body.is_some(),
-            confirmed: request.confirmed,
-        };
-        if !site.credentials.are_for(facts) {
+        if !site.credentials.are_for(request.login_facts()) {
             return Ok(None);
         }
         let login = self.logins.secrets.login(site).await.map_err(|reason| {

@@ -5,7 +5,9 @@
 //! branch or tag may change at any time. The hub also offers large files by Xet, a protocol of its own
 //! that passes caches by: clients use plain HTTP when no response mentions it.
 //!
-//! Invariant: nothing here makes a response public that the hub gave to a client with credentials.
+//! Invariants: a right is for one file, since the README of a gated model is public. Unless the hub
+//! authorises each client, only responses to anonymous clients get a lifetime here, and only if the hub
+//! states nothing about caching.
 
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, EXPIRES, LINK,
@@ -13,11 +15,15 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::site::Site;
-use super::{hop, target};
+use super::{AdaptedRequest, Adapter, Resource, Upstream, plain_segments, split_query};
+use crate::digest::Digest;
+use crate::directives::ResponseDirectives;
+use crate::redirect::members;
+use crate::site::Site;
+use crate::{hop, target};
 
 /// The members of JSON documents that mention Xet.
-pub const XET_MEMBERS: &[&str] = &["xetHash", "xetEnabled"];
+const XET_MEMBERS: &[&str] = &["xetHash", "xetEnabled"];
 
 /// Longest file that clients accept by plain HTTP, in bytes. Longer ones need Xet.
 const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
@@ -34,44 +40,117 @@ const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 const XET_HEADERS: [HeaderName; 2] =
     [HeaderName::from_static("x-xet-hash"), HeaderName::from_static("x-xet-refresh-route")];
 
-/// Prepares the headers of a request for `target`.
-pub fn prepare(target: &str, headers: &mut HeaderMap) {
-    // Clients depend on lengths, which compression would change.
-    headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    if lifetime_s(&target::normal_path(target)).is_some() {
-        // By `Accept`, clients get facts about Xet in place of the file.
-        headers.remove(ACCEPT);
+/// A model hub.
+#[derive(Debug)]
+pub(super) struct ModelHub;
+
+impl Upstream for ModelHub {
+    fn serves(&self, site: &Site) -> bool {
+        site.model_hub
+    }
+
+    fn resource(&self, _: &Site, target: &str) -> Resource {
+        let path = split_query(target).0;
+        let Some(segments) = plain_segments(path) else { return Resource::Other };
+        match segments[..] {
+            ["api", "resolve-cache", ..] => Resource::Content,
+            ["api", "models" | "datasets" | "spaces", ref rest @ ..] => match rest {
+                [] => Resource::Listing,
+                // What a client needs to download one repository, whose name may lack an owner.
+                [_] | [_, _] | [_, "revision" | "tree", ..] | [_, _, "revision" | "tree", ..] => {
+                    Resource::Content
+                }
+                _ => Resource::Other,
+            },
+            ["api" | "settings" | "organizations", ..] => Resource::Other,
+            _ if lifetime_s(path).is_some() => Resource::Content,
+            _ => Resource::Other,
+        }
+    }
+
+    /// Users choose the paths of files, so a digest in a path means nothing.
+    fn digest(&self, _: &str) -> Option<Digest> {
+        None
+    }
+
+    fn describes_content(&self, name: &str) -> bool {
+        name == REPO_COMMIT
+            || name.starts_with("x-linked-")
+            || XET_HEADERS.iter().any(|xet| xet == name)
+    }
+
+    fn pages_by_link(&self) -> bool {
+        true
+    }
+
+    fn follows_own_redirects(&self) -> bool {
+        true
+    }
+
+    fn adapter(&self) -> Option<&'static dyn Adapter> {
+        Some(&Self)
     }
 }
 
-/// Adapts the headers of the hub's response to a request for `target`. `personal`: the request had
-/// cookies, so that the hub's own limits hold.
-pub fn adapt(
-    site: &Site,
-    (target, personal): (&str, bool),
-    status: StatusCode,
-    headers: &mut HeaderMap,
-) {
+impl Adapter for ModelHub {
+    fn prepare(&self, target: &str, headers: &mut HeaderMap) {
+        // Clients depend on lengths, which compression would change.
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        if lifetime_s(&target::normal_path(target)).is_some() {
+            // By `Accept`, clients get facts about Xet instead of the file.
+            headers.remove(ACCEPT);
+        }
+    }
+
+    fn adapt(
+        &self,
+        request: AdaptedRequest<'_>,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+    ) -> &'static [&'static str] {
+        let path = target::normal_path(request.target);
+        hide_xet(&path, headers);
+        set_lifetime(request, &path, status, headers);
+        if is_document(&path, headers) { XET_MEMBERS } else { &[] }
+    }
+}
+
+fn hide_xet(path: &str, headers: &mut HeaderMap) {
     let size = headers.get(LINKED_SIZE).and_then(|size| size.to_str().ok()?.parse::<u64>().ok());
     if size.is_none_or(|size| size <= PLAIN_BYTES_MAX) {
         XET_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
         keep_members(headers, &LINK, |link| !is_about_xet(link));
     }
-    let path = target::normal_path(target);
-    let is_file = lifetime_s(&path).is_some();
+    let is_file = lifetime_s(path).is_some();
     // See `prepare`.
     keep_members(headers, &VARY, |name| {
         let is = |other: &[u8]| name.eq_ignore_ascii_case(other);
         !(is(b"accept-encoding") || is_file && is(b"accept"))
     });
-    let lifetime = match lifetime_s(&path) {
-        _ if is_token(&path) => Some("no-store".to_owned()),
+}
+
+/// Replaces the caching headers of files and tokens.
+fn set_lifetime(
+    request: AdaptedRequest<'_>,
+    path: &str,
+    status: StatusCode,
+    headers: &mut HeaderMap,
+) {
+    let site = request.site;
+    let stated = ResponseDirectives::of(headers, &site.rules);
+    let is_silent = !(stated.private || stated.no_store || stated.no_cache)
+        && stated.max_age.or(stated.s_maxage).is_none()
+        && !headers.contains_key(EXPIRES);
+    let is_public = request.is_anonymous && (is_silent || site.credentials.are_open());
+    let lifetime = match lifetime_s(path) {
+        _ if is_token_request(path) => Some("no-store".to_owned()),
+        _ if !site.asks_origin() && !is_public => None,
         Some(COMMIT_S) => Some(format!("max-age={COMMIT_S}, immutable")),
         lifetime => lifetime.map(|seconds| format!("max-age={seconds}")),
     };
     let is_missing = status == StatusCode::NOT_FOUND && headers.contains_key(REPO_COMMIT);
     let counts = status.is_success() || status == StatusCode::NOT_MODIFIED || is_missing;
-    let Some(lifetime) = lifetime.filter(|_| counts && !personal) else { return };
+    let Some(lifetime) = lifetime.filter(|_| counts) else { return };
     for name in [AGE, CACHE_CONTROL, EXPIRES, PRAGMA].iter().chain(&site.rules.targeted) {
         headers.remove(name);
     }
@@ -79,9 +158,9 @@ pub fn adapt(
 }
 
 /// Whether a response is a JSON document of the hub's API, from which [`XET_MEMBERS`] are removed.
-pub fn is_document(target: &str, headers: &HeaderMap) -> bool {
+fn is_document(path: &str, headers: &HeaderMap) -> bool {
     let kind = headers.get(CONTENT_TYPE).map_or(&b""[..], HeaderValue::as_bytes);
-    target::normal_path(target).starts_with("/api/")
+    path.starts_with("/api/")
         && kind.to_ascii_lowercase().starts_with(b"application/json")
         && !headers.contains_key(CONTENT_ENCODING)
 }
@@ -96,10 +175,11 @@ fn lifetime_s(path: &str) -> Option<u32> {
     Some(if is_commit { COMMIT_S } else { BRANCH_S })
 }
 
-/// Whether the response contains a token for Xet.
-fn is_token(path: &str) -> bool {
+/// Whether a target requests a token for Xet.
+pub(super) fn is_token_request(target: &str) -> bool {
+    let path = split_query(target).0;
     let mut segments = path.split('/');
-    path.starts_with("/api/")
+    path.contains("/api/")
         && segments.any(|segment| matches!(segment, "xet-read-token" | "xet-write-token"))
 }
 
@@ -120,37 +200,22 @@ fn keep_members(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&[u8])
     }
 }
 
-/// The members of a list, whose commas within `<>` and quotes separate nothing.
-pub(super) fn members(list: &[u8]) -> Vec<&[u8]> {
-    let (mut closing, mut start, mut members) = (None, 0, Vec::new());
-    for (at, byte) in list.iter().enumerate() {
-        match (closing, byte) {
-            (Some(end), _) if *byte == end => closing = None,
-            (None, b'<') => closing = Some(b'>'),
-            (None, b'"') => closing = Some(b'"'),
-            (None, b',') => {
-                members.push(&list[start..at]);
-                start = at + 1;
-            }
-            _ => {}
-        }
-    }
-    members.push(&list[start..]);
-    members.into_iter().map(<[u8]>::trim_ascii).filter(|member| !member.is_empty()).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use super::super::site::Sites;
     use super::*;
+    use crate::headers_tests::headers;
+    use crate::site::Sites;
 
     const COMMIT: &str = "0123456789abcdef0123456789ABCDEF01234567";
 
-    fn site() -> Arc<Site> {
-        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\nmodel_hub = true";
-        Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap()
+    fn site(access: &str) -> Arc<Site> {
+        let text = format!(
+            "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\nmodel_hub = true\n\
+             access = {access:?}"
+        );
+        Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
     }
 
     fn adapted(target: &str, status: u16, lines: &[(&str, &str)]) -> HeaderMap {
@@ -159,7 +224,8 @@ mod tests {
             let name: HeaderName = name.parse().unwrap();
             headers.insert(name, HeaderValue::from_str(value).unwrap());
         }
-        adapt(&site(), (target, false), StatusCode::from_u16(status).unwrap(), &mut headers);
+        let request = AdaptedRequest { site: &site("origin"), target, is_anonymous: false };
+        ModelHub.adapt(request, StatusCode::from_u16(status).unwrap(), &mut headers);
         headers
     }
 
@@ -189,9 +255,22 @@ mod tests {
             (&missing["cache-control"], &missing["x-error-code"]),
             (&commit.parse().unwrap(), &"EntryNotFound".parse().unwrap())
         );
-        let mut headers = HeaderMap::new();
-        adapt(&site(), ("/gpt2/resolve/main/a", true), StatusCode::OK, &mut headers);
-        assert!(headers.is_empty(), "a request with cookies");
+    }
+
+    #[test]
+    fn a_hub_that_authorises_nobody_shares_only_anonymous_responses_without_limits() {
+        for (is_anonymous, lines, expected) in [
+            (true, "", "cache-control: max-age=10"),
+            (false, "", ""),
+            (true, "cache-control: private", "cache-control: private"),
+            (true, "cache-control: no-store", "cache-control: no-store"),
+            (true, "cache-control: max-age=0", "cache-control: max-age=0"),
+        ] {
+            let (site, mut found) = (site("shared"), headers(lines));
+            let request = AdaptedRequest { site: &site, target: "/a/resolve/main/b", is_anonymous };
+            ModelHub.adapt(request, StatusCode::OK, &mut found);
+            assert_eq!(found, headers(expected), "{is_anonymous} {lines}");
+        }
     }
 
     #[test]
@@ -221,7 +300,7 @@ mod tests {
         let told = |target| {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, HeaderValue::from_static("application/vnd.xet-fileinfo+json"));
-            prepare(target, &mut headers);
+            ModelHub.prepare(target, &mut headers);
             (headers.contains_key(ACCEPT), headers[ACCEPT_ENCODING].clone())
         };
         assert_eq!(told("/x/resolve/main/y"), (false, "identity".parse().unwrap()));

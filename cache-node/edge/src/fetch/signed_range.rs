@@ -26,9 +26,11 @@ use super::outline::store_parts;
 use super::parts::{Assembly, PARTS_AHEAD};
 use super::rest::Rest;
 use super::types::{FetchRequest, Fetched, Lookup, Result};
+use crate::clock;
 use crate::policy::parts::{self, InParts, PARTS_FROM_BYTES};
 use crate::policy::resume::strong_tag;
-use crate::policy::signed;
+use crate::policy::rights::validator;
+use crate::policy::upstream::Conditions;
 
 /// Most parts of a range that the cluster sends. All of them must be there before the origin is asked to
 /// confirm them: with the range's signature, no other request could bring a missing one.
@@ -38,11 +40,12 @@ const OUTLINES_MAX: u32 = 3;
 
 impl FetchRequest {
     /// Whether the request is for a range that its signature covers, and may have another condition.
-    pub fn is_sealed_range(&self) -> bool {
+    pub(super) fn is_signed_range(&self) -> bool {
         self.method == Method::GET
             && self.range.is_some()
-            && self.is_sealed()
-            && signed::allows_condition(&self.headers, &self.conditions)
+            && self.has_signed_conditions()
+            && self.policy.conditions == Conditions::Signed
+            && !self.conditions.contains_key(IF_NONE_MATCH)
     }
 }
 
@@ -51,19 +54,22 @@ impl Fetcher {
     ///
     /// # Errors
     /// When the origin gives no usable answer.
-    pub async fn get_sealed(&self, request: FetchRequest) -> Result<Fetched> {
+    pub(super) async fn get_signed_range(&self, request: FetchRequest) -> Result<Fetched> {
         let request = FetchRequest { only_cluster: true, ..request };
         let known = self.find_in_cluster(&request).await;
         if let Some(known) = &known
-            && let Some(tag) = strong_tag(&parts::whole(known.head()))
+            && let Some(tag) = validator(&request.policy, &request.target, known.head())
             && self.has_range(known, &request).await
         {
             let mut conditions = request.conditions.clone();
             conditions.insert(IF_NONE_MATCH, tag);
-            let answer = self.inner.fetch_answer(Method::GET, &request, conditions).await?;
+            let sent = clock::monotonic();
+            let answer =
+                self.inner.fetch_own_answer(Method::GET, &request, conditions.clone()).await?;
             if answer.response.status != StatusCode::NOT_MODIFIED {
-                return self.store_sealed(&request, None, answer).await;
+                return self.store_signed_range(&request, None, answer).await;
             }
+            self.inner.record_permission(&request, (&conditions, sent), &answer.response);
             let confirmed = known.clone().confirmed(None);
             if !confirmed.is_outline() {
                 return Ok(Fetched::Object(confirmed.with_body(&self.inner, request, false)));
@@ -73,8 +79,8 @@ impl Fetcher {
             }
         }
         let own = request.conditions.clone();
-        let answer = self.inner.fetch_answer(Method::GET, &request, own).await?;
-        self.store_sealed(&request, known, answer).await
+        let answer = self.inner.fetch_own_answer(Method::GET, &request, own).await?;
+        self.store_signed_range(&request, known, answer).await
     }
 
     /// What the cluster has under the request's key, whether the client may read it or not.
@@ -88,7 +94,7 @@ impl Fetcher {
         let session = self.inner.directory.session_holds();
         let (mut outcome, flight) = self.inner.flights.join(request.key, session);
         if let Some(flight) = flight {
-            Job::new(&self.inner, request.clone().for_nobody(), flight).spawn("sealed");
+            Job::new(&self.inner, request.clone().for_nobody(), flight).spawn("signed-range");
         }
         match landed(&mut outcome).await {
             Outcome::Found(found) => Some(found).filter(usable),
@@ -115,7 +121,7 @@ impl Fetcher {
     }
 
     /// Sends the origin's response to its client, and stores the parts that it contains.
-    async fn store_sealed(
+    async fn store_signed_range(
         &self,
         request: &FetchRequest,
         mut known: Option<Found>,
@@ -158,6 +164,7 @@ fn storable_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Rang
         && total >= PARTS_FROM_BYTES
         && request.site.parts != InParts::Off
         && parts::has_strong_tag(headers)
+        && !request.has_digest(headers)
         && answer.headers_of_whole(request, Some(total)).is_some();
     is_stored.then_some((range, total))
 }

@@ -1,0 +1,164 @@
+//! The changes that every response of a site passes, as one ordered list: [`FILTERS`].
+//!
+//! A filter may transform the body, before conditions and ranges are evaluated, and may edit the head
+//! that is sent. It also says which stored responses it makes different for each client; only the others
+//! take the fast paths.
+//!
+//! Invariants: stored bytes stay as the origin sent them. A transformed body streams, so its length is
+//! not declared and ranges are ignored.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http::HeaderMap;
+use shoal_proto::ObjectHead;
+
+use crate::fetch::{BodyStream, Fetched, FetchedObject, OriginResponse};
+use crate::policy::forwarded::Front;
+use crate::policy::hop::{self, HeaderLookup};
+use crate::policy::links::{self, Rewriter};
+use crate::policy::redirect;
+use crate::policy::site::Site;
+
+/// All filters, in the order in which they apply.
+const FILTERS: [&dyn Filter; 4] = [&DocumentLinks, &References, &Tags, &SiteHeaders];
+
+/// Turns a body into the one that is sent.
+type Transform = Box<dyn Fn(BodyStream) -> BodyStream + Send + Sync>;
+
+/// One kind of change to responses.
+trait Filter: Sync {
+    /// Whether the filter transforms the body of such a response.
+    fn transforms(&self, _site: &Site, _status: u16, _head: &dyn HeaderLookup) -> bool {
+        false
+    }
+
+    /// Adapts the headers to the transformed body, and returns the transformation.
+    fn transform(
+        &self,
+        _site: &Arc<Site>,
+        _front: Front<'_>,
+        _headers: &mut HeaderMap,
+    ) -> Transform {
+        Box::new(|body| body)
+    }
+
+    /// Edits the head of a response.
+    fn edit(&self, _site: &Site, _front: Front<'_>, _headers: &mut HeaderMap) {}
+
+    /// Whether the edited head of a stored response depends on the client.
+    fn edits_per_client(&self, _site: &Site, _head: &ObjectHead) -> bool {
+        false
+    }
+}
+
+/// Leads the links in HTML and JSON documents through the cache.
+struct DocumentLinks;
+
+impl Filter for DocumentLinks {
+    fn transforms(&self, site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
+        links::is_document(site, status, head)
+    }
+
+    fn transform(&self, site: &Arc<Site>, front: Front<'_>, headers: &mut HeaderMap) -> Transform {
+        links::adapt(site, front, headers);
+        let (site, secure, authority) =
+            (Arc::clone(site), front.secure, front.authority.to_owned());
+        Box::new(move |body| {
+            let front = Front { address: None, secure, authority: &authority };
+            rewrite_links(Rewriter::new(Arc::clone(&site), front), body)
+        })
+    }
+}
+
+fn rewrite_links(mut rewriter: Rewriter, body: BodyStream) -> BodyStream {
+    let pieces = body.map(Some).chain(stream::once(ready(None)));
+    Box::pin(pieces.filter_map(move |piece| {
+        let written = match piece {
+            Some(Ok(piece)) => rewriter.push(&piece),
+            Some(Err(error)) => return ready(Some(Err(error))),
+            None => rewriter.finish(),
+        };
+        ready((!written.is_empty()).then(|| Ok(Bytes::from(written))))
+    }))
+}
+
+/// Leads redirects and similar headers through the cache.
+struct References;
+
+impl Filter for References {
+    fn edit(&self, site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+        redirect::rewrite(site, front, headers);
+    }
+
+    fn edits_per_client(&self, site: &Site, head: &ObjectHead) -> bool {
+        head.headers.iter().any(|header| redirect::may_rewrite(site, &header.name))
+    }
+}
+
+/// Removes the headers that carry tags for purges.
+struct Tags;
+
+impl Filter for Tags {
+    fn edit(&self, site: &Site, _: Front<'_>, headers: &mut HeaderMap) {
+        for name in &site.rules.tags {
+            headers.remove(name);
+        }
+    }
+}
+
+/// Applies the site's `response_headers`.
+struct SiteHeaders;
+
+impl Filter for SiteHeaders {
+    fn edit(&self, site: &Site, _: Front<'_>, headers: &mut HeaderMap) {
+        site.response_headers.apply(headers);
+    }
+}
+
+/// Whether any filter transforms the body of such a response.
+pub(super) fn transforms(site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
+    FILTERS.iter().any(|filter| filter.transforms(site, status, head))
+}
+
+/// Whether all clients get the stored body with the same head.
+pub(super) fn is_same_for_all(site: &Site, head: &ObjectHead) -> bool {
+    !transforms(site, head.status, head)
+        && !FILTERS.iter().any(|filter| filter.edits_per_client(site, head))
+}
+
+/// Edits the head of a response.
+pub(super) fn edit(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+    FILTERS.iter().for_each(|filter| filter.edit(site, front, headers));
+}
+
+/// Transforms the body of a response, if any filter does.
+pub(super) fn transform(site: &Arc<Site>, front: Front<'_>, fetched: Fetched) -> Fetched {
+    let compose = |status, headers: &mut HeaderMap| {
+        let mut steps = Vec::new();
+        for filter in FILTERS {
+            if filter.transforms(site, status, headers) {
+                steps.push(filter.transform(site, front, headers));
+            }
+        }
+        move |body| steps.iter().fold(body, |body, step| step(body))
+    };
+    match fetched {
+        Fetched::Object(object) if transforms(site, object.head.status, &*object.head) => {
+            let mut headers = hop::from_stored(&object.head.headers);
+            let transform = compose(object.head.status, &mut headers);
+            let headers = hop::to_stored(&headers);
+            let head = ObjectHead { headers, length: None, ..ObjectHead::clone(&object.head) };
+            let (tier, lookup) = (object.tier, object.lookup);
+            let body = move |_| transform(object.body(None));
+            Fetched::Object(FetchedObject::new(head.into(), tier, lookup, body))
+        }
+        Fetched::Pass(mut passed) if transforms(site, passed.status.as_u16(), &passed.headers) => {
+            let transform = compose(passed.status.as_u16(), &mut passed.headers);
+            Fetched::Pass(OriginResponse { length: None, body: transform(passed.body), ..passed })
+        }
+        unchanged => unchanged,
+    }
+}

@@ -1,0 +1,240 @@
+//! Obtains a client's permission from the origin, and keeps it while the client's request is served.
+//!
+//! Invariants: a permission comes only from the final answer to a request with the client's own URL and
+//! credentials. Requests of one identity that arrive together share one probe. A refusal goes to the
+//! client as the origin sent it.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, Method, StatusCode};
+use parking_lot::Mutex;
+use shoal_proto::Header;
+
+use super::Inner;
+use super::judgement::OriginAnswer;
+use super::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::clock;
+use crate::origin::OriginError;
+use crate::policy::rights::{Basis, Claim, Permission, Probe, ProbeResult, Unreachable};
+
+/// How long a permission counts while the origin cannot decide, if the site allows that.
+const OUTAGE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+
+/// A permission, as one request holds it.
+#[derive(Clone)]
+pub(super) struct Grant {
+    pub(super) permission: Arc<Permission>,
+    pub(super) basis: Basis,
+    /// The headers of the origin's answer that no other request may get.
+    pub(super) once: Vec<Header>,
+}
+
+/// The state of one client request's right. All requests that are made for it share this.
+pub(crate) struct Authorization {
+    claim: Claim,
+    arrived: Instant,
+    /// The latest permission.
+    grant: Mutex<Option<Grant>>,
+    /// The answer to the probe, if the origin ignored its range and sent the whole body.
+    answer: Mutex<Option<OriginAnswer>>,
+}
+
+impl std::fmt::Debug for Authorization {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Authorization").finish_non_exhaustive()
+    }
+}
+
+/// The result of a probe and the time of its answer, for the requests that waited for it.
+pub(super) type SharedProbe = Option<(Instant, ProbeOutcome)>;
+
+/// How a probe ended.
+#[derive(Clone)]
+pub(super) enum ProbeOutcome {
+    Allowed(Arc<Permission>),
+    Refused,
+    /// The origin answered that it cannot decide now.
+    Unavailable,
+    Failed(FetchError),
+}
+
+impl Authorization {
+    /// Starts with the client's remembered permission, if there is one.
+    pub(super) fn new(inner: &Inner, request: &FetchRequest) -> Self {
+        let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
+        let sent = (method, request.own_target(), headers);
+        let claim = Claim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
+        let remembered = inner.permissions.find((&claim, policy), period, arrived);
+        let this = Self { claim, arrived, grant: Mutex::default(), answer: Mutex::default() };
+        this.hold(remembered, Basis::Remembered);
+        this
+    }
+
+    fn hold(&self, permission: Option<Arc<Permission>>, basis: Basis) {
+        *self.grant.lock() =
+            permission.map(|permission| Grant { permission, basis, once: Vec::new() });
+    }
+
+    /// The latest permission.
+    pub(super) fn grant(&self) -> Option<Grant> {
+        self.grant.lock().clone()
+    }
+}
+
+impl FetchRequest {
+    /// The latest permission of the request's client.
+    pub(super) fn grant(&self) -> Option<Grant> {
+        self.authorization.as_ref()?.grant()
+    }
+
+    /// Takes the answer to the probe, if that has the whole body.
+    pub(super) fn take_answer(&self) -> Option<OriginAnswer> {
+        let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
+        let OriginAnswer { response, times, position, .. } = authorization.answer.lock().take()?;
+        Some(self.judge(response, times, position))
+    }
+}
+
+impl Inner {
+    /// Records the origin's answer to a request with the client's own credentials and with `conditions`
+    /// as that client's permission.
+    pub(super) fn record_permission(
+        &self,
+        request: &FetchRequest,
+        (conditions, sent): (&HeaderMap, Instant),
+        response: &OriginResponse,
+    ) -> Arc<Permission> {
+        let (permission, once) =
+            Permission::from_answer(response.head(), response.source, conditions);
+        let permission = Arc::new(permission);
+        let Some(authorization) = &request.authorization else { return permission };
+        let mut grant = authorization.grant.lock();
+        // A blob may arrive without the length that its probe has named.
+        let adds_nothing =
+            request.policy.digest.is_some() && !permission.names_any(&request.policy);
+        if !adds_nothing || grant.is_none() {
+            self.permissions.grant(&authorization.claim, &permission, sent);
+            *grant =
+                Some(Grant { permission: Arc::clone(&permission), basis: Basis::Current, once });
+        }
+        permission
+    }
+
+    /// Applies the origin's answer to any request with the client's own credentials: content renews the
+    /// permission, and a refusal ends it.
+    pub(super) fn update_permission(
+        &self,
+        request: &FetchRequest,
+        sent: Instant,
+        response: &OriginResponse,
+    ) {
+        let Some(authorization) = &request.authorization else { return };
+        match response.status {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
+                self.record_permission(request, (&HeaderMap::new(), sent), response);
+            }
+            StatusCode::PRECONDITION_FAILED => {}
+            status if ProbeResult::from_status(status) == ProbeResult::Refused => {
+                self.permissions.revoke(&authorization.claim, status);
+            }
+            _ => {}
+        }
+    }
+
+    /// Asks the origin for the client's permission. Returns the origin's response if that is what the
+    /// client gets; otherwise the request holds a permission, unless the origin has given none.
+    ///
+    /// # Errors
+    /// When the origin gives no usable answer, and no earlier permission counts.
+    pub(super) async fn authorize(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> Result<Option<OriginResponse>> {
+        authorization.hold(None, Basis::Current);
+        let turn = self.probes.lock_for(authorization.claim.own);
+        let mut shared = turn.lock().await;
+        let (outcome, response) = match shared.clone() {
+            Some((at, outcome)) if at >= authorization.arrived => (outcome, None),
+            _ => {
+                let (outcome, response) = self.probe(request, authorization).await;
+                *shared = Some((clock::monotonic(), outcome.clone()));
+                (outcome, response)
+            }
+        };
+        drop(shared);
+        let is_outage = match &outcome {
+            ProbeOutcome::Allowed(permission) if authorization.grant().is_none() => {
+                authorization.hold(Some(Arc::clone(permission)), Basis::Current);
+                false
+            }
+            ProbeOutcome::Unavailable
+            | ProbeOutcome::Failed(FetchError::Origin(
+                OriginError::Unreachable { .. } | OriginError::Timeout { .. },
+            )) => true,
+            _ => false,
+        };
+        if is_outage && request.site.rights.unreachable == Unreachable::Allow {
+            let claim = (&authorization.claim, &*request.policy);
+            let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
+            if let Some(earlier) = earlier.filter(|earlier| earlier.names_any(&request.policy)) {
+                tracing::debug!(
+                    site = request.site.name(),
+                    "using a permission from before an outage"
+                );
+                authorization.hold(Some(earlier), Basis::Outage);
+                return Ok(None);
+            }
+        }
+        match outcome {
+            ProbeOutcome::Failed(error) => Err(error),
+            _ => Ok(response),
+        }
+    }
+
+    /// Sends the probes. Also returns the last response if it answers the client's request.
+    async fn probe(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> (ProbeOutcome, Option<OriginResponse>) {
+        let stored = self.store.get(&request.key).await;
+        let stored = stored.as_ref().map(|stored| stored.manifest().head());
+        let own = (&request.method, request.target.as_str(), &request.conditions);
+        let mut refusal = None;
+        for probe in Probe::plan(&request.policy, own, stored) {
+            let sent = clock::monotonic();
+            let answer =
+                self.fetch_own_answer(probe.method.clone(), request, probe.conditions.clone());
+            let answer = match answer.await {
+                Ok(answer) => answer,
+                Err(error) => return (ProbeOutcome::Failed(error), None),
+            };
+            let status = answer.response.status;
+            let answer = (answer, probe.answers_client(status));
+            match (ProbeResult::from_status(status), answer) {
+                (ProbeResult::Refused, (answer, fits)) => refusal = fits.then_some(answer.response),
+                (ProbeResult::Unavailable, (answer, fits)) => {
+                    return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
+                }
+                (ProbeResult::Allowed, (answer, fits)) => {
+                    let permission = self.record_permission(
+                        request,
+                        (&probe.conditions, sent),
+                        &answer.response,
+                    );
+                    let outcome = ProbeOutcome::Allowed(permission);
+                    // A whole body may be stored, if the cluster turns out not to have it.
+                    if fits && status == StatusCode::OK && probe.method == Method::GET {
+                        *authorization.answer.lock() = Some(answer);
+                        return (outcome, None);
+                    }
+                    return (outcome, fits.then_some(answer.response));
+                }
+            }
+        }
+        (ProbeOutcome::Refused, refusal)
+    }
+}

@@ -1,0 +1,143 @@
+//! The permissions that origins have given to this node's clients, for sites with `access = "origin"`.
+//!
+//! Invariants: a permission counts from the moment its request was sent, and ends with the first
+//! refusal. Clients and URLs are known by keyed hashes only. The number and size of permissions are
+//! bounded, and none leaves this node.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use parking_lot::Mutex;
+
+use crate::generations::Generations;
+use crate::policy::rights::{Claim, Permission, Right};
+use crate::policy::upstream::RequestPolicy;
+
+/// Most permissions in one of two generations. A usual one takes less than a kilobyte.
+const PERMISSIONS_MAX: usize = 32_768;
+/// A permission with more bytes of headers is not remembered.
+const HEADER_BYTES_MAX: usize = 4_096;
+
+/// The remembered permissions, each with the time of its request.
+#[derive(Default)]
+pub(super) struct Permissions(
+    Mutex<Generations<Right, (Instant, Arc<Permission>), PERMISSIONS_MAX>>,
+);
+
+impl Permissions {
+    /// Finds a permission for the claim that is younger than `period`.
+    pub(super) fn find(
+        &self,
+        (claim, policy): (&Claim, &RequestPolicy),
+        period: Duration,
+        now: Instant,
+    ) -> Option<Arc<Permission>> {
+        let granted = self.0.lock();
+        let valid = |right: &Right| {
+            let (at, permission) = granted.get(right)?;
+            (now.saturating_duration_since(*at) < period).then_some(permission)
+        };
+        if let Some(own) = valid(&claim.own) {
+            return Some(Arc::clone(own));
+        }
+        let scope = claim.scope.as_ref()?;
+        let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
+        let others = [Some(scope.anonymous), scope.presence.filter(|_| is_reader)];
+        others.iter().flatten().find_map(|right| valid(right)?.for_readers(policy)).map(Arc::new)
+    }
+
+    /// Remembers the answer to a request that was sent at `sent`.
+    pub(super) fn grant(&self, claim: &Claim, permission: &Arc<Permission>, sent: Instant) {
+        let mut granted = self.0.lock();
+        if permission.header_bytes() > HEADER_BYTES_MAX {
+            return granted.remove(&claim.own);
+        }
+        let scope = claim.scope.as_ref();
+        let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
+        let presence = scope.and_then(|scope| scope.presence);
+        for right in [Some(claim.own), reader, presence].into_iter().flatten() {
+            granted.insert(right, (sent, Arc::clone(permission)));
+        }
+    }
+
+    /// Forgets all that would let the client read, since the origin has refused it with `status`.
+    pub(super) fn revoke(&self, claim: &Claim, status: StatusCode) {
+        let mut granted = self.0.lock();
+        granted.remove(&claim.own);
+        let Some(scope) = &claim.scope else { return };
+        // A missing tag says nothing about the right to its repository.
+        let readers = scope.readers.iter().filter(|_| status != StatusCode::NOT_FOUND);
+        for right in readers.chain([&scope.anonymous]).chain(&scope.presence) {
+            granted.remove(right);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderMap;
+
+    use super::*;
+    use crate::clock;
+    use crate::policy::follow::ContentSource;
+    use crate::policy::rights::ScopeClaim;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// The claim of a client, anonymous if it is 0, for a URL of one repository.
+    fn claim(client: u8, url: u8) -> Claim {
+        let right = |kind, client, url| *blake3::hash(&[kind, client, url]).as_bytes();
+        let scope = ScopeClaim {
+            anonymous: right(0, 0, url),
+            readers: [right(1, client, 0), right(1, 0, 0)],
+            presence: Some(right(2, 0, url)),
+        };
+        Claim { own: right(0, client, url), scope: Some(scope) }
+    }
+
+    fn permission(name: &'static str, value: &str) -> Arc<Permission> {
+        let mut headers = HeaderMap::new();
+        headers.insert(name, value.parse().unwrap());
+        let answer = (StatusCode::OK, &headers, Some(1));
+        Arc::new(Permission::from_answer(answer, ContentSource::Requested, &HeaderMap::new()).0)
+    }
+
+    fn has(permissions: &Permissions, claim: &Claim, now: Instant) -> bool {
+        permissions.find((claim, &RequestPolicy::default()), MINUTE, now).is_some()
+    }
+
+    #[test]
+    fn permissions_end_in_time_and_with_a_refusal() {
+        let (permissions, start) = (Permissions::default(), clock::monotonic());
+        let tagged = permission("etag", "\"1\"");
+        permissions.grant(&claim(1, 1), &tagged, start);
+        assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
+        assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
+        assert!(!has(&permissions, &claim(2, 1), start), "another client");
+        permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
+        assert!(!has(&permissions, &claim(1, 1), start));
+        permissions.grant(&claim(0, 1), &tagged, start);
+        assert!(has(&permissions, &claim(2, 1), start), "anybody may");
+        permissions.revoke(&claim(2, 1), StatusCode::FORBIDDEN);
+        assert!(!has(&permissions, &claim(1, 1), start), "somebody may not");
+        permissions.grant(&claim(1, 1), &permission("link", &"a".repeat(HEADER_BYTES_MAX)), start);
+        assert!(!has(&permissions, &claim(1, 1), start), "too large");
+    }
+
+    #[test]
+    fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
+        let (permissions, now) = (Permissions::default(), clock::monotonic());
+        let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
+        permissions.grant(&claim(1, 1), &digest, now);
+        assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
+        permissions.grant(&claim(2, 5), &digest, now);
+        assert!(has(&permissions, &claim(1, 5), now));
+        permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), now);
+        assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
+        permissions.revoke(&claim(1, 6), StatusCode::NOT_FOUND);
+        assert!(has(&permissions, &claim(1, 5), now), "something else is missing");
+        permissions.revoke(&claim(1, 6), StatusCode::UNAUTHORIZED);
+        assert!(!has(&permissions, &claim(1, 5), now));
+    }
+}

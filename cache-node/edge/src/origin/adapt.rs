@@ -1,0 +1,78 @@
+//! Applies a request's policy around the exchange with its upstream: prepares the request, follows
+//! redirects, and adapts the response.
+//!
+//! Invariant: a changed document has the length of the original, and a weak entity-tag, so that no range
+//! of the original continues it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http::Method;
+use http::header::ETAG;
+
+use super::{Answered, OriginClient, OriginRequest, OriginResponse};
+use crate::policy::blank::Blanker;
+use crate::policy::links::DIGESTS;
+use crate::policy::site::Site;
+use crate::policy::upstream::{AdaptedRequest, Resource};
+use crate::policy::{follow, hop};
+
+impl OriginClient {
+    /// Sends a request like [`OriginClient::send`], by its policy. With `follows`, redirects of reads to
+    /// hosts that the site lists are followed.
+    ///
+    /// # Errors
+    /// When there is no response that can be trusted, or redirects lead in a circle or too far.
+    pub async fn fetch(&self, site: &Site, mut request: OriginRequest, follows: bool) -> Answered {
+        let policy = Arc::clone(&request.policy);
+        policy.prepare(&request.target, &mut request.headers);
+        let adapted = policy.adapter.map(|adapter| {
+            let is_anonymous = site.identity.is_anonymous(&request.target, &request.headers);
+            (adapter, request.target.clone(), is_anonymous)
+        });
+        let must_be_content = site.credentials.are_open()
+            && !site.credentials.listings
+            && site.credentials.are_for(request.login_facts());
+        let again = must_be_content.then(|| request.copy());
+        let mut response = self.exchange(site, request, follows).await?;
+        if let Some(mut again) = again
+            && policy.is_hidden_listing(response.status, &response.headers)
+        {
+            Arc::make_mut(&mut again.policy).resource = Resource::Listing;
+            response = Box::pin(self.exchange(site, again, follows)).await?;
+        }
+        let Some((adapter, target, is_anonymous)) = adapted else { return Ok(response) };
+        let request = AdaptedRequest { site, target: &target, is_anonymous };
+        let members = adapter.adapt(request, response.status, &mut response.headers);
+        Ok(if members.is_empty() { response } else { without_members(response, members) })
+    }
+
+    async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> Answered {
+        let reads = request.method == Method::GET || request.method == Method::HEAD;
+        match follows && reads && request.body.is_none() && follow::is_on(site) {
+            true => self.send_following(site, request).await,
+            false => self.send(site, request).await,
+        }
+    }
+}
+
+/// Replaces these members of a JSON document by spaces, while it streams.
+fn without_members(
+    mut response: OriginResponse,
+    members: &'static [&'static str],
+) -> OriginResponse {
+    let headers = &mut response.headers;
+    DIGESTS.iter().for_each(|name| drop(headers.remove(name)));
+    if let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/")) {
+        let weak = [b"W/", tag.as_bytes()].concat();
+        hop::set(headers, ETAG, weak);
+    }
+    let mut blanker = Blanker::new(members);
+    let pieces = response.body.map(Some).chain(stream::iter([None]));
+    let body = Box::pin(pieces.map(move |piece| match piece {
+        Some(piece) => piece.map(|piece| Bytes::from(blanker.next(&piece))),
+        None => Ok(Bytes::from(blanker.end())),
+    }));
+    OriginResponse { body, ..response }
+}

@@ -1,0 +1,115 @@
+//! PURE. Which headers of private content reach which client.
+//!
+//! Bytes are shared, headers are not: a client gets the headers of the origin's answer to its own
+//! request. Of a stored response it gets only headers that are known to describe the content.
+
+use http::HeaderMap;
+use shoal_proto::{Header, ObjectHead};
+
+use crate::site::Site;
+use crate::upstream::{self, Conditions, RequestPolicy};
+use crate::{hop, parts, vary};
+
+/// Headers about the stored bytes and their age. An answer about one byte cannot replace them.
+const ABOUT_BYTES: &str = "accept-ranges age content-digest content-encoding content-md5 date digest \
+                           repr-digest vary x-goog-hash";
+/// Headers that describe the content, and how browsers must treat it.
+const ABOUT_CONTENT: &str = "cache-control content-language content-security-policy content-type \
+                             cross-origin-embedder-policy cross-origin-opener-policy \
+                             cross-origin-resource-policy etag expires last-modified referrer-policy \
+                             strict-transport-security x-content-type-options x-frame-options \
+                             x-robots-tag";
+/// Headers that clients depend on, that may differ between clients, and that a `304` leaves out.
+const NEEDED_PER_CLIENT: [&str; 2] = ["content-disposition", "link"];
+
+/// Who may get a header.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Audience {
+    /// All readers, from the stored response.
+    Stored,
+    /// All readers. Each gets the value of its own answer, if that has one.
+    Readers,
+    /// The same identity, for as long as its permission is remembered.
+    Identity,
+    /// The one request that the origin answered.
+    Request,
+}
+
+fn audience(name: &str) -> Audience {
+    let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
+    let is_mark = name == vary::MARK || name == parts::MARK;
+    if is_in(ABOUT_BYTES) || is_mark || name.starts_with("x-amz-checksum-") {
+        Audience::Stored
+    } else if is_in(ABOUT_CONTENT) || upstream::describes_content(name) {
+        Audience::Readers
+    } else if NEEDED_PER_CLIENT.contains(&name) || name.starts_with("access-control-") {
+        Audience::Identity
+    } else {
+        Audience::Request
+    }
+}
+
+/// Whether a header of a private response is stored. Those in `NEEDED_PER_CLIENT` show that each
+/// client needs more than a `304`.
+pub fn is_stored(site: &Site, name: &str) -> bool {
+    audience(name) <= Audience::Readers
+        || NEEDED_PER_CLIENT.contains(&name)
+        || site.rules.targeted.iter().any(|targeted| targeted == name)
+}
+
+/// Removes what is about the site's own account from a response to its credentials.
+pub fn keep_stored(site: &Site, headers: &mut HeaderMap) {
+    hop::retain(headers, |name| {
+        is_stored(site, name.as_str()) || name == "content-range" || site.rules.tags.contains(name)
+    });
+}
+
+/// Whether the client needs headers that a `304` would not bring.
+pub(super) fn needs_own_headers(policy: &RequestPolicy, stored: &ObjectHead) -> bool {
+    !has_fixed_metadata(policy)
+        && NEEDED_PER_CLIENT.iter().any(|name| stored.header(name).is_some())
+}
+
+/// Whether the request goes to an object store, where an object has the same headers for all readers. A
+/// signed range could not be made cheap by anything but a `304`.
+fn has_fixed_metadata(policy: &RequestPolicy) -> bool {
+    policy.conditions == Conditions::Signed
+}
+
+/// Splits the headers of a client's own answer: those that are remembered with its permission, and
+/// those that only this request gets.
+pub(super) fn split(answer: &HeaderMap, is_complete: bool) -> (Vec<Header>, Vec<Header>) {
+    let is_taken = |header: &Header| match header.name.as_str() {
+        "content-range" => false,
+        // Some servers send their default type with a `304`.
+        "content-type" => is_complete,
+        name => audience(name) != Audience::Stored,
+    };
+    let taken = hop::to_stored(answer).into_iter().filter(is_taken);
+    taken.partition(|header| audience(&header.name) <= Audience::Identity)
+}
+
+/// Whether other readers of the same URL may get a remembered header.
+pub(super) fn is_for_readers(header: &Header) -> bool {
+    audience(&header.name) == Audience::Readers
+}
+
+/// The headers of a response with stored bytes. `own` are from the client's own answer, which
+/// describes the content completely unless it was a `304`.
+pub(super) fn combine(
+    policy: &RequestPolicy,
+    stored: &[Header],
+    own: Vec<Header>,
+    is_complete: bool,
+) -> Vec<Header> {
+    let is_kept = |header: &&Header| match audience(&header.name) {
+        Audience::Stored => true,
+        Audience::Identity if !has_fixed_metadata(policy) => false,
+        Audience::Readers | Audience::Identity => {
+            !is_complete && own.iter().all(|new| new.name != header.name)
+        }
+        Audience::Request => false,
+    };
+    let kept: Vec<Header> = stored.iter().filter(is_kept).cloned().collect();
+    [kept, own].concat()
+}

@@ -1,0 +1,145 @@
+//! Which answers open which stored responses, and with which headers.
+
+use super::*;
+use crate::digest::{Digest, Kind};
+use crate::follow::ContentSource::{Linked, Redirected, Requested};
+use crate::freshness::{Times, freshness};
+use crate::headers_tests::{headers, stored};
+use crate::hop;
+use crate::rules::{Lifetimes, Rules};
+
+const TAG: &str = "etag: \"1\"";
+
+/// The permission from an answer with a body of `length` bytes to `If-None-Match: "1"`.
+fn permission(status: u16, lines: &str, length: Option<u64>, source: ContentSource) -> Permission {
+    let answer = (StatusCode::from_u16(status).unwrap(), &headers(lines), length);
+    Permission::from_answer(answer, source, &headers("if-none-match: \"1\"")).0
+}
+
+fn ten_bytes(lines: &[(&str, &str)]) -> ObjectHead {
+    ObjectHead { length: Some(10), ..stored(lines) }
+}
+
+#[test]
+fn only_the_same_strong_tag_opens_a_response() {
+    let (policy, stored) =
+        (RequestPolicy::default(), ten_bytes(&[("etag", "\"1\""), ("last-modified", "x")]));
+    for (status, lines, length, source, opens) in [
+        (200, TAG, Some(10), Requested, true),
+        (200, "etag: 1", None, Requested, true),
+        (206, "etag: \"1\" | content-range: bytes 0-0/10", Some(1), Requested, true),
+        (304, TAG, None, Requested, true),
+        (304, "", None, Requested, true),
+        (200, TAG, None, Redirected([1; 32]), true),
+        (200, TAG, Some(10), Linked, true),
+        (200, TAG, None, Linked, false),
+        (200, "etag: \"1\" | content-type: text/html", Some(10), Linked, false),
+        (304, TAG, None, Linked, false),
+        (200, TAG, Some(11), Requested, false),
+        (206, "etag: \"1\" | content-range: bytes 0-0/11", Some(1), Requested, false),
+        (200, "etag: \"2\"", Some(10), Requested, false),
+        (304, "etag: \"2\"", None, Requested, false),
+        (200, "etag: W/\"1\"", Some(10), Requested, false),
+        (200, "last-modified: x", Some(10), Requested, false),
+        (200, "", Some(10), Requested, false),
+        (302, "etag: \"1\" | x-linked-etag: \"1\"", Some(10), Requested, false),
+        (416, TAG, Some(10), Requested, false),
+    ] {
+        let permission = permission(status, lines, length, source);
+        let expected = if opens { Decision::Serve } else { Decision::OtherBytes };
+        let found =
+            may_serve(&policy, (&permission, Basis::Current), (&stored, permission.place(&policy)));
+        assert_eq!(found, expected, "{status} {lines} {length:?} {source:?}");
+    }
+    let bobs = permission(200, TAG, Some(10), Redirected([1; 32]));
+    for place in [None, Some([2; 32])] {
+        assert_eq!(
+            may_serve(&policy, (&bobs, Basis::Current), (&stored, place)),
+            Decision::OtherBytes
+        );
+    }
+}
+
+#[test]
+fn a_blob_is_opened_by_its_digest_or_its_length() {
+    let digest = Digest { kind: Kind::Blob, sha256: [0xab; 32] };
+    let policy = RequestPolicy {
+        digest: Some(digest.sha256),
+        shared_digest: Some(digest),
+        ..Default::default()
+    };
+    let [right, wrong] =
+        ["ab", "cd"].map(|hex| format!("docker-content-digest: sha256:{}", hex.repeat(32)));
+    for (status, lines, length, source, opens) in [
+        (200, "", Some(10), Requested, true),
+        (200, "", Some(10), Redirected([1; 32]), true),
+        (200, &*right, None, Requested, true),
+        (200, &*right, None, Redirected([1; 32]), false),
+        (200, &*right, Some(11), Requested, false),
+        (200, &*wrong, Some(10), Requested, false),
+        (200, "content-type: text/html", Some(10), Requested, false),
+        (200, TAG, None, Requested, false),
+        (304, &*right, None, Requested, false),
+        (307, &*right, Some(10), Requested, false),
+    ] {
+        let permission = permission(status, lines, length, source);
+        let found = may_serve(
+            &policy,
+            (&permission, Basis::Current),
+            (&ten_bytes(&[("etag", "\"1\"")]), None),
+        );
+        assert_eq!(found == Decision::Serve, opens, "{status} {lines} {length:?} {source:?}");
+    }
+}
+
+#[test]
+fn a_remembered_permission_opens_only_responses_with_a_lifetime() {
+    let rules = Rules { lifetimes: Lifetimes::Confirmed, ..Rules::default() };
+    let permission = permission(200, TAG, Some(10), Requested);
+    for (lines, basis, expected) in [
+        ("etag: \"1\" | cache-control: max-age=9", Basis::Remembered, Decision::Serve),
+        ("etag: \"2\" | cache-control: max-age=9", Basis::Remembered, Decision::Probe),
+        (TAG, Basis::Remembered, Decision::Probe),
+        (TAG, Basis::Outage, Decision::Serve),
+        ("etag: \"2\"", Basis::Outage, Decision::OtherBytes),
+    ] {
+        let freshness = freshness(&headers(lines), Times { request_ms: 0, response_ms: 0 }, &rules);
+        let stored =
+            ObjectHead { headers: hop::to_stored(&headers(lines)), freshness, ..ten_bytes(&[]) };
+        let found = may_serve(&RequestPolicy::default(), (&permission, basis), (&stored, None));
+        assert_eq!(found, expected, "{lines} {basis:?}");
+    }
+}
+
+#[test]
+fn a_client_gets_no_header_that_was_made_for_another() {
+    let stored = stored(&[
+        ("vary", "accept"),
+        ("content-type", "a/b"),
+        ("x-amz-meta-stage", "old"),
+        ("content-disposition", "ann.pdf"),
+        ("x-user", "ann"),
+        ("set-cookie", "ann"),
+    ]);
+    let own = "content-type: c/d | link: <next> | set-cookie: bob | content-range: bytes 0-0/10";
+    for (status, is_current, expected) in [
+        (206, true, "vary: accept | content-type: c/d | link: <next> | set-cookie: bob"),
+        (206, false, "vary: accept | content-type: c/d | link: <next>"),
+        (304, false, "vary: accept | content-type: a/b | x-amz-meta-stage: old | link: <next>"),
+    ] {
+        let answer = (StatusCode::from_u16(status).unwrap(), &headers(own), Some(1));
+        let (permission, once) = Permission::from_answer(answer, Requested, &HeaderMap::new());
+        let head = permission.head(
+            &RequestPolicy::default(),
+            &stored,
+            if is_current { once } else { Vec::new() },
+        );
+        assert_eq!(hop::from_stored(&head.headers), headers(expected), "{status} {is_current}");
+    }
+    let policy = RequestPolicy::default();
+    let anns = permission(200, "etag: \"1\" | link: <ann>", None, Requested);
+    assert_eq!(
+        anns.for_readers(&policy).unwrap().head(&policy, &stored, Vec::new()).header("link"),
+        None
+    );
+}

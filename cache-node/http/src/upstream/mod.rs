@@ -1,0 +1,341 @@
+//! PURE. What is specific to a kind of upstream: one module each.
+//!
+//! [`classify`] turns a request into a [`RequestPolicy`], which the edge and the read path follow
+//! without knowing the kind. The other functions here answer what depends on the site alone.
+//!
+//! | module | upstream |
+//! |---|---|
+//! | `hub` | model hubs with the API of Hugging Face |
+//! | `s3` | object stores with the API of S3 |
+//! | `registry` | container registries |
+//! | `web` | everything else, git-lfs included |
+//!
+//! Invariant: the site's settings select the module. A path that only looks like that of another kind
+//! of upstream gets none of that kind's wider rights.
+
+use std::time::Duration;
+
+use http::header::ACCEPT_ENCODING;
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use super::digest::{Digest, Sha256};
+use super::site::Site;
+use super::target;
+
+mod hub;
+pub(crate) mod registry;
+mod s3;
+mod web;
+
+/// The kinds of upstreams that a site's settings can select. The first match applies.
+const UPSTREAMS: [&dyn Upstream; 3] = [&hub::ModelHub, &s3::ObjectStore, &registry::Registry];
+
+/// How long the client of a range waits until a running fill has reached that range.
+const RANGE_WAIT: Duration = Duration::from_secs(2);
+/// How long a fill without readers waits for the next reader.
+const READER_WAIT: Duration = Duration::from_secs(2);
+/// Both waits for content with a digest in its URL, which is always filled whole. Clients such as
+/// containerd request its ranges in parallel, and continue it after a break.
+const DIGEST_RANGE_WAIT: Duration = Duration::from_secs(20);
+const DIGEST_READER_WAIT: Duration = Duration::from_secs(30);
+
+/// The rules of one kind of upstream. Paths and targets are normalised.
+trait Upstream: Sync {
+    /// Whether the site's settings select this kind.
+    fn serves(&self, site: &Site) -> bool;
+
+    /// What a target stands for.
+    fn resource(&self, _site: &Site, _target: &str) -> Resource {
+        Resource::Content
+    }
+
+    /// The digest that a path names.
+    fn digest(&self, path: &str) -> Option<Digest> {
+        web::digest(path)
+    }
+
+    /// The digest under which the content of a target is stored for all URLs that name it.
+    fn shared_digest(&self, _target: &str) -> Option<Digest> {
+        None
+    }
+
+    /// Adds what is specific to this kind to the policy of a request.
+    fn refine(&self, _site: &Site, _target: &str, _policy: &mut RequestPolicy) {}
+
+    /// Whether a response header of this kind of upstream describes the content, not the client.
+    fn describes_content(&self, name: &str) -> bool;
+
+    /// Whether `Link` headers lead to the next page of a listing.
+    fn pages_by_link(&self) -> bool {
+        false
+    }
+
+    /// Whether redirects from the origin to itself are followed without a setting.
+    fn follows_own_redirects(&self) -> bool {
+        false
+    }
+
+    /// The changes to this kind's requests and responses.
+    fn adapter(&self) -> Option<&'static dyn Adapter> {
+        None
+    }
+}
+
+/// Changes requests to an upstream, and its responses before they are stored.
+pub trait Adapter: Sync + std::fmt::Debug {
+    /// Prepares the headers of a request for `target`.
+    fn prepare(&self, target: &str, headers: &mut HeaderMap);
+
+    /// Adapts the head of a response. Returns the members to remove from its JSON body.
+    fn adapt(
+        &self,
+        request: AdaptedRequest<'_>,
+        status: StatusCode,
+        headers: &mut HeaderMap,
+    ) -> &'static [&'static str];
+}
+
+/// What an [`Adapter`] knows of the request that a response answers.
+#[derive(Clone, Copy, Debug)]
+pub struct AdaptedRequest<'a> {
+    /// The site.
+    pub site: &'a Site,
+    /// Path and query.
+    pub target: &'a str,
+    /// Nothing in the request says who the client is.
+    pub is_anonymous: bool,
+}
+
+/// What a URL stands for. The site's credentials read content only.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Resource {
+    /// A file, an object, a blob or a manifest, or what a client needs to download one.
+    #[default]
+    Content,
+    /// A list of what the caller can see.
+    Listing,
+    /// A token or a setting.
+    Control,
+    /// Anything else that the upstream's protocol does not define as content.
+    Other,
+}
+
+/// The cheapest request that the upstream authorises like a `GET`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ProbeMethod {
+    /// A `GET` for one byte.
+    #[default]
+    Range,
+    /// `HEAD`. The upstream may count every `GET`.
+    Head,
+    /// `HEAD`, and a `GET` for one byte if that is refused.
+    HeadThenRange,
+}
+
+/// Which conditions and ranges may be sent with the client's credentials.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Conditions {
+    /// Any.
+    #[default]
+    Free,
+    /// The client's signature covers those that it sent. Others may be added.
+    Signed,
+    /// The signature also covers their absence: only the unchanged request is valid.
+    Fixed,
+}
+
+/// How the edge and the read path treat one request.
+#[derive(Clone, Debug)]
+pub struct RequestPolicy {
+    /// What the URL stands for.
+    pub resource: Resource,
+    /// The digest that the URL names. Such content is filled whole, and verified.
+    pub digest: Option<Sha256>,
+    /// The digest that replaces the URL in the cache key.
+    pub shared_digest: Option<Digest>,
+    /// Whether bodies are verified against the digests in their headers.
+    pub verifies_headers: bool,
+    /// How the origin is asked for the client's right.
+    pub probe: ProbeMethod,
+    /// The set of URLs for which the upstream grants rights together, and which have the same content
+    /// for all who may read them.
+    pub scope: Option<String>,
+    /// The client has signed its request, for one method and one URL.
+    pub is_signed: bool,
+    /// Which conditions and ranges may be sent.
+    pub conditions: Conditions,
+    /// Whether an API document without an entity-tag is a listing that the URL does not reveal.
+    pub tags_all_content: bool,
+    /// How long the client of a range waits until a running fill has reached that range.
+    pub range_wait: Duration,
+    /// How long a fill without readers waits for the next reader.
+    pub reader_wait: Duration,
+    /// The client contacts the upstream itself after an error, so it must not wait long here.
+    pub client_has_fallback: bool,
+    /// Changes the request and its response.
+    pub adapter: Option<&'static dyn Adapter>,
+}
+
+impl Default for RequestPolicy {
+    fn default() -> Self {
+        Self {
+            resource: Resource::Content,
+            digest: None,
+            shared_digest: None,
+            verifies_headers: false,
+            probe: ProbeMethod::Range,
+            scope: None,
+            is_signed: false,
+            conditions: Conditions::Free,
+            tags_all_content: false,
+            range_wait: RANGE_WAIT,
+            reader_wait: READER_WAIT,
+            client_has_fallback: false,
+            adapter: None,
+        }
+    }
+}
+
+impl RequestPolicy {
+    /// Prepares the headers of the request for the upstream.
+    pub fn prepare(&self, target: &str, headers: &mut HeaderMap) {
+        if self.digest.is_some() {
+            // The digest is that of the content without an encoding.
+            headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
+        if let Some(adapter) = self.adapter {
+            adapter.prepare(target, headers);
+        }
+    }
+
+    /// Whether a success turns out to be a listing, although its URL looked like that of content.
+    pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
+        self.tags_all_content && status.is_success() && s3::is_api_document(headers)
+    }
+}
+
+fn select(site: &Site) -> &'static dyn Upstream {
+    UPSTREAMS.into_iter().find(|upstream| upstream.serves(site)).unwrap_or(&web::Web)
+}
+
+/// Classifies a request for `target` with the client's `headers`.
+pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy {
+    let (upstream, normal) = (select(site), target::normal(target));
+    let digest = named_digest(site, target).map(|digest| digest.sha256);
+    let mut policy = RequestPolicy {
+        resource: resource(site, target),
+        digest,
+        verifies_headers: site.digests,
+        is_signed: s3::is_signed(headers) || site.identity.is_signed(target),
+        conditions: s3::signed_conditions(headers),
+        range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
+        reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
+        client_has_fallback: site.selected_registry().is_some(),
+        adapter: upstream.adapter(),
+        ..RequestPolicy::default()
+    };
+    // The rights of a signed request end at its URL, whatever the path looks like.
+    if !policy.is_signed {
+        policy.shared_digest = shared_digest(site, target);
+        upstream.refine(site, &normal, &mut policy);
+    }
+    policy
+}
+
+/// What a target stands for. Requests for tokens are recognised at every kind of upstream.
+pub fn resource(site: &Site, target: &str) -> Resource {
+    let (target, lower) = (target::normal(target), lenient(target));
+    if registry::is_token_request(&lower) || hub::is_token_request(&lower) {
+        return Resource::Control;
+    }
+    match select(site).resource(site, &target) {
+        Resource::Content if registry::is_listing(&lower) => Resource::Listing,
+        resource => resource,
+    }
+}
+
+/// What a request for `before` stands for after the origin has redirected it to its own `target`. Origins
+/// keep content under paths that no protocol defines.
+pub fn redirected_resource(site: &Site, before: Resource, target: &str) -> Resource {
+    match resource(site, target) {
+        Resource::Content | Resource::Other => before,
+        known => known,
+    }
+}
+
+/// A target as the most lenient server reads it: decoded, and in lower case.
+fn lenient(target: &str) -> String {
+    percent_encoding::percent_decode_str(target).decode_utf8_lossy().to_ascii_lowercase()
+}
+
+/// The digest that a target names, if the site verifies digests.
+pub(crate) fn named_digest(site: &Site, target: &str) -> Option<Digest> {
+    site.digests.then(|| select(site).digest(&target::normal_path(target))).flatten()
+}
+
+/// The digest that replaces the URL in the cache key. HTTP shares nothing between URLs, so this needs
+/// an origin that authorises each client for each URL.
+pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<Digest> {
+    let shares = site.digests && site.asks_origin();
+    shares.then(|| select(site).shared_digest(&target::normal(target))).flatten()
+}
+
+/// The digest that replaced the URL in the cache keys of release 0.1.
+pub(crate) fn former_key_digest(site: &Site, target: &str) -> Option<Digest> {
+    let path = site.digests.then(|| target::normal_path(target))?;
+    registry::Registry.digest(&path)
+}
+
+/// Whether the site's responses are changed before they are stored.
+pub(crate) fn has_adapter(site: &Site) -> bool {
+    select(site).adapter().is_some()
+}
+
+/// Whether a response header describes the content at some kind of upstream. Stores stand behind
+/// sites of all kinds.
+pub(crate) fn describes_content(name: &str) -> bool {
+    UPSTREAMS.iter().any(|upstream| upstream.describes_content(name))
+}
+
+/// Whether the site's `Link` headers lead to the next page of a listing.
+pub(crate) fn pages_by_link(site: &Site) -> bool {
+    select(site).pages_by_link()
+}
+
+/// Whether redirects from the site's origin to itself are followed without a setting.
+pub(crate) fn follows_own_redirects(site: &Site) -> bool {
+    select(site).follows_own_redirects()
+}
+
+/// Whether a client's next request needs more than a path to reach the same upstream.
+pub(crate) fn routes_by_query(site: &Site) -> bool {
+    !site.registries.is_empty()
+}
+
+/// Changes a reference to this cache so that it leads to the upstream that sent it.
+pub(crate) fn keep_route(site: &Site, reference: &str) -> String {
+    registry::with_selection(reference, site.selected_registry())
+}
+
+/// The status and reason with which a request for an upstream that the site lacks is refused.
+pub fn refusal(site: &Site, target: &str) -> Option<(StatusCode, &'static str)> {
+    // containerd goes on to the registry itself.
+    site.lacks_registry(target).then_some((StatusCode::NOT_FOUND, "unknown registry"))
+}
+
+/// The segments of a path, if no server could resolve it to another path.
+fn plain_segments(path: &str) -> Option<Vec<&str>> {
+    let segments: Vec<_> = path.split('/').skip(1).collect();
+    let is_odd = |segment: &&str| matches!(*segment, "" | "." | "..");
+    (!path.contains(['\\', ';']) && !segments.iter().any(is_odd)).then_some(segments)
+}
+
+/// Splits a target into its path and the names of its query parameters.
+fn split_query(target: &str) -> (&str, impl Iterator<Item = &str>) {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let pairs = query.split('&').filter(|pair| !pair.is_empty());
+    (path, pairs.map(|pair| pair.split('=').next().unwrap_or(pair)))
+}
+
+#[cfg(test)]
+mod tests;

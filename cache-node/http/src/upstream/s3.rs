@@ -1,0 +1,145 @@
+//! PURE. Object stores with the API of S3: which requests read an object, and what clients' signatures
+//! cover.
+//!
+//! Invariants: a right is for one object and one method. What a signature covers reaches the store
+//! unchanged.
+
+use http::HeaderMap;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
+use percent_encoding::percent_decode_str;
+
+use super::registry::Registry;
+use super::{Conditions, RequestPolicy, Resource, Upstream, lenient, split_query};
+use crate::credentials::Scheme;
+use crate::digest::Digest;
+use crate::hop::conditional;
+use crate::site::{HostHeader, Site};
+
+/// Query parameters that list objects, versions or uploads, in lower case.
+const LISTINGS: &str = "continuation-token delimiter encoding-type list-type marker max-keys prefix \
+                        start-after uploadid uploads versions";
+/// Query parameters that read a setting instead of the object, in lower case.
+const SETTINGS: &str = "abac accelerate acl action analytics attributes billing cors encryption \
+                        events intelligent-tiering inventory legal-hold lifecycle location logging \
+                        metadataconfiguration metadatatable metrics notification object-lock \
+                        ownershipcontrols policy policystatus publicaccessblock replication \
+                        requestpayment retention session tagging torrent versioning website";
+/// How the names of response headers begin that describe an object.
+const OBJECT_HEADERS: &str = "x-amz-expiration x-amz-meta- x-amz-mp-parts-count x-amz-restore \
+                              x-amz-server-side-encryption x-amz-storage-class x-amz-version-id \
+                              x-amz-website-redirect-location x-goog-generation x-goog-meta \
+                              x-goog-storage-class x-goog-stored-content- x-ms-blob-type x-ms-meta- \
+                              x-ms-version-id";
+/// How `Authorization` begins in the signature schemes of object stores.
+const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
+
+/// An object store.
+pub(super) struct ObjectStore;
+
+impl Upstream for ObjectStore {
+    fn serves(&self, site: &Site) -> bool {
+        let signs = site.credentials.scheme == Scheme::S3 && site.credentials.service == "s3";
+        signs || site.preset.as_deref() == Some("s3")
+    }
+
+    fn resource(&self, site: &Site, target: &str) -> Resource {
+        let is_bucket = is_bucket(site, split_query(target).0);
+        let target = lenient(target).replace(';', "&");
+        let has = |list: &str| {
+            split_query(&target).1.any(|name| list.split(' ').any(|listed| listed == name))
+        };
+        let path = split_query(&target).0;
+        if has(SETTINGS) || path.starts_with("/minio/admin/") {
+            Resource::Control
+        } else if has(LISTINGS) || is_bucket {
+            Resource::Listing
+        } else {
+            Resource::Content
+        }
+    }
+
+    /// A bucket may hold a static copy of a registry. Its keys get no wider rights for that.
+    fn digest(&self, path: &str) -> Option<Digest> {
+        Registry.digest(path)
+    }
+
+    fn refine(&self, _: &Site, _: &str, policy: &mut RequestPolicy) {
+        policy.tags_all_content = true;
+    }
+
+    fn describes_content(&self, name: &str) -> bool {
+        OBJECT_HEADERS.split(' ').any(|start| name.starts_with(start))
+    }
+}
+
+/// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is part
+/// of the host name. If neither host nor name shows which it is, [`is_api_document`] decides.
+fn is_bucket(site: &Site, path: &str) -> bool {
+    let path = percent_decode_str(path).decode_utf8_lossy();
+    let name = path.trim_matches('/');
+    let host_has_bucket =
+        site.host_header() == HostHeader::Origin && site.authority().host().contains(".s3");
+    let is_bucket_name = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    name.is_empty() || (is_bucket_name && !host_has_bucket)
+}
+
+/// Whether a success is a document of the store's API. Every object has an entity-tag.
+pub(super) fn is_api_document(headers: &HeaderMap) -> bool {
+    let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    !headers.contains_key(ETAG) && (kind.contains("xml") || kind.contains("json"))
+}
+
+fn authorization(headers: &HeaderMap) -> &str {
+    headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default()
+}
+
+/// Whether a client has signed its request for an object store.
+pub(super) fn is_signed(headers: &HeaderMap) -> bool {
+    SCHEMES.iter().any(|scheme| authorization(headers).starts_with(scheme))
+}
+
+/// What the client's signature covers of `Range` and the conditions. `SignedHeaders` of AWS and Google
+/// name them. Azure's `SharedKey` always covers all of them.
+pub(super) fn signed_conditions(headers: &HeaderMap) -> Conditions {
+    let value = authorization(headers);
+    if value.starts_with("SharedKey ") {
+        return Conditions::Fixed;
+    }
+    let Some((_, signed)) = value.split_once("SignedHeaders=") else { return Conditions::Free };
+    let signed = signed.split([',', ' ']).next().unwrap_or_default();
+    let is_covered = |name: &str| {
+        headers.contains_key(name) && signed.split(';').any(|of| of.eq_ignore_ascii_case(name))
+    };
+    if conditional().any(is_covered) { Conditions::Signed } else { Conditions::Free }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderName;
+
+    use super::*;
+
+    #[test]
+    fn signatures_cover_what_they_name() {
+        const SIGNED: &str = "AWS4-HMAC-SHA256 Credential=A/20130524/us-east-1/s3/aws4_request, \
+                              SignedHeaders=host;range;x-amz-date, Signature=12";
+        let googles = SIGNED.replace("AWS4", "GOOG4").replace(", ", ",");
+        for (authorization, header, expected) in [
+            (SIGNED, "range", Conditions::Signed),
+            (googles.as_str(), "range", Conditions::Signed),
+            (SIGNED, "if-none-match", Conditions::Free),
+            (SIGNED, "accept", Conditions::Free),
+            ("SharedKey account:c2ln", "range", Conditions::Fixed),
+            ("SharedKey account:c2ln", "accept", Conditions::Fixed),
+            ("AWS AKID:c2ln", "range", Conditions::Free),
+            ("Bearer range", "range", Conditions::Free),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(HeaderName::from_static(header), "bytes=0-1".parse().unwrap());
+            assert_eq!(signed_conditions(&headers), Conditions::Free);
+            headers.insert(AUTHORIZATION, authorization.parse().unwrap());
+            assert_eq!(signed_conditions(&headers), expected, "{authorization}, {header}");
+            assert_eq!(is_signed(&headers), !authorization.starts_with("Bearer"));
+        }
+    }
+}

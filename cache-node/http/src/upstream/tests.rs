@@ -1,0 +1,115 @@
+//! How requests are classified at each kind of upstream.
+
+use std::sync::Arc;
+
+use super::*;
+use crate::digest::Kind;
+use crate::headers_tests::headers;
+use crate::site::Sites;
+
+const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const REGISTRY: &str = "access = \"origin\"\ndigests = true\npreset = \"registry\"";
+const HUB: &str = "access = \"origin\"\ndigests = true\nmodel_hub = true";
+const STORE: &str = "access = \"origin\"\ndigests = true\npreset = \"s3\"";
+
+fn site(more: &str) -> Arc<Site> {
+    let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\n{more}");
+    Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
+}
+
+#[test]
+fn digests_are_read_from_urls_that_name_their_content() {
+    let hex = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+    let stored = format!("/docker/registry/v2/blobs/sha256/e3/{hex}/data?X-Amz-Signature=1");
+    for (target, kind) in [
+        (format!("/v2/team/app/blobs/sha256:{hex}"), Some(Kind::Blob)),
+        (format!("/v2/app/blobs/sha256%3a{hex}?ns=x"), Some(Kind::Blob)),
+        (format!("/v2/app/manifests/sha256:{hex}"), Some(Kind::Manifest)),
+        (stored, Some(Kind::Stored)),
+        (format!("/a/b.git/info/lfs/objects/{hex}"), Some(Kind::Lfs)),
+        (format!("/a/b.git/gitlab-lfs/objects/{hex}"), Some(Kind::Lfs)),
+        (format!("/a/objects/{hex}"), None),
+        (format!("/v2/app/blobs/sha256:{}", hex.to_uppercase()), None),
+        (format!("/v2/app/blobs/sha256:{}", &hex[1..]), None),
+        (format!("/v2/app/blobs/sha512:{hex}"), None),
+        (format!("/v2/blobs/sha256:{hex}"), None),
+        (format!("/v2/app/blobs/sha256:{hex}/x"), None),
+        (format!("/x/blobs/sha256/ab/{hex}/data"), None),
+        ("/v2/app/manifests/latest".to_owned(), None),
+    ] {
+        let found = named_digest(&site("digests = true"), &target);
+        assert_eq!(found.map(|digest| digest.kind), kind, "{target}");
+        assert!(found.is_none_or(|digest| digest.sha256[..2] == [0xe3, 0xb0]), "{target}");
+    }
+}
+
+#[test]
+fn only_a_registry_widens_rights_and_shares_by_digest() {
+    let blob = format!("/v2/team/app/blobs/sha256:{HEX}");
+    let signed = "authorization: AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host, Signature=b";
+    for (settings, target, lines, scope, is_shared) in [
+        (REGISTRY, blob.clone(), "", Some("team/app"), true),
+        (REGISTRY, format!("{blob}?ns=docker.io"), "", Some("team/app"), true),
+        (REGISTRY, "/v2/team/app/manifests/latest".into(), "", Some("team/app"), false),
+        (REGISTRY, format!("{blob}?file=other"), "", None, false),
+        (REGISTRY, blob.clone(), signed, None, false),
+        (REGISTRY, blob.replace("team", ".."), "", None, false),
+        (REGISTRY, blob.replace("team", "a%2F.."), "", None, false),
+        (REGISTRY, blob.replace("team", ""), "", None, false),
+        (REGISTRY, "/v2/team/app/blobs/7".into(), "", None, false),
+        (REGISTRY, "/v2/team/app/tags/list".into(), "", None, false),
+        (REGISTRY, "/v2/manifests/1".into(), "", None, false),
+        (REGISTRY, format!("/a.git/info/lfs/objects/{HEX}"), "", None, false),
+        (STORE, blob.clone(), "", None, false),
+        (HUB, format!("/v2/model/resolve/main/blobs/sha256:{HEX}"), "", None, false),
+        (HUB, "/org/model/resolve/main/README.md".into(), "", None, false),
+        ("access = \"origin\"", blob.clone(), "", None, false),
+        ("digests = true", blob.clone(), "", Some("team/app"), false),
+    ] {
+        let policy = classify(&site(settings), &target, &headers(lines));
+        let found = (policy.scope.as_deref(), policy.shared_digest.is_some());
+        assert_eq!(found, (scope, is_shared), "{settings} {target} {lines}");
+    }
+}
+
+#[test]
+fn listings_settings_and_tokens_are_not_content() {
+    use Resource::{Content, Control, Listing, Other};
+    for (settings, target, expected) in [
+        ("", "/a/b?acl", Content),
+        ("", "/docs/token", Content),
+        ("", "/service/token", Control),
+        ("", "/jwt/auth?service=registry", Control),
+        ("", "/t?scope=repository%3Aa%3Apull,push", Control),
+        ("", "/api/models/a/b/XET-write-token/main", Control),
+        ("", "/v2/%5Fcatalog/", Listing),
+        (REGISTRY, "/v2/", Content),
+        (REGISTRY, "/v2/a/manifests/1?ns=b", Content),
+        (REGISTRY, "/v2/a/tags/list?n=2", Listing),
+        (REGISTRY, "/v2/_catalog", Listing),
+        (REGISTRY, "/api/v2.0/robots", Other),
+        (REGISTRY, "/v2/../api/blobs/a", Other),
+        (HUB, "/org/model/resolve/main/a/b.bin", Content),
+        (HUB, "/api/models/org/model/revision/main", Content),
+        (HUB, "/api/datasets/org/data/tree/main?recursive=true", Content),
+        (HUB, "/api/models?author=org", Listing),
+        (HUB, "/api/whoami-v2", Other),
+        (HUB, "/api/models/org/model/user-access-request/pending", Other),
+        (HUB, "/a/resolve/main/../../../settings/tokens", Other),
+        (STORE, "/bucket/key?versionId=1&x-id=GetObject", Content),
+        (STORE, "/index.html", Content),
+        (STORE, "/LICENSE", Content),
+        (STORE, "/", Listing),
+        (STORE, "/bucket/", Listing),
+        (STORE, "/my.bucket?list-type=2", Listing),
+        (STORE, "/bucket/key?uploadId=1", Listing),
+        (STORE, "/bucket/key?%61cl", Control),
+        (STORE, "/bucket/key?a=b&Policy=", Control),
+    ] {
+        assert_eq!(resource(&site(settings), target), expected, "{settings} {target}");
+    }
+    let policy = classify(&site(STORE), "/my.bucket", &HeaderMap::new());
+    let is_listing = |lines| policy.is_hidden_listing(StatusCode::OK, &headers(lines));
+    assert!(is_listing("content-type: application/xml"));
+    assert!(!is_listing("content-type: application/xml | etag: \"1\""));
+}

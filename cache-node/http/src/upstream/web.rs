@@ -1,0 +1,46 @@
+//! PURE. Upstreams of no special kind, and the digests that they have in URLs: objects of git-lfs, and
+//! the blobs in a registry's own storage.
+//!
+//! Invariant: nothing guarantees that such a URL has the content that it names, since users may be
+//! able to write there. So the content is verified, and stored under that URL alone.
+
+use super::{ProbeMethod, RequestPolicy, Upstream};
+use crate::digest::{Digest, Kind, read_hex};
+use crate::site::Site;
+
+/// Any web server.
+pub(super) struct Web;
+
+impl Upstream for Web {
+    fn serves(&self, _: &Site) -> bool {
+        true
+    }
+
+    fn refine(&self, _: &Site, target: &str, policy: &mut RequestPolicy) {
+        let path = target.split('?').next().unwrap_or(target);
+        let is_lfs = [".git/info/lfs/objects/", ".git/gitlab-lfs/objects/"];
+        if policy.digest.is_some() && is_lfs.iter().any(|folder| path.contains(folder)) {
+            // Servers of git-lfs grant rights to a repository, and many ignore ranges.
+            policy.probe = ProbeMethod::HeadThenRange;
+        }
+    }
+
+    fn describes_content(&self, _: &str) -> bool {
+        false
+    }
+}
+
+/// The digest that a path names.
+pub(super) fn digest(path: &str) -> Option<Digest> {
+    let segments: Vec<_> = path.split('/').skip(1).collect();
+    let (kind, hex) = match segments[..] {
+        [.., "blobs", "sha256", first, hex, "data"] if hex.starts_with(first) => {
+            (Kind::Stored, hex)
+        }
+        [.., above, "objects", hex] if above == "lfs" || above.ends_with("-lfs") => {
+            (Kind::Lfs, hex)
+        }
+        _ => return None,
+    };
+    Some(Digest { kind, sha256: read_hex(hex)? })
+}

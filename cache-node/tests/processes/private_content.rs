@@ -1,0 +1,249 @@
+//! Answers that look like a permission and are none, and what else must not pass between clients.
+
+use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+use tempfile::TempDir;
+
+use crate::common::{Asked, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+
+const DEADLINE: Duration = Duration::from_secs(20);
+const PRIVATE: &str = "access=\"origin\"";
+const FOLLOW: &str = "follow=[\"localhost\"]";
+
+/// The user who is named in `X-User`; empty for a stranger.
+fn user(asked: &Asked) -> &str {
+    asked.head.lines().find_map(|line| line.strip_prefix("x-user: ")).unwrap_or_default()
+}
+
+fn answer(asked: &Asked, out: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<Then> {
+    write!(out, "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n", body.len())?;
+    out.write_all(if asked.head.starts_with("head ") { b"" } else { body })?;
+    Ok(Then::Keep)
+}
+
+/// Answers with a file, or with the requested range of it.
+fn file(asked: &Asked, out: &mut TcpStream, lines: &str, body: &[u8]) -> std::io::Result<Then> {
+    let Some((first, last)) = asked.range else {
+        return answer(asked, out, &format!("200 OK\r\n{lines}"), body);
+    };
+    let last = last.min(body.len() - 1);
+    let range = format!("Content-Range: bytes {first}-{last}/{}", body.len());
+    answer(asked, out, &format!("206 Partial Content\r\n{lines}\r\n{range}"), &body[first..=last])
+}
+
+fn hex(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Another host name for a server.
+fn elsewhere(server: &Scripted) -> String {
+    server.url().replace("127.0.0.1", "localhost")
+}
+
+/// Two nodes before an origin. The secret `site` is the bearer token `site-secret`.
+struct Site {
+    cluster: Cluster,
+    _folder: TempDir,
+    _turn: Turn,
+}
+
+impl Site {
+    fn start(origin: &Scripted, settings: &[&str]) -> Self {
+        let (turn, folder) = (turn(), tempfile::tempdir().unwrap());
+        let secrets = folder.path().join("secrets");
+        fs::create_dir(&secrets).unwrap();
+        fs::write(secrets.join("site"), "site-secret").unwrap();
+        let setup = Setup::new(&folder.path().join("cluster"), origin.url()).members(1, 2);
+        let setup = setup.variable("SHOAL_SECRETS_DIR", secrets.to_str().unwrap());
+        let setup = settings.iter().fold(setup, |setup, setting| setup.flags(&["--site", setting]));
+        Self { cluster: setup.start(), _folder: folder, _turn: turn }
+    }
+
+    fn get(&self, node: usize, target: &str, user: &str) -> Reply {
+        let headers = [("x-user", user)];
+        let headers = if user.is_empty() { &[][..] } else { &headers };
+        self.cluster.edge(node).request("GET", target, headers).unwrap()
+    }
+}
+
+/// How often the whole body of a target was requested.
+fn downloads(server: &Scripted, target: &str) -> usize {
+    let is_whole = |asked: &&Asked| asked.range.is_none() && asked.head.starts_with("get ");
+    server.asked_for(target).iter().filter(is_whole).count()
+}
+
+#[test]
+fn a_public_readme_or_a_redirect_opens_no_gated_file() {
+    let login = Scripted::start(|asked, out| answer(asked, out, "200 OK", b"log in, please"));
+    let page = elsewhere(&login);
+    let hub = Scripted::start(move |asked, out| match (user(asked), &asked.target) {
+        (_, target) if target.ends_with("README.md") => file(asked, out, "ETag: \"1\"", b"card"),
+        ("ann", _) => file(asked, out, "ETag: \"1\"", b"gated weights"),
+        ("bob", _) => {
+            let head = format!("302 Found\r\nX-Linked-Etag: \"1\"\r\nLocation: {page}/login");
+            answer(asked, out, &head, b"")
+        }
+        ("eve", _) => answer(asked, out, "302 Found\r\nLocation: /login?next=\u{e9}", b""),
+        _ if asked.head.starts_with("head ") => file(asked, out, "ETag: \"1\"", b"gated weights"),
+        _ => answer(asked, out, "401 Unauthorized", b""),
+    });
+    let site = Site::start(&hub, &[PRIVATE, FOLLOW, "model_hub=true"]);
+    let path = |name: &str| format!("/org/gated/resolve/{}/{name}", "a".repeat(40));
+    for node in [0, 1] {
+        assert_eq!(site.get(node, &path("model.bin"), "ann").body, b"gated weights");
+        assert_eq!(site.get(node, &path("README.md"), "").body, b"card");
+        let head = site.cluster.edge(node).request("HEAD", &path("model.bin"), &[]).unwrap();
+        assert_eq!(head.head.status, 200);
+        assert_eq!(site.get(node, &path("model.bin"), "").head.status, 401);
+        assert_eq!(site.get(node, &path("model.bin"), "eve").head.status, 302);
+    }
+    assert_eq!(site.get(0, &path("model.bin"), "bob").body, b"log in, please");
+    assert_eq!(site.get(0, &path("model.bin"), "ann").body, b"gated weights");
+}
+
+/// nginx derives entity-tags from time and size, so different files can have the same one.
+#[test]
+fn redirects_to_different_files_with_one_tag_share_nothing() {
+    let store = Scripted::start(|asked, out| {
+        let path = asked.target.split('?').next().unwrap_or_default();
+        file(asked, out, "ETag: \"5f-4\"", path.as_bytes())
+    });
+    let url = elsewhere(&store);
+    let origin = Scripted::start(move |asked, out| {
+        let owner = user(asked).replace("dan", "ann");
+        let head = format!("302 Found\r\nLocation: {url}/{owner}?Signature=1");
+        answer(asked, out, &head, b"")
+    });
+    let site = Site::start(&origin, &[PRIVATE, FOLLOW]);
+    for (node, user, expected) in
+        [(0, "ann", "/ann"), (0, "bob", "/bob"), (1, "bob", "/bob"), (1, "dan", "/ann")]
+    {
+        assert_eq!(site.get(node, "/download", user).body, expected.as_bytes(), "{node} {user}");
+    }
+    let counts = ["/ann?Signature=1", "/bob?Signature=1"].map(|target| downloads(&store, target));
+    assert_eq!(counts, [1, 1]);
+}
+
+#[test]
+fn each_client_gets_shared_bytes_with_its_own_headers() {
+    let origin = Scripted::start(|asked, out| {
+        let name = user(asked);
+        let lines = format!(
+            "ETag: \"1\"\r\nCache-Control: private, max-age=600\r\nX-Account: {name}-account\r\n\
+             Set-Cookie: id={name}\r\nContent-Disposition: inline; filename={name}.pdf"
+        );
+        file(asked, out, &lines, b"report")
+    });
+    let site = Site::start(&origin, &[PRIVATE]);
+    for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan")] {
+        let Reply { head, body, .. } = site.get(node, "/report", user);
+        let found =
+            ["x-account", "set-cookie", "content-disposition"].map(|name| head.header(name));
+        let own = ["NAME-account", "id=NAME", "inline; filename=NAME.pdf"];
+        assert_eq!(found, own.map(|value| value.replace("NAME", user)));
+        assert_eq!(body, b"report");
+    }
+    let remembered = site.get(0, "/report", "bob").head;
+    let found =
+        ["x-account", "set-cookie", "content-disposition"].map(|name| remembered.header(name));
+    assert_eq!(found, ["", "", "inline; filename=bob.pdf"]);
+    assert_eq!(downloads(&origin, "/report"), 1);
+    assert!(!crate::redirects::is_kept(site.cluster.data_dir(), "ann-account"));
+}
+
+#[test]
+fn a_digest_in_a_url_that_users_can_write_opens_nothing() {
+    let origin = Scripted::start(|asked, out| match asked.target.split('/').nth(1) {
+        Some("ann") if user(asked) != "ann" => answer(asked, out, "403 Forbidden", b""),
+        Some("ann") => file(asked, out, "ETag: \"1\"", b"private"),
+        _ => file(asked, out, "ETag: \"1\"", b"guessed"),
+    });
+    let site = Site::start(&origin, &[PRIVATE, "digests=true"]);
+    let path = |owner: &str| format!("/{owner}/a.git/info/lfs/objects/{}", hex(b"private"));
+    assert_eq!(site.get(0, &path("ann"), "ann").body, b"private");
+    let guessed = site.cluster.edge(0).request("GET", &path("eve"), &[]);
+    assert!(guessed.is_err() || guessed.is_ok_and(|reply| reply.head.status == 502));
+}
+
+#[test]
+fn content_with_a_digest_is_verified_although_a_range_came_first() {
+    let good: Vec<u8> = (0..9 << 20).map(|at: usize| (at / 5) as u8).collect();
+    let lines =
+        format!("Cache-Control: max-age=600\r\nETag: \"1\"\r\nX-Linked-Etag: \"{}\"", hex(&good));
+    let (right, wrong) = (good.clone(), [&[9], &good[1..]].concat());
+    let origin = Scripted::start(move |asked, out| match asked.target.as_str() {
+        "/right" => file(asked, out, &lines, &right),
+        "/wrong" => file(asked, out, &lines, &wrong),
+        _ => answer(asked, out, "200 OK", b""),
+    });
+    let site = Site::start(&origin, &["digests=true"]);
+    for target in ["/right", "/wrong"] {
+        drop(site.cluster.edge(0).request("GET", target, &[("range", "bytes=0-")]));
+    }
+    assert!(site.get(1, "/right", "").body == good);
+    assert_eq!(origin.asked_for("/right").len(), 1);
+    assert!(site.cluster.edge(0).get("/wrong").is_err());
+    assert_eq!(site.get(0, &format!("/v2/a/blobs/sha256:{}", hex(&good)), "").head.status, 502);
+}
+
+/// The origin shows a list to everybody, each in their own way, and files to its users.
+fn answer_by_account(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+    let is_site = asked.head.contains("bearer site-secret");
+    let name = if is_site { "site" } else { user(asked) };
+    match asked.target.as_str() {
+        "/file" | "/open/file" if name.is_empty() => answer(asked, out, "401 Unauthorized", b""),
+        "/file" | "/open/file" => {
+            file(asked, out, &format!("ETag: \"1\"\r\nX-Account: {name}"), b"file")
+        }
+        _ => file(asked, out, &format!("ETag: \"of-{name}\""), format!("of {name}").as_bytes()),
+    }
+}
+
+#[test]
+fn the_sites_credentials_fetch_only_what_the_client_was_shown() {
+    let origin = Scripted::start(answer_by_account);
+    let site = Site::start(&origin, &[PRIVATE, "credentials={scheme=\"bearer\", secret=\"site\"}"]);
+    let reply = site.get(0, "/file", "ann");
+    assert_eq!((&reply.body[..], reply.head.header("x-account")), (&b"file"[..], "ann"));
+    assert!(origin.asked_for("/file").last().unwrap().head.contains("site-secret"));
+    assert_eq!(site.get(0, "/file", "").head.status, 401);
+    for (node, user) in [(0, ""), (1, "bob"), (0, "ann")] {
+        assert_eq!(site.get(node, "/list", user).body, format!("of {user}").as_bytes());
+    }
+    let url = format!("{}/open/file", site.cluster.edge_url(0));
+    assert_eq!(site.cluster.control("node-0", &["prefetch", &url]).code, Some(0));
+    assert_eq!(site.get(0, "/open/file", "").head.status, 401);
+    assert_eq!(site.get(0, "/open/file", "bob").body, b"file");
+    assert_eq!(downloads(&origin, "/open/file"), 1);
+}
+
+#[test]
+fn everyone_may_read_content_but_no_token_or_listing() {
+    let origin = Scripted::start(answer_by_account);
+    let open = "credentials={scheme=\"bearer\", secret=\"site\", everyone_may_read=true}";
+    let site = Site::start(&origin, &[open, "ttl={default_s=600}"]);
+    let set = |setting: &str| {
+        assert_eq!(
+            site.cluster.control("node-0", &["site", "set", "default", setting]).code,
+            Some(0)
+        );
+    };
+    assert_eq!(site.get(0, "/file", "").body, b"file");
+    let token = "/service/token?scope=repository:a:pull,push";
+    for target in [token, "/v2/_catalog", "/api/models/a/b/xet-write-token/main"] {
+        assert_eq!(site.get(0, target, "").body, b"of ", "{target}");
+    }
+    set("credentials.listings=true");
+    assert_eq!(site.get(0, "/v2/_catalog", "").body, b"of site");
+    assert_eq!(site.get(0, token, "").body, b"of ");
+    // What the credentials have fetched is closed together with its path.
+    set("credentials.paths=[\"/open/*\"]");
+    until("the limit applies", DEADLINE, || {
+        (site.get(0, "/file", "").head.status == 401).then_some(())
+    });
+    assert_eq!(site.get(0, "/open/file", "").body, b"file");
+}
