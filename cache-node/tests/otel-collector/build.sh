@@ -1,25 +1,23 @@
 #!/usr/bin/env bash
-# Builds the OpenTelemetry collector that tests export to, with the ordinary Go client, from the
-# module beside this file, and prints the program's path. What is there already is not built again;
-# two runs at a time wait for one another. All talk goes to standard error.
+# Prints the path of the OpenTelemetry collector that tests export to: otelcol-contrib or otelcol from
+# PATH, else one that is built with Go from the module beside this file. What is there already is not
+# built again; two runs at a time wait for one another. All talk goes to standard error.
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal
+# shellcheck source=ci/programs.sh
+. "$here/../../../ci/programs.sh"
 
-give_up() {
-    printf 'otel-collector/build.sh: %s\n' "$*" >&2
-    exit 69
-}
+if from_path otelcol-contrib version --version || from_path otelcol version --version; then
+    exit 0
+fi
 
 hash=$(cd "$here" && cat go.mod go.sum main.go | sha256sum | cut -c1-12)
 folder=$cache/otel-collector-$hash
 program=$folder/otel-collector
 
 if [ ! -x "$program" ]; then
-    command -v go >/dev/null 2>&1 || PATH=$PATH:/usr/local/go/bin
-    command -v go >/dev/null 2>&1 ||
-        give_up "go is missing: install Go 1.26 or newer, or add it to PATH"
+    require_go "the collector is missing: put otelcol on PATH"
     mkdir -p "$folder"
     exec 9>"$cache/otel-collector.lock"
     flock 9

@@ -1,5 +1,5 @@
 //! A real control plane on loopback: etcd, API server, controller manager and scheduler, as
-//! `tests/control-plane/build.sh` built them. Tests that run at a time share one; the last that lets
+//! `tests/control-plane/build.sh` provides them. Tests that run at a time share one; the last that lets
 //! go ends it.
 
 use std::fs;

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Builds a real Kubernetes control plane for tests with the ordinary Go client, from the modules
-# beside this file, and prints the folder with the programs. What is there already is not built
-# again; two runs at a time wait for one another. All talk goes to standard error.
+# Provides a real Kubernetes control plane for tests, and prints a folder with links to the programs.
+# Each program comes from PATH, else from conda-forge, else it is built with Go from the modules beside
+# this file. Nothing is installed twice; two runs at a time wait for one another. All talk goes to
+# standard error.
 #
 #   build.sh                                etcd, API server, controller manager, scheduler, kubectl
 #   build.sh kubelet kube-proxy coredns     these, for a whole cluster
 #
-# It needs Go 1.25 or newer. The first run takes about ten minutes of two cores and 3 GB, and leaves
+# The first build with Go takes about ten minutes of two cores and 3 GB, and leaves
 # 340 MB in the user's cache, in a folder named after the modules' files: another version is another
 # folder, and old ones may be removed by hand.
 #
@@ -29,7 +30,8 @@
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal
+# shellcheck source=ci/programs.sh
+. "$here/../../../ci/programs.sh"
 
 give_up() {
     printf 'control-plane/build.sh: %s\n' "$*" >&2
@@ -49,12 +51,20 @@ done
 
 hash=$(cd "$here" && cat {etcd,kubernetes,coredns}/go.{mod,sum} | sha256sum | cut -c1-12)
 folder=$cache/control-plane-$hash
+links=$cache/control-plane
 
-all_there() {
-    local program
-    for program in "${programs[@]}"; do
-        [ -x "$folder/$program" ] || return 1
-    done
+# installed PROGRAM: prints its path, from PATH or conda-forge.
+installed() {
+    case $1 in
+    etcd) from_path etcd 'Version: 3\.[4-9]' --version || from_conda etcd etcd=3.4.16 ;;
+    coredns) from_path coredns 'CoreDNS-1\.([89]|[1-9][0-9])' -version || from_conda coredns coredns=1.8.4 ;;
+    *)
+        # Kubernetes' programs must agree in their version: PATH counts only if it has an API server.
+        { from_path kube-apiserver ' v1\.(3[3-9]|[4-9][0-9])\.' --version >/dev/null &&
+            from_path "$1" '' --help; } ||
+            from_conda "$1" kubernetes-{server,node,client}=1.34.3
+        ;;
+    esac
 }
 
 # The version that clients see: without it an API server calls itself v0.0.0.
@@ -84,20 +94,24 @@ build() {
     mv "$folder/.$1.new" "$folder/$1"
 }
 
-if ! all_there; then
-    command -v go >/dev/null 2>&1 || PATH=$PATH:/usr/local/go/bin
-    command -v go >/dev/null 2>&1 ||
-        give_up "go is missing: install Go 1.25 or newer (Debian: golang-go), or add it to PATH"
-    mkdir -p "$folder"
-    exec 9>"$cache/control-plane.lock"
-    flock 9
-    # Go's own cache of this build is some 3 GB and of no use afterwards; that of a build that
-    # failed is kept for the next try.
-    export GOCACHE=$cache/control-plane-go-build
-    for program in "${programs[@]}"; do
-        [ -x "$folder/$program" ] || build "$program"
-    done
-    rm -rf "$GOCACHE"
-    exec 9>&-
-fi
-printf '%s\n' "$folder"
+mkdir -p "$links"
+# The e2e cluster puts that folder on PATH: a link must not point at itself.
+PATH=${PATH//"$links:"/}
+exec 9>"$cache/control-plane.lock"
+flock 9
+# Go's own cache of this build is some 3 GB and of no use afterwards; that of a build that
+# failed is kept for the next try.
+export GOCACHE=$cache/control-plane-go-build
+for program in "${programs[@]}"; do
+    if ! path=$(installed "$program"); then
+        path=$folder/$program
+        if [ ! -x "$path" ]; then
+            require_go "$program is missing: put it on PATH, install micromamba"
+            mkdir -p "$folder"
+            build "$program"
+        fi
+    fi
+    ln -sf "$path" "$links/$program"
+done
+rm -rf "$GOCACHE"
+printf '%s\n' "$links"

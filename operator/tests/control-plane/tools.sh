@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Installs the tools that look at charts and manifests, each at a fixed version, and prints the
-# folder that holds them. What is there already is not installed again; two runs at a time wait for
-# one another. All talk goes to standard error.
+# Provides the tools that look at charts and manifests, and prints the folder that holds them. Helm comes
+# from PATH, else from conda-forge, else it is built with Go. The others have fixed versions and need Go.
+# Nothing is installed twice; two runs at a time wait for one another. All talk goes to standard error.
 #
 #   tools.sh         helm, kubeconform, kube-score, schemas/ of Kubernetes' own kinds, and
 #                    definitions/ of those of Prometheus' operator that the chart makes
@@ -20,7 +20,8 @@ prometheus_operator=v0.93.0
 # The oldest version that the chart supports, and the one that the tests run.
 versions=(v1.33.0 v1.35.0)
 
-cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal
+# shellcheck source=ci/programs.sh
+. "$(dirname "${BASH_SOURCE[0]}")/../../../ci/programs.sh"
 hash=$(sha256sum "${BASH_SOURCE[0]}" | cut -c1-12)
 folder=$cache/chart-tools-$hash
 
@@ -29,23 +30,15 @@ give_up() {
     exit 69
 }
 
-wanted=(helm kubeconform kube-score schemas definitions)
 case ${1:-} in
-'') ;;
-helm3) wanted+=(helm3) ;;
+'' | helm3) ;;
 *) give_up "no such tool: $1" ;;
 esac
 
-all_there() {
-    local tool
-    for tool in "${wanted[@]}"; do
-        [ -e "$folder/$tool" ] || return 1
-    done
-}
-
-# go_install TOOL PACKAGE@VERSION: a tool appears whole under its name, or not at all.
+# go_install TOOL PACKAGE@VERSION [REMEDY]: a tool appears whole under its name, or not at all.
 go_install() {
     [ ! -e "$folder/$1" ] || return 0
+    require_go "$1 is missing: ${3:-copy it into $folder}"
     printf 'control-plane/tools.sh: building %s\n' "$1" >&2
     local new=$folder/.new name
     rm -rf "$new" && mkdir "$new"
@@ -127,6 +120,7 @@ PYTHON
 
 take_definitions() {
     [ ! -e "$folder/definitions" ] || return 0
+    require_go "the Prometheus operator's CRDs are missing: copy them into $folder/definitions"
     local module=github.com/prometheus-operator/prometheus-operator new=$folder/.definitions there kind
     rm -rf "$new" && mkdir "$new"
     there=$(cd "$new" && GOWORK=off go mod download -json "$module@$prometheus_operator" |
@@ -138,21 +132,28 @@ take_definitions() {
     mv "$new" "$folder/definitions"
 }
 
-if ! all_there; then
-    command -v go >/dev/null 2>&1 || PATH=$PATH:/usr/local/go/bin
-    command -v go >/dev/null 2>&1 ||
-        give_up "go is missing: install Go 1.26 or newer, or add it to PATH"
-    mkdir -p "$folder"
-    exec 9>"$cache/chart-tools.lock"
-    flock 9
-    export GOCACHE=$cache/chart-tools-go-build
-    take_schemas
-    take_definitions
-    go_install kubeconform "github.com/yannh/kubeconform/cmd/kubeconform@$kubeconform"
-    go_install kube-score "github.com/zegl/kube-score/cmd/kube-score@$kube_score"
-    go_install helm "helm.sh/helm/v4/cmd/helm@$helm"
-    [ "${1:-}" != helm3 ] || go_install helm3 "helm.sh/helm/v3/cmd/helm@$helm3"
-    rm -rf "$GOCACHE"
-    exec 9>&-
-fi
+# provide_helm NAME CONDA_VERSION GO_VERSION
+provide_helm() {
+    local path major=${2%%.*}
+    # run.sh of the e2e test puts this folder on PATH: a link must not point at itself.
+    if ! path=$(PATH=${PATH//"$folder:"/} from_path helm "^v$major\\." version --short ||
+        from_conda helm "kubernetes-helm=$2"); then
+        go_install "$1-built" "helm.sh/helm/v$major/cmd/helm@$3" \
+            "put Helm $major on PATH, install micromamba"
+        path=$folder/$1-built
+    fi
+    ln -sf "$path" "$folder/$1"
+}
+
+mkdir -p "$folder"
+exec 9>"$cache/chart-tools.lock"
+flock 9
+export GOCACHE=$cache/chart-tools-go-build
+provide_helm helm 4.2.0 "$helm"
+[ "${1:-}" != helm3 ] || provide_helm helm3 3.19.0 "$helm3"
+take_schemas
+take_definitions
+go_install kubeconform "github.com/yannh/kubeconform/cmd/kubeconform@$kubeconform"
+go_install kube-score "github.com/zegl/kube-score/cmd/kube-score@$kube_score"
+rm -rf "$GOCACHE"
 printf '%s\n' "$folder"
