@@ -103,7 +103,6 @@ tests:
             exp_annotations:
               summary: 'a has lost members'
               description: '2 are down, and were not stopped in order.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalmemberlost'
   - name: ShoalDiskFull
     interval: 1m
     input_series:
@@ -117,7 +116,6 @@ tests:
             exp_annotations:
               summary: 'The disk of n is nearly full'
               description: '4% of it is free.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaldiskfull'
   - name: ShoalNotStoring
     interval: 1m
     input_series:
@@ -132,7 +130,6 @@ tests:
             exp_annotations:
               summary: 'The disk of n refuses writes'
               description: 'Nothing new is stored, and origins get more requests.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalnotstoring'
   - name: ShoalCertificateEnding
     interval: 1m
     input_series:
@@ -148,7 +145,6 @@ tests:
             exp_annotations:
               summary: 'A certificate of n ends soon and was not renewed'
               description: 'That for member ends in 1h 0m 0s.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalcertificateending'
   - name: ShoalErrors
     interval: 1m
     input_series:
@@ -162,7 +158,6 @@ tests:
             exp_annotations:
               summary: 'Clients of a get errors from Shoal'
               description: '2% of the requests get a status of 500 or more.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalerrors'
   - name: ShoalSlowFirstByte
     interval: 1m
     input_series:
@@ -177,7 +172,6 @@ tests:
             exp_annotations:
               summary: 'Clients of a wait long for the first byte'
               description: 'One request in a hundred waits 2.35s or longer.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalslowfirstbyte'
   - name: ShoalOriginFailing
     interval: 1m
     input_series:
@@ -194,7 +188,6 @@ tests:
             exp_annotations:
               summary: 'The origins of site s fail'
               description: '10% of the requests to them fail.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloriginfailing'
   - name: ShoalAccessLinesLost
     interval: 1m
     input_series:
@@ -207,7 +200,6 @@ tests:
             exp_annotations:
               summary: 'The access log of n has gaps'
               description: '16.67m lines a second are dropped.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalaccesslineslost'
   - name: ShoalNoLeader
     interval: 1m
     input_series:
@@ -221,7 +213,6 @@ tests:
             exp_annotations:
               summary: 'The super-nodes of a have no leader'
               description: 'Purges and changes of the membership wait, and nodes validate what they serve.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalnoleader'
   - name: ShoalWithoutTier
     interval: 1m
     input_series:
@@ -235,7 +226,6 @@ tests:
             exp_annotations:
               summary: 'n reaches no super-node'
               description: 'It validates with the origins what it serves.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalwithouttier'
   - name: ShoalLeaderChanges
     interval: 1m
     input_series:
@@ -248,7 +238,6 @@ tests:
             exp_annotations:
               summary: 'The super-nodes of a change their leader often'
               description: '15 changes within 15 minutes.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalleaderchanges'
   - name: ShoalIndexMismatch
     interval: 1m
     input_series:
@@ -261,7 +250,6 @@ tests:
             exp_annotations:
               summary: 'The index of n differs from the others'''
               description: 'It stops serving and is rebuilt from a snapshot.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalindexmismatch'
   - name: ShoalIndexBehind
     interval: 1m
     input_series:
@@ -275,7 +263,6 @@ tests:
             exp_annotations:
               summary: 'The index of s1 falls behind'
               description: 'It is 20k positions behind.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalindexbehind'
   - name: ShoalSlowLog
     interval: 1m
     input_series:
@@ -290,7 +277,6 @@ tests:
             exp_annotations:
               summary: 'Writes to the log of n are slow'
               description: 'One sync in a hundred takes 235ms or longer.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalslowlog'
   - name: ShoalVotersMissing
     interval: 1m
     input_series:
@@ -304,7 +290,6 @@ tests:
             exp_annotations:
               summary: 'The tier of a has too few voters'
               description: 'It has 2, and no other member can become one.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalvotersmissing'
   - name: ShoalCorruptChunks
     interval: 1m
     input_series:
@@ -317,7 +302,6 @@ tests:
             exp_annotations:
               summary: 'The disk of n returns damaged data'
               description: '1 chunks within an hour; none of them was served.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalcorruptchunks'
   - name: ShoalBadPeer
     interval: 1m
     input_series:
@@ -330,7 +314,6 @@ tests:
             exp_annotations:
               summary: 'Peers sent wrong chunks to n'
               description: '1 within an hour; none of them was used.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalbadpeer'
   - name: ShoalStoreOverBudget
     interval: 1m
     input_series:
@@ -344,7 +327,6 @@ tests:
             exp_annotations:
               summary: 'The store of n is above its budget'
               description: 'It holds 101B.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalstoreoverbudget'
   - name: ShoalStoreTooSmall
     interval: 5m
     input_series:
@@ -358,7 +340,6 @@ tests:
             exp_annotations:
               summary: 'Larger stores would save much of the origins'' traffic of a'
               description: '30% of it, if they were half as large again.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalstoretoosmall'
   - name: ShoalSessionDown
     interval: 1m
     input_series:
@@ -372,7 +353,6 @@ tests:
             exp_annotations:
               summary: 'n has no session with the super-nodes'
               description: 'It validates with the origins what it serves.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalsessiondown'
   - name: ShoalFileDescriptors
     interval: 1m
     input_series:
@@ -389,7 +369,6 @@ tests:
             exp_annotations:
               summary: 'n runs out of file descriptors'
               description: '90% of them are open.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalfiledescriptors'
   - name: ShoalRefusedCalls
     interval: 1m
     input_series:
@@ -402,7 +381,6 @@ tests:
             exp_annotations:
               summary: 'Control calls to n are refused'
               description: '200m a second.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalrefusedcalls'
   - name: ShoalOperatorNotLeading
     interval: 1m
     input_series:
@@ -415,7 +393,6 @@ tests:
             exp_annotations:
               summary: 'No operator leads'
               description: 'Clusters go on serving, but nobody scales, upgrades or repairs them.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatornotleading'
   - name: ShoalOperatorNotLeading, with nobody left to say so
     interval: 1m
     input_series:
@@ -429,7 +406,6 @@ tests:
             exp_annotations:
               summary: 'No operator leads'
               description: 'Clusters go on serving, but nobody scales, upgrades or repairs them.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatornotleading'
       - {alertname: ShoalOperatorNotLeading, eval_time: 2h, exp_alerts: []}
   - name: ShoalOperatorFailing
     interval: 1m
@@ -443,7 +419,6 @@ tests:
             exp_annotations:
               summary: 'The operator fails to manage some objects of kind CachePool'
               description: '100m failures a second.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatorfailing'
   - name: ShoalOperatorRunaway
     interval: 1m
     input_series:
@@ -456,7 +431,6 @@ tests:
             exp_annotations:
               summary: 'The operator writes all the time'
               description: '10 writes a second; a cluster that is as specified causes none.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatorrunaway'
   - name: ShoalOperatorStalled
     interval: 1m
     input_series:
@@ -472,7 +446,6 @@ tests:
             exp_annotations:
               summary: 'The operator has worked on one CachePool for ten minutes'
               description: 'It is 14m 0s by now.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatorstalled'
   - name: ShoalOperatorWithoutDefinitions
     interval: 1m
     input_series:
@@ -485,7 +458,6 @@ tests:
             exp_annotations:
               summary: 'The API server lacks some of Shoal''s CRDs'
               description: 'The operator is not ready and does nothing.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoaloperatorwithoutdefinitions'
   - name: ShoalStepsWaiting
     interval: 1m
     input_series:
@@ -498,7 +470,6 @@ tests:
             exp_annotations:
               summary: 'A step for a CachePool has been waiting for an hour'
               description: 'Its status names the gate.'
-              runbook_url: 'https://shoal.dev/docs/alerts.md#shoalstepswaiting'
   - name: what is recorded
     interval: 1m
     input_series:

@@ -44,7 +44,6 @@ groups:
         annotations:
           summary: Clients of {{ $labels.cluster }} get errors from Shoal
           description: '{{ $value | humanizePercentage }} of the requests get a status of 500 or more.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalerrors
       - alert: ShoalSlowFirstByte
         expr: shoal:edge_first_byte_seconds:p99_5m > 1
         for: 15m
@@ -52,7 +51,6 @@ groups:
         annotations:
           summary: Clients of {{ $labels.cluster }} wait long for the first byte
           description: One request in a hundred waits {{ $value | humanizeDuration }} or longer.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalslowfirstbyte
       - alert: ShoalOriginFailing
         expr: |
           sum by (namespace, cluster, site) (rate(shoal_site_origin_failures_total[5m]))
@@ -63,7 +61,6 @@ groups:
         annotations:
           summary: The origins of site {{ $labels.site }} fail
           description: '{{ $value | humanizePercentage }} of the requests to them fail.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloriginfailing
       - alert: ShoalAccessLinesLost
         expr: sum by (namespace, cluster, pod) (rate(shoal_edge_access_lines_lost_total[5m])) > 0
         for: 5m
@@ -71,7 +68,6 @@ groups:
         annotations:
           summary: The access log of {{ $labels.pod }} has gaps
           description: '{{ $value | humanize }} lines a second are dropped.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalaccesslineslost
 
   - name: shoal.index
     rules:
@@ -82,7 +78,6 @@ groups:
         annotations:
           summary: The super-nodes of {{ $labels.cluster }} have no leader
           description: Purges and changes of the membership wait, and nodes validate what they serve.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalnoleader
       - alert: ShoalWithoutTier
         expr: max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
         for: 2m
@@ -90,21 +85,18 @@ groups:
         annotations:
           summary: '{{ $labels.pod }} reaches no super-node'
           description: It validates with the origins what it serves.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalwithouttier
       - alert: ShoalLeaderChanges
         expr: max by (namespace, cluster) (increase(shoal_index_leader_changes_total[15m])) > 5
         labels: {severity: warning}
         annotations:
           summary: The super-nodes of {{ $labels.cluster }} change their leader often
           description: '{{ $value | humanize }} changes within 15 minutes.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalleaderchanges
       - alert: ShoalIndexMismatch
         expr: sum by (namespace, cluster, pod) (increase(shoal_index_digest_mismatches_total[1h])) > 0
         labels: {severity: critical}
         annotations:
           summary: The index of {{ $labels.pod }} differs from the others'
           description: It stops serving and is rebuilt from a snapshot.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalindexmismatch
       - alert: ShoalIndexBehind
         expr: |
           (max by (namespace, cluster) (shoal_index_applied_position)
@@ -115,7 +107,6 @@ groups:
         annotations:
           summary: The index of {{ $labels.pod }} falls behind
           description: It is {{ $value | humanize }} positions behind.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalindexbehind
       - alert: ShoalSlowLog
         expr: shoal:index_sync_seconds:p99_5m > 0.1
         for: 10m
@@ -123,7 +114,6 @@ groups:
         annotations:
           summary: Writes to the log of {{ $labels.pod }} are slow
           description: One sync in a hundred takes {{ $value | humanizeDuration }} or longer.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalslowlog
       - alert: ShoalVotersMissing
         expr: |
           max by (namespace, cluster) (shoal_selection_voters)
@@ -133,7 +123,6 @@ groups:
         annotations:
           summary: The tier of {{ $labels.cluster }} has too few voters
           description: It has {{ $value }}, and no other member can become one.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalvotersmissing
       - alert: ShoalMemberLost
         expr: max by (namespace, cluster) (shoal_index_members{state="down"}) > 0
         for: 5m
@@ -141,7 +130,6 @@ groups:
         annotations:
           summary: '{{ $labels.cluster }} has lost members'
           description: '{{ $value }} are down, and were not stopped in order.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalmemberlost
 
   - name: shoal.nodes
     rules:
@@ -152,7 +140,6 @@ groups:
         annotations:
           summary: The disk of {{ $labels.pod }} is nearly full
           description: '{{ $value | humanizePercentage }} of it is free.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaldiskfull
       - alert: ShoalNotStoring
         expr: shoal_store_writable == 0
         for: 2m
@@ -160,7 +147,6 @@ groups:
         annotations:
           summary: The disk of {{ $labels.pod }} refuses writes
           description: Nothing new is stored, and origins get more requests.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalnotstoring
       - alert: ShoalCertificateEnding
         expr: |
           (shoal_certificate_not_after_timestamp_seconds - time()
@@ -172,21 +158,18 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.pod }} ends soon and was not renewed
           description: 'That for {{ $labels.certificate }} ends in {{ $value | humanizeDuration }}.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalcertificateending
       - alert: ShoalCorruptChunks
         expr: sum by (namespace, cluster, pod) (increase(shoal_store_corrupt_chunks_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.pod }} returns damaged data
           description: '{{ $value | humanize }} chunks within an hour; none of them was served.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalcorruptchunks
       - alert: ShoalBadPeer
         expr: sum by (namespace, cluster, pod) (increase(shoal_peer_bad_chunks_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: Peers sent wrong chunks to {{ $labels.pod }}
           description: '{{ $value | humanize }} within an hour; none of them was used.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalbadpeer
       - alert: ShoalStoreOverBudget
         expr: shoal_store_bytes > shoal_store_budget_bytes
         for: 2m
@@ -194,7 +177,6 @@ groups:
         annotations:
           summary: The store of {{ $labels.pod }} is above its budget
           description: It holds {{ $value | humanize1024 }}B.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalstoreoverbudget
       - alert: ShoalStoreTooSmall
         expr: |
           sum by (namespace, cluster) (rate(shoal_store_ghost_hit_bytes_total[6h]))
@@ -204,7 +186,6 @@ groups:
         annotations:
           summary: Larger stores would save much of the origins' traffic of {{ $labels.cluster }}
           description: '{{ $value | humanizePercentage }} of it, if they were half as large again.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalstoretoosmall
       - alert: ShoalSessionDown
         expr: min by (namespace, cluster, pod) (shoal_session_up) == 0
         for: 2m
@@ -212,7 +193,6 @@ groups:
         annotations:
           summary: '{{ $labels.pod }} has no session with the super-nodes'
           description: It validates with the origins what it serves.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalsessiondown
       - alert: ShoalFileDescriptors
         expr: |
           (process_open_fds / process_max_fds > 0.8) and on (instance) shoal_mode
@@ -221,7 +201,6 @@ groups:
         annotations:
           summary: '{{ $labels.pod }} runs out of file descriptors'
           description: '{{ $value | humanizePercentage }} of them are open.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalfiledescriptors
       - alert: ShoalRefusedCalls
         expr: sum by (namespace, cluster, pod) (rate(shoal_admin_refusals_total[10m])) > 0.1
         for: 10m
@@ -229,7 +208,6 @@ groups:
         annotations:
           summary: Control calls to {{ $labels.pod }} are refused
           description: '{{ $value | humanize }} a second.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalrefusedcalls
 
   - name: shoal.operator
     rules:
@@ -242,7 +220,6 @@ groups:
         annotations:
           summary: No operator leads
           description: Clusters go on serving, but nobody scales, upgrades or repairs them.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatornotleading
       - alert: ShoalOperatorFailing
         expr: sum by (kind) (rate(shoal_operator_failures_total[10m])) > 0.05
         for: 15m
@@ -250,7 +227,6 @@ groups:
         annotations:
           summary: The operator fails to manage some objects of kind {{ $labels.kind }}
           description: '{{ $value | humanize }} failures a second.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorfailing
       - alert: ShoalOperatorRunaway
         expr: sum(rate(shoal_operator_writes_total[5m])) > 5
         for: 10m
@@ -258,7 +234,6 @@ groups:
         annotations:
           summary: The operator writes all the time
           description: '{{ $value | humanize }} writes a second; a cluster that is as specified causes none.'
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorrunaway
       - alert: ShoalOperatorStalled
         expr: |
           (time() - (shoal_operator_reconcile_started_timestamp_seconds > 0)) > 600
@@ -267,7 +242,6 @@ groups:
         annotations:
           summary: The operator has worked on one {{ $labels.kind }} for ten minutes
           description: It is {{ $value | humanizeDuration }} by now.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorstalled
       - alert: ShoalOperatorWithoutDefinitions
         expr: min(shoal_operator_definitions_present) == 0
         for: 5m
@@ -275,7 +249,6 @@ groups:
         annotations:
           summary: The API server lacks some of Shoal's CRDs
           description: The operator is not ready and does nothing.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorwithoutdefinitions
       - alert: ShoalStepsWaiting
         expr: sum by (kind) (shoal_operator_waiting_steps) > 0
         for: 1h
@@ -283,4 +256,3 @@ groups:
         annotations:
           summary: A step for a {{ $labels.kind }} has been waiting for an hour
           description: Its status names the gate.
-          runbook_url: https://shoal.dev/docs/alerts.md#shoalstepswaiting

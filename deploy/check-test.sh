@@ -69,7 +69,7 @@ finds 'dashboards: as' 's/"Offload, bytes"/"Offloads"/' dashboards/overview.json
 finds 'dashboards and rules' 's/peer_uploads/peer_upload/' dashboards/swarm.json
 finds 'dashboards and rules' 's/mode=."pure/mod=\\"pure/' dashboards/overview.json
 finds 'dashboards and rules' 's/alert: ShoalErrors/alert: ShoalFaults/' alerts.yaml
-finds 'dashboards and rules' 's/#shoalerrors/#errors/' alerts.yaml
-finds 'dashboards and rules' 's/^home: .*/home: https:\/\/example.com/' $chart/Chart.yaml
+finds 'dashboards and rules' 's/summary: Clients of/runbook_url: Clients of/' alerts.yaml
+finds 'monitoring: no links by default' 's/runbooks: ""/runbooks: https:\/\/example.com/' $chart/values.yaml
 
 [ "$missed" -eq 0 ] || { printf '%s faults were not found\n' "$missed" >&2 && exit 1; }

@@ -156,6 +156,12 @@ links_to() { # RUNBOOKS URL
     }
 }
 
+has_no_links() { # HELM_ARGUMENT...
+    helm template shoal "$chart" --kube-version 1.35.0 --set monitoring.prometheusRule.enabled=true \
+        "$@" --show-only templates/monitoring/rules.yaml >"$work/rules" || return
+    ! grep runbook_url "$work/rules"
+}
+
 # What a user deploys by kustomize is what lies there.
 kustomized() {
     local folder=$1 kubectl
@@ -221,8 +227,11 @@ wiki=https://wiki.example.com
 check "monitoring: another label for clusters" leaves_label_cluster
 check "monitoring: links to headings" links_to "$wiki/alerts#" "$wiki/alerts#shoalerrors"
 check "monitoring: links to pages" links_to "$wiki/runbooks/" "$wiki/runbooks/ShoalErrors.md"
-check "monitoring: links after an upgrade from 0.1.0" links_to https://shoal.dev/docs/runbooks \
-    'https://shoal.dev/docs/alerts.md#shoalerrors'
+check "monitoring: no links by default" has_no_links
+for old in runbooks 'alerts.md#'; do
+    check "monitoring: no links after an upgrade from 0.1.0, $old" has_no_links \
+        --set-string "monitoring.prometheusRule.runbooks=https://shoal.dev/docs/$old"
+done
 check "manifests: as the chart says" "$deploy/manifests/render.sh" --check
 for folder in "$deploy"/manifests/*/kustomization.yaml "$deploy"/examples/*/kustomization.yaml; do
     folder=$(dirname "$folder")

@@ -2,7 +2,7 @@
 """Holds every expression of the dashboards and rules to docs/metrics.md: dashboards.py DEPLOY
 [SCRAPE...]. Each must parse (promtool says so), name metrics and labels that exist, and, where
 scrapes of /metrics are given, name metrics and labels that one of them has; the operator's only
-where one of them is an operator's. Every alert has its heading in docs/alerts.md, and a link to it."""
+where one of them is an operator's. Every alert has its heading in docs/alerts.md."""
 
 import json
 import pathlib
@@ -117,20 +117,14 @@ def parse(expressions):
         yield f"promtool: {said.stdout}{said.stderr}"
 
 
-def runbooks(deploy, alerts):
-    """Each alert links to its heading, which says how urgent it is. The site's address stands in
-    Chart.yaml; who moves it is told of all places that have it too."""
-    chart = deploy / "helm/shoal"
-    base = f"{yaml.safe_load((chart / 'Chart.yaml').read_text())['home']}/{ALERTS}#"
-    values = yaml.safe_load((chart / "values.yaml").read_text())
-    if values["monitoring"]["prometheusRule"]["runbooks"] != base:
-        yield f"values.yaml: monitoring.prometheusRule.runbooks is to be {base}"
+def runbooks(alerts):
+    """Each alert has its heading, which says how urgent it is. Only the chart adds links, from the base
+    URL that its user sets."""
     text = (ROOT / ALERTS).read_text()
     told = dict(re.findall(r"^### (Shoal\w+)\n\n(\w+)\.", text, re.M))
     for name, rule in alerts:
-        url = base + name.lower()
-        if rule["annotations"].get("runbook_url") != url:
-            yield f"alerts.yaml: {name}: its runbook_url is to be {url}"
+        if "runbook_url" in rule["annotations"]:
+            yield f"alerts.yaml: {name}: remove its runbook_url, which the chart adds"
         severity = rule["labels"]["severity"].capitalize()
         if told.pop(name, None) != severity:
             yield f"{ALERTS}: needs a heading `### {name}`, and a text that begins with `{severity}.`"
@@ -159,7 +153,7 @@ def main():
     expressions = found + list(panels(deploy))
     problems = [p for where, expr in expressions for p in problems_of(where, expr, series, scraped)]
     problems += parse(expressions)
-    problems += runbooks(deploy, alerts)
+    problems += runbooks(alerts)
     problems += fired(deploy, alerts)
     print("\n".join(problems) or f"{len(expressions)} expressions, {len(alerts)} alerts")
     sys.exit(1 if problems else 0)

@@ -9,7 +9,8 @@ helm=$("$deploy/../operator/tests/control-plane/tools.sh")/helm
 out=$(mktemp -d)
 trap 'rm -rf "$out"' EXIT
 
-# render FILE NAMESPACE HELM_ARGUMENT...: what belongs to Helm alone is left out.
+# render FILE NAMESPACE HELM_ARGUMENT...: what belongs to Helm alone is left out, and so are the
+# empty lines between objects, which differ between versions of Helm.
 render() {
     local file=$1 namespace=$2
     shift 2
@@ -21,6 +22,7 @@ render() {
     } | sed -E '/^# Source: /d; /^ *helm\.sh\/(chart|resource-policy): /d
         /^ *app\.kubernetes\.io\/managed-by: /d; /^ *shoal\.dev\/chart-/d' |
         sed -E '/^  annotations:$/{N;/\n    /!s/^  annotations:\n//}' |
+        sed -zE 's/\n+---\n/\n---\n/g' |
         sed -e :a -e '/^\n*$/{$d;N;ba' -e '}' >"$out/$file"
     rm "$out/said"
 }

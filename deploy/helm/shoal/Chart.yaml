@@ -5,5 +5,4 @@ type: application
 version: 0.2.0-dev
 appVersion: 0.2.0-dev
 kubeVersion: ">=1.33.0-0"
-home: https://shoal.dev
 keywords: [cache, cdn, http, peer-to-peer, registry-mirror]

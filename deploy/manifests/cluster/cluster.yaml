@@ -15,8 +15,6 @@ spec:
   image:
     repository: shoal
     tag: 0.2.0-dev
-
-
 ---
 apiVersion: shoal.dev/v1alpha1
 kind: CachePool

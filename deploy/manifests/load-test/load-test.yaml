@@ -20,8 +20,6 @@ spec:
     - name: http
       port: 9000
       targetPort: http
-
-
 ---
 # The origin derives every byte of its objects from seed, path and offset, so the client can verify every
 # byte.
@@ -81,8 +79,6 @@ spec:
             runAsNonRoot: true
             capabilities:
               drop: [ALL]
-
-
 ---
 apiVersion: batch/v1
 kind: Job
@@ -171,8 +167,6 @@ spec:
             runAsNonRoot: true
             capabilities:
               drop: [ALL]
-
-
 ---
 apiVersion: shoal.dev/v1alpha1
 kind: CacheSite

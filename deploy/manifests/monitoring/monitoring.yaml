@@ -20,8 +20,6 @@ spec:
   podMetricsEndpoints:
     - port: metrics
       interval: 15s
-
-
 ---
 # Scrapes each member under its own name: dashboards identify members by `pod` and clusters by `cluster`.
 apiVersion: monitoring.coreos.com/v1
@@ -50,8 +48,6 @@ spec:
         - action: replace
           sourceLabels: [__meta_kubernetes_pod_label_shoal_dev_pool]
           targetLabel: pool
-
-
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -104,7 +100,6 @@ spec:
       annotations:
         description: '{{ $value | humanizePercentage }} of the requests get a status
           of 500 or more.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalerrors
         summary: Clients of {{ $labels.cluster }} get errors from Shoal
       expr: shoal:edge_errors:ratio5m > 0.01
       for: 5m
@@ -114,7 +109,6 @@ spec:
       annotations:
         description: One request in a hundred waits {{ $value | humanizeDuration }}
           or longer.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalslowfirstbyte
         summary: Clients of {{ $labels.cluster }} wait long for the first byte
       expr: shoal:edge_first_byte_seconds:p99_5m > 1
       for: 15m
@@ -123,7 +117,6 @@ spec:
     - alert: ShoalOriginFailing
       annotations:
         description: '{{ $value | humanizePercentage }} of the requests to them fail.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloriginfailing
         summary: The origins of site {{ $labels.site }} fail
       expr: |
         sum by (namespace, cluster, site) (rate(shoal_site_origin_failures_total[5m]))
@@ -135,7 +128,6 @@ spec:
     - alert: ShoalAccessLinesLost
       annotations:
         description: '{{ $value | humanize }} lines a second are dropped.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalaccesslineslost
         summary: The access log of {{ $labels.pod }} has gaps
       expr: sum by (namespace, cluster, pod) (rate(shoal_edge_access_lines_lost_total[5m]))
         > 0
@@ -148,7 +140,6 @@ spec:
       annotations:
         description: Purges and changes of the membership wait, and nodes validate what
           they serve.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalnoleader
         summary: The super-nodes of {{ $labels.cluster }} have no leader
       expr: sum by (namespace, cluster) (shoal_index_leader) == 0
       for: 1m
@@ -157,7 +148,6 @@ spec:
     - alert: ShoalWithoutTier
       annotations:
         description: It validates with the origins what it serves.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalwithouttier
         summary: '{{ $labels.pod }} reaches no super-node'
       expr: max by (namespace, cluster, pod) (shoal_mode{mode="pure"}) == 1
       for: 2m
@@ -166,7 +156,6 @@ spec:
     - alert: ShoalLeaderChanges
       annotations:
         description: '{{ $value | humanize }} changes within 15 minutes.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalleaderchanges
         summary: The super-nodes of {{ $labels.cluster }} change their leader often
       expr: max by (namespace, cluster) (increase(shoal_index_leader_changes_total[15m]))
         > 5
@@ -175,7 +164,6 @@ spec:
     - alert: ShoalIndexMismatch
       annotations:
         description: It stops serving and is rebuilt from a snapshot.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalindexmismatch
         summary: The index of {{ $labels.pod }} differs from the others'
       expr: sum by (namespace, cluster, pod) (increase(shoal_index_digest_mismatches_total[1h]))
         > 0
@@ -184,7 +172,6 @@ spec:
     - alert: ShoalIndexBehind
       annotations:
         description: It is {{ $value | humanize }} positions behind.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalindexbehind
         summary: The index of {{ $labels.pod }} falls behind
       expr: |
         (max by (namespace, cluster) (shoal_index_applied_position)
@@ -197,7 +184,6 @@ spec:
       annotations:
         description: One sync in a hundred takes {{ $value | humanizeDuration }} or
           longer.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalslowlog
         summary: Writes to the log of {{ $labels.pod }} are slow
       expr: shoal:index_sync_seconds:p99_5m > 0.1
       for: 10m
@@ -206,7 +192,6 @@ spec:
     - alert: ShoalVotersMissing
       annotations:
         description: It has {{ $value }}, and no other member can become one.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalvotersmissing
         summary: The tier of {{ $labels.cluster }} has too few voters
       expr: |
         max by (namespace, cluster) (shoal_selection_voters)
@@ -217,7 +202,6 @@ spec:
     - alert: ShoalMemberLost
       annotations:
         description: '{{ $value }} are down, and were not stopped in order.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalmemberlost
         summary: '{{ $labels.cluster }} has lost members'
       expr: max by (namespace, cluster) (shoal_index_members{state="down"}) > 0
       for: 5m
@@ -228,7 +212,6 @@ spec:
     - alert: ShoalDiskFull
       annotations:
         description: '{{ $value | humanizePercentage }} of it is free.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaldiskfull
         summary: The disk of {{ $labels.pod }} is nearly full
       expr: shoal_disk_free_bytes / (shoal_disk_size_bytes > 0) < 0.05
       for: 10m
@@ -237,7 +220,6 @@ spec:
     - alert: ShoalNotStoring
       annotations:
         description: Nothing new is stored, and origins get more requests.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalnotstoring
         summary: The disk of {{ $labels.pod }} refuses writes
       expr: shoal_store_writable == 0
       for: 2m
@@ -247,7 +229,6 @@ spec:
       annotations:
         description: That for {{ $labels.certificate }} ends in {{ $value | humanizeDuration
           }}.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalcertificateending
         summary: A certificate of {{ $labels.pod }} ends soon and was not renewed
       expr: |
         (shoal_certificate_not_after_timestamp_seconds - time()
@@ -261,7 +242,6 @@ spec:
       annotations:
         description: '{{ $value | humanize }} chunks within an hour; none of them was
           served.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalcorruptchunks
         summary: The disk of {{ $labels.pod }} returns damaged data
       expr: sum by (namespace, cluster, pod) (increase(shoal_store_corrupt_chunks_total[1h]))
         > 0
@@ -270,7 +250,6 @@ spec:
     - alert: ShoalBadPeer
       annotations:
         description: '{{ $value | humanize }} within an hour; none of them was used.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalbadpeer
         summary: Peers sent wrong chunks to {{ $labels.pod }}
       expr: sum by (namespace, cluster, pod) (increase(shoal_peer_bad_chunks_total[1h]))
         > 0
@@ -279,7 +258,6 @@ spec:
     - alert: ShoalStoreOverBudget
       annotations:
         description: It holds {{ $value | humanize1024 }}B.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalstoreoverbudget
         summary: The store of {{ $labels.pod }} is above its budget
       expr: shoal_store_bytes > shoal_store_budget_bytes
       for: 2m
@@ -289,7 +267,6 @@ spec:
       annotations:
         description: '{{ $value | humanizePercentage }} of it, if they were half as
           large again.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalstoretoosmall
         summary: Larger stores would save much of the origins' traffic of {{ $labels.cluster
           }}
       expr: |
@@ -301,7 +278,6 @@ spec:
     - alert: ShoalSessionDown
       annotations:
         description: It validates with the origins what it serves.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalsessiondown
         summary: '{{ $labels.pod }} has no session with the super-nodes'
       expr: min by (namespace, cluster, pod) (shoal_session_up) == 0
       for: 2m
@@ -310,7 +286,6 @@ spec:
     - alert: ShoalFileDescriptors
       annotations:
         description: '{{ $value | humanizePercentage }} of them are open.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalfiledescriptors
         summary: '{{ $labels.pod }} runs out of file descriptors'
       expr: |
         (process_open_fds / process_max_fds > 0.8) and on (instance) shoal_mode
@@ -320,7 +295,6 @@ spec:
     - alert: ShoalRefusedCalls
       annotations:
         description: '{{ $value | humanize }} a second.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalrefusedcalls
         summary: Control calls to {{ $labels.pod }} are refused
       expr: sum by (namespace, cluster, pod) (rate(shoal_admin_refusals_total[10m]))
         > 0.1
@@ -333,7 +307,6 @@ spec:
       annotations:
         description: Clusters go on serving, but nobody scales, upgrades or repairs
           them.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatornotleading
         summary: No operator leads
       expr: |
         (sum(shoal_operator_leading)
@@ -344,7 +317,6 @@ spec:
     - alert: ShoalOperatorFailing
       annotations:
         description: '{{ $value | humanize }} failures a second.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorfailing
         summary: The operator fails to manage some objects of kind {{ $labels.kind }}
       expr: sum by (kind) (rate(shoal_operator_failures_total[10m])) > 0.05
       for: 15m
@@ -354,7 +326,6 @@ spec:
       annotations:
         description: '{{ $value | humanize }} writes a second; a cluster that is as
           specified causes none.'
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorrunaway
         summary: The operator writes all the time
       expr: sum(rate(shoal_operator_writes_total[5m])) > 5
       for: 10m
@@ -363,7 +334,6 @@ spec:
     - alert: ShoalOperatorStalled
       annotations:
         description: It is {{ $value | humanizeDuration }} by now.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorstalled
         summary: The operator has worked on one {{ $labels.kind }} for ten minutes
       expr: |
         (time() - (shoal_operator_reconcile_started_timestamp_seconds > 0)) > 600
@@ -373,7 +343,6 @@ spec:
     - alert: ShoalOperatorWithoutDefinitions
       annotations:
         description: The operator is not ready and does nothing.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoaloperatorwithoutdefinitions
         summary: The API server lacks some of Shoal's CRDs
       expr: min(shoal_operator_definitions_present) == 0
       for: 5m
@@ -382,13 +351,11 @@ spec:
     - alert: ShoalStepsWaiting
       annotations:
         description: Its status names the gate.
-        runbook_url: https://shoal.dev/docs/alerts.md#shoalstepswaiting
         summary: A step for a {{ $labels.kind }} has been waiting for an hour
       expr: sum by (kind) (shoal_operator_waiting_steps) > 0
       for: 1h
       labels:
         severity: info
-
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -2057,8 +2024,6 @@ data:
       }
      ]
     }
-
-
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -2800,8 +2765,6 @@ data:
       }
      ]
     }
-
-
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -4533,8 +4496,6 @@ data:
       }
      ]
     }
-
-
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -5112,8 +5073,6 @@ data:
       }
      ]
     }
-
-
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -6418,8 +6377,6 @@ data:
       }
      ]
     }
-
-
 ---
 apiVersion: v1
 kind: ConfigMap

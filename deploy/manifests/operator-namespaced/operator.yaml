@@ -12,8 +12,6 @@ metadata:
     app.kubernetes.io/instance: shoal
     app.kubernetes.io/component: operator
 automountServiceAccountToken: false
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -82,8 +80,6 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-
-
 ---
 # A lease in the operator's namespace elects the active pod. Operators for different namespaces each have
 # their own lease. The lease that they shared in version 0.1.0 is read-only.
@@ -106,8 +102,6 @@ rules:
     resources: [leases]
     resourceNames: [shoal-operator]
     verbs: [get, update]
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -128,8 +122,6 @@ subjects:
   - kind: ServiceAccount
     name: shoal-operator
     namespace: shoal
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -150,8 +142,6 @@ subjects:
   - kind: ServiceAccount
     name: shoal-operator
     namespace: shoal
-
-
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -172,8 +162,6 @@ spec:
       app.kubernetes.io/name: shoal
       app.kubernetes.io/instance: shoal
       app.kubernetes.io/component: operator
-
-
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -272,7 +260,6 @@ spec:
               app.kubernetes.io/name: shoal
               app.kubernetes.io/instance: shoal
               app.kubernetes.io/component: operator
-
 ---
 # Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
 # the chart cannot know.

@@ -12,8 +12,6 @@ metadata:
     app.kubernetes.io/instance: shoal
     app.kubernetes.io/component: operator
 automountServiceAccountToken: false
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -81,8 +79,6 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, patch]
-
-
 ---
 # The operator reads Kubernetes nodes to run a pool on each of them, and to give Shoal nodes their zones.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -99,8 +95,6 @@ rules:
   - apiGroups: [""]
     resources: [nodes]
     verbs: [get, list]
-
-
 ---
 # For users: aggregated to the built-in roles admin, edit and view.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -119,8 +113,6 @@ rules:
   - apiGroups: [shoal.dev]
     resources: [cacheclusters, cachepools, cachepools/scale, cachesites, cachepurges, cacheprefetches]
     verbs: [create, patch, update, delete, deletecollection]
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -146,8 +138,6 @@ rules:
       - cachepurges
       - cacheprefetches
     verbs: [get, list, watch]
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -167,8 +157,6 @@ subjects:
   - kind: ServiceAccount
     name: shoal-operator
     namespace: shoal-system
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -188,8 +176,6 @@ subjects:
   - kind: ServiceAccount
     name: shoal-operator
     namespace: shoal-system
-
-
 ---
 # A lease in the operator's namespace elects the active pod. Operators for different namespaces each have
 # their own lease. The lease that they shared in version 0.1.0 is read-only.
@@ -212,8 +198,6 @@ rules:
     resources: [leases]
     resourceNames: [shoal-operator]
     verbs: [get, update]
-
-
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -234,8 +218,6 @@ subjects:
   - kind: ServiceAccount
     name: shoal-operator
     namespace: shoal-system
-
-
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -256,8 +238,6 @@ spec:
       app.kubernetes.io/name: shoal
       app.kubernetes.io/instance: shoal
       app.kubernetes.io/component: operator
-
-
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -354,7 +334,6 @@ spec:
               app.kubernetes.io/name: shoal
               app.kubernetes.io/instance: shoal
               app.kubernetes.io/component: operator
-
 ---
 # Egress is open: the operator needs DNS, the members' admin listeners and the API server, whose address
 # the chart cannot know.

@@ -14,8 +14,9 @@ metadata:
 spec:
   {{- $rules := .Files.Get "files/alerts.yaml" | fromYaml }}
   {{- $runbooks := .Values.monitoring.prometheusRule.runbooks }}
-  {{- /* Version 0.1.0 had this default, and `helm upgrade --reuse-values` keeps it. */}}
-  {{- if ne $runbooks "https://shoal.dev/docs/runbooks" }}
+  {{- /* Version 0.1.0 had these defaults, which lead nowhere; `helm upgrade --reuse-values` keeps them. */}}
+  {{- $unpublished := list "https://shoal.dev/docs/runbooks" "https://shoal.dev/docs/alerts.md#" }}
+  {{- if and $runbooks (not (has $runbooks $unpublished)) }}
   {{- range $group := $rules.groups }}
   {{- range $rule := $group.rules }}
   {{- with $rule.alert }}
