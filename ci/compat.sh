@@ -1,17 +1,16 @@
 #!/usr/bin/env bash
-# Holds what earlier releases promised against the programs built here: compat.sh FOLDER. The folder has
-# one folder a release, with its data, its commands and flags, and its metrics, routes, definitions and
-# chart values. Everything in them has to be there still; what is new does not matter.
+# Holds what earlier releases promised against the programs built here. ci/compat has one folder per
+# release, with its data, its commands and flags, and its metrics, routes, CRDs and chart values.
+# Everything in them has to be there still; what is new does not matter.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-releases=$(cd "${1:?the folder with the releases}" && pwd)
 . ci/env.sh
 
 bin=$(cd "${CARGO_TARGET_DIR:-target}/debug" && pwd)
-for release in "$releases"/*/; do
+for release in ci/compat/[0-9]*/; do
     printf 'what %s promised:\n' "$(basename "$release")"
     bash "$release/check.sh" "$bin/shoal"
-    python3 "$release/flags.py" --missing "$release/flags.txt" \
+    python3 ci/compat/flags.py --missing "$release/flags.txt" \
         "$bin/shoal" "$bin/shoal-loadtest" "$bin/shoal-operator"
     python3 ci/surface.py "$release/surface"
 done
