@@ -1,13 +1,12 @@
-//! Rules of the tree that no compiler holds: file sizes, headers, links, metric names, dependencies.
+//! Rules of the tree that no compiler holds: file sizes, headers, links, metric names.
 //! Each rule is a pure function from text to problems, applied here to the whole workspace and,
 //! beside its code, to a bad sample that it must catch.
 //!
-//! Not here: what clippy holds (`clippy.toml`, `[workspace.lints]`), and the layers: each is a crate,
-//! and its `Cargo.toml` says what it may use.
+//! Not here: what clippy holds (`clippy.toml`, `[workspace.lints]`), dependencies (`deny.toml`), and
+//! the layers: each is a crate, and its `Cargo.toml` says what it may use.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod crates;
 mod docs;
 mod files;
 mod hostile;
@@ -60,11 +59,4 @@ fn the_configuration_is_documented() {
 #[test]
 fn hostile_input_is_tested() {
     judge(&hostile::tested(&Tree::read()));
-}
-
-#[test]
-fn dependencies_are_the_chosen_ones() {
-    let tree = Tree::read();
-    judge(&crates::versions(tree.text("Cargo.lock")));
-    judge(&crates::licences(&tree));
 }

@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Lints every shell and Python file that unlinted.txt does not list: shellcheck and ruff, and mypy for
+# Python that is not a test. Reports all findings, and fails if there is one.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+python_tools=(ruff==0.17.8 mypy==2.5.0)
+venv=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/linters
+if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
+    python3 -m venv --clear "$venv"
+    "$venv/bin/pip" install --quiet --disable-pip-version-check "${python_tools[@]}"
+    printf '%s\n' "${python_tools[*]}" >"$venv/complete"
+fi
+
+shell=() python=() typed=()
+files=$(git ls-files --cached --others --exclude-standard | grep -vxFf ci/unlinted.txt)
+while read -r file; do
+    [ -f "$file" ] || continue
+    first=$(head -c 80 "$file" | tr -d '\0' | sed -n 1p)
+    if [[ $file == *.sh || $first =~ ^#!/.*[/\ ](ba)?sh$ ]]; then
+        shell+=("$file")
+    elif [[ $file == *.py || $first =~ ^#!/.*python ]]; then
+        python+=("$file")
+        [[ /$file =~ /(tests|checks|compat)/ ]] || typed+=("$file")
+    fi
+done <<<"$files"
+
+status=0
+shellcheck --external-sources "${shell[@]}" || status=1
+[ "${#python[@]}" -eq 0 ] || "$venv/bin/ruff" check --quiet --no-cache "${python[@]}" || status=1
+for file in "${typed[@]}"; do
+    "$venv/bin/mypy" --strict --follow-imports=silent --cache-dir="$venv/cache" "$file" || status=1
+done
+printf 'checked %s shell files and %s Python files, %s of them with mypy\n' \
+    "${#shell[@]}" "${#python[@]}" "${#typed[@]}"
+exit "$status"
