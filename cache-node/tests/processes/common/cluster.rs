@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::process::{kill, runs, terminate};
-use super::{Client, Finished, Paused, Process, free_base_port, run, shoal, until};
+use super::process::{clean_command, kill, runs, terminate};
+use super::{Client, Finished, Paused, Process, binary, free_base_port, run, shoal, until};
 
 /// For all members to be ready: `shoal up` itself gives up earlier.
 const READY_DEADLINE: Duration = Duration::from_secs(90);
@@ -21,12 +21,14 @@ pub(crate) struct Setup {
     folder: PathBuf,
     flags: Vec<String>,
     variables: Vec<(String, String)>,
+    program: PathBuf,
 }
 
 impl Setup {
     /// A cluster that keeps everything in `folder`, before the origin at that URL.
     pub(crate) fn new(folder: &Path, origin: &str) -> Self {
-        let setup = Self { folder: folder.to_owned(), flags: Vec::new(), variables: Vec::new() };
+        let (folder, program) = (folder.to_owned(), binary("shoal"));
+        let setup = Self { folder, flags: Vec::new(), variables: Vec::new(), program };
         setup.flags(&["--origin", origin])
     }
 
@@ -46,11 +48,17 @@ impl Setup {
         self
     }
 
+    /// Starts another `shoal` than the one under test. Members that are revived run the latter.
+    pub(crate) fn program(self, program: &Path) -> Self {
+        Self { program: program.to_owned(), ..self }
+    }
+
     /// Starts it on free ports, or on those that its folder remembers.
     pub(crate) fn start(&self) -> Cluster {
         fs::create_dir_all(&self.folder).unwrap();
         let data = self.folder.join("data");
-        let mut command = shoal(&["up", "--json", "--data-dir", data.to_str().unwrap()]);
+        let mut command = clean_command(&self.program);
+        command.args(["up", "--json", "--data-dir", data.to_str().unwrap()]);
         command.args(&self.flags).envs(self.variables.iter().cloned());
         if !data.exists() {
             command.args(["--base-port", &free_base_port().to_string()]);

@@ -33,8 +33,14 @@ pub(crate) fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() ->
 
 /// A command of the binary under test, with nothing of the caller's configuration in it.
 pub(crate) fn shoal(arguments: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_shoal"));
+    let mut command = clean_command(Path::new(env!("CARGO_BIN_EXE_shoal")));
     command.args(arguments);
+    command
+}
+
+/// A command without the caller's `SHOAL_` variables.
+pub(super) fn clean_command(program: &Path) -> Command {
+    let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("SHOAL_") {
             command.env_remove(name);

@@ -2,7 +2,7 @@
 //! disks that fill up. Whatever is lost, no client's request fails and no byte is wrong.
 //!
 //! Cut lines need network namespaces, and a full disk a small file system: both are made by the
-//! tests themselves, which takes root. Without it those tests say so and end.
+//! tests themselves, which takes root. Without it those tests are skipped.
 
 mod disks;
 mod kills;
@@ -12,3 +12,4 @@ mod modes;
 mod partitions;
 mod rolling;
 mod selection;
+mod upgrade;

@@ -6,7 +6,7 @@ use super::load::{Load, Plan, loadtest};
 use crate::common::{Origin, Setup, wide_turn};
 
 /// A node that is told to stop is given no new requests from here on, as behind a service.
-const DRAIN: Duration = Duration::from_millis(1_200);
+pub(super) const DRAIN: Duration = Duration::from_millis(1_200);
 
 #[test]
 fn a_rolling_restart_is_noticed_by_nobody() {

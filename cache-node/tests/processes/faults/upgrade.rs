@@ -1,0 +1,132 @@
+//! A rolling upgrade from the last release under verified load. At every stage, members of both
+//! versions must apply the purges and site changes that any node accepts.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use super::load::{Load, Plan, loadtest};
+use super::rolling::DRAIN;
+use crate::common::{Client, Cluster, Origin, Setup, Versions, until, version_of, wide_turn};
+
+const NODES: usize = 3;
+/// For a site change to reach every node, and for a member to show its new version.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The host of the site that the release creates, and that is purged at every stage.
+const HOST: &str = "purged.test";
+
+fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
+    let done = cluster.control(&format!("node-{node}"), arguments);
+    assert_eq!(done.code, Some(0), "node-{node}: {arguments:?}: {}{}", done.output, done.errors);
+}
+
+/// The version of the page that a node serves; none unless a site leads to the [`Versions`] origin.
+fn fetch_version(cluster: &Cluster, node: usize, host: &str) -> Option<u64> {
+    let reply = Client::for_host(cluster.edge_url(node), host).get("/pages/a").unwrap();
+    (reply.head.status == 200).then(|| version_of(&reply.body))
+}
+
+fn await_site(cluster: &Cluster, host: &str, exists: bool) {
+    for node in 0..NODES {
+        until(&format!("node-{node} serves {host}: {exists}"), DEADLINE, || {
+            (fetch_version(cluster, node, host).is_some() == exists).then_some(())
+        });
+    }
+}
+
+fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &Versions) {
+    let (hosts, origin) = (format!("hosts=[{host:?}]"), format!("origin={}", pages.url()));
+    control(cluster, node, &["site", "set", name, &hosts, &origin]);
+    await_site(cluster, host, true);
+}
+
+/// Sends every kind of purge and a site change to every node, and checks the effect on all nodes.
+fn check_stage(cluster: &Cluster, pages: &Versions, stage: &str) {
+    println!("stage {stage}");
+    let (url, prefix) = (format!("http://{HOST}/pages/a"), format!("http://{HOST}/pages/"));
+    let purges: [&[&str]; 4] = [
+        &[&url],
+        &["--prefix", &prefix],
+        &["--site", "purged", "--tag", "all"],
+        &["--site", "purged"],
+    ];
+    let served = || (0..NODES).map(|node| fetch_version(cluster, node, HOST)).collect::<Vec<_>>();
+    for node in 0..NODES {
+        for purge in purges {
+            // Otherwise the new version would be served without any purge.
+            let version = until(&format!("{stage}: all nodes cache the page"), DEADLINE, || {
+                let (before, version) = (served(), pages.change());
+                (served() == before).then_some(version)
+            });
+            control(cluster, node, &[&["purge", "--yes"], purge].concat());
+            assert_eq!(served(), [Some(version); NODES], "{stage}: node-{node} purged {purge:?}");
+        }
+        let name = format!("{stage}-{node}");
+        let host = format!("{name}.test");
+        add_site(cluster, node, (&name, &host), pages);
+        control(cluster, (node + 1) % NODES, &["site", "delete", &name]);
+        await_site(cluster, &host, false);
+    }
+}
+
+/// The members that report this tree's version.
+fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
+    let status = cluster.status("node-0");
+    let members = status["members"].as_array().unwrap().iter();
+    let upgraded = members.filter(|member| member["version"] == env!("CARGO_PKG_VERSION"));
+    upgraded.map(|member| member["name"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Replaces the members in this order.
+fn upgrade(order: [&str; 6]) {
+    let Some(release) = std::env::var_os("UPGRADE_FROM") else {
+        panic!("UPGRADE_FROM is not set: run make upgrade")
+    };
+    let _turn = wide_turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (origin, pages) = (Origin::start(&[]), Versions::start());
+    let setup = Setup::new(folder.path(), origin.url()).members(3, NODES);
+    let cluster = setup.program(Path::new(&release)).start();
+    assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
+    add_site(&cluster, 0, ("purged", HOST), &pages);
+    let edges: Vec<_> = (0..NODES).map(|node| cluster.edge_url(node)).collect();
+    let mut load = Load::start(Plan {
+        command: loadtest(),
+        edges: &edges,
+        origin: origin.url(),
+        folder: folder.path(),
+        origin_ratio: "1.1",
+    });
+    check_stage(&cluster, &pages, "release");
+    let (mut upgraded, mut processes) = (BTreeSet::new(), Vec::new());
+    for member in order {
+        if let Some(node) = member.strip_prefix("node-") {
+            let mut others = edges.clone();
+            others.remove(node.parse().unwrap());
+            load.use_edges(&others);
+            std::thread::sleep(DRAIN);
+        }
+        cluster.stop_member(member);
+        processes.push(cluster.revive(member));
+        load.use_edges(&edges);
+        upgraded.insert(member.to_owned());
+        until(&format!("exactly {upgraded:?} are upgraded"), DEADLINE, || {
+            (list_upgraded(&cluster) == upgraded).then_some(())
+        });
+        check_stage(&cluster, &pages, member);
+        load.still_runs();
+    }
+    load.passes();
+}
+
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn super_nodes_first() {
+    upgrade(["super-0", "super-1", "super-2", "node-0", "node-1", "node-2"]);
+}
+
+#[test]
+#[ignore = "needs the last release: make upgrade"]
+fn nodes_first() {
+    upgrade(["node-0", "node-1", "node-2", "super-2", "super-1", "super-0"]);
+}
