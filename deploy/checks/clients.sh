@@ -18,13 +18,14 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/clients
 quick=
 [[ " $* " != *" --quick "* ]] || quick=yes
 
-# Without its tools the quick run, which is part of all tests, says so and stops.
+# Without its tools the quick run, which is part of `make test-system`, is skipped.
 give_up() {
+    [ -z "$quick" ] || exec ci/skip.sh clients "$*"
     printf 'clients.sh: not run: %s\n' "$*" >&2
-    [ -n "$quick" ] || exit 69
-    exit 0
+    exit 69
 }
 
+[ -z "$quick" ] || [ "$(id -u)" -eq 0 ] || give_up "containerd needs root"
 for program in skopeo docker-registry containerd ctr git-lfs apt-ftparchive nginx openssl npm go; do
     PATH="$PATH:/usr/sbin:/sbin" command -v "$program" >/dev/null ||
         give_up "$program is missing: run ci/deps.sh clients, and install Go and Node.js with npm"

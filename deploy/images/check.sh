@@ -16,6 +16,7 @@ fail() {
     exit 1
 }
 
+[ "$(id -u)" -eq 0 ] || ci/skip.sh images "needs root to start the programs in their images"
 for program in shoal shoal-operator shoal-loadtest; do
     root=$work/$program
     # It starts the program in there, where it may.

@@ -10,10 +10,8 @@ fail() {
     exit 1
 }
 
-# If the check cannot run at all, it prints the reason and exits successfully.
 skip() {
-    printf 'packages/check.sh: not run: %s\n' "$*" >&2
-    exit 0
+    exec ci/skip.sh installation "$*"
 }
 
 # The script runs in its own mount, PID and network namespaces.

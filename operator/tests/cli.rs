@@ -4,6 +4,8 @@
 
 #[path = "../../cache-node/tests/cli/pages.rs"]
 mod pages;
+#[path = "../../ci/skip.rs"]
+mod skip;
 
 use std::process::{Command, Output};
 

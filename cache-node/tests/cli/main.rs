@@ -4,6 +4,8 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod pages;
+#[path = "../../../ci/skip.rs"]
+mod skip;
 
 use std::fs;
 use std::path::PathBuf;

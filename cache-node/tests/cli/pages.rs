@@ -60,6 +60,9 @@ pub(crate) fn checked_pages(path: &str) -> BTreeSet<String> {
     assert_eq!(made.code, Some(0), "{}", made.errors);
     let name = Path::new(path).file_name().unwrap().to_str().unwrap();
     let can_format = Command::new("groff").arg("--version").output().is_ok();
+    if !can_format {
+        crate::skip::skip("groff is missing, so man pages are not formatted: ci/deps.sh");
+    }
     let mut pages = BTreeSet::new();
     for page in fs::read_dir(folder.path()).unwrap().map(|page| page.unwrap().path()) {
         let of = page.file_stem().unwrap().to_str().unwrap().to_owned();

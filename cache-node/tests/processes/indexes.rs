@@ -61,7 +61,7 @@ fn shell(folder: &Path, script: &str) -> String {
 fn is_here(program: &str) -> bool {
     let found = Command::new(program).arg("--version").output().is_ok();
     if !found {
-        println!("no {program} here: it is left out");
+        crate::skip::skip(&format!("{program} is missing, so its index is not read"));
     }
     found
 }

@@ -51,6 +51,8 @@ mod servers;
 mod service;
 mod sharing;
 mod sites;
+#[path = "../../../ci/skip.rs"]
+mod skip;
 mod slow_clients;
 mod spellings;
 mod tiers;

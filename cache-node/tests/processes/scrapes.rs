@@ -22,9 +22,7 @@ fn scrape(cluster: &Cluster, folder: &Path) -> Vec<PathBuf> {
 #[test]
 fn prometheus_dashboards_and_rules_find_what_they_expect() {
     if Command::new("promtool").arg("--version").output().is_err() {
-        assert!(std::env::var_os("CI").is_none(), "promtool is missing: ci/deps.sh charts");
-        println!("no promtool here, so nothing is checked: ci/deps.sh charts");
-        return;
+        return crate::skip::skip("promtool is missing: ci/deps.sh charts");
     }
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();

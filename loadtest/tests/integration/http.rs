@@ -8,25 +8,28 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use crate::{
     documented::keys,
     report::Written,
+    skip::skip,
     support::{end, loadtest, start},
 };
 
-/// What is measured with is no part of a build; CI installs it, and there it has to be.
+/// Whether this machine can run the benchmark; if not, the test is skipped.
 fn is_here(programs: &[&str]) -> bool {
     let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
     let found =
         |name: &&str| folders.split(':').any(|folder| Path::new(folder).join(name).is_file());
     let many = std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 1);
     let missing: Vec<_> = programs.iter().filter(|name| !found(name)).collect();
-    let in_ci = std::env::var_os("CI").is_some();
-    assert!(!in_ci || missing.is_empty(), "{missing:?} are missing: run ci/deps.sh http");
+    if !missing.is_empty() {
+        skip(&format!("{missing:?} are missing: ci/deps.sh http"));
+    } else if !many {
+        skip("needs two processors");
+    }
     many && missing.is_empty()
 }
 
 #[tokio::test]
 async fn everybody_is_measured_with_known_columns() {
     if !is_here(&["nginx", "varnishd", "wrk", "h2load", "taskset"]) {
-        println!("needs two processors and what `ci/deps.sh http` installs: not run");
         return;
     }
     let written = Written::new();
@@ -65,7 +68,6 @@ fn processes_in(folder: &str) -> usize {
 #[tokio::test]
 async fn ctrl_c_takes_down_all_processes() {
     if !is_here(&["nginx", "wrk", "h2load", "taskset"]) {
-        println!("needs two processors and what `ci/deps.sh http` installs: not run");
         return;
     }
     let line = "http --against nginx --objects 1KiB --duration 10m --idle 0 --misses 0 --json";

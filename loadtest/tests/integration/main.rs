@@ -20,6 +20,8 @@ mod run;
 mod secure;
 mod shapes;
 mod shared;
+#[path = "../../../ci/skip.rs"]
+mod skip;
 mod support;
 mod swarm;
 mod transfer;

@@ -183,7 +183,7 @@ async fn lines_are_cut_and_disks_fill_up_where_that_is_allowed() {
     if !rustix::process::geteuid().is_root() {
         assert_eq!(said.code, 1, "{said:?}");
         assert!(said.err.contains("run this as root"), "{}", said.err);
-        return;
+        return crate::skip::skip("needs root for network namespaces and mounts");
     }
     let report = said.json();
     let marks = marks(&report);

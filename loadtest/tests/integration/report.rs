@@ -123,8 +123,7 @@ async fn the_page_is_whole_and_needs_nothing_else() {
     assert!(stretch["origin_bytes"].as_f64().unwrap() > 0.0, "{stretch}");
     assert!(stretch["memory"]["requests"].as_u64().unwrap() > 10, "{stretch}");
     let Some(seen) = in_a_browser(&page).await else {
-        println!("no chromium here: the page is not opened");
-        return;
+        return crate::skip::skip("chromium is missing, so the page is not opened");
     };
     // A browser mends what is broken: it has nothing to mend.
     let count = |text: &str, what: &str| text.matches(what).count();

@@ -25,8 +25,7 @@ read -r line
 #[tokio::test]
 async fn a_small_swarm_is_measured_with_known_columns() {
     if !rustix::process::geteuid().is_root() {
-        println!("network namespaces need root: not run");
-        return;
+        return crate::skip::skip("needs root for network namespaces");
     }
     let written = Written::new();
     let folder = tempfile::tempdir().unwrap();
@@ -83,8 +82,7 @@ fn processes_in(folder: &str) -> usize {
 #[tokio::test]
 async fn ctrl_c_takes_down_all_namespaces_and_processes() {
     if !rustix::process::geteuid().is_root() {
-        println!("network namespaces need root: not run");
-        return;
+        return crate::skip::skip("needs root for network namespaces");
     }
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path().to_str().unwrap();

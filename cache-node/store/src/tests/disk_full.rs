@@ -18,7 +18,7 @@ fn small_directory(test: &str) -> Option<tempfile::TempDir> {
         return Some(tempfile::tempdir_in(at).unwrap());
     }
     if !rustix::process::geteuid().is_root() {
-        println!("{test}: needs root for a mount, not run");
+        skip::skip("needs root for a mount");
         return None;
     }
     let folder = tempfile::tempdir().unwrap();

@@ -12,6 +12,8 @@ mod passing;
 mod replace;
 mod restart;
 mod round_trip;
+#[path = "../../../../ci/skip.rs"]
+mod skip;
 mod slices;
 mod space;
 

@@ -29,7 +29,7 @@ impl Browser {
         if !found {
             let debian = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
             assert!(!debian.contains("ID=debian\n"), "install chromium-driver: ci/deps.sh");
-            println!("no chromedriver here: the page is not looked at");
+            crate::skip::skip("chromedriver is missing, so the page is not opened");
             return None;
         }
         let port = free_port();

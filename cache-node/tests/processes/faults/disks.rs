@@ -82,7 +82,7 @@ impl Drop for Filler {
 
 #[test]
 fn a_super_node_with_a_full_disk_costs_nothing() {
-    if !is_root("a_super_node_with_a_full_disk_costs_nothing") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();
@@ -153,7 +153,7 @@ fn download(
 
 #[test]
 fn a_full_disk_cuts_no_response() {
-    if !is_root("a_full_disk_cuts_no_response") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();

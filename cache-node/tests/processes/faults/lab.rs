@@ -25,11 +25,11 @@ const NOBODY: &str = "02:00:00:00:00:01";
 
 static LABS: AtomicU32 = AtomicU32::new(0);
 
-/// Whether this process may make namespaces; tells the reader when it may not.
-pub(super) fn is_root(test: &str) -> bool {
+/// Whether this process may make namespaces; if not, the test is skipped.
+pub(super) fn is_root() -> bool {
     let root = rustix::process::geteuid().is_root();
     if !root {
-        println!("{test}: needs root for network namespaces and mounts, not run");
+        crate::skip::skip("needs root for network namespaces and mounts");
     }
     root
 }

@@ -46,7 +46,7 @@ fn lines<'a>(from: &[&'a str], to: &[&'a str]) -> Vec<Cut> {
 
 #[test]
 fn a_leader_without_its_followers_is_replaced() {
-    if !is_root("a_leader_without_its_followers_is_replaced") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();
@@ -59,7 +59,7 @@ fn a_leader_without_its_followers_is_replaced() {
 
 #[test]
 fn a_leader_is_replaced_when_one_direction_is_lost() {
-    if !is_root("a_leader_is_replaced_when_one_direction_is_lost") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();
@@ -71,7 +71,7 @@ fn a_leader_is_replaced_when_one_direction_is_lost() {
 
 #[test]
 fn a_node_without_the_tier_goes_on() {
-    if !is_root("a_node_without_the_tier_goes_on") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();
@@ -88,7 +88,7 @@ fn a_node_without_the_tier_goes_on() {
 
 #[test]
 fn nodes_that_cannot_meet_still_serve() {
-    if !is_root("nodes_that_cannot_meet_still_serve") {
+    if !is_root() {
         return;
     }
     let _turn = wide_turn();
