@@ -11,7 +11,7 @@ WORKSPACE = --workspace --all-targets --locked
 .PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim fmt lint docs pictures
 
 help: ## Show this list
-	@sed -nE 's/^([a-z0-9]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 16
+	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
 
 deps: ## Install what is missing on Debian or Ubuntu
 	@ci/deps.sh
@@ -37,12 +37,31 @@ run: ## Build one program, and run a local cluster under gentle load until Ctrl-
 demo: build ## Kill the leader and a node under load, and judge the result
 	@. ci/env.sh && deploy/demo/demo.sh
 
+.PHONY: test-system test-all upgrade advisories
+
 # What tests leave to look at is in target/artefacts, whether they pass or not.
-test: ## Check form and lints, then run every test
-	@ci/deps.sh http charts clients
+TESTS = ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh
+
+test: ## Check form and lints; run the tests that need only Rust and the distribution's packages
+	@ci/deps.sh http charts
 	$(CARGO) fmt --all --check
-	@ci/artefacts.sh begin
-	@trap ci/artefacts.sh EXIT && ci/tests.sh
+	@$(TESTS) core
+
+test-system: ## Check API server, charts, clients, packages, images, traces, licences and scripts
+	@ci/deps.sh charts clients scripts
+	@$(TESTS) system
+
+test-all: ## Run test and test-system side by side, as CI does
+	@ci/deps.sh http charts clients scripts
+	$(CARGO) fmt --all --check
+	@$(TESTS) core system
+
+# RELEASE=commit upgrades from another release, PREVIOUS=file from a built program.
+upgrade: build ## Upgrade a cluster from the last release under load, with purges and site changes
+	@ci/upgrade.sh
+
+advisories: ## Look up the dependencies in the RustSec database; needs the network
+	@ci/deny.sh advisories
 
 charts: ## Check the chart, manifests, dashboards and rules
 	@ci/deps.sh charts

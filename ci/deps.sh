@@ -4,7 +4,7 @@
 # `ci/deps.sh charts` adds what looks at charts and manifests, `ci/deps.sh e2e` what a Kubernetes
 # cluster of real pods needs, `ci/deps.sh swarm` what `shoal-loadtest swarm --against aria2` runs,
 # `ci/deps.sh http` what the edge is measured beside and with, `ci/deps.sh clients` clients and servers of
-# registries, packages and git-lfs; `ci/deps.sh http charts` adds both.
+# registries, packages and git-lfs, `ci/deps.sh scripts` what lints scripts; `ci/deps.sh http charts` adds both.
 # nginx and HAProxy are needed as programs for the tests: their services are never started.
 set -euo pipefail
 
@@ -54,6 +54,8 @@ if ! wants run; then
     need nginx nginx-light
     need haproxy haproxy
     need openssl openssl
+    need groff groff-base
+    need zstd zstd
     # The status page is tested in a real browser. Ubuntu has it as a snap only.
     ! grep -qs '^ID=debian' /etc/os-release || need chromedriver chromium-driver
 fi
@@ -62,6 +64,11 @@ if wants charts; then
     need yamllint yamllint
     need pip3 python3-pip
     python3 -c 'import yaml' >/dev/null 2>&1 || packages+=(python3-yaml)
+fi
+if wants scripts; then
+    need git git
+    need shellcheck shellcheck
+    python3 -c 'import ensurepip, venv' >/dev/null 2>&1 || packages+=(python3-venv)
 fi
 if wants e2e; then
     need containerd containerd

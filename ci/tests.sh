@@ -1,12 +1,22 @@
 #!/usr/bin/env bash
-# Lints and builds the workspace, and runs every test and check. Goes on after a failure, so that one run
-# shows them all, and fails in the end. Prints the time of each step.
+# Lints and builds the workspace, and runs the tests of the given levels: tests.sh [core] [system].
+# `core` is `make test`, `system` is `make test-system`. Goes on after a failure, so that one run shows
+# them all, and fails in the end. The summary has the time of each step, and every check that was skipped.
 #
 # Tests with real processes mostly wait, but judge how long things take. What only computes therefore
 # runs beside them, at the lowest priority.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/env.sh
+
+core='' system=''
+for level in "${@:-none}"; do
+    case $level in
+    core) core=yes ;;
+    system) system=yes ;;
+    *) printf 'usage: ci/tests.sh [core] [system]\n' >&2 && exit 64 ;;
+    esac
+done
 
 # clippy compiles the workspace, so that lints and tests need one compilation instead of two.
 RUSTC_WORKSPACE_WRAPPER=$(command -v clippy-driver)
@@ -21,6 +31,7 @@ step() {
     shift
     log=$(mktemp "$work/log.XXXXXX")
     { time "$@" >"$log" 2>&1 </dev/null || result=FAILED; } 2>"$log.time"
+    grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
     printf '%-7s %s: %s\n' "$result" "$name" "$(<"$log.time")" | tee -a "$work/steps" | sed 's/^/\n== /' | cat - "$log"
 }
 
@@ -42,28 +53,55 @@ for name in apiserver processes shoal_tier; do
     grep -qP "\t$name\$" "$work/programs" || { printf 'ci/tests.sh: there are no tests %s\n' "$name" >&2 && exit 1; }
 done
 
+# Installs or builds the other programs first, so that no test waits for a compiler.
+provide_programs() {
+    operator/tests/control-plane/build.sh && operator/tests/control-plane/tools.sh helm3 &&
+        cache-node/tests/otel-collector/build.sh
+}
+
+# The process test that needs a collector; a filter that matches nothing would pass.
+test_collector() {
+    local program
+    program=$(grep -P '\tprocesses$' "$work/programs" | cut -f1)
+    env -C cache-node "$program" --ignored traces:: | tee "$work/collector" &&
+        grep -q '^test result: ok. [1-9]' "$work/collector"
+}
+
 simulation=supernode::sim::
 compute() {
     renice -n 19 -p "$BASHPID" >/dev/null
-    step images deploy/images/check.sh
-    step packages env PROFILE=dev deploy/packages/build.sh target/packages
-    step charts deploy/check.sh
-    programs shoal_tier "$simulation"
+    if [ -n "$system" ]; then
+        step images deploy/images/check.sh
+        step packages env PROFILE=dev deploy/packages/build.sh "$work/packages"
+        step charts deploy/check.sh
+        step "faults in charts" deploy/check-test.sh
+        step dependencies ci/deny.sh licenses bans sources
+        step scripts ci/lint-scripts.sh
+    fi
+    [ -z "$core" ] || programs shoal_tier "$simulation"
 }
 
+[ -z "$system" ] || step programs provide_programs
 compute >"$work/compute" &
 computing=$!
-programs apiserver >"$work/apiserver" &
+{ [ -z "$system" ] || programs apiserver; } >"$work/apiserver" &
 waiting=$!
-programs '(?!apiserver|processes)\w+' --test-threads 4 --skip "$simulation"
+[ -z "$core" ] || programs '(?!(apiserver|model|processes)$)[\w-]+' --test-threads 4 --skip "$simulation"
 wait "$waiting"
 cat "$work/apiserver"
-# These choose ports as the load test's tests do, and must not run beside them.
-programs processes --test-threads 8
-step clients deploy/checks/clients.sh --quick
+if [ -n "$core" ]; then
+    # These choose ports as the load test's tests do, and must not run beside them.
+    programs model
+    programs processes --test-threads 8
+    step "earlier releases" ci/compat.sh
+fi
+if [ -n "$system" ]; then
+    step collector test_collector
+    step clients deploy/checks/clients.sh --quick
+fi
 wait "$computing"
 cat "$work/compute"
-step installation deploy/packages/check.sh target/packages
+[ -z "$system" ] || step installation deploy/packages/check.sh "$work/packages"
 
-printf '\n' && cat "$work/steps"
+printf '\n' && cat "$work/steps" "$work/skipped"
 ! grep -q '^FAILED' "$work/steps"

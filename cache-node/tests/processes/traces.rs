@@ -177,6 +177,7 @@ fn chain(spans: &[Span], node: &str) -> Option<[Span; 3]> {
 }
 
 #[test]
+#[ignore = "needs a collector: make test-system"]
 fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
