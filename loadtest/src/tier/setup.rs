@@ -16,8 +16,9 @@ use crate::process::Process;
 
 /// For `shoal up` to tell its facts.
 const UP_DEADLINE: Duration = Duration::from_secs(90);
-/// Where ports are looked for, below those that clients' connections take.
-const PORTS: Range<u16> = 20_000..31_000;
+/// Where ports are looked for: below those of `shoal up` by default, of the process tests, and of
+/// clients' connections.
+const PORTS: Range<u16> = 10_000..18_000;
 /// Ports that `shoal up` may use, from the first one on.
 const PORTS_PER_CLUSTER: u16 = 600;
 
