@@ -38,7 +38,7 @@ esac
 # go_install TOOL PACKAGE@VERSION [REMEDY]: a tool appears whole under its name, or not at all.
 go_install() {
     [ ! -e "$folder/$1" ] || return 0
-    require_go "$1 is missing: ${3:-copy it into $folder}"
+    require_go "${1%-built} is missing: ${3:-copy it into $folder}"
     printf 'control-plane/tools.sh: building %s\n' "$1" >&2
     local new=$folder/.new name
     rm -rf "$new" && mkdir "$new"
