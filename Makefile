@@ -57,7 +57,7 @@ test-all: ## Run test and test-system side by side, as CI does
 	@$(TESTS) core system
 
 # RELEASE=commit upgrades from another release, PREVIOUS=file from a built program.
-upgrade: build ## Upgrade a cluster from the last release under load, with purges and site changes
+upgrade: deps ## Upgrade a cluster from the last release under load, with purges and site changes
 	@ci/upgrade.sh
 
 advisories: ## Look up the dependencies in the RustSec database; needs the network

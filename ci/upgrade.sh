@@ -35,4 +35,5 @@ fi
 . ci/env.sh
 UPGRADE_FROM=$(realpath --canonicalize-existing "$previous")
 export UPGRADE_FROM
+cargo build --workspace --locked --bins --test processes
 cargo test --workspace --locked --test processes -- --ignored --nocapture faults::upgrade::
