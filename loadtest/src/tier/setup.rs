@@ -16,9 +16,9 @@ use crate::process::Process;
 
 /// For `shoal up` to tell its facts.
 const UP_DEADLINE: Duration = Duration::from_secs(90);
-/// Where ports are looked for: below those of `shoal up` by default, of the process tests, and of
+/// Where ports are looked for: below those of `shoal up` by default, of the tests of clusters, and of
 /// clients' connections.
-const PORTS: Range<u16> = 10_000..18_000;
+const PORTS: Range<u16> = 10_000..17_000;
 /// Ports that `shoal up` may use, from the first one on.
 const PORTS_PER_CLUSTER: u16 = 600;
 
