@@ -4,11 +4,12 @@
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::common::{Asked, Cluster, Scripted, Setup, Then, turn, until};
+use crate::common::{Asked, Client, Cluster, Scripted, Setup, Then, turn, until};
 
 const MIB: usize = 1024 * 1024;
 const FILE: usize = 20 * MIB + 321;
@@ -96,12 +97,18 @@ impl Origin {
     }
 }
 
+/// A cluster for cases that add a site each; its default site has no origin.
+fn start_cluster(folder: &Path, nodes: usize) -> Cluster {
+    Setup::new(folder, "http://127.0.0.1:1").members(1, nodes).start()
+}
+
 /// Downloads `range` of the file and compares every byte.
-fn download(cluster: &Cluster, node: usize, range: &str, expected: &[u8]) {
+#[track_caller]
+fn download(mut edge: Client, range: &str, expected: &[u8]) {
     let headers = [("range", range)];
     let headers = if range.is_empty() { &[][..] } else { &headers[..] };
-    let reply = cluster.edge(node).request("GET", "/film", headers);
-    let reply = reply.unwrap_or_else(|error| panic!("{range:?} of node {node}: {error}"));
+    let reply = edge.request("GET", "/film", headers);
+    let reply = reply.unwrap_or_else(|error| panic!("{range:?}: {error}"));
     let status = if range.is_empty() { 200 } else { 206 };
     assert_eq!(reply.head.status, status, "{range:?}: {:?}", reply.head);
     assert!(reply.body == expected, "{range:?}: {} of {}", reply.body.len(), expected.len());
@@ -111,6 +118,8 @@ fn download(cluster: &Cluster, node: usize, range: &str, expected: &[u8]) {
 fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
     let _turn = turn();
     let file = bytes();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(folder.path(), 2);
     for (range, expected) in [
         (format!("bytes={}-{}", 3 * MIB + 5, 14 * MIB + 7), 3 * MIB + 5..14 * MIB + 8),
         ("bytes=0-".to_owned(), 0..FILE),
@@ -118,17 +127,16 @@ fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
         (format!("bytes=-{}", 9 * MIB), FILE - 9 * MIB..FILE),
     ] {
         let (origin, sent) = Origin::default().start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
-        download(&cluster, 0, &range, &file[expected.clone()]);
+        let site = cluster.add_site(origin.url());
+        download(site.edge(0), &range, &file[expected.clone()]);
         let asked = origin.asked_for("/film");
         assert_eq!(asked.len(), 1, "{range}: {asked:?}");
         assert!(asked[0].head.contains(&format!("range: {range}")), "{range}: {asked:?}");
         // What it brought whole is here, and at the other node.
         let inner = expected.start.next_multiple_of(MIB)..(expected.end / MIB) * MIB;
         let text = format!("bytes={}-{}", inner.start, inner.end - 1);
-        download(&cluster, 0, &text, &file[inner.clone()]);
-        download(&cluster, 1, &text, &file[inner]);
+        download(site.edge(0), &text, &file[inner.clone()]);
+        download(site.edge(1), &text, &file[inner]);
         assert_eq!(origin.asked_for("/film").len(), 1, "{range}");
         assert_eq!(sent.load(Ordering::Relaxed), expected.len() as u64, "{range}");
     }
@@ -138,6 +146,8 @@ fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
 fn what_a_plain_proxy_completes_is_completed() {
     let _turn = turn();
     let file = bytes();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(folder.path(), 2);
     let middle = format!("bytes={}-{}", 5 * MIB + 1, 12 * MIB);
     let irregular = [
         Origin { servers: 2, ..Origin::default() },
@@ -152,13 +162,12 @@ fn what_a_plain_proxy_completes_is_completed() {
     for origin in irregular {
         println!("{origin:?}");
         let (scripted, _) = origin.start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), scripted.url()).members(1, 2).start();
-        download(&cluster, 0, &middle, &file[5 * MIB + 1..=12 * MIB]);
-        download(&cluster, 1, &format!("bytes={}-", 9 * MIB), &file[9 * MIB..]);
-        download(&cluster, 0, "bytes=-1000", &file[FILE - 1000..]);
-        download(&cluster, 1, "bytes=0-", &file);
-        download(&cluster, 0, "", &file);
+        let site = cluster.add_site(scripted.url());
+        download(site.edge(0), &middle, &file[5 * MIB + 1..=12 * MIB]);
+        download(site.edge(1), &format!("bytes={}-", 9 * MIB), &file[9 * MIB..]);
+        download(site.edge(0), "bytes=-1000", &file[FILE - 1000..]);
+        download(site.edge(1), "bytes=0-", &file);
+        download(site.edge(0), "", &file);
     }
 }
 
@@ -166,11 +175,12 @@ fn what_a_plain_proxy_completes_is_completed() {
 fn a_link_that_works_once_is_enough_for_one_download() {
     let _turn = turn();
     let file = bytes();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(folder.path(), 1);
     for (range, expected) in [("bytes=0-", 0..FILE), ("bytes=1048577-", MIB + 1..FILE)] {
         let (origin, _) = Origin { once: true, ..Origin::default() }.start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-        download(&cluster, 0, range, &file[expected]);
+        let site = cluster.add_site(origin.url());
+        download(site.edge(0), range, &file[expected]);
     }
 }
 
@@ -178,17 +188,18 @@ fn a_link_that_works_once_is_enough_for_one_download() {
 fn a_broken_connection_to_the_origin_is_continued_for_all_who_follow() {
     let _turn = turn();
     let file = bytes();
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(folder.path(), 3);
     let pause = Duration::from_millis(5);
     for range in ["", "bytes=0-", "bytes=1000-"] {
         let breaks_after = Some(6 * MIB + 77);
         let (origin, sent) = Origin { breaks_after, pause, ..Origin::default() }.start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
+        let site = cluster.add_site(origin.url());
         let expected = if range == "bytes=1000-" { &file[1000..] } else { &file[..] };
         std::thread::scope(|scope| {
             for client in 0..6 {
-                let cluster = &cluster;
-                scope.spawn(move || download(cluster, client % 3, range, expected));
+                let site = &site;
+                scope.spawn(move || download(site.edge(client % 3), range, expected));
             }
         });
         let sent = sent.load(Ordering::Relaxed) as usize;
@@ -229,7 +240,7 @@ fn the_origin_is_not_read_for_clients_that_have_left() {
         println!("{range:?}: the origin sent {stopped} bytes");
         assert!(stopped < FILE - 6 * MIB, "{range:?}: {stopped} of {FILE} bytes");
         // The next client gets all of it.
-        download(&cluster, 1, "", &file);
+        download(cluster.edge(1), "", &file);
         // Little was missing when its only client left: it was fetched to the end.
         let (origin, sent) = Origin { pause, ..Origin::default() }.start();
         let folder = tempfile::tempdir().unwrap();
@@ -256,7 +267,7 @@ fn who_skips_ahead_does_not_wait_for_a_running_download() {
             until("the download runs", NOTICED, || origin.asked_for("/film").pop());
             for node in [0, 1] {
                 let last = format!("bytes={}-", FILE - 1000);
-                download(&cluster, node, &last, &file[FILE - 1000..]);
+                download(cluster.edge(node), &last, &file[FILE - 1000..]);
             }
         });
         let asked = origin.asked_for("/film");
@@ -285,7 +296,7 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
     let pid = cluster.pid("node-0");
-    download(&cluster, 0, "", &file);
+    download(cluster.edge(0), "", &file);
     assert!(lent_bytes(pid) < MIB, "it was sent as it came");
     until("it is stored", NOTICED, || {
         (cluster.metric("node-0", "shoal_store_objects") > 0.0).then_some(())
@@ -297,9 +308,9 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
             let (cluster, file) = (&cluster, &file);
             scope.spawn(move || {
                 let from = client * 777_777;
-                download(cluster, 0, "", file);
-                download(cluster, 0, &format!("bytes={from}-"), &file[from..]);
-                download(cluster, 0, &format!("bytes={from}-{from}"), &file[from..=from]);
+                download(cluster.edge(0), "", file);
+                download(cluster.edge(0), &format!("bytes={from}-"), &file[from..]);
+                download(cluster.edge(0), &format!("bytes={from}-{from}"), &file[from..=from]);
             });
         }
     });

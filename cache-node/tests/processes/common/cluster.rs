@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::process::{clean_command, kill, runs, terminate};
 use super::{Client, Finished, Paused, Process, binary, free_base_port, run, shoal, until};
@@ -101,6 +102,22 @@ impl Cluster {
     /// A client of node `i`'s edge.
     pub(crate) fn edge(&self, i: usize) -> Client {
         Client::new(self.edge_url(i))
+    }
+
+    /// Adds a site for that origin under a host of its own, and returns once every node serves it.
+    /// Cases that kill nothing take a site each instead of a cluster.
+    pub(crate) fn add_site(&self, origin: &str) -> Site<'_> {
+        static SITES: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("site-{}", SITES.fetch_add(1, Ordering::Relaxed));
+        let host = format!("{name}.test");
+        let site = json!({ "name": name, "hosts": [host], "origin": origin });
+        let nodes = self.facts["nodes"].as_array().unwrap().len();
+        // Setting it again changes nothing, and reports who has applied it.
+        until(&format!("all nodes serve {name}"), READY_DEADLINE, || {
+            let answer = self.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
+            (answer["applied_on"] == nodes).then_some(())
+        });
+        Site { cluster: self, host }
     }
 
     /// All processes, `shoal up` first.
@@ -235,6 +252,19 @@ impl Cluster {
         let left: Vec<_> = self.pids().into_iter().filter(|pid| runs(*pid)).collect();
         assert!(left.is_empty(), "processes {left:?} outlived shoal up: {}", self.up.last_words());
         status
+    }
+}
+
+/// One site of a cluster that several cases share.
+pub(crate) struct Site<'a> {
+    cluster: &'a Cluster,
+    host: String,
+}
+
+impl Site<'_> {
+    /// A client of this site at node `i`'s edge.
+    pub(crate) fn edge(&self, i: usize) -> Client {
+        Client::for_host(self.cluster.edge_url(i), &self.host)
     }
 }
 
