@@ -68,6 +68,12 @@ pub struct TtlConfig {
     /// `stale-if-error` if the origin does not send it.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
     pub stale_if_error_s: Option<u64>,
+    /// Whether responses with `s-maxage` may be served stale, which RFC 9111 forbids.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stale_despite_s_maxage: bool,
+    /// After how many milliseconds without an answer a request gets the copy that `stale-if-error` allows.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::millis")]
+    pub stale_after_ms: Option<u64>,
 }
 
 /// How a response with `Set-Cookie` is handled.

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead};
 
 use super::links::DIGESTS;
-use super::{date, digest, hop};
+use super::{date, digest, hop, vary};
 
 /// `Last-Modified` is a strong validator if it is at least this much older than `Date` (RFC 9110
 /// section 8.8.2.2), in milliseconds.
@@ -195,6 +195,11 @@ fn skip_empty(text: &[u8]) -> &[u8] {
     &text[start.unwrap_or(text.len())..]
 }
 
+/// Whether a request with these conditions can be answered with `304`.
+pub fn allows_not_modified(conditions: &HeaderMap) -> bool {
+    conditions.contains_key(IF_NONE_MATCH) || conditions.contains_key(IF_MODIFIED_SINCE)
+}
+
 /// The headers of a `304` generated from a stored response.
 pub fn not_modified_headers(stored: &[Header]) -> HeaderMap {
     let mut headers = hop::from_stored(stored);
@@ -215,8 +220,8 @@ pub fn validators(stored: &ObjectHead) -> HeaderMap {
 }
 
 /// Updates stored headers from a `304` (RFC 9111 section 3.2): its fields replace stored ones,
-/// other fields are kept, and `Age` is reset. `None` if the `304` has a digest or a strong
-/// entity-tag of another version and therefore does not apply to the stored response (section 4.3.4).
+/// other fields are kept, and `Age` is reset. `None` if the `304` has a digest or a
+/// validator of another version and therefore does not apply to the stored response (section 4.3.4).
 ///
 /// Tags are compared weakly, like `If-None-Match`: a server that compresses sends `W/"x"` with a
 /// 200 and `"x"` with a 304. The stored response then keeps its weak tag, since `"x"` identifies
@@ -226,7 +231,13 @@ pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Head
     let then = then.and_then(|header| only_tag(&header.value));
     let now = not_modified.get(ETAG).and_then(|value| only_tag(value.as_bytes()));
     let strong = matches!(now, Some(Tag::Strong(_)));
-    if strong && then.is_some_and(|then| !then.matches_weakly(now)) {
+    let modified = stored.iter().find(|header| header.name == "last-modified");
+    let is_other = match (then, now, modified, not_modified.get(LAST_MODIFIED)) {
+        (Some(then), Some(_), ..) => !then.matches_weakly(now),
+        (None, _, Some(then), Some(now)) => date::parse(&then.value) != date::parse(now.as_bytes()),
+        _ => false,
+    };
+    if is_other {
         return None;
     }
     let (named, had) = (digest::stated(not_modified), digest::stated(&hop::from_stored(stored)));
@@ -241,6 +252,10 @@ pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Head
     };
     let kept = stored.iter().filter(|header| !replaced(&header.name)).cloned();
     let new = not_modified.iter().filter(|(name, _)| updated(name)).map(hop::stored);
+    let new = new.map(|header| match header.name.as_str() {
+        "vary" => Header { value: vary::joined(stored, &header.value).into(), ..header },
+        _ => header,
+    });
     Some(kept.chain(new).collect())
 }
 

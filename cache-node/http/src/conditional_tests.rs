@@ -220,7 +220,12 @@ fn a_304_replaces_field_by_field() {
 fn a_304_for_another_version_updates_nothing() {
     let held = stored(&[("etag", "\"1\"")]);
     assert!(refreshed(&held.headers, &request(&[("etag", "\"2\"")])).is_none());
-    assert!(refreshed(&held.headers, &request(&[("etag", "W/\"2\"")])).is_some());
+    assert!(refreshed(&held.headers, &request(&[("etag", "W/\"2\"")])).is_none());
+    let dated = stored(&[("last-modified", MODIFIED), ("vary", "Accept, Cookie")]);
+    let later = request(&[("last-modified", "Fri, 01 Jan 2100 00:00:00 GMT")]);
+    assert!(refreshed(&dated.headers, &later).is_none());
+    let narrower = refreshed(&dated.headers, &request(&[("vary", "accept, Origin")])).unwrap();
+    assert_eq!(hop::from_stored(&narrower)["vary"], "Accept, Cookie, Origin");
     assert!(refreshed(&held.headers, &HeaderMap::new()).is_some());
     assert!(refreshed(&[], &request(&[("etag", "\"2\"")])).is_some());
 }

@@ -38,6 +38,8 @@ pub struct ResponseDirectives {
     /// The directives come from a targeted field, so `Cache-Control` and `Expires` are ignored (RFC
     /// 9213 section 2.2).
     pub targeted: bool,
+    /// `max_age` is a setting of the site.
+    pub is_sites_lifetime: bool,
 }
 
 impl ResponseDirectives {
@@ -48,6 +50,7 @@ impl ResponseDirectives {
             found = Self {
                 max_age: rules.forced_ttl_s,
                 targeted: true,
+                is_sites_lifetime: true,
                 allows_authorized: found.allows_authorized,
                 stale_while_revalidate: found.stale_while_revalidate,
                 stale_if_error: found.stale_if_error,
@@ -55,6 +58,7 @@ impl ResponseDirectives {
             };
         } else if found.is_silent() && (found.targeted || !headers.contains_key(EXPIRES)) {
             found.max_age = rules.default_ttl_s;
+            found.is_sites_lifetime = found.max_age.is_some();
         }
         let windows = (rules.stale_while_revalidate_s, rules.stale_if_error_s);
         found.stale_while_revalidate = found.stale_while_revalidate.or(windows.0);

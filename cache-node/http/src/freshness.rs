@@ -35,13 +35,17 @@ pub fn freshness(headers: &HeaderMap, times: Times, rules: &Rules) -> Freshness 
     let window = |seconds: Option<u64>| seconds.unwrap_or(0).saturating_mul(SECOND_MS);
     let stated = Freshness {
         response_time_ms: times.response_ms,
-        initial_age_ms: initial_age_ms(headers, times, rules.unclear_age),
+        // The site's own lifetimes count from the receipt.
+        initial_age_ms: match directives.is_sites_lifetime {
+            true => 0,
+            false => initial_age_ms(headers, times, rules.unclear_age),
+        },
         lifetime_ms: explicit_lifetime_ms(headers, times, rules).unwrap_or(0),
         validate_always: directives.no_cache,
         // RFC 9111 sections 4.2.4, 5.2.2.2, 5.2.2.8 and 5.2.2.10.
         never_stale: directives.must_revalidate
             || directives.no_cache
-            || directives.s_maxage.is_some(),
+            || (directives.s_maxage.is_some() && !rules.stale_despite_s_maxage),
         stale_while_revalidate_ms: window(directives.stale_while_revalidate),
         stale_if_error_ms: window(directives.stale_if_error),
     };
@@ -274,6 +278,32 @@ mod tests {
         }
         let month = ("cache-control", "max-age=2592000");
         assert!(!is_confirmed_per_use(&of(Lifetimes::Confirmed, &[tag, month])));
+    }
+
+    #[test]
+    fn a_sites_lifetime_counts_from_the_receipt() {
+        let rules = Rules { default_ttl_s: Some(5), ..Rules::default() };
+        let forced = Rules { forced_ttl_s: Some(5), ..Rules::default() };
+        let (old, stated) = (("age", "900"), ("cache-control", "max-age=5"));
+        for (rules, lines, is_fresh) in [
+            (&rules, &[old][..], true),
+            (&rules, &[old, stated], false),
+            (&forced, &[old, stated], true),
+        ] {
+            let found = freshness(&headers(lines), TIMES, rules);
+            assert_eq!(found.is_fresh(TIMES.response_ms + 4_999), is_fresh, "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn a_site_can_allow_stale_responses_despite_s_maxage() {
+        let rules = Rules { stale_despite_s_maxage: true, ..Rules::default() };
+        let never_stale = |value, rules| {
+            freshness(&headers(&[("cache-control", value)]), TIMES, rules).never_stale
+        };
+        let usual = Rules::default();
+        assert!(never_stale("s-maxage=1", &usual) && !never_stale("s-maxage=1", &rules));
+        assert!(never_stale("s-maxage=1, must-revalidate", &rules));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::digest::Digest;
 use super::hash::{add_part, to_key};
 use super::rights::credentials::IdentityRules;
 use super::site::Site;
-use super::{target, upstream};
+use super::{hop, target, upstream};
 
 /// The domains of keys for sites without and with `access = "origin"`.
 const SHARED: &[u8] = b"shoal key v1";
@@ -62,6 +62,19 @@ impl KeyRules {
             pairs.sort_by_cached_key(|pair| parameter(pair).into_owned());
         }
         target::with_parameters(path, &pairs)
+    }
+
+    /// Removes the cookies that are not part of the key.
+    pub fn keep_keyed_cookies(&self, headers: &mut HeaderMap) {
+        if self.headers.contains(&COOKIE) {
+            return;
+        }
+        let pair = |name: &String| Some([name.as_bytes(), b"=", cookie(headers, name)?].concat());
+        let kept = self.cookies.iter().filter_map(pair).collect::<Vec<_>>().join(&b"; "[..]);
+        match kept.is_empty() {
+            true => drop(headers.remove(COOKIE)),
+            false => hop::set(headers, COOKIE, kept),
+        }
     }
 
     /// Whether all requests for a URL have the same key.
@@ -144,6 +157,11 @@ pub fn request_key(
 pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, place: &[u8; 32]) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     to_key(hasher.update(b"shoal redirected v1").update(key.as_bytes()).update(place))
+}
+
+/// The key of an error that is stored beside the content under `key`.
+pub fn error_key(secret: &[u8; 32], key: &ObjectKey) -> ObjectKey {
+    to_key(blake3::Hasher::new_keyed(secret).update(b"shoal error v1").update(key.as_bytes()))
 }
 
 /// Separates the keys of content that is stored under different rules, so that a change of the rules

@@ -57,9 +57,9 @@ pub fn is_nearly_complete(received: u64, length: Option<u64>) -> bool {
     length.saturating_sub(received) <= FINISH_BYTES_MAX.max(length / FINISH_SHARE)
 }
 
-/// Whether repeating the request may succeed soon.
+/// Whether a status reports a temporary failure, which says nothing about the content.
 pub fn is_transient(status: StatusCode) -> bool {
-    status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS
+    status.is_server_error() || matches!(status.as_u16(), 408 | 425 | 429)
 }
 
 /// Where a response continues the object.

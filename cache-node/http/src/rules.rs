@@ -79,6 +79,8 @@ pub struct Rules {
     pub stale_while_revalidate_s: Option<u64>,
     /// `stale-if-error` in seconds, if the origin does not send it.
     pub stale_if_error_s: Option<u64>,
+    /// Whether `s-maxage` leaves the windows for stale responses open.
+    pub stale_despite_s_maxage: bool,
     /// How responses with `Set-Cookie` are handled.
     pub set_cookie: SetCookie,
     /// Response headers that contain tags.
@@ -98,6 +100,7 @@ impl Default for Rules {
             negative_ttl_s: BTreeMap::new(),
             stale_while_revalidate_s: None,
             stale_if_error_s: None,
+            stale_despite_s_maxage: false,
             set_cookie: SetCookie::default(),
             tags: TAGS.into_iter().map(HeaderName::from_static).collect(),
             lifetimes: Lifetimes::default(),

@@ -1,15 +1,16 @@
 //! Decides how a stored response may be used now (RFC 9111 section 4, RFC 5861).
 //!
 //! Invariants: `no-cache` is always validated. Responses with `must-revalidate`, `proxy-revalidate`
-//! or `s-maxage` are never served stale, even if the origin is unreachable. Only responses that
+//! or, by default, `s-maxage` are never served stale, even if the origin is unreachable. Only responses that
 //! were once fresh are served stale, within `stale-while-revalidate` or `stale-if-error`. Fences
 //! take precedence over all of this and are handled elsewhere.
 
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use shoal_proto::{Freshness, ObjectHead};
 
 use super::conditional::{Preconditions, preconditions};
-use super::directives::{RequestDirectives, delta_seconds};
+use super::directives::RequestDirectives;
+use super::resume::is_transient;
 
 /// How to use a stored response for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,15 +61,10 @@ pub fn is_ever_fresh(stored: &Freshness) -> bool {
 }
 
 /// Whether a response that was fetched for one request may also answer another one. `waited` means
-/// that the other request arrived before the response; then the origin's response time is not
-/// counted as age.
+/// that the other request arrived before the response; then any lifetime is enough, since the origin
+/// would have given that request nothing younger.
 pub fn answers_others(head: &ObjectHead, waited: bool, now_ms: u64) -> bool {
-    let facts = &head.freshness;
-    if facts.is_fresh(now_ms) {
-        return true;
-    }
-    let age_s = head.header("age").and_then(|age| delta_seconds(age)).unwrap_or(0);
-    waited && is_ever_fresh(facts) && age_s.saturating_mul(1_000) < facts.lifetime_ms
+    head.freshness.is_fresh(now_ms) || (waited && is_ever_fresh(&head.freshness))
 }
 
 /// Whether the client refuses all stored responses (RFC 9111 sections 5.2.1.4 and 5.2.1.5). Its
@@ -103,12 +99,12 @@ fn staleness_ms(stored: &Freshness, now_ms: u64) -> u64 {
 }
 
 /// Whether a stored response may be served although its validation failed: only within
-/// `stale-if-error` (RFC 5861 section 4), if the origin is unreachable or responds with a server
-/// error.
+/// `stale-if-error` (RFC 5861 section 4), if the origin is unreachable or reports a temporary
+/// failure.
 pub fn may_serve_stale_on_error(stored: &Freshness, trouble: OriginTrouble, now_ms: u64) -> bool {
     let counts = match trouble {
         OriginTrouble::Unreachable => true,
-        OriginTrouble::Status(status) => matches!(status, 500 | 502..=504),
+        OriginTrouble::Status(status) => StatusCode::from_u16(status).is_ok_and(is_transient),
     };
     let allowed = !stored.never_stale && is_ever_fresh(stored);
     counts && allowed && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
@@ -209,15 +205,15 @@ mod tests {
         let slow = Freshness { initial_age_ms: 20_000, ..stored() };
         assert!(answers_others(&head(slow, None), true, START_MS));
         assert!(!answers_others(&head(slow, None), false, START_MS));
-        assert!(!answers_others(&head(slow, Some("10")), true, START_MS), "old on arrival");
+        assert!(answers_others(&head(slow, Some("10")), true, START_MS), "old on arrival");
     }
 
     #[test]
     fn a_server_error_needs_stale_if_error() {
         let windowed = Freshness { stale_if_error_ms: 5_000, ..stored() };
-        for (status, expected) in
-            [(500, true), (502, true), (503, true), (504, true), (501, false), (404, false)]
-        {
+        let failures =
+            [408, 425, 429, 500, 501, 502, 503, 504, 520, 530].map(|status| (status, true));
+        for (status, expected) in failures.into_iter().chain([(403, false), (404, false)]) {
             let trouble = OriginTrouble::Status(status);
             assert_eq!(may_serve_stale_on_error(&windowed, trouble, START_MS + 12_000), expected);
             assert!(!may_serve_stale_on_error(&windowed, trouble, START_MS + 15_000));

@@ -123,14 +123,6 @@ pub fn is_for_all_spellings(
     }
 }
 
-impl NotStorable {
-    /// Whether the credentials or cookies of the request are the reason. The response to a request
-    /// without them may be storable.
-    pub fn is_about_credentials(self) -> bool {
-        matches!(self, Self::Authorization | Self::Personal)
-    }
-}
-
 /// Decides whether the response may be stored once its body is complete.
 ///
 /// # Errors
@@ -235,12 +227,8 @@ fn reusable(response: ResponseFacts<'_>, facts: &Freshness, rules: &Rules) -> bo
         return true;
     }
     let stated = explicit_lifetime_ms(response.headers, response.times, rules).is_some();
-    let fresh = facts.lifetime_ms > facts.initial_age_ms || may_be_stale(facts);
-    (ok || stated) && serve::is_ever_fresh(facts) && fresh
-}
-
-fn may_be_stale(facts: &Freshness) -> bool {
-    !facts.never_stale && (facts.stale_while_revalidate_ms > 0 || facts.stale_if_error_ms > 0)
+    // Even if it is stale on arrival, it answers the requests that have waited for it.
+    (ok || stated) && serve::is_ever_fresh(facts)
 }
 
 #[cfg(test)]

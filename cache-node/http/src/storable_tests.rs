@@ -62,7 +62,6 @@ fn what_can_never_be_reused_is_not_kept() {
         "cache-control: max-age=0",
         "cache-control: max-age=-5",
         "cache-control: max-age=60, no-cache",
-        "cache-control: max-age=60 | age: 60",
         "cache-control: public",
         "expires: 0",
         "cache-control: s-maxage=0, stale-if-error=60",
@@ -74,6 +73,7 @@ fn what_can_never_be_reused_is_not_kept() {
     for lines in [
         "cache-control: max-age=1 | age: 5 | cache-control: stale-while-revalidate=60",
         "cache-control: max-age=1, stale-if-error=60 | age: 5",
+        "cache-control: max-age=60 | age: 60",
         "expires: Sun, 06 Nov 1994 08:49:38 GMT",
     ] {
         assert_eq!(verdict(200, lines), Ok(()), "{lines}");

@@ -11,7 +11,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName};
 use shoal_proto::ObjectHead;
 
-use super::conditional::{self, any_tag, stored_tag};
+use super::conditional::{self, any_tag, only_tag, stored_tag};
 
 /// Which copies a request's conditions cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub enum Confirmed {
     Stored,
     /// The client's own copy: forward the `304`.
     Client,
-    /// One of the two, but it is unclear which.
+    /// Neither, or it is unclear which: the content has to be fetched.
     Unclear,
 }
 
@@ -53,14 +53,16 @@ impl Validation {
 
     /// Interprets a `304` with these headers.
     pub fn confirms(&self, stored: &ObjectHead, not_modified: &HeaderMap) -> Confirmed {
-        match (self.about, not_modified.contains_key(ETAG)) {
-            (About::Client, _) => Confirmed::Client,
-            (About::Stored, false) => Confirmed::Stored,
-            (About::Both, false) => Confirmed::Unclear,
-            (About::Stored | About::Both, true) => match names(not_modified, &ETAG, stored) {
-                true => Confirmed::Stored,
-                false => Confirmed::Client,
-            },
+        let is_stored = conditional::refreshed(&stored.headers, not_modified).is_some();
+        let tag = not_modified.get(ETAG).and_then(|tag| only_tag(tag.as_bytes()));
+        // Some servers answer by the date alone, and name a version that nobody has.
+        let is_listed = any_tag(&self.headers, &IF_NONE_MATCH, |listed| listed.matches_weakly(tag));
+        match self.about {
+            About::Client => Confirmed::Client,
+            About::Stored if is_stored => Confirmed::Stored,
+            About::Both if tag.is_some() && is_stored => Confirmed::Stored,
+            About::Both if tag.is_some() && is_listed => Confirmed::Client,
+            About::Stored | About::Both => Confirmed::Unclear,
         }
     }
 }
@@ -160,7 +162,8 @@ mod tests {
         assert_eq!(of(&own, &[("etag", "\"c\"")]), Confirmed::Client);
         assert_eq!(of(&own, &[]), Confirmed::Unclear);
         assert_eq!(of(&[], &[]), Confirmed::Stored);
-        assert_eq!(of(&[], &[("etag", "\"new\"")]), Confirmed::Client);
+        assert_eq!(of(&[], &[("etag", "\"new\"")]), Confirmed::Unclear);
+        assert_eq!(of(&own, &[("etag", "\"new\"")]), Confirmed::Unclear);
         assert_eq!(of(&[("if-modified-since", THEN)], &[]), Confirmed::Client);
     }
 }

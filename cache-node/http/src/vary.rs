@@ -47,6 +47,26 @@ fn of_stored(stored: &[Header]) -> Option<Vec<HeaderName>> {
     selecting(lines.map(|header| header.value.as_ref()))
 }
 
+/// Whether a stored response varies by this request header.
+pub fn names(stored: &ObjectHead, name: &HeaderName) -> bool {
+    of_stored(&stored.headers).is_none_or(|names| names.contains(name))
+}
+
+/// The `Vary` of a stored response after a `304`: the names of both. The response was chosen by all of
+/// its own, so it must not answer more requests than before.
+pub(super) fn joined(stored: &[Header], not_modified: &[u8]) -> Vec<u8> {
+    let lines =
+        stored.iter().filter(|header| header.name == "vary").map(|header| &header.value[..]);
+    let mut names: Vec<&[u8]> = Vec::new();
+    for name in lines.chain([not_modified]).flat_map(|line| line.split(|byte| *byte == b',')) {
+        let name = name.trim_ascii();
+        if !name.is_empty() && !names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+            names.push(name);
+        }
+    }
+    names.join(&b", "[..])
+}
+
 /// Whether a response varies by more than request headers, or by too many.
 pub fn is_unbounded(response: &HeaderMap) -> bool {
     selecting(response.get_all(http::header::VARY).iter().map(HeaderValue::as_bytes)).is_none()

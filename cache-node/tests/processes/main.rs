@@ -21,6 +21,7 @@ mod downloads;
 mod drains;
 mod encodings;
 mod examples;
+mod failures;
 mod faults;
 mod fronts;
 mod guide;

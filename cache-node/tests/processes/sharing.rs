@@ -141,8 +141,9 @@ fn nobody_waits_for_what_cannot_be_shared() {
     let folder = tempfile::tempdir().unwrap();
     let meetings: Arc<Mutex<std::collections::HashMap<String, Arc<Meeting>>>> = Arc::default();
     let origin = Scripted::start(move |asked, out| {
-        // The first one may be alone; all others have to be here at the same time.
-        if asked.before > 0 {
+        // The first one may be alone; all others have to be here at the same time. After an error they
+        // may wait again, since the next response may be for all of them.
+        if asked.before > 0 && !matches!(asked.target.as_str(), "/missing" | "/broken") {
             let meeting = meetings.lock().unwrap().entry(asked.target.clone()).or_default().clone();
             if !meeting.wait(CLIENTS - 1) {
                 return Ok(Then::Reset);
@@ -279,6 +280,9 @@ fn what_the_origin_answers_now_ends_what_it_answered_before() {
             "/closed" => answer(out, "403 Forbidden", "", "closed"),
             "/login" => answer(out, "302 Found", "location: /login\r\n", ""),
             "/no-store" => answer(out, "200 OK", "cache-control: no-store\r\n", "new"),
+            "/private" if header(asked, "if-none-match").is_none() => {
+                answer(out, "200 OK", "etag: \"1\"\r\ncache-control: private\r\n", "old")
+            }
             "/private" => {
                 answer(out, "304 Not Modified", "etag: \"1\"\r\ncache-control: private\r\n", "")
             }

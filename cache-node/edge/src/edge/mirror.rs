@@ -145,8 +145,10 @@ impl Limits {
             let limit = if after_trouble { head_after_trouble } else { head };
             match timeout(limit, &mut answer).await {
                 Ok(Ok(Fetched::Object(object))) => {
-                    let is_whole =
-                        matches!(object.lookup, Lookup::Hit | Lookup::Stale | Lookup::Revalidated);
+                    let is_whole = matches!(
+                        object.lookup,
+                        Lookup::Hit | Lookup::Stale(_) | Lookup::Revalidated
+                    );
                     let stopped = !is_whole && self.was_slow(&self.content);
                     return if stopped { late() } else { Ok(Fetched::Object(object)) };
                 }

@@ -154,7 +154,7 @@ fn finish(headers: &mut HeaderMap, head: &ObjectHead, found: (Tier, Lookup), now
     let is_direct = match found {
         (_, Lookup::Revalidated) => true,
         (tier, Lookup::Miss | Lookup::Replaced | Lookup::NotStored) => tier == Tier::Origin,
-        (_, Lookup::Hit | Lookup::Stale | Lookup::Collapsed) => false,
+        (_, Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed) => false,
     };
     if !is_direct || headers.contains_key(AGE) {
         headers.insert(AGE, HeaderValue::from(head.freshness.age_ms(now_ms) / 1_000));
@@ -327,7 +327,7 @@ fn declare(headers: &mut HeaderMap, status: StatusCode, length: Option<u64>) {
 fn cache_status(head: &ObjectHead, (tier, lookup): (Tier, Lookup), now_ms: u64) -> String {
     let status = head.status;
     let found = match lookup {
-        Lookup::Hit | Lookup::Stale => format!("hit; ttl={}", ttl_s(head, now_ms)),
+        Lookup::Hit | Lookup::Stale(_) => format!("hit; ttl={}", ttl_s(head, now_ms)),
         Lookup::Miss => "fwd=uri-miss; stored".to_owned(),
         Lookup::Collapsed => "fwd=uri-miss; collapsed".to_owned(),
         Lookup::Revalidated => "fwd=stale; fwd-status=304".to_owned(),

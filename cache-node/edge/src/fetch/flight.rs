@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use shoal_proto::ObjectKey;
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::found::Found;
 use super::types::FetchError;
+use crate::clock;
 use crate::locks::Locks;
 use crate::metrics::Tier;
 use crate::transfer::{End, Live};
@@ -28,8 +29,9 @@ pub(super) enum Outcome {
     Found(Found),
     /// The origin's response may not be stored: every request goes to the origin itself.
     Pass,
-    /// The response may not be stored because its request had credentials: requests with credentials go
-    /// to the origin themselves, the others start another flight.
+    /// The origin answered with an error that may not be stored. The next response may be shared.
+    Error,
+    /// The response was for one user. Requests without cookies and credentials start another flight.
     Personal,
     /// The flight ended without an answer: start another.
     Again,
@@ -61,6 +63,7 @@ struct Joinable {
     decided: bool,
     /// The flight does not ask the origin.
     only_looks: bool,
+    started: Instant,
 }
 
 /// The right to set a flight's outcome; dropping it ends the flight.
@@ -83,8 +86,15 @@ impl Flights {
             return (flight.outcome.subscribe(), None);
         }
         let (outcome, receiver) = watch::channel(Outcome::Pending);
-        by_key
-            .insert(key, Joinable { outcome: outcome.clone(), decided: false, only_looks: false });
+        by_key.insert(
+            key,
+            Joinable {
+                outcome: outcome.clone(),
+                decided: false,
+                only_looks: false,
+                started: clock::monotonic(),
+            },
+        );
         (receiver, Some(Flight { flights: self.clone(), key, outcome }))
     }
 
@@ -99,6 +109,11 @@ impl Flights {
     /// Whether the key has a flight that does not ask the origin.
     pub(super) fn only_looks(&self, key: &ObjectKey) -> bool {
         self.by_key.lock().get(key).is_some_and(|flight| flight.only_looks)
+    }
+
+    /// How long the key's flight has run.
+    pub(super) fn age(&self, key: &ObjectKey) -> Duration {
+        self.by_key.lock().get(key).map_or(Duration::ZERO, |flight| clock::since(flight.started))
     }
 
     /// Whether the key has a flight.

@@ -89,10 +89,15 @@ impl Found {
         parts::total(self.head()).is_some()
     }
 
+    /// Whether it is served although it is stale.
+    pub(super) fn is_stale(&self) -> bool {
+        matches!(self.lookup, Lookup::Stale(_))
+    }
+
     /// Whether it answers requests beside the one that it was fetched for; `waited` as in
     /// [`serve::answers_others`]. What is served stale was allowed for everybody.
     pub(super) fn answers_others(&self, waited: bool) -> bool {
-        self.lookup == Lookup::Stale || serve::answers_others(self.head(), waited, clock::unix_ms())
+        self.is_stale() || serve::answers_others(self.head(), waited, clock::unix_ms())
     }
 
     /// Whether this node has the ranges, as far as the object has come.

@@ -19,7 +19,7 @@ use crate::directory::{Lease, Verdict};
 use crate::metrics::Tier;
 use crate::policy::freshness::freshness;
 use crate::policy::serve::is_ever_fresh;
-use crate::policy::storable::{NotStorable, ResponseFacts};
+use crate::policy::storable::ResponseFacts;
 use crate::policy::{conditional, hop, parts};
 use crate::store::PartialObject;
 use crate::transfer::Live;
@@ -102,10 +102,13 @@ impl Job {
         }
         self.inner.note_use(&self.request, status, answer.used);
         if let Err(reason) = answer.storable {
-            if !status.is_server_error() && reason != NotStorable::Refused {
+            if self.request.ends_stored_copy(status, reason) {
                 self.remove_stale().await;
             }
             return self.pass_response(answer.response, answer.used, &reason.to_string()).await;
+        }
+        if self.would_replace_content(status.as_u16()).await {
+            return self.store_error(answer).await;
         }
         let (status, headers, length) = answer.response.head();
         let head = self.head(answer.facts(status, headers, length), answer.position);
@@ -237,8 +240,9 @@ impl Job {
         self.flight.land_unfilled();
         self.send_to_client(response);
         let (outcome, pass_ms) = match used {
-            Some(Use::Unshared) | None => (Outcome::Pass, PASS_MS),
-            Some(Use::UnsharedWithCredentials) => (Outcome::Personal, 0),
+            Some(Use::Unshared) => (Outcome::Pass, PASS_MS),
+            None => (Outcome::Error, 0),
+            Some(Use::Personal(_)) => (Outcome::Personal, 0),
             // The client had a copy: the next request fetches the whole.
             Some(Use::Shared) => (Outcome::Again, 0),
         };

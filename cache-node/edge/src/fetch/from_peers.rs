@@ -56,6 +56,9 @@ impl Job {
         let Some((mut manifest, body)) = self.fetch_manifest(&holders).await else {
             return Step::Again;
         };
+        if self.would_replace_content(manifest.head().status).await {
+            return self.decline_error(manifest.head().status);
+        }
         if self.tierless && self.live.is_none() {
             manifest = match self.confirm_manifest(manifest).await {
                 Ok(Some(manifest)) => manifest,
@@ -301,6 +304,9 @@ impl Job {
                 && head.chunk_size == live.head().chunk_size
                 && head.header("etag") == live.head().header("etag");
             return (!same).then(|| self.break_off(OTHER_VERSION));
+        }
+        if self.would_replace_content(head.status).await {
+            return Some(self.decline_error(head.status));
         }
         // A response that is not fresh is for the filler's client, until the origin confirms it to this
         // one.

@@ -9,7 +9,7 @@ use shoal_proto::{Header, Labels, ObjectHead, ObjectKey};
 
 use super::found::Found;
 use super::job::Job;
-use super::types::{FetchRequest, Lookup, Question};
+use super::types::{FetchRequest, Lookup, Question, StaleReason};
 use super::{FetchParts, Fetcher, Hit, Inner};
 use crate::clock;
 use crate::directory::Verdict;
@@ -80,16 +80,26 @@ impl Fetcher {
             return Local::Found(Found::stored(stored, Lookup::Hit));
         }
         if verdict != Verdict::Gone && !is_ever_fresh(&head.freshness) {
-            return Local::Unconfirmed(Found::stored(stored, Lookup::Hit));
+            let error = self.inner.find_error(request).await;
+            return error.map_or_else(
+                || Local::Unconfirmed(Found::stored(stored, Lookup::Hit)),
+                Local::Found,
+            );
         }
         if verdict != Verdict::Clear || !self.inner.directory.session_holds() {
             return Local::Nothing;
         }
         match on_hit(&head.freshness, &request.client, clock::unix_ms()) {
             OnHit::Serve => Local::Found(Found::stored(stored, Lookup::Hit)),
-            OnHit::ServeStale => Local::Found(Found::stored(stored, Lookup::Stale)),
-            OnHit::ServeAndRefresh => Local::Stale(Found::stored(stored, Lookup::Stale)),
-            OnHit::Validate => Local::Nothing,
+            OnHit::ServeStale => {
+                Local::Found(Found::stored(stored, Lookup::Stale(StaleReason::Client)))
+            }
+            OnHit::ServeAndRefresh => {
+                Local::Stale(Found::stored(stored, Lookup::Stale(StaleReason::Revalidating)))
+            }
+            OnHit::Validate => {
+                self.inner.find_error(request).await.map_or(Local::Nothing, Local::Found)
+            }
         }
     }
 }

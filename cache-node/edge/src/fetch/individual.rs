@@ -51,7 +51,14 @@ impl Fetcher {
                 let head = confirmed_head(&known, head, &answer, request);
                 Ok(Answer::Object(known.confirmed(head)))
             }
-            (Confirmed::Unclear, _) => self.pass_request(request).await.map(Answer::Origin),
+            (Confirmed::Unclear, _) => {
+                let own = self.inner.fetch_own_answer(
+                    request.method.clone(),
+                    request,
+                    request.conditions.clone(),
+                );
+                self.store_or_pass(request, None, own.await?).await
+            }
             _ => self.store_or_pass(request, None, answer).await,
         }
     }

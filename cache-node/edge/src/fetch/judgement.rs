@@ -11,11 +11,13 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
 use super::Inner;
-use super::recent::Use;
+use super::recent::{Use, User};
 use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
 use crate::clock;
+use crate::origin::OriginError;
+use crate::policy::conditional::allows_not_modified;
 use crate::policy::freshness::Times;
-use crate::policy::resume::ResponseHead;
+use crate::policy::resume::{ResponseHead, is_transient};
 use crate::policy::rules::Rules;
 use crate::policy::storable::{
     NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, storable,
@@ -68,9 +70,20 @@ impl OriginAnswer {
 }
 
 impl FetchRequest {
-    /// The request has credentials or cookies: its response may be for one user.
-    pub(super) fn has_credentials(&self) -> bool {
-        self.authorized || self.headers.contains_key(COOKIE)
+    /// The user whom the request may name by cookies or credentials, as a hash.
+    pub(super) fn user(&self) -> Option<User> {
+        self.site.identity.user(&self.headers)
+    }
+
+    /// Whether a response to this request that is not stored shows that the stored copy is outdated. A
+    /// temporary failure does not, and neither does one user's own answer.
+    pub(super) fn ends_stored_copy(&self, status: StatusCode, reason: NotStorable) -> bool {
+        let is_gone = matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE);
+        let is_about_request = matches!(status.as_u16(), 304 | 400 | 412 | 416 | 431);
+        !is_transient(status)
+            && !is_about_request
+            && reason != NotStorable::Refused
+            && (is_gone || self.user().is_none())
     }
 
     /// The site's rules for a stored object.
@@ -119,9 +132,8 @@ impl FetchRequest {
         let (status, headers, length) = response.head();
         let storable = self.may_store(ResponseFacts { status, headers, length, times });
         let of_whole = match status {
-            StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE => {
-                return (storable, None);
-            }
+            // An error says nothing about how the next response is shared.
+            _ if status.is_client_error() || status.is_server_error() => return (storable, None),
             // The whole would have the same headers, except for its length.
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
                 let (status, headers) = (StatusCode::OK, &parts::whole_headers(headers));
@@ -132,8 +144,8 @@ impl FetchRequest {
         let used = match of_whole {
             // Another spelling of the URL, or another client, may get a response for everybody.
             Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Use::Shared,
-            Err(reason) if reason.is_about_credentials() => Use::UnsharedWithCredentials,
-            Err(_) => Use::Unshared,
+            Err(NotStorable::TooLarge) => Use::Unshared,
+            Err(_) => self.user().map_or(Use::Unshared, Use::Personal),
         };
         (storable, Some(used))
     }
@@ -149,6 +161,7 @@ impl Inner {
         extra: HeaderMap,
     ) -> Result<OriginResponse> {
         let has_body = method == Method::GET;
+        let is_conditional = allows_not_modified(&extra);
         let mut headers = request.headers.clone();
         headers.extend(extra);
         let sent = OriginRequest {
@@ -163,6 +176,10 @@ impl Inner {
         };
         // In a box: the steps to an origin and those before them would fill a thread's stack together.
         let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
+            let reason = "304 answers a request without a condition".to_owned();
+            return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());
+        }
         if has_body {
             request.verify_if_empty(&response)?;
         }
@@ -261,7 +278,7 @@ impl Inner {
     pub(super) fn is_unshared(&self, request: &FetchRequest) -> bool {
         let now_ms = clock::unix_ms();
         request.part().is_none()
-            && self.recent.lock().is_unshared(now_ms, &request.key, request.has_credentials())
+            && self.recent.lock().is_unshared(now_ms, &request.key, request.user())
     }
 
     /// Remembers whether the next requests for the key can share a response.

@@ -17,6 +17,7 @@
 //! | **the origin's answers** | |
 //! | `judgement` | one request to an origin, and what its response may be used for |
 //! | `validate` | whether objects are still current |
+//! | `failure` | what clients get while the origin fails or is slow |
 //! | `individual` | requests that no other request's response answers |
 //! | `recent` | PURE: which keys' responses could not be shared lately |
 //! | `verify` | compares bodies with the digests in their URLs |
@@ -40,6 +41,7 @@
 mod authorization;
 mod body;
 mod copies;
+mod failure;
 mod flight;
 mod found;
 mod from_origin;
@@ -77,7 +79,7 @@ pub use purges::Purged;
 pub use types::{
     BodyError, BodyStream, Duplex, Extent, FetchError, FetchRequest, Fetched, FetchedObject,
     Interim, Interims, Lookup, OriginRequest, OriginResponse, Piece, Question, Reads, RequestBody,
-    Result, Switched, Trailers,
+    Result, StaleReason, Switched, Trailers,
 };
 
 pub use crate::store::Hit;

@@ -101,7 +101,7 @@ impl Job {
         head.labels = self.labels(&answer.response.headers);
         let other_version = FetchError::OtherVersion { origin: self.request.site.origin() };
         if !brought || answer.headers_of_whole(&self.request, head.length).is_none() {
-            let error = match status.is_server_error() {
+            let error = match resume::is_transient(status) {
                 true => self.unreachable(format!("status {status}")),
                 false => other_version,
             };

@@ -75,7 +75,7 @@ impl Fetcher {
         let key = object.head.key;
         let same = |of: &(ObjectId, u64)| self.inner.store.locate(&key) == Some(of.0);
         let absent = match object.lookup {
-            Lookup::Hit | Lookup::Stale => self.absent(&key).await,
+            Lookup::Hit | Lookup::Stale(_) => self.absent(&key).await,
             _ => before.filter(same),
         };
         let absent = absent.map(|(_, bytes)| bytes);

@@ -14,7 +14,6 @@ use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
 use super::flight::Outcome;
-use super::types::Lookup;
 use super::{Fetcher, Inner};
 use crate::directory::{FenceTable, Fenced, Pass, Url, Verdict};
 use crate::policy::label;
@@ -45,7 +44,7 @@ impl Inner {
             Verdict::Clear => false,
             // The policy allows to serve it stale; or the origin has confirmed it, as it confirms
             // everything while the tier cannot be reached.
-            Verdict::Stale => found.lookup != Lookup::Stale && self.directory.session_holds(),
+            Verdict::Stale => !found.is_stale() && self.directory.session_holds(),
             Verdict::Gone => true,
         }
     }

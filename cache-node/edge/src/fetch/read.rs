@@ -16,7 +16,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, StatusCode};
 use shoal_proto::wire::v1::follow_failed::Reason;
 
 use super::flight::{Outcome, landed};
@@ -29,6 +29,7 @@ use super::{Fetcher, verify};
 use crate::clock;
 use crate::directory::Acquired;
 use crate::origin::OriginError;
+use crate::policy::conditional::allows_not_modified;
 use crate::policy::serve;
 
 /// How often one request looks in the store or waits for a flight, all variants and versions together,
@@ -49,6 +50,8 @@ enum State {
     Join,
     /// Something was found, which may be another variant, or too old for the client.
     Check(Found),
+    /// The response that it waited for was an error, or for one user.
+    Unshared,
     /// No other request's response answers it: the origin does, and may confirm what was found.
     Validate(Option<Found>),
     /// It goes to the origin unchanged, and the response is not stored.
@@ -129,7 +132,7 @@ impl Fetcher {
         request: &mut FetchRequest,
         attempts: &mut Range<u32>,
     ) -> Result<Answer> {
-        let url = request.key;
+        let (url, mut has_waited) = (request.key, false);
         let mut state = match serve::wants_origin(&request.client) {
             true => State::Pass,
             false => State::LookUp,
@@ -141,7 +144,7 @@ impl Fetcher {
                     Local::Found(found) => State::Check(found),
                     Local::Stale(found) => {
                         if !request.has_signed_conditions() {
-                            self.inner.start_flight("refresh", request.clone().for_nobody());
+                            self.inner.start_flight("refresh", request.for_refresh(found.head()));
                         }
                         State::Check(found)
                     }
@@ -152,6 +155,9 @@ impl Fetcher {
                     Local::Nothing => State::Join,
                 },
                 State::Join => self.join(request).await?,
+                // After an error or one user's answer, the next response may be for everybody.
+                State::Unshared if !std::mem::replace(&mut has_waited, true) => State::LookUp,
+                State::Unshared => State::Validate(None),
                 State::Check(found) if self.inner.selects(found.head(), request) => {
                     let (client, conditions) = (&request.client, &request.conditions);
                     match serve::is_accepted(found.head(), (client, conditions), clock::unix_ms()) {
@@ -167,7 +173,8 @@ impl Fetcher {
                     None => State::Pass,
                 },
                 State::Validate(known) => {
-                    State::Answered(self.fetch_individually(request, known).await?)
+                    let answer = self.fetch_individually(request, known).await;
+                    State::Answered(self.or_stale(request, answer).await?)
                 }
                 State::Pass => State::Answered(Answer::Origin(self.pass_request(request).await?)),
                 State::Answered(answer) => return Ok(answer),
@@ -193,9 +200,20 @@ impl Fetcher {
             job.spawn("flight");
             response
         });
-        let landed = landed(&mut outcome).await;
+        let landed = tokio::select! {
+            biased;
+            landed = landed(&mut outcome) => landed,
+            stale = self.wait_for_stale(request, flights.age(&request.key)) => return Ok(State::Check(stale)),
+        };
         if let Some(Ok(response)) = own.as_mut().map(|response| response.try_recv()) {
-            return Ok(State::Answered(Answer::Origin(response)));
+            // That `304` answers this node's own conditions.
+            let is_for_client = response.status != StatusCode::NOT_MODIFIED
+                || allows_not_modified(&request.conditions);
+            return Ok(if is_for_client {
+                State::Answered(Answer::Origin(response))
+            } else {
+                State::Validate(None)
+            });
         }
         Ok(match landed {
             Outcome::Pending | Outcome::Again => State::Join,
@@ -220,8 +238,9 @@ impl Fetcher {
                 }
             }
             Outcome::Failed(error) => return Err(error),
-            Outcome::Personal if !request.has_credentials() => State::Join,
-            Outcome::Pass | Outcome::Personal => State::Validate(None),
+            Outcome::Personal if request.user().is_none() => State::Join,
+            Outcome::Error | Outcome::Personal => State::Unshared,
+            Outcome::Pass => State::Validate(None),
         })
     }
 }

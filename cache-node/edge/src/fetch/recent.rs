@@ -13,13 +13,19 @@ const KEYS_MAX: usize = 32_768;
 /// How long a key is remembered at most, in milliseconds.
 const REMEMBERED_MS: u64 = 120_000;
 
+/// A hash of a request's cookies and credentials.
+pub(super) type User = [u8; 32];
+
+/// Stands for all users: two in a row got responses of their own.
+const ALL_USERS: User = [0; 32];
+
 /// What a key's last response from the origin was like.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     /// No other request can use it.
     Unshared,
-    /// Requests with credentials or cookies get responses of their own; others may share theirs.
-    UnsharedWithCredentials,
+    /// It was for this user alone.
+    Personal(User),
     /// It can be shared, but the client had a copy already: the next request fetches all of it.
     Shared,
 }
@@ -31,6 +37,14 @@ pub(super) struct Recent(Generations<ObjectKey, (Use, u64), KEYS_MAX>);
 impl Recent {
     /// Remembers what a response was like.
     pub(super) fn note(&mut self, now_ms: u64, key: ObjectKey, used: Use) {
+        // One user's answer says nothing about others: an editor may be among many guests with cookies.
+        let used = match (used, self.get(now_ms, &key)) {
+            (Use::Personal(user), Some(Use::Personal(other))) if other != user => {
+                Use::Personal(ALL_USERS)
+            }
+            (Use::Personal(_), Some(Use::Unshared)) => Use::Unshared,
+            _ => used,
+        };
         self.0.insert(key, (used, now_ms + REMEMBERED_MS));
     }
 
@@ -40,10 +54,12 @@ impl Recent {
     }
 
     /// Whether a request gets a response that is for it alone, as far as is known.
-    pub(super) fn is_unshared(&self, now_ms: u64, key: &ObjectKey, credentials: bool) -> bool {
+    pub(super) fn is_unshared(&self, now_ms: u64, key: &ObjectKey, user: Option<User>) -> bool {
         match self.get(now_ms, key) {
             Some(Use::Unshared) => true,
-            Some(Use::UnsharedWithCredentials) => credentials,
+            Some(Use::Personal(known)) => {
+                user.is_some_and(|user| [user, ALL_USERS].contains(&known))
+            }
             Some(Use::Shared) | None => false,
         }
     }
@@ -68,16 +84,21 @@ mod tests {
     }
 
     #[test]
-    fn credentials_concern_nobody_else() {
+    fn one_users_answer_concerns_nobody_else() {
         let mut recent = Recent::default();
-        recent.note(0, key(1), Use::UnsharedWithCredentials);
-        assert!(recent.is_unshared(1, &key(1), true));
-        assert!(!recent.is_unshared(1, &key(1), false));
+        let [ann, bob, dan] = [[1; 32], [2; 32], [3; 32]];
+        let unshared = |recent: &Recent, now_ms| {
+            [Some(ann), Some(dan), None].map(|user| recent.is_unshared(now_ms, &key(1), user))
+        };
+        recent.note(0, key(1), Use::Personal(ann));
+        assert_eq!(unshared(&recent, 1), [true, false, false]);
+        recent.note(0, key(1), Use::Personal(bob));
+        assert_eq!(unshared(&recent, 1), [true, true, false]);
         recent.note(0, key(1), Use::Unshared);
-        assert!(recent.is_unshared(REMEMBERED_MS - 1, &key(1), false));
-        assert!(!recent.is_unshared(REMEMBERED_MS, &key(1), false), "forgotten in time");
+        assert_eq!(unshared(&recent, REMEMBERED_MS - 1), [true; 3]);
+        assert_eq!(unshared(&recent, REMEMBERED_MS), [false; 3], "forgotten in time");
         recent.note(0, key(1), Use::Shared);
-        assert!(recent.is_shared(1, &key(1)) && !recent.is_unshared(1, &key(1), true));
+        assert!(recent.is_shared(1, &key(1)) && unshared(&recent, 1) == [false; 3]);
         recent.forget(&key(1));
         assert!(!recent.is_shared(1, &key(1)));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::stream;
+use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue, Method};
 use shoal_proto::{ManifestId, ObjectHead, ObjectKey};
 use tokio::sync::watch;
@@ -21,6 +22,7 @@ use crate::policy::directives::RequestDirectives;
 use crate::policy::parts::Part;
 use crate::policy::site::Site;
 use crate::policy::upstream::{Conditions, RequestPolicy};
+use crate::policy::vary;
 use crate::splice::PartQueue;
 use crate::store::Hit;
 
@@ -119,6 +121,16 @@ impl FetchRequest {
         Self { conditions: HeaderMap::new(), interims: None, ..self }
     }
 
+    /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
+    /// not make the response private, so it has only the cookies that select `stored`.
+    pub(super) fn for_refresh(&self, stored: &ObjectHead) -> Self {
+        let mut request = self.clone().for_nobody();
+        if !self.site.asks_origin() && !vary::names(stored, &COOKIE) {
+            self.site.key.keep_keyed_cookies(&mut request.headers);
+        }
+        request
+    }
+
     /// The target of requests with the client's own credentials.
     pub(super) fn own_target(&self) -> &str {
         self.signed.as_deref().unwrap_or(&self.target)
@@ -188,7 +200,7 @@ pub enum Lookup {
     /// Fresh here: `hit`.
     Hit,
     /// Stale, served under `stale-if-error` or its like: `hit` with a negative `ttl`.
-    Stale,
+    Stale(StaleReason),
     /// Not here, found elsewhere in the cluster or at the origin: `fwd=uri-miss`.
     Miss,
     /// As [`Lookup::Miss`], waiting with others for one fill: `fwd=uri-miss; collapsed`.
@@ -199,6 +211,31 @@ pub enum Lookup {
     Replaced,
     /// Fetched without being stored, since the disk does not take it: `fwd=miss`.
     NotStored,
+}
+
+/// Why a stale response is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StaleReason {
+    /// It is validated in the background (`stale-while-revalidate`).
+    Revalidating,
+    /// The origin has failed (`stale-if-error`).
+    OriginError,
+    /// The origin has not answered within `ttl.stale_after_ms`.
+    OriginSlow,
+    /// The client accepts it (`max-stale`).
+    Client,
+}
+
+impl StaleReason {
+    /// The reason's name in metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Revalidating => "revalidating",
+            Self::OriginError => "origin_error",
+            Self::OriginSlow => "origin_slow",
+            Self::Client => "client",
+        }
+    }
 }
 
 /// An object's head and the promise of its body.

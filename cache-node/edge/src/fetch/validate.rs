@@ -9,16 +9,14 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode};
-use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
 use super::flight::Outcome;
 use super::found::Found;
 use super::job::{Job, Step};
 use super::judgement::OriginAnswer;
-use super::types::{FetchError, Lookup, Result};
+use super::types::{FetchError, Lookup, Result, StaleReason};
 use crate::clock;
-use crate::origin::OriginError;
 use crate::policy::freshness::freshness;
 use crate::policy::serve::{OriginTrouble, may_serve_stale_on_error};
 use crate::policy::storable::NotStorable;
@@ -62,7 +60,11 @@ impl Job {
         }
         Some(match self.confirm(live.head()).await {
             Ok(confirmed) => {
-                let lookup = if confirmed { Lookup::Collapsed } else { Lookup::Stale };
+                let lookup = if confirmed {
+                    Lookup::Collapsed
+                } else {
+                    Lookup::Stale(StaleReason::OriginError)
+                };
                 self.flight.set(Outcome::Found(Found::growing_from(tier, live, lookup)));
                 Step::Landed
             }
@@ -109,6 +111,14 @@ impl Job {
         let answer = match self.answer().take() {
             Some(answer) => Ok(answer),
             None => self.fetch_answer(conditional::validators(head)).await,
+        };
+        let is_about_other = |answer: &OriginAnswer| {
+            answer.response.status == StatusCode::NOT_MODIFIED
+                && conditional::refreshed(&head.headers, &answer.response.headers).is_none()
+        };
+        let answer = match answer {
+            Ok(answer) if is_about_other(&answer) => self.fetch_answer(HeaderMap::new()).await,
+            answer => answer,
         };
         match answer {
             Err(error) => Validity::Unknown(error),
@@ -248,7 +258,7 @@ impl Job {
     async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> Step {
         tracing::debug!(%reason, "a response was confirmed for one request");
         let found = Found::stored(stale.clone(), Lookup::Revalidated);
-        if !reason.is_about_credentials() {
+        if self.request.user().is_none() {
             self.stale = Some(stale);
             self.remove_stale().await;
         }
@@ -270,44 +280,5 @@ impl Job {
         let Some(stale) = self.stale.take() else { return };
         let freshness = stale.manifest().head().freshness;
         self.inner.remove(self.key(), move |head| head.freshness == freshness).await;
-    }
-
-    /// Ends the flight because the origin gave no answer; with the stale object where that may be
-    /// served.
-    pub(super) fn end_unanswered(&mut self, error: FetchError) -> Step {
-        if matches!(error, FetchError::OtherVersion { .. }) {
-            // The origin is up, and may have the right bytes for the clients of other nodes.
-            self.entry.ended(Reason::Gone, error.to_string());
-            return self.fail(error);
-        }
-        if self.serve_stale(OriginTrouble::Unreachable, &error.to_string()) {
-            return Step::Landed;
-        }
-        let reason = match error {
-            FetchError::Origin(OriginError::Timeout { .. }) => Reason::Timeout,
-            _ => Reason::Origin,
-        };
-        self.entry.ended(reason, error.to_string());
-        self.fail(error)
-    }
-
-    /// Whether the stale object is served instead of a response with this status.
-    pub(super) fn serves_stale_for(&self, status: StatusCode) -> bool {
-        let trouble = OriginTrouble::Status(status.as_u16());
-        status.is_server_error() && self.serve_stale(trouble, "a server error")
-    }
-
-    fn serve_stale(&self, trouble: OriginTrouble, why: &str) -> bool {
-        let allowed = |stale: &&Arc<StoredObject>| {
-            let facts = &stale.manifest().head().freshness;
-            may_serve_stale_on_error(facts, trouble, clock::unix_ms())
-        };
-        // Who reads a growing object cannot go on with another one.
-        let stale = self.stale.as_ref().filter(|_| self.live.is_none());
-        let Some(stale) = stale.filter(allowed).cloned() else { return false };
-        tracing::info!(why, "serving a stale object");
-        self.entry.ended(Reason::Origin, why);
-        self.flight.set(Outcome::Found(Found::stored(stale, Lookup::Stale)));
-        true
     }
 }

@@ -86,19 +86,11 @@ pub fn headers_with_secret(site: &Site, client: &HeaderMap) -> HeaderMap {
     };
     let mut headers = client.clone();
     hop::retain(&mut headers, |name| {
-        hop::conditional().chain(FORWARDED_WITH_SECRET).any(|known| name == known) || is_keyed(name)
+        hop::conditional().chain(FORWARDED_WITH_SECRET).any(|known| name == known)
+            || name == COOKIE
+            || is_keyed(name)
     });
-    if !headers.contains_key(COOKIE) {
-        let lines = client.get_all(COOKIE).iter().filter_map(|line| line.to_str().ok());
-        let keyed = lines.flat_map(|line| line.split(';')).map(str::trim).filter(|cookie| {
-            let name = cookie.split('=').next().unwrap_or(cookie);
-            site.key.cookies.iter().any(|keyed| keyed == name)
-        });
-        let keyed = keyed.collect::<Vec<_>>().join("; ");
-        if !keyed.is_empty() {
-            hop::set(&mut headers, COOKIE, keyed);
-        }
-    }
+    site.key.keep_keyed_cookies(&mut headers);
     site.forwarded.keep(client, &mut headers);
     headers
 }

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderName};
 
 use super::RightsConfig;
 use crate::choices::{Wrong, header_name, read_list};
+use crate::hash::add_part;
 use crate::hop::{self, retain};
 use crate::target;
 
@@ -97,6 +98,10 @@ const HARMLESS: [&str; 44] = [
     "x-forwarded-proto",
     "x-request-id",
 ];
+
+/// Headers that belong to an identity, but that browsers and proxies also send for guests.
+const CONTEXT: [&str; 5] =
+    ["forwarded", "origin", "referer", "x-forwarded-for", "x-requested-with"];
 
 fn is_listed(list: &[&str], name: &str) -> bool {
     list.iter().any(|known| match known.ends_with('-') {
@@ -213,6 +218,18 @@ impl IdentityRules {
     /// Whether no header and no known parameter says who the client is.
     pub fn is_anonymous(&self, target: &str, headers: &HeaderMap) -> bool {
         !self.is_signed(target) && !headers.keys().any(|name| self.is_identity(name))
+    }
+
+    /// A hash of the headers that may name a user; `None` without any. Those that only say where a
+    /// request comes from do not count.
+    pub fn user(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
+        let mut lines = self.headers(headers);
+        lines.retain(|(name, _)| !is_listed(&CONTEXT, name));
+        let mut hasher = blake3::Hasher::new();
+        for part in lines.iter().flat_map(|(name, value)| [name.as_bytes(), value]) {
+            add_part(&mut hasher, part);
+        }
+        (!lines.is_empty()).then(|| *hasher.finalize().as_bytes())
     }
 
     /// The headers that may say who the client is, sorted by name.

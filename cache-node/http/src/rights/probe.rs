@@ -45,7 +45,6 @@ impl ProbeResult {
         match status.as_u16() {
             // An empty body has no first byte. Its 416 names nothing, and so opens nothing.
             200 | 206 | 304 | 416 => Self::Allowed,
-            408 | 425 => Self::Unavailable,
             _ if is_transient(status) => Self::Unavailable,
             _ => Self::Refused,
         }

@@ -1,0 +1,204 @@
+//! An origin that fails, throttles or is slow: stored copies stay, and requests go on sharing responses.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::sync::{Arc, Condvar, Mutex};
+use std::thread;
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::common::{Asked, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// After this time, a response with `max-age=1` is stale.
+const EXPIRY: Duration = Duration::from_millis(1_100);
+/// How long a slow origin takes: long enough for a crowd to gather on a busy machine.
+const SLOW: Duration = Duration::from_secs(3);
+const CROWD: usize = 8;
+
+fn answer(out: &mut TcpStream, status: u16, lines: &str, body: &str) -> std::io::Result<Then> {
+    let length = body.len();
+    write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {length}\r\n\r\n{body}")?;
+    Ok(Then::Keep)
+}
+
+/// Two nodes before an origin.
+struct Site {
+    origin: Scripted,
+    cluster: Cluster,
+    _folder: TempDir,
+    _turn: Turn,
+}
+
+impl Site {
+    fn start(
+        ttl: &str,
+        script: impl Fn(&Asked, &mut TcpStream) -> std::io::Result<Then> + Send + Sync + 'static,
+    ) -> Self {
+        let (turn, folder, origin) =
+            (turn(), tempfile::tempdir().unwrap(), Scripted::start(script));
+        let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
+        let setup = setup.flags(&["--site", &format!("ttl={{ {ttl} }}")]);
+        let cluster = setup.flags(&["--site", "key={ cookies = [\"lang\"] }"]).start();
+        Self { origin, cluster, _folder: folder, _turn: turn }
+    }
+
+    fn get(&self, node: usize, target: &str, headers: &[(&str, &str)]) -> Reply {
+        self.cluster.edge(node).request("GET", target, headers).unwrap()
+    }
+
+    fn text(&self, node: usize, target: &str) -> String {
+        String::from_utf8(self.get(node, target, &[]).body).unwrap()
+    }
+
+    /// How many requests a crowd of guests with cookies costs the origin. All must get the page.
+    fn cost_of_crowd(&self, target: &str) -> usize {
+        let before = self.origin.asked_for(target).len();
+        thread::scope(|scope| {
+            for guest in 0..CROWD {
+                scope.spawn(move || {
+                    let reply =
+                        self.get(guest % 2, target, &[("cookie", &format!("guest={guest}"))]);
+                    assert_eq!(reply.body, b"page", "{target}");
+                });
+            }
+        });
+        self.origin.asked_for(target).len() - before
+    }
+}
+
+#[test]
+fn a_temporary_failure_never_removes_or_replaces_a_stored_copy() {
+    let status = Arc::new(AtomicU16::new(200));
+    let own = Arc::clone(&status);
+    let site = Site::start("negative_s = { \"5xx\" = 2 }", move |asked, out| {
+        let window = if asked.target == "/stale" { ", stale-if-error=600" } else { "" };
+        let lines = format!("Cache-Control: max-age=1{window}\r\nETag: \"1\"");
+        match own.load(Ordering::Relaxed) {
+            200 if asked.head.contains("if-none-match") => answer(out, 304, &lines, ""),
+            200 => answer(out, 200, &lines, "page"),
+            failure => answer(out, failure, "X-Why: load", "later"),
+        }
+    });
+    for target in ["/stale", "/strict"] {
+        assert_eq!([site.text(0, target), site.text(1, target)], ["page"; 2]);
+    }
+    let downloads = || {
+        let asked = site.origin.asked_for("/strict");
+        asked.iter().filter(|asked| !asked.head.contains("if-none-match")).count()
+    };
+    let before = downloads();
+    thread::sleep(EXPIRY);
+    for failure in [408, 425, 429, 522] {
+        status.store(failure, Ordering::Relaxed);
+        for node in [0, 1] {
+            assert_eq!(site.text(node, "/stale"), "page", "{failure}");
+            assert_eq!(site.get(node, "/strict", &[]).head.status, failure);
+        }
+    }
+    until("the error is cached too", DEADLINE, || {
+        let reply = site.get(0, "/strict", &[]);
+        (reply.head.status == 522 && reply.head.header("cache-status").contains("hit"))
+            .then_some(())
+    });
+    status.store(200, Ordering::Relaxed);
+    for node in [0, 1] {
+        until("the page is back", DEADLINE, || {
+            (site.text(node, "/strict") == "page").then_some(())
+        });
+    }
+    assert_eq!(downloads(), before, "the copies were kept, and validated");
+}
+
+#[test]
+fn an_error_or_one_users_answer_does_not_end_collapsing() {
+    let site = Site::start("", |asked, out| match asked.target[1..].parse() {
+        Ok(status) if asked.before == 0 => answer(out, status, "X-Why: early", "not now"),
+        _ if asked.head.contains("session=") => {
+            answer(out, 200, "Cache-Control: private", "editor")
+        }
+        _ => {
+            thread::sleep(SLOW);
+            answer(out, 200, "Cache-Control: max-age=600", "page")
+        }
+    });
+    for target in ["/404", "/503", "/edited"] {
+        assert_ne!(site.get(0, target, &[("cookie", "session=1")]).body, b"page");
+        assert_eq!(site.cost_of_crowd(target), 1, "{target}");
+    }
+}
+
+#[test]
+fn a_background_refresh_has_only_the_cookies_of_the_key() {
+    let site = Site::start("", |_, out| {
+        answer(out, 200, "Cache-Control: max-age=1, stale-while-revalidate=600", "page")
+    });
+    site.get(0, "/", &[("cookie", "lang=de")]);
+    thread::sleep(EXPIRY);
+    let refresh = until("the page is refreshed", DEADLINE, || {
+        assert_eq!(site.get(0, "/", &[("cookie", "session=1; lang=de")]).body, b"page");
+        site.origin.asked_for("/").into_iter().nth(1)
+    });
+    assert!(refresh.head.contains("cookie: lang=de") && !refresh.head.contains("session"));
+}
+
+#[test]
+fn a_response_that_took_longer_than_its_lifetime_answers_all_who_waited() {
+    let site = Site::start("default_s = 600", |asked, out| {
+        thread::sleep(SLOW);
+        let lines =
+            if asked.target == "/stated" { "Cache-Control: max-age=1" } else { "Age: 9000" };
+        answer(out, 200, lines, "page")
+    });
+    // A client that starts late on a busy machine needs a response of its own.
+    assert!(site.cost_of_crowd("/stated") <= 2);
+    assert_eq!(site.cost_of_crowd("/old"), 1);
+    assert_eq!(site.cost_of_crowd("/old"), 0, "the site's lifetime counts from the receipt");
+}
+
+#[test]
+fn a_client_without_a_condition_never_gets_304() {
+    let site = Site::start("", |asked, out| {
+        let control = if asked.target == "/fresh" { "max-age=1" } else { "no-cache" };
+        let version = if asked.before == 0 { "old" } else { "new" };
+        let lines = format!(
+            "Cache-Control: {control}\r\nETag: W/\"{version}\"\r\n\
+             Last-Modified: Thu, 01 Jan 2026 00:00:00 GMT"
+        );
+        match asked.head.contains("if-modified-since") || asked.target == "/broken" {
+            true => answer(out, 304, &lines, ""),
+            false => answer(out, 200, &lines, version),
+        }
+    });
+    for target in ["/validated", "/fresh"] {
+        assert_eq!(site.text(0, target), "old");
+        thread::sleep(EXPIRY);
+        assert_eq!(site.text(0, target), "new", "{target}");
+    }
+    assert_eq!(site.get(0, "/broken", &[]).head.status, 502);
+}
+
+#[test]
+fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
+    let gate = Arc::new((Mutex::new(false), Condvar::new()));
+    let (own, hangs) = (Arc::clone(&gate), Arc::new(AtomicBool::new(false)));
+    let is_hanging = Arc::clone(&hangs);
+    let ttl = "stale_after_ms = 200, stale_despite_s_maxage = true, stale_if_error_s = 600";
+    let site = Site::start(ttl, move |_, out| {
+        if !is_hanging.load(Ordering::Relaxed) {
+            return answer(out, 200, "Cache-Control: s-maxage=1", "old");
+        }
+        drop(own.1.wait_while(own.0.lock().unwrap(), |is_open| !*is_open).unwrap());
+        answer(out, 200, "Cache-Control: s-maxage=600", "new")
+    });
+    assert_eq!(site.text(0, "/"), "old");
+    hangs.store(true, Ordering::Relaxed);
+    thread::sleep(EXPIRY);
+    assert_eq!([site.text(0, "/"), site.text(0, "/")], ["old"; 2]);
+    *gate.0.lock().unwrap() = true;
+    gate.1.notify_all();
+    until("the late response is stored", DEADLINE, || (site.text(0, "/") == "new").then_some(()));
+    assert_eq!(site.origin.asked_for("/").len(), 2);
+}
