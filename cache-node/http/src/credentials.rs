@@ -156,7 +156,9 @@ impl Credentials {
             Resource::Listing => self.listings,
             Resource::Control | Resource::Other => false,
         };
-        (is_content || self.is_anonymous()) && self.paths.contains(target)
+        // Clients begin with this request, and bring a token of their own if it is refused.
+        let is_ping = self.scheme == Scheme::Registry && target.split('?').next() == Some("/v2/");
+        (is_content || self.is_anonymous()) && (is_ping || self.paths.contains(target))
     }
 
     /// The registries that have credentials.
@@ -246,7 +248,7 @@ pub(super) fn read_credentials(
             return no(
                 "everyone_may_read = true",
                 "choose one: access = \"origin\" lets the origin decide for each client, \
-                 everyone_may_read lets everybody read",
+                 everyone_may_read with access = \"shared\" lets everybody read",
             );
         }
         _ => {}

@@ -36,7 +36,7 @@ pub(crate) struct Authorization {
     arrived: Instant,
     /// The latest permission.
     grant: Mutex<Option<Grant>>,
-    /// The answer to the probe, if the origin ignored its range and sent the whole body.
+    /// The answer to the probe, if it has the body that the client wants.
     answer: Mutex<Option<OriginAnswer>>,
 }
 
@@ -89,7 +89,7 @@ impl FetchRequest {
         self.authorization.as_ref()?.grant()
     }
 
-    /// Takes the answer to the probe, if that has the whole body.
+    /// Takes the answer to the probe, if it has the body that the client wants.
     pub(super) fn take_answer(&self) -> Option<OriginAnswer> {
         let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
         let OriginAnswer { response, times, position, .. } = authorization.answer.lock().take()?;
@@ -206,28 +206,29 @@ impl Inner {
         let mut refusal = None;
         for probe in Probe::plan(&request.policy, own, stored) {
             let sent = clock::monotonic();
+            let probing = FetchRequest { is_probe: !probe.is_unchanged, ..request.clone() };
             let answer =
-                self.fetch_own_answer(probe.method.clone(), request, probe.conditions.clone());
+                self.fetch_own_answer(probe.method.clone(), &probing, probe.conditions.clone());
             let answer = match answer.await {
                 Ok(answer) => answer,
                 Err(error) => return (ProbeOutcome::Failed(error), None),
             };
             let status = answer.response.status;
-            let answer = (answer, probe.answers_client(status));
-            match (ProbeResult::from_status(status), answer) {
-                (ProbeResult::Refused, (answer, fits)) => refusal = fits.then_some(answer.response),
-                (ProbeResult::Unavailable, (answer, fits)) => {
+            let fits = probe.answers_client(status, &answer.response.headers);
+            match ProbeResult::from_status(status) {
+                ProbeResult::Refused => refusal = fits.then_some(answer.response),
+                ProbeResult::Unavailable => {
                     return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
                 }
-                (ProbeResult::Allowed, (answer, fits)) => {
+                ProbeResult::Allowed => {
                     let permission = self.record_permission(
                         request,
                         (&probe.conditions, sent),
                         &answer.response,
                     );
                     let outcome = ProbeOutcome::Allowed(permission);
-                    // A whole body may be stored, if the cluster turns out not to have it.
-                    if fits && status == StatusCode::OK && probe.method == Method::GET {
+                    // The body may be stored, if the cluster turns out not to have it.
+                    if fits && status.is_success() && probe.method == Method::GET {
                         *authorization.answer.lock() = Some(answer);
                         return (outcome, None);
                     }

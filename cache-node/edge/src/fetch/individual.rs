@@ -7,7 +7,7 @@
 //! response that turns out to be shareable is stored while it is sent.
 
 use bytes::Bytes;
-use http::header::SET_COOKIE;
+use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
 use http::{Method, StatusCode};
 use shoal_proto::{Header, ObjectHead};
 
@@ -71,7 +71,11 @@ impl Fetcher {
         answer: OriginAnswer,
     ) -> Result<Answer> {
         self.inner.note_use(request, answer.response.status, answer.used);
-        if request.method != Method::GET || answer.storable.is_err() {
+        // The origin has judged these conditions. The edge must not judge them again.
+        let is_judged = [IF_MATCH, IF_UNMODIFIED_SINCE]
+            .iter()
+            .any(|name| request.conditions.contains_key(name));
+        if request.method != Method::GET || answer.storable.is_err() || is_judged {
             return Ok(Answer::Origin(answer.response));
         }
         let (mut outcome, flight) = self.inner.flights.join(request.key, true);

@@ -172,6 +172,7 @@ impl Inner {
             body: None,
             interims: request.interims.clone(),
             confirmed: as_site,
+            is_probe: request.is_probe,
             policy: Arc::clone(&request.policy),
         };
         // In a box: the steps to an origin and those before them would fill a thread's stack together.

@@ -65,6 +65,8 @@ pub struct FetchRequest {
     /// The target of the redirect that the key stands for, as a hash. Only content from there is stored
     /// under the key.
     pub(crate) place: Option<[u8; 32]>,
+    /// The request only asks for a permission.
+    pub(crate) is_probe: bool,
     /// What is missing in the cluster is not requested from the origin.
     pub(crate) only_cluster: bool,
 }
@@ -112,6 +114,7 @@ impl FetchRequest {
             signed: None,
             authorization: None,
             place: None,
+            is_probe: false,
             only_cluster: false,
         }
     }

@@ -27,6 +27,7 @@ impl OriginRequest {
             body: None,
             interims: self.interims.clone(),
             confirmed: self.confirmed,
+            is_probe: self.is_probe,
             policy: Arc::clone(&self.policy),
         }
     }
@@ -54,7 +55,12 @@ impl OriginClient {
         let (mut seen, mut linked) = (Vec::new(), None);
         let mut response = loop {
             let (target, headers_here) = (place.target.clone(), headers.clone());
-            let sent = OriginRequest { target, headers: headers_here, ..request.copy() };
+            let mut sent = OriginRequest { target, headers: headers_here, ..request.copy() };
+            if sent.is_probe && linked.is_some() {
+                // The origin has allowed the `GET` and named the content. Only the length is missing.
+                sent.method = Method::HEAD;
+                sent.headers.remove(RANGE);
+            }
             let response = match &place.elsewhere {
                 None => self.send(site, sent).await?,
                 Some(origin) => self.send_elsewhere(&site.elsewhere(origin.clone()), sent).await?,

@@ -104,6 +104,8 @@ pub struct OriginRequest {
     /// The origin has confirmed that the client may read the target, so that the site's own
     /// credentials may replace the client's.
     pub confirmed: bool,
+    /// Nobody reads the body: the request only asks for a permission.
+    pub is_probe: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
 }

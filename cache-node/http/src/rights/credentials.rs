@@ -132,9 +132,12 @@ enum Parameter {
 impl IdentityRules {
     /// Validates the site's lists.
     pub(crate) fn read(config: &RightsConfig) -> Result<Self, Wrong> {
-        const HEADERS: &str = "write at most 64 names of headers in each list";
-        const PARAMETERS: &str = "write at most 64 whole names of parameters in each list, without '&', '=', ',' and '*'";
-        let headers = |list| read_list(list, (NAMES_MAX, "names"), HEADERS, header_name);
+        const HEADERS: &str = "in credential_headers and harmless_headers, write at most 64 whole \
+                               names of headers each, without '*'";
+        const PARAMETERS: &str = "in credential_parameters and harmless_parameters, write at most 64 \
+                                  whole names each, without '&', '=', ',' and '*'";
+        let header = |name: &str| header_name(name).filter(|_| !name.contains('*'));
+        let headers = |list| read_list(list, (NAMES_MAX, "names"), HEADERS, header);
         let parameter = |name: &str| {
             let is_plain = !name.is_empty() && !name.contains(['&', '=', '#', ' ', ',', '*']);
             is_plain.then(|| name_of(name))
@@ -153,9 +156,10 @@ impl IdentityRules {
             is_listed(&self::PARAMETERS, name) || rules.credential_parameters.contains(name)
         });
         match header.map(HeaderName::as_str).or(parameter.map(String::as_str)) {
-            Some(name) => {
-                Err((name.to_owned(), "this is a credential: do not list it as harmless"))
-            }
+            Some(name) => Err((
+                name.to_owned(),
+                "a credential: remove it from harmless_headers or harmless_parameters",
+            )),
             None => Ok(rules),
         }
     }
@@ -310,6 +314,7 @@ mod tests {
             ("harmless_parameters = [\"a\"]\ncredential_parameters = [\"A\"]", "a"),
             ("credential_parameters = [\"a,b\"]", "a,b"),
             ("credential_headers = [\"a b\"]", "a b"),
+            ("harmless_headers = [\"x-*\"]", "x-*"),
         ] {
             assert_eq!(read(text).unwrap_err().0, wrong);
         }

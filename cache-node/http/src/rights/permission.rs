@@ -177,6 +177,9 @@ impl Permission {
         answer: ResponseHead<'_>,
         sent: &HeaderMap,
     ) -> bool {
+        if !matches!(answer.0.as_u16(), 200 | 206 | 304) {
+            return false;
+        }
         // Content with a digest is verified while it arrives.
         let is_verified =
             policy.digest.is_some() && answer.0 == StatusCode::OK && answer.2.is_none();

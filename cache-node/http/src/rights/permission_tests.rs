@@ -93,6 +93,16 @@ fn a_blob_is_opened_by_its_digest_or_its_length() {
 }
 
 #[test]
+fn an_error_to_the_sites_credentials_is_not_the_named_content() {
+    let policy = RequestPolicy { digest: Some([0xab; 32]), ..Default::default() };
+    let named = headers(&format!("docker-content-digest: sha256:{}", "ab".repeat(32)));
+    let none = HeaderMap::new();
+    let shown = Permission::from_answer((StatusCode::OK, &named, Some(10)), Requested, &none).0;
+    assert!(shown.names_answer(&policy, (StatusCode::OK, &none, Some(10)), &none));
+    assert!(!shown.names_answer(&policy, (StatusCode::UNAUTHORIZED, &none, Some(10)), &none));
+}
+
+#[test]
 fn a_remembered_permission_opens_only_responses_with_a_lifetime() {
     let rules = Rules { lifetimes: Lifetimes::Confirmed, ..Rules::default() };
     let permission = permission(200, TAG, Some(10), Requested);

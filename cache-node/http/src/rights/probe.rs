@@ -21,7 +21,7 @@ pub struct Probe {
     /// Its conditions and range.
     pub conditions: HeaderMap,
     /// It is the client's request, unchanged.
-    is_unchanged: bool,
+    pub is_unchanged: bool,
     /// The client's request has the same method, and no conditions.
     is_for_whole: bool,
     /// It has the client's method, and no signature could make the origin refuse its changes.
@@ -87,9 +87,11 @@ impl Probe {
     }
 
     /// Whether a response with this status is also what the origin would answer to the client's request.
-    pub fn answers_client(&self, status: StatusCode) -> bool {
+    pub fn answers_client(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         match status.as_u16() {
             _ if self.is_unchanged => true,
+            // After a redirect that names the content, a probe goes on as `HEAD`.
+            _ if headers.contains_key(LINKED_ETAG) => false,
             // The origin ignores ranges.
             200 => self.is_for_whole,
             301..=303 | 307 | 308 | 401 | 403 | 404 | 410 | 429 | 502..=504 => {
@@ -161,8 +163,10 @@ mod tests {
         let statuses = |policy: &RequestPolicy, client: &str| {
             let probe = plan(policy, "GET", client, &[]).remove(0);
             let all = [200, 206, 302, 304, 400, 401, 412, 416].into_iter();
-            all.filter(|code| probe.answers_client(StatusCode::from_u16(*code).unwrap()))
-                .collect::<Vec<_>>()
+            all.filter(|code| {
+                probe.answers_client(StatusCode::from_u16(*code).unwrap(), &HeaderMap::new())
+            })
+            .collect::<Vec<_>>()
         };
         let free = RequestPolicy::default();
         assert_eq!(statuses(&free, ""), [200, 302, 401]);

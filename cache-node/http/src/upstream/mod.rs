@@ -140,7 +140,7 @@ pub enum Conditions {
     Free,
     /// The client's signature covers those that it sent. Others may be added.
     Signed,
-    /// The signature also covers their absence: only the unchanged request is valid.
+    /// Only the unchanged request is valid.
     Fixed,
 }
 
@@ -227,7 +227,10 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         digest,
         verifies_headers: site.digests,
         is_signed: s3::is_signed(headers) || site.identity.is_signed(target),
-        conditions: s3::signed_conditions(headers),
+        conditions: match s3::names_part(&normal) && site.asks_origin() {
+            true => Conditions::Fixed,
+            false => s3::signed_conditions(headers),
+        },
         range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),

@@ -98,6 +98,11 @@ pub(super) fn is_signed(headers: &HeaderMap) -> bool {
     SCHEMES.iter().any(|scheme| authorization(headers).starts_with(scheme))
 }
 
+/// Whether a target names one part of a multipart upload. Stores refuse a range of it.
+pub(super) fn names_part(target: &str) -> bool {
+    split_query(target).1.any(|name| name == "partNumber")
+}
+
 /// What the client's signature covers of `Range` and the conditions. `SignedHeaders` of AWS and Google
 /// name them. Azure's `SharedKey` always covers all of them.
 pub(super) fn signed_conditions(headers: &HeaderMap) -> Conditions {
