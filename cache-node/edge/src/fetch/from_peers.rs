@@ -44,6 +44,9 @@ impl Holders {
     }
 }
 
+/// How often a follower asks the home again while a fill that stored nothing still has its lease.
+const UNSHARED_RETRIES_MAX: u32 = 5;
+
 /// A node that fills an object, and its lease to do so.
 pub(super) struct Filler {
     pub(super) node: Member,
@@ -340,9 +343,18 @@ impl Job {
         passed.err().map(|error| self.break_off(&error.to_string()))
     }
 
+    /// Whether to ask the key's home again after the fill under `lease` has stored nothing. That may have
+    /// been an error or one user's answer; otherwise the home says so once the lease is given back.
+    fn asks_home_again(&mut self, lease: LeaseId) -> bool {
+        let (first, count) = self.unshared_fill.get_or_insert((lease, 0));
+        *count += 1;
+        *first == lease && *count <= UNSHARED_RETRIES_MAX && !self.tierless && self.live.is_none()
+    }
+
     /// Ends the flight as the filler reports its fill to have ended, or goes on without that filler.
     fn end_with_filler(&mut self, filler: &Filler, reason: Reason, message: String) -> Step {
         match reason {
+            Reason::NotStorable if self.asks_home_again(filler.lease) => Step::Again,
             Reason::NotStorable => self.pass_or_fill(),
             Reason::Timeout => {
                 let site = &self.request.site;

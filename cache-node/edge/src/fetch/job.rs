@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use shoal_proto::{NodeId, ObjectKey};
+use shoal_proto::{LeaseId, NodeId, ObjectKey};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use super::Inner;
@@ -79,6 +79,8 @@ pub(super) struct Job {
     pub(super) requested: Option<Range<u64>>,
     /// The position up to which the index has checked the holders' object.
     pub(super) vouched: u64,
+    /// The first followed fill whose response was not shared, and how often this flight has met one.
+    pub(super) unshared_fill: Option<(LeaseId, u32)>,
 }
 
 impl Inner {
@@ -108,6 +110,7 @@ impl Job {
             turn: None,
             requested: None,
             vouched: 0,
+            unshared_fill: None,
         }
     }
 
