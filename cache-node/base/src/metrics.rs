@@ -59,7 +59,7 @@ use std::time::Duration;
 use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 pub use index::IndexMetrics;
-pub use labels::{PerRefusal, PerTier, Refusal, Tier};
+pub use labels::{PerRefusal, PerTier, Refusal, StaleReason, StatusClass, Tier};
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
 pub use registry::Metrics;
 pub use sites::{SiteFigures, SiteMetrics};
@@ -87,6 +87,13 @@ metrics! {
             histograms("shoal_edge_first_byte_seconds", "tier", &FIRST_BYTE_S);
         /// Responses with a status of 500 or more that Shoal generated itself.
         errors: IntCounter = counter("shoal_edge_errors_total");
+        /// Responses with a status of 500 or more, from Shoal or from an origin. Health checks are
+        /// not counted.
+        server_errors: IntCounter = counter("shoal_edge_server_errors_total");
+        /// Stale responses sent to clients.
+        stale_responses: IntCounter = counter("shoal_edge_stale_responses_total");
+        /// Bytes of uploads and uncached responses that are buffered for slow clients.
+        buffered_bytes: IntGauge = gauge("shoal_edge_buffered_bytes");
         /// Access log lines dropped because their queue was full.
         access_lines_lost: IntCounter = counter("shoal_edge_access_lines_lost_total");
         /// Open client connections.
@@ -107,15 +114,30 @@ impl EdgeMetrics {
 
     /// Counts a response from `tier` whose head was ready after `took`. Returns the counters for
     /// the bytes of its body.
-    pub fn answered(&self, site: Option<&str>, tier: Tier, took: Duration) -> Sent {
+    pub fn answered(&self, site: Option<&str>, tier: Tier, status: u16, took: Duration) -> Sent {
         self.requests.of(tier).inc();
         self.first_byte_seconds.of(tier).observe(took.as_secs_f64());
-        let figures = self.sites.as_ref().zip(site).and_then(|(sites, name)| sites.of(name));
-        let of_site = figures.map(|figures| {
-            figures.requests.of(tier).inc();
-            figures.response_bytes.of(tier).clone()
+        let class = StatusClass::from(status);
+        // Health checks have no site.
+        if class == StatusClass::ServerError && site.is_some() {
+            self.server_errors.inc();
+        }
+        let of_site = self.sites.as_ref().zip(site).and_then(|(sites, name)| {
+            sites.with(name, |figures| {
+                figures.requests.of(tier).inc();
+                figures.responses[class as usize].inc();
+                figures.response_bytes.of(tier).clone()
+            })
         });
         Sent { all: self.response_bytes.of(tier).clone(), of_site }
+    }
+
+    /// Counts a stale response, in addition to [`EdgeMetrics::answered`].
+    pub fn count_stale(&self, site: &str, reason: StaleReason) {
+        self.stale_responses.inc();
+        if let Some(sites) = &self.sites {
+            sites.with(site, |figures| figures.stale_responses[reason as usize].inc());
+        }
     }
 }
 
@@ -155,6 +177,8 @@ metrics! {
         bytes: IntCounter = counter("shoal_origin_bytes_total");
         /// Failed requests to origins: no connection, time-out, or interrupted response.
         failures: IntCounter = counter("shoal_origin_failures_total");
+        /// Responses with a status of 500 or more from origins.
+        server_errors: IntCounter = counter("shoal_origin_server_errors_total");
         /// Responses 304 Not Modified from origins.
         not_modified: IntCounter = counter("shoal_origin_not_modified_total");
         /// Fills started.
@@ -184,6 +208,17 @@ impl OriginMetrics {
     /// Counts a request to an origin.
     pub fn asked(&self) {
         self.count(&self.requests, 1, |site| &site.origin_requests);
+    }
+
+    /// Counts a response from an origin.
+    pub fn count_response(&self, status: u16) {
+        let class = StatusClass::from(status);
+        if class == StatusClass::ServerError {
+            self.server_errors.inc();
+        }
+        if let Some(site) = &self.site {
+            site.origin_responses[class as usize].inc();
+        }
     }
 
     /// Counts received body bytes.

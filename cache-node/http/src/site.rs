@@ -30,11 +30,13 @@ use super::upstream::{self, registry};
 mod config;
 mod faults;
 mod futile;
+mod origins;
 mod sites;
 
 pub use super::address::OriginUrl;
 pub use config::{HostHeader, SiteConfig};
 pub use futile::find_futile;
+pub use origins::{Balance, BufferConfig};
 pub use sites::{Sites, host_of};
 
 use faults::Faults;
@@ -390,6 +392,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
     faults.take("health", choices::check_health(&config.health));
+    config.buffer.check(faults);
     let edits = choices::read_edits;
     let request_headers = faults.take("request_headers", edits(&config.request_headers));
     let response_headers = faults.take("response_headers", edits(&config.response_headers));

@@ -253,6 +253,7 @@ impl Taker<'_> {
             unknown_host: self.value("edge.unknown_host", "421 or 404", choice(&hosts)),
             health_path: self.value("edge.health_path", HEALTH_EXPECTED, values::health_path),
             connections_max: self.value("edge.connections_max", "1 to 1000000", connections),
+            buffer_bytes: self.value("edge.buffer_memory", SIZE_EXPECTED, parse_size),
             stop_wait: self
                 .value("edge.stop_wait", "a duration of 0s to 10m", |text| duration(text, 0..=600)),
             finish_within: self.value("edge.finish_within", "a duration of 0s to 1h", |text| {

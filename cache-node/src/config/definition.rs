@@ -211,6 +211,8 @@ mod tests {
             "default_s": 1, "forced_s": 1, "stale_while_revalidate_s": 1, "stale_if_error_s": 1,
         });
         definition["ttl"] = ttl.clone();
+        definition["balance"] = json!("round-robin");
+        definition["buffer"] = json!({ "request_bytes": 0 });
         definition["health"] = json!({ "path": "/" });
         definition["path"] = json!([
             { "prefix": "/", "bypass": true, "ttl": ttl, "key": {} }, { "glob": "*" },
@@ -220,7 +222,7 @@ mod tests {
         assert_eq!(keys(&told["Ttl"]["properties"]), keys(&site["ttl"]));
         assert_eq!(keys(&told["Key"]["properties"]), keys(&site["key"]));
         let own = &told["Site"]["properties"];
-        for table in ["health", "request_headers", "response_headers", "forwarded"] {
+        for table in ["buffer", "health", "request_headers", "response_headers", "forwarded"] {
             assert_eq!(keys(&own[table]["properties"]), keys(&site[table]), "{table}");
         }
         let rules = site["path"].as_array().unwrap().iter().flat_map(keys);

@@ -97,6 +97,8 @@ keys! {
     "edge.health_path", "health-path", "SHOAL_HEALTH_PATH", "PATH|off", "/.well-known/shoal/health";
     /// Maximum client connections at a time, 1 to 1000000
     "edge.connections_max", "connections-max", "SHOAL_CONNECTIONS_MAX", "COUNT", "8192";
+    /// Memory for buffering the uploads and uncached responses of slow clients, for all sites
+    "edge.buffer_memory", "buffer-memory", "SHOAL_BUFFER_MEMORY", "SIZE", "64MiB";
     /// How long a node keeps serving after a stop signal, 0s to 10m
     "edge.stop_wait", "stop-wait", "SHOAL_STOP_WAIT", "DURATION", "5s";
     /// How long requests in flight may take to finish after edge.stop_wait, 0s to 1h

@@ -164,6 +164,8 @@ pub struct EdgeConfig {
     pub health_path: Option<String>,
     /// Most client connections at a time.
     pub connections_max: usize,
+    /// Memory for all buffered uploads and uncached responses together, in bytes.
+    pub buffer_bytes: u64,
     /// For so long a node that is told to stop goes on serving.
     pub stop_wait: Duration,
     /// So long requests under way have to end after that.

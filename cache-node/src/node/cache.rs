@@ -358,6 +358,7 @@ async fn open_edge(
     let config = edge::EdgeConfig {
         unknown_host: cache.edge.unknown_host,
         connections_max: cache.edge.connections_max,
+        buffer_bytes: cache.edge.buffer_bytes,
         drain_ms: u64::try_from(cache.edge.finish_within.as_millis()).unwrap_or(u64::MAX),
         ..edge::EdgeConfig::default()
     };

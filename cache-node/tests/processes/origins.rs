@@ -130,3 +130,27 @@ fn responses_that_forbid_it_are_not_kept() {
     assert_eq!(reply.head.status, 200);
     assert_eq!(cluster.metric("node-0", "shoal_store_objects"), 0.0);
 }
+
+#[test]
+fn stale_responses_are_counted_by_reason() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = small(&folder, origin.url()).start();
+    let (refreshed, plain) =
+        ("/o/10/a?cc=max-age=2,stale-while-revalidate=600", "/o/10/b?cc=max-age=2");
+    for (reason, target, headers) in
+        [("revalidating", refreshed, &[][..]), ("client", plain, &[("cache-control", "max-stale")])]
+    {
+        crate::common::until(reason, std::time::Duration::from_secs(60), || {
+            assert_eq!(cluster.edge(0).request("GET", target, headers).unwrap().head.status, 200);
+            let metrics = Client::new(cluster.admin_url("node-0")).get("/metrics").unwrap().body;
+            let series = format!("shoal_site_stale_responses_total{{reason=\"{reason}\",");
+            let metrics = String::from_utf8(metrics).unwrap();
+            let line = metrics.lines().find(|line| line.starts_with(&series)).unwrap();
+            (!line.ends_with(" 0")).then_some(())
+        });
+    }
+    let by_site = cluster.metric("node-0", "shoal_site_stale_responses_total");
+    assert_eq!(cluster.metric("node-0", "shoal_edge_stale_responses_total"), by_site);
+}

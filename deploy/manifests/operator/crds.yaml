@@ -172,6 +172,11 @@ spec:
                     - json
                     - common
                     type: string
+                  edge.buffer_memory:
+                    description: Memory for the uploads and responses of slow clients
+                    maxLength: 256
+                    pattern: ^[0-9]+(B|KiB|MiB|GiB)$
+                    type: string
                   edge.connections_max:
                     description: Maximum client connections at a time
                     maximum: 1000000.0
@@ -1948,6 +1953,11 @@ spec:
                     enum:
                     - json
                     - common
+                    type: string
+                  edge.buffer_memory:
+                    description: Memory for the uploads and responses of slow clients
+                    maxLength: 256
+                    pattern: ^[0-9]+(B|KiB|MiB|GiB)$
                     type: string
                   edge.connections_max:
                     description: Maximum client connections at a time
@@ -3805,6 +3815,13 @@ spec:
                 - origin
                 nullable: true
                 type: string
+              balance:
+                description: How requests are distributed over a site's origins.
+                enum:
+                - failover
+                - round-robin
+                nullable: true
+                type: string
               betweenBytesTimeoutMs:
                 description: Timeout between two reads of the origin's response body, in milliseconds.
                 format: int64
@@ -3812,6 +3829,12 @@ spec:
                 minimum: 1.0
                 nullable: true
                 type: integer
+              buffer:
+                description: |-
+                  How much of an upload or of an uncached response is buffered for a slow client, as in
+                  `response_bytes: 16MiB`. It has the keys of a site's table `buffer`.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               bypass:
                 description: Whether nothing is cached.
                 nullable: true

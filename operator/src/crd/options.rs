@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type Known = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const KNOWN: [Known; 9] = [
+pub const KNOWN: [Known; 10] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -30,6 +30,9 @@ pub const KNOWN: [Known; 9] = [
     }),
     ("edge.connections_max", "SHOAL_CONNECTIONS_MAX", || {
         number((1, 1_000_000), "Maximum client connections at a time")
+    }),
+    ("edge.buffer_memory", "SHOAL_BUFFER_MEMORY", || {
+        text("^[0-9]+(B|KiB|MiB|GiB)$", "Memory for the uploads and responses of slow clients")
     }),
     ("edge.access_log", "SHOAL_ACCESS_LOG", || {
         text("^/[^ ]+$", "File for one line per response, such as /dev/stdout for the pod's log")

@@ -9,7 +9,7 @@ use shoal_http::choices::SetCookie;
 use shoal_http::parts::InParts;
 use shoal_http::rights::Access;
 use shoal_http::rules::{ClientDirectives, UnclearAge};
-use shoal_http::site::HostHeader;
+use shoal_http::site::{Balance, HostHeader};
 
 use super::sites::SiteClusterRef;
 
@@ -87,6 +87,14 @@ pub struct CacheSiteSpec {
         "moreOrigins are http:// or https:// with host and port, without user, path and query"
     ))]
     pub more_origins: Option<Vec<String>>,
+    /// How requests are distributed over the origins; `failover` by default.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balance: Option<Balance>,
+    /// How much of an upload or of an uncached response is buffered for a slow client, as in
+    /// `response_bytes: 16MiB`. It has the keys of a site's table `buffer`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "super::common::table")]
+    pub buffer: Option<Map<String, Value>>,
     /// The host in `Host` headers for the origin: its own, or the one that the client requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host_header: Option<HostHeader>,

@@ -76,3 +76,45 @@ impl From<IntCounterVec> for PerRefusal {
         Self(Refusal::ALL.map(|refusal| counters.with_label_values(&[refusal.name()])))
     }
 }
+
+named! {
+    /// The class of an HTTP status (RFC 9110 section 15).
+    pub enum StatusClass {
+        /// A switch of protocols. Interim responses are not counted.
+        Informational = "1xx",
+        /// 200 to 299.
+        Success = "2xx",
+        /// 300 to 399.
+        Redirection = "3xx",
+        /// 400 to 499.
+        ClientError = "4xx",
+        /// 500 and above.
+        ServerError = "5xx",
+    }
+}
+
+impl From<u16> for StatusClass {
+    fn from(status: u16) -> Self {
+        match status {
+            ..200 => Self::Informational,
+            200..300 => Self::Success,
+            300..400 => Self::Redirection,
+            400..500 => Self::ClientError,
+            500.. => Self::ServerError,
+        }
+    }
+}
+
+named! {
+    /// Why a stale response was served.
+    pub enum StaleReason {
+        /// It is within `stale-while-revalidate`, and is refreshed in the background.
+        Revalidating = "revalidating",
+        /// The origin failed, and the response is within `stale-if-error`.
+        OriginError = "origin-error",
+        /// The origin did not respond within the time that the site allows.
+        OriginSlow = "origin-slow",
+        /// The client accepts it, by `max-stale`.
+        Client = "client",
+    }
+}

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus::{IntCounter, IntCounterVec};
 
-use super::{Metrics, PerTier, Tier};
+use super::{Metrics, PerTier, StaleReason, StatusClass, Tier};
 
 /// The counters of one site.
 #[derive(Debug)]
@@ -18,6 +18,12 @@ pub struct SiteFigures {
     pub requests: PerTier,
     /// Body bytes sent to clients, by source.
     pub response_bytes: PerTier,
+    /// Responses to clients, indexed by [`StatusClass`].
+    pub responses: [IntCounter; StatusClass::ALL.len()],
+    /// Stale responses to clients, indexed by [`StaleReason`].
+    pub stale_responses: [IntCounter; StaleReason::ALL.len()],
+    /// Responses from the site's origins, indexed by [`StatusClass`].
+    pub origin_responses: [IntCounter; StatusClass::ALL.len()],
     /// Requests sent to the site's origins.
     pub origin_requests: IntCounter,
     /// Body bytes received from the site's origins.
@@ -33,6 +39,13 @@ metrics! {
         requests: IntCounterVec = counters("shoal_site_requests_total", "site tier");
         /// Body bytes sent to clients, by site and by source.
         response_bytes: IntCounterVec = counters("shoal_site_response_bytes_total", "site tier");
+        /// Responses to clients, by site and status class.
+        responses: IntCounterVec = counters("shoal_site_responses_total", "site class");
+        /// Stale responses to clients, by site and reason.
+        stale: IntCounterVec = counters("shoal_site_stale_responses_total", "site reason");
+        /// Responses from the site's origins, by status class.
+        origin_responses: IntCounterVec =
+            counters("shoal_site_origin_responses_total", "site class");
         /// Requests sent to the site's origins.
         origin_requests: IntCounterVec = counters("shoal_site_origin_requests_total", "site");
         /// Body bytes received from the site's origins, cached or passed through.
@@ -66,10 +79,23 @@ impl SiteMetrics {
         self.known.read().get(site).map(Arc::clone)
     }
 
+    /// Calls `count` with the counters of a known site. Unlike [`SiteMetrics::of`] it changes no
+    /// reference count, which saves every hit two atomic operations.
+    pub(super) fn with<T>(&self, site: &str, count: impl FnOnce(&SiteFigures) -> T) -> Option<T> {
+        self.known.read().get(site).map(|figures| count(figures))
+    }
+
     fn begin(&self, site: &str) -> SiteFigures {
         let by_tier =
             |all: &IntCounterVec| PerTier::new(|tier| all.with_label_values(&[site, tier]));
+        let by_class = |all: &IntCounterVec| {
+            StatusClass::ALL.map(|class| all.with_label_values(&[site, class.name()]))
+        };
         SiteFigures {
+            responses: by_class(&self.responses),
+            stale_responses: StaleReason::ALL
+                .map(|reason| self.stale.with_label_values(&[site, reason.name()])),
+            origin_responses: by_class(&self.origin_responses),
             requests: by_tier(&self.requests),
             response_bytes: by_tier(&self.response_bytes),
             origin_requests: self.origin_requests.with_label_values(&[site]),
@@ -81,6 +107,13 @@ impl SiteMetrics {
     /// Removes a site's series. Requests that are still running keep counting, but nobody sees it.
     fn forget(&self, site: &str) {
         // Each series has existed since the site became known, so removal cannot fail.
+        for class in StatusClass::ALL {
+            let _ = self.responses.remove_label_values(&[site, class.name()]);
+            let _ = self.origin_responses.remove_label_values(&[site, class.name()]);
+        }
+        for reason in StaleReason::ALL {
+            let _ = self.stale.remove_label_values(&[site, reason.name()]);
+        }
         for tier in Tier::ALL {
             let _ = self.requests.remove_label_values(&[site, tier.name()]);
             let _ = self.response_bytes.remove_label_values(&[site, tier.name()]);

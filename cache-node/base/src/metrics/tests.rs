@@ -57,9 +57,10 @@ fn a_site_has_its_series_as_long_as_it_is_there() {
     assert_eq!(lines(), 0);
     sites.keep(["docs", "apt"]);
     let each = lines() / 2;
-    assert_eq!(each, 2 * Tier::ALL.len() + 3, "at zero, before anybody asked");
-    edge.answered(Some("docs"), Tier::Disk, Duration::ZERO).add(7);
-    edge.answered(Some("never-heard-of"), Tier::Disk, Duration::ZERO).add(7);
+    let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
+    assert_eq!(each, by_status + 2 * Tier::ALL.len() + 3, "at zero, before anybody asked");
+    edge.answered(Some("docs"), Tier::Disk, 200, Duration::ZERO).add(7);
+    edge.answered(Some("never-heard-of"), Tier::Disk, 200, Duration::ZERO).add(7);
     origin.of("docs").received(5);
     let docs = sites.of("docs").unwrap();
     assert_eq!(docs.requests.of(Tier::Disk).get(), 1);
@@ -68,6 +69,6 @@ fn a_site_has_its_series_as_long_as_it_is_there() {
     assert_eq!(edge.response_bytes.of(Tier::Disk).get(), 14, "the node's sum has all of it");
     sites.keep(["apt"]);
     assert_eq!(lines(), each);
-    edge.answered(Some("docs"), Tier::Disk, Duration::ZERO).add(7);
+    edge.answered(Some("docs"), Tier::Disk, 200, Duration::ZERO).add(7);
     assert_eq!(lines(), each, "a request that outlives its site brings no series back");
 }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a body of known length ends in an error unless exactly that many bytes are sent; bytes
 //! are counted as they are handed to the connection; an upload is read only as fast as it is
-//! forwarded, and its silence is limited.
+//! buffered or forwarded, and its silence is limited.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -196,7 +196,7 @@ mod tests {
     fn what_is_handed_over_is_counted() {
         let metrics = EdgeMetrics::new(&Metrics::new().unwrap()).unwrap();
         let sent = metrics.response_bytes.of(Tier::Disk);
-        let counted = metrics.answered(None, Tier::Disk, Duration::ZERO);
+        let counted = metrics.answered(None, Tier::Disk, 200, Duration::ZERO);
         let mut started = ClientBody { sent: Some(counted), ..body(&["hel", "lo"], Some(5)) };
         started.frame().now_or_never().unwrap().unwrap().unwrap();
         assert_eq!((sent.get(), started.is_end_stream()), (3, false));

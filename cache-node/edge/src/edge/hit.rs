@@ -64,16 +64,16 @@ pub(super) fn reply<R: ReadPath, B: Body>(
 }
 
 /// The response to a plain `GET` for the whole object, if it is in memory: the head as it is sent over
-/// HTTP/1.1, without its empty line, and the body.
+/// HTTP/1.1, without its empty line, the body, and the status.
 pub(super) fn whole<R: ReadPath>(
     edge: &Edge<R>,
     address: &Address<'_>,
     headers: &HeaderMap,
-) -> Option<(Bytes, Bytes)> {
+) -> Option<(Bytes, Bytes, u16)> {
     let now_ms = clock::unix_ms();
     let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
     let head = hit.note(|_| Composed::default())?.text(address, &hit, now_ms)?;
-    Some((head, hit.body().clone()))
+    Some((head, hit.body().clone(), hit.manifest().head().status))
 }
 
 /// Finds the response in memory if it may take a fast path: it needs no permission, the read path would

@@ -21,6 +21,7 @@ mod access;
 mod address;
 mod batch;
 mod body;
+mod buffer;
 mod connection;
 mod earlier;
 mod filters;
@@ -61,6 +62,7 @@ use crate::policy::raw::Mark;
 use crate::policy::site::{Site, Sites};
 pub use crate::tls::ServedTls as EdgeTls;
 use crate::trace::RequestIds;
+use buffer::BufferPool;
 use mirror::Troubles;
 use purge::PurgeRefusals;
 use tunnel::Tunnels;
@@ -82,6 +84,8 @@ pub struct EdgeConfig {
     pub stall_ms: u64,
     /// How long requests in flight may take to end when the edge stops.
     pub drain_ms: u64,
+    /// Memory for all buffered uploads and uncached responses together, in bytes.
+    pub buffer_bytes: u64,
 }
 
 impl Default for EdgeConfig {
@@ -94,6 +98,7 @@ impl Default for EdgeConfig {
             upload_silence_ms: 30_000,
             stall_ms: 60_000,
             drain_ms: 20_000,
+            buffer_bytes: 64 << 20,
         }
     }
 }
@@ -164,6 +169,7 @@ pub struct Edge<R> {
     slots: Arc<Semaphore>,
     purge_refusals: PurgeRefusals,
     tunnels: Tunnels,
+    buffers: Arc<BufferPool>,
     /// Creates ids for requests whose clients send none.
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
@@ -187,6 +193,7 @@ impl<R: ReadPath> Edge<R> {
             health: None,
             leaving: Arc::default(),
             slots: Arc::new(Semaphore::new(config.connections_max)),
+            buffers: BufferPool::new(config.buffer_bytes, metrics.buffered_bytes.clone()),
             config,
             sites,
             secret,

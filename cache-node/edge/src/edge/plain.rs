@@ -145,7 +145,7 @@ impl PlainClient {
         let seen = Front { address: self.address, secure, authority: &lines.host };
         let target = || Ok(Cow::Borrowed(target));
         let address = Address::find(edge, &lines.headers, seen, target).ok()?;
-        let (head, mut body) = hit::whole(edge, &address, &lines.headers)?;
+        let (head, mut body, status) = hit::whole(edge, &address, &lines.headers)?;
         self.out.clear();
         self.out.extend_from_slice(&head);
         if let Some(id) = &lines.id {
@@ -155,7 +155,7 @@ impl PlainClient {
         self.out.extend_from_slice(b"\r\n");
         self.since = clock::monotonic();
         let took = self.since.saturating_duration_since(start);
-        let sent = edge.metrics.answered(Some(address.site.label()), Tier::Memory, took);
+        let sent = edge.metrics.answered(Some(address.site.label()), Tier::Memory, status, took);
         sent.add(body.len() as u64);
         if body.len() <= COPIED_BYTES_MAX {
             self.out.extend_from_slice(&std::mem::take(&mut body));

@@ -28,6 +28,7 @@ use super::seen::Seen;
 use super::{Edge, ReadPath, earlier, filters, health, hit, purge, tunnel};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, Interims, OriginRequest};
+use crate::origin::OriginError;
 use crate::policy::forwarded::Front;
 use crate::policy::key::purged_keys;
 use crate::policy::site::Site;
@@ -158,10 +159,16 @@ impl Ending {
 
     /// Counts, logs and sends a response.
     fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> Answered {
-        let Reply { mut response, tier, failed, site } = reply;
+        let Reply { mut response, tier, failed, stale, site } = reply;
         let took = clock::since(self.start);
-        let sent = edge.metrics.answered(site.as_ref().map(|site| site.label()), tier, took);
-        edge.metrics.errors.inc_by(failed.into());
+        let label = site.as_ref().map(|site| site.label());
+        let sent = edge.metrics.answered(label, tier, response.status().as_u16(), took);
+        if failed {
+            edge.metrics.errors.inc();
+        }
+        if let Some((label, reason)) = label.zip(stale) {
+            edge.metrics.count_stale(label, reason);
+        }
         self.seen.note(&mut response, tier);
         let leaves = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
         if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || leaves) {
@@ -208,6 +215,8 @@ async fn decide<R: ReadPath>(
         hop::add_zero_length(&request.method, &mut request.headers);
     }
     let reply = step(edge, &mut request, body, upgrade).await;
+    let reply =
+        edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
     reply.filtered(Arc::clone(&request.site), request.front())
 }
 
@@ -303,7 +312,7 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
     Box::pin(edge.read_path.get(whole)).await
 }
 
-/// Everything else: straight to the origin, streamed both ways.
+/// Everything else: to the origin, without the cache.
 async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
     let ClientRequest { site, method, headers, .. } = request;
     let forwarded = match *method {
@@ -312,7 +321,17 @@ async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Inco
         _ => "method",
     };
     let silence_max = Duration::from_millis(edge.config.upload_silence_ms);
-    let body = (!upload.is_end_stream()).then(|| body::upload(upload, headers, silence_max));
+    let mut body = None;
+    if !upload.is_end_stream() {
+        let upload = body::upload(upload, headers, silence_max);
+        match edge.buffers.buffer_upload(site.buffer, headers, upload).await {
+            Ok(buffered) => body = Some(buffered),
+            Err(error) => {
+                let error = OriginError::Upload { reason: error.to_string() };
+                return Reply::failed(site, &error.into(), forwarded);
+            }
+        }
+    }
     let interims = request.interims();
     let sent = OriginRequest { body, interims: interims.clone(), ..request.for_origin() };
     let answer = edge.read_path.origin().fetch(site, sent, false);

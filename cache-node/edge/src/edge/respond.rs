@@ -19,7 +19,7 @@ use super::request::ClientRequest;
 use super::{filters, multipart};
 use crate::clock;
 use crate::fetch::{FetchError, Fetched, FetchedObject, Hit, Lookup, OriginResponse};
-use crate::metrics::Tier;
+use crate::metrics::{StaleReason, Tier};
 use crate::origin::{OriginError, append_member};
 use crate::policy::conditional::{self, Preconditions};
 use crate::policy::doors::takes_trailers;
@@ -39,6 +39,8 @@ pub(super) struct Reply {
     pub(super) tier: Tier,
     /// Whether this is an error of 500 or more that was created here.
     pub(super) failed: bool,
+    /// Why the response is stale, if it is.
+    pub(super) stale: Option<StaleReason>,
     /// The site of the request; `None` if no site serves it.
     pub(super) site: Option<Arc<Site>>,
 }
@@ -51,7 +53,7 @@ impl Reply {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
-        Self { response, tier, failed: false, site: None }
+        Self { response, tier, failed: false, stale: None, site: None }
     }
 
     /// Sets the site of the request, and applies its filters to the head.
@@ -286,7 +288,8 @@ pub(super) fn fetched(request: &ClientRequest, fetched: Fetched, why: Forwarded)
         Fetched::Object(mut found) => {
             let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
             found.parts = kernel_sends.then(|| request.connection.parts.clone());
-            object(&request.method, &request.headers, found, clock::unix_ms())
+            let stale = if let Lookup::Stale(reason) = found.lookup { Some(reason) } else { None };
+            Reply { stale, ..object(&request.method, &request.headers, found, clock::unix_ms()) }
         }
         Fetched::Pass(response) => passed(request, response, why),
     }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::authorization::Authorization;
 use super::body::StoredBody;
+pub use crate::metrics::StaleReason;
 use crate::metrics::Tier;
 use crate::origin::OriginError;
 pub use crate::origin::{
@@ -214,31 +215,6 @@ pub enum Lookup {
     Replaced,
     /// Fetched without being stored, since the disk does not take it: `fwd=miss`.
     NotStored,
-}
-
-/// Why a stale response is served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StaleReason {
-    /// It is validated in the background (`stale-while-revalidate`).
-    Revalidating,
-    /// The origin has failed (`stale-if-error`).
-    OriginError,
-    /// The origin has not answered within `ttl.stale_after_ms`.
-    OriginSlow,
-    /// The client accepts it (`max-stale`).
-    Client,
-}
-
-impl StaleReason {
-    /// The reason's name in metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Revalidating => "revalidating",
-            Self::OriginError => "origin_error",
-            Self::OriginSlow => "origin_slow",
-            Self::Client => "client",
-        }
-    }
 }
 
 /// An object's head and the promise of its body.

@@ -63,6 +63,11 @@ impl Trailers {
         *self.arrived.lock() = Some(trailers);
     }
 
+    /// Whether trailers have arrived, and have not been taken.
+    pub(super) fn have_arrived(&self) -> bool {
+        self.arrived.lock().is_some()
+    }
+
     /// The trailers, after the body has ended.
     pub(crate) fn take(&self) -> Option<HeaderMap> {
         self.arrived.lock().take().filter(|trailers| !trailers.is_empty())
@@ -189,6 +194,8 @@ pub(super) struct UploadState {
     pub(super) moved_at: Option<Instant>,
     /// The connection could send more, but the client has not delivered it yet.
     pub(super) awaits_client: bool,
+    /// The request failed before any byte of it was sent.
+    pub(super) is_unsent: bool,
     /// Why the client's body broke off.
     pub(super) error: Option<BodyError>,
 }

@@ -38,6 +38,15 @@ pub(super) enum Failure {
 }
 
 impl Failure {
+    /// Whether there was no connection, so that the origin has received no byte of the request.
+    pub(super) fn is_before_sending(&self) -> bool {
+        match self {
+            Self::Connect(_) | Self::Connection(_) => true,
+            Self::Client(error) => error.is_connect(),
+            _ => false,
+        }
+    }
+
     pub(super) fn into_error(self, to: Destination<'_>) -> OriginError {
         let is_malformed = match &self {
             Self::Silent => return to.timeout(),

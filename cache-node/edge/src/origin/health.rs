@@ -1,4 +1,5 @@
-//! Which origins of a site are away: if there are several, requests go to the first that is not.
+//! Which origins of a site are away: if there are several, requests go to the first that is not, or to
+//! all of those in turn.
 //!
 //! Invariants: an origin that failed often enough in a row is tried last for a while, and never left
 //! out; one that answers is back at once. Sites with one origin are not recorded.
@@ -18,7 +19,7 @@ use super::{Destination, OriginClient, OriginRequest, head};
 use crate::clock;
 use crate::current::Current;
 use crate::policy::choices::HealthConfig;
-use crate::policy::site::{OriginUrl, Site, Sites};
+use crate::policy::site::{Balance, OriginUrl, Site, Sites};
 
 /// Interval between two looks for origins to check, in milliseconds.
 const LOOK_EVERY_MS: u64 = 500;
@@ -37,6 +38,8 @@ struct State {
     checked: Option<Instant>,
     /// A check is under way.
     is_checked: bool,
+    /// Requests that were balanced over the site's origins; only its first origin counts them.
+    turns: usize,
 }
 
 impl Health {
@@ -53,9 +56,24 @@ impl Health {
         let mut all: Vec<OriginUrl> = site.origins().cloned().collect();
         if all.len() > 1 {
             let is_away = |state: &mut State| state.away_until > Some(now);
-            all.sort_by_cached_key(|origin| self.with(Destination { site, origin }, is_away));
+            let (down, mut up): (Vec<_>, Vec<_>) = all
+                .into_iter()
+                .partition(|origin| self.with(Destination { site, origin }, is_away));
+            if let Some(turn) = self.take_turn(site).and_then(|turn| turn.checked_rem(up.len())) {
+                up.rotate_left(turn);
+            }
+            all = [up, down].concat();
         }
         all
+    }
+
+    /// Numbers the requests of a site whose origins take turns.
+    fn take_turn(&self, site: &Site) -> Option<usize> {
+        let origin = site.origins().next().filter(|_| site.balance == Balance::RoundRobin)?;
+        Some(self.with(Destination { site, origin }, |state| {
+            let next = state.turns.wrapping_add(1);
+            std::mem::replace(&mut state.turns, next)
+        }))
     }
 
     /// Notes that an origin answered; returns whether it was away.

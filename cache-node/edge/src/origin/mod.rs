@@ -27,6 +27,7 @@
 //! | `body` | bodies, and the trailers after them |
 //! | `upgrade` | connections that switch to another protocol |
 //! | `interim` | informational responses |
+//! | `failover`, `replay` | when a request goes to a further origin, and its body for that |
 //! | `health` | which of several origins gets a request |
 //! | `slots` | how many requests a site's origin gets at a time |
 //! | `step` | spans of requests |
@@ -34,6 +35,7 @@
 mod adapt;
 mod body;
 mod connect;
+mod failover;
 mod failure;
 mod follow;
 mod framing;
@@ -43,6 +45,7 @@ mod http1;
 mod http2;
 mod interim;
 mod login;
+mod replay;
 mod response;
 mod slots;
 mod step;
@@ -65,14 +68,13 @@ pub(crate) use head::append_member;
 pub use interim::{Interim, Interims};
 pub use upgrade::{Duplex, Switched};
 
-use crate::clock;
 use crate::metrics::OriginMetrics;
 use crate::policy::follow::ContentSource;
 use crate::policy::links;
 use crate::policy::site::{OriginUrl, Site};
 use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
-use body::{Held, SendBody};
+use body::SendBody;
 use connect::Connector;
 use failure::Failure;
 use health::Health;
@@ -212,6 +214,8 @@ pub struct OriginClient {
     slots: Arc<Mutex<HashMap<String, Arc<Slots>>>>,
     health: Arc<Health>,
     logins: Arc<Logins>,
+    /// For work on responses: these tasks are stopped only after the edge has drained.
+    pub(crate) tasks: Tasks,
 }
 
 impl OriginClient {
@@ -234,7 +238,8 @@ impl OriginClient {
         let both = Connector::new(tls.clone(), &[b"h2", b"http/1.1"]);
         Ok(Self {
             http1: Http1::new(Connector::new(tls, &[b"http/1.1"]), tasks.clone()),
-            http2: Http2::new(both, tasks),
+            http2: Http2::new(both, tasks.clone()),
+            tasks,
             metrics,
             slots: Arc::default(),
             health: Arc::default(),
@@ -274,53 +279,6 @@ impl OriginClient {
         sent
     }
 
-    async fn try_origins(&self, site: &Site, mut request: OriginRequest) -> Answered {
-        let login = self.login(site, &mut request).await?;
-        let slot = self.slot(site).await?;
-        let mut body = request.body.take();
-        let repeatable = is_repeatable(&request.method, body.is_none());
-        let mut origins = self.health.order(clock::monotonic(), site).into_iter().peekable();
-        while let Some(origin) = origins.next() {
-            let to = Destination { site, origin: &origin };
-            // Created before anything is waited for: a request with a body cannot be shared.
-            let mut head = head::head(self.http1.mark(), to, &request, body.as_ref())?;
-            let mut span = step::begin(to, &request);
-            if let Some(span) = &span {
-                span.trace().write(head.headers_mut());
-            }
-            if let Some(interims) = request.interims.clone() {
-                interim::listen(&mut head, interims);
-            }
-            let body = SendBody::new(body.take());
-            let upload = body.progress.clone();
-            let sent = self.send_as(login.as_ref(), to, head, body).await;
-            let sent = sent.map_err(|error| failure::attribute_error(error, &upload));
-            step::end(span.as_mut(), &sent);
-            match sent {
-                Ok(checked) => {
-                    self.health.answered(clock::monotonic(), to);
-                    let metrics = self.metrics.of(site.label());
-                    let held = Held { metrics, slot, upload, _span: span };
-                    return Ok(checked.into_response(site, held));
-                }
-                Err(error) => {
-                    // A healthy origin may close the connection of a client that is too slow.
-                    if !matches!(error, OriginError::Malformed { .. } | OriginError::Upload { .. })
-                        && !upload.lock().awaits_client
-                    {
-                        self.health.failed(clock::monotonic(), to, 1);
-                    }
-                    if !repeatable || origins.peek().is_none() {
-                        return Err(error);
-                    }
-                    tracing::debug!(site = site.name(), %error, "trying the next origin");
-                }
-            }
-        }
-        // A site has an origin.
-        Err(timeout(site))
-    }
-
     async fn send_to(
         &self,
         to: Destination<'_>,
@@ -329,7 +287,13 @@ impl OriginClient {
     ) -> Result<response::Checked> {
         let Destination { site, origin } = to;
         let method = head.method().clone();
-        let check = |response| {
+        let upload = body.progress.clone();
+        let fail = |failure: Failure| {
+            upload.lock().is_unsent = failure.is_before_sending();
+            failure.into_error(to)
+        };
+        let check = |response: http::Response<_>| {
+            self.metrics.of(site.label()).count_response(response.status().as_u16());
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
         if site.http2 && origin.scheme == Scheme::HTTPS && !self.http1.hides(&head) {
@@ -337,7 +301,7 @@ impl OriginClient {
             if !matches!(sent, Ok(http2::Sent::WantsHttp1(..))) {
                 self.metrics.of(site.label()).asked();
             }
-            match sent.map_err(|failure| failure.into_error(to))? {
+            match sent.map_err(fail)? {
                 http2::Sent::Answered(response) => return check(response),
                 http2::Sent::WantsHttp1(again) => (head, body) = *again,
             }
@@ -350,7 +314,7 @@ impl OriginClient {
             }
             (sent, _) => sent,
         };
-        check(sent.map_err(|failure| failure.into_error(to))?.map(http1::received))
+        check(sent.map_err(fail)?.map(http1::received))
     }
 
     /// A place among the site's requests, held until the response body has ended.
@@ -377,6 +341,8 @@ fn is_repeatable(method: &Method, bodyless: bool) -> bool {
     bodyless && idempotent.contains(method)
 }
 
+#[cfg(test)]
+mod failover_tests;
 #[cfg(test)]
 mod reuse_tests;
 #[cfg(test)]

@@ -65,6 +65,7 @@ impl OriginClient {
             failure.into_error(there)
         })?;
         self.health.answered(clock::monotonic(), there);
+        self.metrics.of(site.label()).count_response(answered.status().as_u16());
         if answered.status() != StatusCode::SWITCHING_PROTOCOLS {
             let checked = response::check(answered.map(http1::received), &request.method);
             let metrics = self.metrics.of(site.label());

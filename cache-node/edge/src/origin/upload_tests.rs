@@ -15,6 +15,7 @@ use hyper_util::server::conn::auto;
 use super::reuse_tests::{Certified, certified, client_of};
 use super::tests::{collect, site, upload};
 use super::*;
+use crate::clock;
 
 const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 /// How long a client or an impatient origin waits before it gives up.

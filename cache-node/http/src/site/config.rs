@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 
+use super::origins::{self, Balance, BufferConfig};
 use crate::amounts;
 use crate::choices::{HeadersConfig, HealthConfig, KeyConfig, PathConfig, SetCookie, TtlConfig};
 use crate::credentials::CredentialsConfig;
@@ -40,6 +41,12 @@ pub struct SiteConfig {
     /// Further origins with the same content, used in this order while the previous ones are down.
     #[serde(default)]
     pub more_origins: Vec<String>,
+    /// How requests are distributed over the origins: `failover` or `round-robin`.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    pub balance: Balance,
+    /// How much of an upload or of an uncached response is buffered for a slow client.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    pub buffer: BufferConfig,
     /// The host in `Host` headers for the origin; `origin` by default.
     #[serde(default)]
     pub host_header: HostHeader,

@@ -31,7 +31,7 @@ fn of_a_request_and_of_a_scrape() {
         let edge = EdgeMetrics::new(&m).unwrap();
         let count_one = |edge: &EdgeMetrics, at: usize| {
             let site = names[at % names.len()].as_str();
-            edge.answered(Some(site), Tier::Memory, Duration::from_micros(20)).add(1_024);
+            edge.answered(Some(site), Tier::Memory, 200, Duration::from_micros(20)).add(1_024);
         };
         let alone_ns = nanoseconds_each(REQUESTS, |at| count_one(&edge, at));
         let edge = edge.by_site(by_site);

@@ -102,7 +102,7 @@ async fn a_broken_upload_never_looks_whole_to_the_origin() {
     })
     .await;
     for request in [
-        "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 9\r\n\r\nhello",
+        "POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 99999999\r\n\r\nhello",
         "POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
     ] {
         use tokio::io::AsyncWriteExt;

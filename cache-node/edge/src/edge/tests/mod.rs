@@ -2,6 +2,7 @@
 //! The read path is the simplest that can be: a map of whole objects over the origin client.
 
 mod answers;
+mod buffers;
 mod connections;
 mod cost;
 mod documents;
@@ -16,5 +17,6 @@ mod poison;
 mod purge;
 mod rig;
 mod secure;
+mod statuses;
 mod trailers;
 mod tunnels;

@@ -124,7 +124,7 @@ async fn an_upload_that_stalls_is_cut() {
     let config = EdgeConfig { upload_silence_ms: 200, ..EdgeConfig::default() };
     let rig = Rig::before(&address.to_string(), config).await;
     let mut stream = rig.connect().await;
-    let head = "POST /slow HTTP/1.1\r\nHost: a.test\r\nContent-Length: 10\r\n\r\nhalf";
+    let head = "POST /slow HTTP/1.1\r\nHost: a.test\r\nContent-Length: 99999999\r\n\r\nhalf";
     stream.write_all(head.as_bytes()).await.unwrap();
     let (mut upstream, _) = origin.accept().await.unwrap();
     let mut came = Vec::new();
