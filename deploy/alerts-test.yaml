@@ -158,6 +158,34 @@ tests:
             exp_annotations:
               summary: 'Clients of a get errors from Shoal'
               description: '2% of the requests get a status of 500 or more.'
+  - name: an origin answers 503
+    interval: 1m
+    input_series:
+      # One error in seven is Shoal's own, and must not count twice.
+      - {series: 'shoal_edge_errors_total{cluster="a", pod="n"}', values: '0+1x30'}
+      - {series: 'shoal_edge_server_errors_total{cluster="a", pod="n"}', values: '0+7x30'}
+      - {series: 'shoal_edge_requests_total{cluster="a", pod="n", tier="pass"}', values: '0+100x30'}
+      - {series: 'shoal_site_origin_failures_total{cluster="a", pod="n", site="s"}', values: '0+1x30'}
+      - {series: 'shoal_site_origin_responses_total{cluster="a", pod="n", site="s", class="5xx"}',
+         values: '0+6x30'}
+      - {series: 'shoal_site_origin_responses_total{cluster="a", pod="n", site="s", class="4xx"}',
+         values: '0+93x30'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", pod="n", site="s"}', values: '0+100x30'}
+    alert_rule_test:
+      - alertname: ShoalErrors
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, severity: critical}
+            exp_annotations:
+              summary: 'Clients of a get errors from Shoal'
+              description: '7% of the requests get a status of 500 or more.'
+      - alertname: ShoalOriginFailing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, site: s, severity: warning}
+            exp_annotations:
+              summary: 'The origins of site s fail'
+              description: '7% of the requests to them fail.'
   - name: ShoalSlowFirstByte
     interval: 1m
     input_series:

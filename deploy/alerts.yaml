@@ -23,8 +23,10 @@ groups:
       - record: shoal:site_origin_bytes:rate5m
         expr: sum by (namespace, cluster, site) (rate(shoal_site_origin_bytes_total[5m]))
       - record: shoal:edge_errors:ratio5m
+        # Nodes of earlier versions count only the errors that they generate.
         expr: |
-          sum by (namespace, cluster) (rate(shoal_edge_errors_total[5m]))
+          sum by (namespace, cluster) (
+            rate(shoal_edge_server_errors_total[5m]) or rate(shoal_edge_errors_total[5m]))
             / (sum by (namespace, cluster) (shoal:edge_requests:rate5m) > 0)
       - record: shoal:edge_first_byte_seconds:p99_5m
         expr: |
@@ -53,7 +55,9 @@ groups:
           description: One request in a hundred waits {{ $value | humanizeDuration }} or longer.
       - alert: ShoalOriginFailing
         expr: |
-          sum by (namespace, cluster, site) (rate(shoal_site_origin_failures_total[5m]))
+          sum by (namespace, cluster, site) (
+            rate(shoal_site_origin_failures_total[5m])
+              or rate(shoal_site_origin_responses_total{class="5xx"}[5m]))
             / (sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m])) > 0)
             > 0.05
         for: 5m

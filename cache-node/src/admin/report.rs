@@ -238,6 +238,9 @@ pub(crate) mod tests {
             origin_bytes: Some(125),
             peer_bytes_in: Some(11),
             peer_bytes_out: Some(12),
+            server_errors: Some(0),
+            origin_errors: Some(0),
+            stale_responses: Some(0),
             first_byte: Some(Waits { below_ms: vec![0.5, 10.0], counts: vec![10, 5, 0] }),
         };
         StatusDocument {

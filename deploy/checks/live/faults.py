@@ -53,6 +53,15 @@ def dead_origin(stage):
 
 
 @contextlib.contextmanager
+def overloaded_origin(stage):
+    """New objects get 503, and a stored one is served stale for the panel of stale responses."""
+    stale = f"{stage.demo.nodes[0].edge}/o/100/stale?cc=max-age=1,stale-while-revalidate=600"
+    with (ask_anew(stage.demo, "busy", size=100, query="?status=503&cc=no-store"),
+          again_and_again(lambda _: fetch(stale, 30), 0.5)):
+        yield
+
+
+@contextlib.contextmanager
 def slow_origin(stage):
     with contextlib.ExitStack() as all_at_once:
         for turn in range(4):
@@ -434,6 +443,7 @@ NODES = [
     (wrong_token, ["ShoalRefusedCalls"], "purges with a token that nobody gave"),
     (slow_origin, ["ShoalSlowFirstByte"], "an origin that takes 2.5 s for a head"),
     (dead_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin is killed"),
+    (overloaded_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin answers 503"),
     (stuck_access_log, ["ShoalAccessLinesLost"], "an access log whose reader stands still"),
     (few_files, ["ShoalFileDescriptors"], f"{FEW_FILES} files allowed, idle connections"),
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),

@@ -20,9 +20,9 @@ function ceiling(value, base) {
 /**
  * Draws `series` ({label, kind, values}, `kind` a class that has its colour) over the moments `times`
  * (milliseconds): stacked, or as lines. `format` writes a value, `base` is 1024 for bytes, `least` is
- * the lowest top of the scale.
+ * the lowest top of the scale, `empty` is shown if all values are zero.
  */
-export function chart(place, times, series, { stacked, format, base, least = 0 }) {
+export function chart(place, times, series, { stacked, format, base, least = 0, empty = "nothing yet" }) {
   const count = times.length;
   const now = times.at(-1) ?? 0;
   const known = (now - (times[0] ?? now)) / 1000;
@@ -48,7 +48,7 @@ export function chart(place, times, series, { stacked, format, base, least = 0 }
     );
   }
   if (most > 0) svg.append(...paths(series, { stacked, x, y }));
-  else svg.append(shape("text", { x: (LEFT + width) / 2, y: HEIGHT / 2, class: "middle" }, "nothing yet"));
+  else svg.append(shape("text", { x: (LEFT + width) / 2, y: HEIGHT / 2, class: "middle" }, empty));
   const ago = span < 120 ? `${span} s ago` : `${span / 60} min ago`;
   svg.append(shape("text", { x: LEFT, y: HEIGHT - 4 }, ago),
     shape("text", { x: width - RIGHT, y: HEIGHT - 4, class: "end" }, "now"));

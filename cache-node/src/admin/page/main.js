@@ -25,14 +25,31 @@ function say(place, text, kind = "") {
   fill(place, text);
 }
 
+/** Warnings about the errors of the last minute. */
+function findErrors(report) {
+  const minute = history.filter((one) => one.at > report.at_ms - 60_000).map((one) => one.total);
+  const mean = (key) => sum(minute.map((one) => one[key])) / minute.length;
+  const found = [];
+  // As in the alert ShoalErrors, an occasional error is no warning.
+  const least = 0.01 * mean("requests");
+  if (mean("server_errors") > least) {
+    found.push(["bad", `Clients get 5xx responses: ${rate(mean("server_errors"))}/s in the last minute`]);
+  }
+  if (mean("origin_errors") > least) {
+    found.push(["warn", `Origins fail or return 5xx: ${rate(mean("origin_errors"))}/s in the last minute`]);
+  }
+  return found;
+}
+
 function showHealth(report) {
   const found = troubles(report);
+  const errors = findErrors(report);
   const members = report.members.length;
   const well = ["good", members > 1 ? `All ${members} members are up` : "The only member is up"];
-  const lines = found.length ? found : [well];
+  const lines = [...(found.length ? found : [well]), ...errors];
   fill(byId("health"), ...lines.map(([kind, text]) => tag("p", { class: `state ${kind}` }, text)));
   fill(byId("tier"), tier(report));
-  const bad = found.some(([kind]) => kind !== "info");
+  const bad = errors.length > 0 || found.some(([kind]) => kind !== "info");
   document.title = `${bad ? "(!) " : ""}Shoal: ${report.cluster_id}`;
 }
 
@@ -78,6 +95,11 @@ function showTraffic() {
     { label: "p99", kind: "origin", values: waits(0.99) },
     { label: "p50", kind: "memory", values: waits(0.5) },
   ], { format: time, base: 10, least: 1 });
+  chart(byId("errors"), times, [
+    { label: "5xx to clients", kind: "failed", values: of("server_errors"), filled: true },
+    { label: "origin errors", kind: "origin", values: of("origin_errors") },
+    { label: "stale", kind: "peer", values: of("stale_responses") },
+  ], { format: rate, base: 10, empty: "none" });
 }
 
 function showDrains(report) {

@@ -1,7 +1,8 @@
 // What happened a second between two reports.
 
 export const TIERS = ["memory", "disk", "peer", "origin", "pass"];
-const FLOWS = ["response_bytes", "origin_bytes", "peer_bytes_in", "peer_bytes_out"];
+const FLOWS = ["response_bytes", "origin_bytes", "peer_bytes_in", "peer_bytes_out",
+  "server_errors", "origin_errors", "stale_responses"];
 
 export const sum = (counts) => counts.reduce((all, one) => all + one, 0);
 
@@ -27,7 +28,7 @@ function between(then, now, seconds) {
   const one = {};
   for (const tier of TIERS) one[tier] = grown(then.hits[tier], now.hits[tier]);
   one.requests = sum(TIERS.map((tier) => one[tier]));
-  for (const key of FLOWS) one[key] = grown(then[key], now[key]);
+  for (const key of FLOWS) one[key] = grown(then[key] ?? 0, now[key] ?? 0);
   const [from, to] = [then.first_byte, now.first_byte];
   const same = from && to && from.counts.length === to.counts.length;
   const counts = same ? to.counts.map((count, at) => count - from.counts[at]) : [];
