@@ -146,7 +146,10 @@ impl Permission {
         let same_length = equal(own.length, stored.length);
         let same_digest = equal(own.digest, policy.digest.or(stored.digest));
         let same_tag = equal(own.tag.as_ref(), stored.tag.as_ref());
-        if same_length == Some(false) || same_digest == Some(false) {
+        if same_length == Some(false)
+            || same_digest == Some(false)
+            || (own.is_page && !stored.is_page)
+        {
             return false;
         }
         // After a redirect, tag and digest may be those of the redirect, and the body a login page.

@@ -36,6 +36,7 @@ fn only_the_same_strong_tag_opens_a_response() {
         (200, "etag: \"1\" | content-type: text/html", Some(10), Linked, false),
         (304, TAG, None, Linked, false),
         (200, TAG, Some(11), Requested, false),
+        (200, "etag: \"1\" | content-type: text/html", Some(10), Requested, false),
         (206, "etag: \"1\" | content-range: bytes 0-0/11", Some(1), Requested, false),
         (200, "etag: \"2\"", Some(10), Requested, false),
         (304, "etag: \"2\"", None, Requested, false),
