@@ -8,7 +8,7 @@ SHELL := bash
 CARGO = . ci/env.sh && cargo
 WORKSPACE = --workspace --all-targets --locked
 
-.PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim fmt lint docs pictures
+.PHONY: help deps build man run demo test charts live clients packages images e2e conformance sim model fmt lint docs pictures
 
 help: ## Show this list
 	@sed -nE 's/^([a-z0-9-]+):.*## (.*)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
@@ -102,6 +102,11 @@ sim: deps ## Simulate a cluster through faults: SEEDS=10000, or SEED=123 to repl
 	@. ci/env.sh && export SHOAL_SIM_SEEDS=$(SEEDS) SHOAL_SIM_FROM=$(FROM) SHOAL_SIM_SEED=$(SEED) \
 		&& cargo test --workspace --locked --lib -- --nocapture --exact \
 		supernode::sim::tests::seeds_hold
+
+model: deps ## Test the edge against generated origins: SEEDS=5000, or SEED=123 to replay one
+	@. ci/env.sh && export SHOAL_MODEL_SEEDS=$(SEEDS) SHOAL_MODEL_FROM=$(FROM) SHOAL_MODEL_SEED=$(SEED) \
+		&& cargo test --workspace --locked --test model -- --nocapture --exact \
+		every_response_is_one_that_the_origin_would_give
 
 fmt: ## Format the sources
 	$(CARGO) fmt --all

@@ -1,0 +1,140 @@
+//! Web applications: all ways to identify users, to refuse them and to validate, and git-lfs
+//! objects.
+
+use super::{PUBLIC_CACHING, UpstreamBuilder};
+use crate::credentials::OWN_PARAMETER;
+use crate::scenario::Quirk::*;
+use crate::scenario::User::Site;
+use crate::scenario::{Carrier, Delivery, Denial, MockHost, Resource, User, Validator};
+
+const PRIVATE_CACHING: [&str; 6] = [
+    "private, max-age=600",
+    "private, max-age=600",
+    "private, max-age=1",
+    "private",
+    "",
+    "private, no-store",
+];
+
+impl UpstreamBuilder<'_> {
+    pub(super) fn build_web(&mut self) {
+        let scheme = self.dice.pick(&["basic", "bearer"]);
+        let by_origin = self.choose_access(65, scheme, "/open{run}/*");
+        let (api_key, proxy) = (Carrier::Header("x-api-key"), Carrier::Header("x-forwarded-user"));
+        let (token, ticket) = (Carrier::Parameter("token"), Carrier::Parameter(OWN_PARAMETER));
+        let carriers =
+            [Carrier::Bearer, Carrier::Cookie, api_key, proxy, token, ticket, Carrier::Address];
+        self.scenario.carrier =
+            self.dice.pick(&carriers[..carriers.len() - usize::from(!by_origin)]);
+        if self.scenario.carrier == Carrier::Address {
+            self.set("forwarded = { send = \"x-forwarded\", shared_address = true }");
+        } else if self.scenario.carrier == ticket && by_origin {
+            self.maybe_set(60, &format!("rights.credential_parameters = [\"{OWN_PARAMETER}\"]"));
+        } else if self.scenario.carrier == api_key && by_origin {
+            self.maybe_set(30, "rights.credential_headers = [\"x-api-key\"]");
+        }
+        let follow =
+            ["\"{store}\"", "\"{store}\", \"{login}\"", "\"{store}\", \"{login}\", \"{origin}\""];
+        let follow = self.dice.pick(&follow);
+        self.maybe_set(85, &format!("follow = [{follow}]"));
+        self.maybe_set(20, "key.ignore = [\"utm_*\"]");
+        self.maybe_set(15, "host_header = \"client\"");
+        self.maybe_set(8, "path = [{ prefix = \"/open{run}/\", bypass = true }]");
+        let forced = !by_origin && self.dice.chance(10);
+        if forced {
+            self.set("ttl.forced_s = 1");
+        }
+        let first = self.add_web_page("/open{run}/report", "report", !forced);
+        self.add_web_page("/pages{run}/account", "account", !forced);
+        let group = self.scenario.resources[first].group;
+        if self.dice.chance(15) {
+            let old = Resource::new("/open{run}/old", "old", group);
+            self.add(Resource { delivery: Delivery::Renamed(first), ..old }, &[]);
+        }
+        if self.scenario.sets("credentials.secret") && self.scenario.sets("{origin}") {
+            let (only_site, everyone) = (self.add_group(&[Site]), self.add_group(&User::ALL));
+            let chosen = self.add(Resource::new("/open{run}/chosen", "chosen", only_site), &[]);
+            let away = Resource::new("/open{run}/away", "away", everyone);
+            self.add(Resource { delivery: Delivery::Bounced(chosen), ..away }, &[]);
+        }
+        if self.dice.chance(35) {
+            self.add_objects_by_digest();
+        }
+    }
+
+    fn add_web_page(
+        &mut self,
+        target: &str,
+        content: &'static str,
+        may_be_personal: bool,
+    ) -> usize {
+        use Validator::{Changing, Counter, Date, Missing, Strong, Weak};
+        let public = self.dice.chance(35);
+        let has_account = self.scenario.sets("credentials.secret");
+        let personal = may_be_personal && self.dice.chance(if has_account { 60 } else { 30 });
+        let group = if public { self.add_group(&User::ALL) } else { self.add_private_group() };
+        let mut page = Resource::new(target, content, group);
+        page.length = if self.dice.chance(3) { 0 } else { self.pick_length() };
+        page.delivery = self.dice.pick(&[
+            Delivery::Direct,
+            Delivery::Direct,
+            Delivery::Direct,
+            Delivery::Store,
+        ]);
+        page.validator = self.dice.pick(&[
+            Strong, Strong, Strong, Strong, Counter, Counter, Weak, Changing, Date, Missing,
+        ]);
+        page.denial = self.dice.pick(&[
+            Denial::Status(401),
+            Denial::Status(403),
+            Denial::Status(404),
+            Denial::LoginPage,
+            Denial::LoginRedirect(MockHost::Origin),
+            Denial::LoginRedirect(MockHost::Login),
+            Denial::AccentedRedirect,
+        ]);
+        let published = self.dice.chance(if public && !personal { 90 } else { 25 });
+        page.cache_control =
+            self.dice.pick(if published { &PUBLIC_CACHING } else { &PRIVATE_CACHING });
+        if personal {
+            page.quirks.push(Personal);
+            if page.validator == Counter && page.delivery == Delivery::Direct {
+                page.validator = Strong;
+            }
+            if matches!(page.validator, Weak | Date) {
+                page.cache_control = self.dice.pick(&["private", "private, max-age=600"]);
+            }
+        }
+        let by_header =
+            matches!(self.scenario.carrier, Carrier::Bearer | Carrier::Cookie | Carrier::Header(_));
+        let direct = usize::from(page.delivery == Delivery::Direct);
+        let possible = [
+            (25 * usize::from(by_header) * direct, VariesByUser),
+            (15, VariesByLanguage),
+            (10, ShortVaryIn304),
+            (25, HeadWithoutEtag),
+            (20, HeadIsOpen),
+            (10, IgnoresRange),
+            (10, IgnoresConditions),
+            (10, Chunked),
+            (8, SetsCookie),
+            (25 * (1 - direct), BareRedirect),
+            (4, Absent),
+        ];
+        self.add(page, &possible)
+    }
+
+    /// A git-lfs object, and a public page whose URL ends in the same digest.
+    fn add_objects_by_digest(&mut self) {
+        self.set("digests = true");
+        let (private, public) = (self.add_private_group(), self.add_group(&User::ALL));
+        let mut object =
+            Resource::new("/team{run}/app.git/info/lfs/objects/{digest}", "object", private);
+        (object.length, object.quirks) = (self.pick_length(), vec![Immutable]);
+        object.cache_control = self.dice.pick(&["", "private", "private, max-age=600"]);
+        let mut echo = Resource::new("/uploads{run}/lfs/objects/{digest}", "echo", public);
+        echo.length = self.dice.pick(&[object.length, object.length, 300]);
+        echo.digest_from = Some(self.add(object, &[]));
+        self.add(echo, &[]);
+    }
+}

@@ -1,0 +1,160 @@
+//! The clients: they turn a visit into a request, and send it over HTTP/1.1 or HTTP/2.
+
+use std::error::Error;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::{http1, http2};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::TcpSocket;
+use tokio::task::JoinSet;
+
+use crate::content::modification_date;
+use crate::scenario::{Condition, Extra, MockHost, Visit};
+use crate::wire::{HeaderLines, WireRequest, WireResponse, split_url};
+use crate::world::{DEFAULT_NAMESPACE, SECOND_NAMESPACE, World};
+
+/// For one exchange, on a machine that does much else.
+const EXCHANGE_DEADLINE: Duration = Duration::from_secs(60);
+
+/// The target under which Shoal serves a resource.
+pub(crate) fn site_target(world: &World, resource: usize) -> String {
+    let mut request = WireRequest::new("GET", &world.targets[resource]);
+    match world.scenario.resources[resource].host {
+        MockHost::Second => request.add_parameter(&format!("ns={SECOND_NAMESPACE}")),
+        MockHost::Store => return world.link_prefix() + &request.target,
+        _ => {}
+    }
+    request.target
+}
+
+/// The request of a visit. `serial` makes its trace ID unique.
+pub(crate) fn compose_request(world: &World, visit: &Visit, serial: u128) -> WireRequest {
+    let mut request = WireRequest::new(visit.method, &site_target(world, visit.resource));
+    let german = visit.extras.contains(&Extra::German);
+    let etag = |version| {
+        let edition = world.edition(visit.resource, version, visit.user, german);
+        world.etag(edition).unwrap_or_else(|| "\"unknown\"".to_owned())
+    };
+    if let Some(range) = visit.range {
+        request.headers.set("range", format!("bytes={range}"));
+    }
+    match visit.condition {
+        Some(Condition::NoneMatch(version)) => request.headers.set("if-none-match", etag(version)),
+        Some(Condition::Match(version)) => request.headers.set("if-match", etag(version)),
+        Some(Condition::Range(version)) => request.headers.set("if-range", etag(version)),
+        Some(Condition::ModifiedSince(version)) => {
+            request.headers.set("if-modified-since", modification_date(version));
+        }
+        None => {}
+    }
+    let mut signed = request.clone();
+    for extra in &visit.extras {
+        match *extra {
+            Extra::German => request.headers.set("accept-language", "de"),
+            Extra::TraceId => request.headers.set("x-amzn-trace-id", format!("Root={serial}")),
+            Extra::Header(name, value) => request.headers.set(name, value),
+            Extra::Parameter(pair) => request.add_parameter(pair),
+            Extra::LoggedSecrets => {
+                let secret = world.logged_secret();
+                request.headers.set("referer", format!("http://user:{secret}@pages.test/"));
+                request.add_parameter(&format!("jwt={secret}&refresh_token={secret}"));
+            }
+            Extra::DefaultNamespace => request.add_parameter(&format!("ns={DEFAULT_NAMESPACE}")),
+            Extra::SignedForOtherMethod => {
+                signed.method = if visit.method == "GET" { "HEAD" } else { "GET" }.to_owned();
+            }
+            Extra::SignedFor(other) => signed.target = site_target(world, other),
+        }
+    }
+    // A package manager sends its token for the cache with the requests for linked files too.
+    let second = world.scenario.resources[visit.resource].host == MockHost::Second;
+    let host = if second { MockHost::Second } else { MockHost::Origin };
+    world.add_credentials(&mut request, (visit.user, host), &signed);
+    request
+}
+
+/// The request for the redirect or the next page that a response names at the cache. As containerd
+/// does, the client keeps its headers, and adds no `ns`.
+pub(crate) fn compose_follow_up(
+    world: &World,
+    request: &WireRequest,
+    response: &WireResponse,
+) -> Option<WireRequest> {
+    let location = response.headers.get("location").filter(|_| response.is_redirect());
+    let next_page = || Some(response.headers.get("link")?.strip_prefix('<')?.split_once('>')?.0);
+    let (authority, target) = split_url(location.or_else(next_page)?);
+    let at_cache = authority.is_empty() || authority == world.site_host();
+    (at_cache && target.is_ascii())
+        .then(|| WireRequest { target: target.to_owned(), ..request.clone() })
+}
+
+/// Where a request goes, and how.
+pub(crate) struct Dial {
+    pub(crate) from: Ipv4Addr,
+    pub(crate) to: SocketAddr,
+    pub(crate) host: String,
+    pub(crate) http2: bool,
+}
+
+/// Sends one request on a new connection. A failure yields what had arrived, marked as cut.
+pub(crate) async fn send_request(dial: &Dial, request: &WireRequest, body: String) -> WireResponse {
+    let (mut response, mut received) = (WireResponse::default(), Vec::new());
+    let exchange = exchange(dial, (request, body), &mut response, &mut received);
+    let result = tokio::time::timeout(EXCHANGE_DEADLINE, exchange).await;
+    let failure = match result {
+        Ok(result) => result.err().map(|error| error.to_string()),
+        Err(_) => Some(HUNG.to_owned()),
+    };
+    if let Some(failure) = failure {
+        response.cut = true;
+        response.headers.set(FAILURE_HEADER, failure);
+    }
+    WireResponse { body: received.into(), ..response }
+}
+
+/// Holds the client's error in a response that is cut.
+pub(crate) const FAILURE_HEADER: &str = "client-failure";
+/// That error after [`EXCHANGE_DEADLINE`].
+pub(crate) const HUNG: &str = "the response did not end";
+
+async fn exchange(
+    dial: &Dial,
+    (request, body): (&WireRequest, String),
+    response: &mut WireResponse,
+    received: &mut Vec<u8>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((dial.from, 0).into())?;
+    let stream = socket.connect(dial.to).await?;
+    stream.set_nodelay(true)?;
+    let mut message = http::Request::builder().method(request.method.as_str());
+    for (name, value) in &request.headers.0 {
+        message = message.header(name, value);
+    }
+    let (body, mut connection) = (Full::new(Bytes::from(body)), JoinSet::new());
+    let reply = if dial.http2 {
+        let (mut sender, driver) =
+            http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await?;
+        connection.spawn(driver);
+        let url = format!("http://{}{}", dial.host, request.target);
+        sender.send_request(message.uri(url).body(body)?).await?
+    } else {
+        let (mut sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
+        connection.spawn(driver);
+        let message = message.uri(&request.target).header("host", &dial.host);
+        sender.send_request(message.body(body)?).await?
+    };
+    response.status = reply.status().as_u16();
+    let lines = reply.headers().iter().map(|(name, value)| {
+        (name.as_str().to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+    });
+    response.headers = HeaderLines(lines.collect());
+    let mut body = reply.into_body();
+    while let Some(frame) = body.frame().await {
+        received.extend_from_slice(&frame?.into_data().unwrap_or_default());
+    }
+    Ok(())
+}

@@ -1,0 +1,205 @@
+//! The cluster that all runs share: one super-node and two nodes of the real binary.
+//!
+//! Node 0 serves hits from memory on the fast path. Node 1 has little memory and an access log, so
+//! it serves from disk, and always through hyper.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::client::{Dial, send_request};
+use crate::credentials::SECRET_MARK;
+use crate::wire::{WireRequest, WireResponse};
+
+const MEMBERS: [&str; 3] = ["node-0", "node-1", "super-0"];
+const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
+/// For members to become ready, and for a control call to succeed, on a machine that does much
+/// else.
+const CONTROL_DEADLINE: Duration = Duration::from_secs(120);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The first ports of the edge, admin and cluster listeners. They lie below the ports of the
+/// process tests and of outgoing connections.
+const EDGE_PORT: u16 = 17_080;
+const ADMIN_PORT: u16 = 17_090;
+const CLUSTER_PORT: u16 = 17_100;
+
+/// The members end when this goes out of scope.
+pub(crate) struct ModelCluster {
+    members: Vec<Child>,
+    /// Derived from the process ID, so that several tests can run on one machine.
+    address: Ipv4Addr,
+    folder: TempDir,
+}
+
+impl ModelCluster {
+    pub(crate) async fn start(binary: &str) -> Self {
+        let candidates = (std::process::id()..).take(100);
+        let mut addresses = candidates.map(|id| crate::credentials::run_address(100, id));
+        let address = addresses.find(|it| TcpListener::bind((*it, CLUSTER_PORT)).is_ok()).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let mut cluster = Self { members: Vec::new(), address, folder };
+        let folder = cluster.folder.path().to_owned();
+        fs::create_dir(folder.join("secrets")).unwrap();
+        write_private(&folder.join("secret"), &ADMIN_TOKEN.repeat(2));
+        write_private(&folder.join("admin-token"), ADMIN_TOKEN);
+        for (index, name) in MEMBERS.into_iter().enumerate() {
+            let config = folder.join(format!("{name}.toml"));
+            fs::write(&config, toml::to_string(&cluster.configure(index)).unwrap()).unwrap();
+            let mut command = Command::new(binary);
+            command.args(["node", "--exit-with-parent", "--config"]).arg(config);
+            let inherited = std::env::vars_os().map(|(name, _)| name);
+            for name in inherited.filter(|name| name.to_string_lossy().starts_with("SHOAL_")) {
+                command.env_remove(name);
+            }
+            let log = File::create(folder.join(format!("{name}.log"))).unwrap();
+            command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
+            cluster
+                .members
+                .push(command.spawn().unwrap_or_else(|error| panic!("{binary}: {error}")));
+        }
+        for node in 0..2 {
+            cluster.call_until(node, ("GET", "/readyz"), &Value::Null, |_| true).await;
+        }
+        cluster
+    }
+
+    fn listener(&self, first_port: u16, member: usize) -> SocketAddr {
+        (self.address, first_port + member as u16).into()
+    }
+
+    pub(crate) fn edge(&self, node: usize) -> SocketAddr {
+        self.listener(EDGE_PORT, node)
+    }
+
+    fn configure(&self, member: usize) -> Value {
+        let name = MEMBERS[member];
+        let mut config = json!({
+            "node": { "name": name, "data_dir": name, "secrets_dir": "secrets" },
+            "cluster": {
+                "id": "model",
+                "listen": self.listener(CLUSTER_PORT, member),
+                "super_nodes": [self.listener(CLUSTER_PORT, 2)],
+                "secret_file": "secret",
+                "insecure": true,
+                // A copy made in the background would turn fetches from the peer into hits.
+                "copies": 1,
+            },
+            "admin": {
+                "listen": self.listener(ADMIN_PORT, member),
+                "tokens": [{ "name": "model", "file": "admin-token", "scopes": ["*"] }],
+            },
+        });
+        if name == "super-0" {
+            config["node"]["role"] = json!("super");
+            config["cluster"]["bootstrap"] = json!(true);
+            return config;
+        }
+        config["edge"] = json!({ "listen": self.edge(member) });
+        config["store"] = json!({ "budget": "4GiB" });
+        if name == "node-1" {
+            config["edge"]["access_log"] = json!("access.log");
+            config["store"]["memory"] = json!("1MiB");
+        }
+        config
+    }
+
+    pub(crate) fn write_secret(&self, name: &str, text: &str) {
+        write_private(&self.folder.path().join("secrets").join(name), text);
+    }
+
+    /// Repeats a control call until it succeeds with an answer that is `finished`.
+    async fn call_until(
+        &self,
+        node: usize,
+        (method, path): (&str, &str),
+        body: &Value,
+        finished: impl Fn(&Value) -> bool,
+    ) -> Value {
+        let to = self.listener(ADMIN_PORT, node);
+        let dial = Dial { from: self.address, to, host: to.to_string(), http2: false };
+        let mut request = WireRequest::new(method, path);
+        request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
+        request.headers.set("content-type", "application/json");
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        let start = Instant::now();
+        loop {
+            let WireResponse { status, body, .. } =
+                send_request(&dial, &request, body.clone()).await;
+            let answer = serde_json::from_slice(&body).unwrap_or_default();
+            if status == 200 && finished(&answer) {
+                return answer;
+            }
+            assert!(
+                !(400..500).contains(&status) && start.elapsed() < CONTROL_DEADLINE,
+                "{method} {path}: {status} {}\n{}",
+                String::from_utf8_lossy(&body),
+                self.last_log_lines(),
+            );
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Sets the sites on both nodes, and returns them with all their keys.
+    pub(crate) async fn set_sites(&self, sites: &[Value]) -> Vec<Value> {
+        let applied = |answer: &Value| answer["applied_on"] == 2;
+        self.call_until(0, ("PUT", "/v1/sites"), &json!({ "sites": sites }), applied).await;
+        let listed = self.call_until(0, ("GET", "/v1/sites"), &Value::Null, |_| true).await;
+        let listed = listed["sites"].as_array().unwrap();
+        let find = |site: &Value| listed.iter().find(|it| it["hosts"] == site["hosts"]).cloned();
+        sites.iter().map(|site| find(site).unwrap()).collect()
+    }
+
+    pub(crate) async fn purge(&self, purge: Value, soft: bool) {
+        let body = json!({ "purges": [purge], "soft": soft });
+        self.call_until(0, ("POST", "/v1/purge"), &body, |_| true).await;
+    }
+
+    fn read_log(&self, name: &str) -> String {
+        let bytes = fs::read(self.folder.path().join(format!("{name}.log"))).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    fn last_log_lines(&self) -> String {
+        let tail = |name: &str| {
+            let log = self.read_log(name);
+            let lines: Vec<_> = log.lines().collect();
+            format!("{name}:\n{}\n", lines[lines.len().saturating_sub(10)..].join("\n"))
+        };
+        MEMBERS.map(tail).concat()
+    }
+
+    /// The lines of all logs that contain a secret or report a panic.
+    pub(crate) fn find_forbidden_log_lines(&self) -> Vec<String> {
+        assert!(self.folder.path().join("access.log").exists(), "node-1 has no access log");
+        let mut found = Vec::new();
+        for name in MEMBERS.into_iter().chain(["access"]) {
+            let log = self.read_log(name);
+            let lines =
+                log.lines().filter(|it| it.contains(SECRET_MARK) || it.contains("panicked"));
+            found.extend(lines.map(|line| format!("{name}.log: {line}")));
+        }
+        found
+    }
+}
+
+impl Drop for ModelCluster {
+    fn drop(&mut self) {
+        for member in &mut self.members {
+            // Both fail only if it has ended already.
+            let _ = member.kill();
+            let _ = member.wait();
+        }
+    }
+}
+
+fn write_private(path: &Path, text: &str) {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path);
+    file.unwrap().write_all(text.as_bytes()).unwrap();
+}

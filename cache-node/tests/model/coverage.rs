@@ -1,0 +1,66 @@
+//! Counts what the runs exercised, so that the test cannot pass by caching or generating nothing.
+
+use std::collections::BTreeMap;
+
+use crate::history::{ClientExchange, RunHistory};
+use crate::oracle::count_promises;
+use crate::scenario::User;
+
+type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
+
+fn is_from_cluster(client: &ClientExchange) -> bool {
+    client.response.reports("hit") || client.response.reports("detail=peer")
+}
+
+/// Kinds of responses that every batch of seeds must contain.
+const EXPECTED_RESPONSES: [(&str, ResponseTest); 14] = [
+    ("hits in memory on node 0", |_, it| {
+        it.response.reports("detail=memory") && it.visit.node == 0
+    }),
+    ("hits over HTTP/2", |_, it| it.response.reports("hit") && it.visit.http2),
+    ("hits on disk", |_, it| it.response.reports("detail=disk")),
+    ("fetches from the peer", |_, it| it.response.reports("detail=peer")),
+    ("collapsed requests", |_, it| it.response.reports("collapsed")),
+    ("stored private responses", |history, it| {
+        history.site["access"] == "origin" && is_from_cluster(it)
+    }),
+    ("stored ranges", |_, it| it.response.status == 206 && is_from_cluster(it)),
+    ("304s from the store", |_, it| it.response.status == 304 && is_from_cluster(it)),
+    ("412s", |_, it| it.response.status == 412),
+    ("refusals", |_, it| matches!(it.response.status, 401 | 403)),
+    ("redirects", |_, it| it.response.is_redirect()),
+    ("errors", |_, it| it.response.status >= 500),
+    ("cut responses", |_, it| it.response.cut),
+    ("reads by the site's account", |history, it| {
+        let world = &history.world;
+        let readers = &world.scenario.readers[world.scenario.resources[it.visit.resource].group];
+        history.site["credentials"]["everyone_may_read"] == true
+            && it.visit.user == User::Anonymous
+            && !readers.contains(&User::Anonymous)
+            && it.response.headers.has("etag")
+    }),
+];
+
+#[derive(Default)]
+pub(crate) struct CoverageCounts(BTreeMap<&'static str, usize>);
+
+impl CoverageCounts {
+    pub(crate) fn add(&mut self, history: &RunHistory) {
+        let clients = &history.events.clients;
+        for (name, applies) in EXPECTED_RESPONSES {
+            *self.0.entry(name).or_default() +=
+                clients.iter().filter(|it| applies(history, it)).count();
+        }
+        *self.0.entry("responses").or_default() += clients.len();
+        *self.0.entry("reads that must be shared").or_default() += count_promises(history);
+        *self.0.entry("purges").or_default() += history.events.purges.len();
+    }
+
+    pub(crate) fn list_missing(&self) -> Vec<&'static str> {
+        self.0.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect()
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        self.0.iter().map(|(name, count)| format!("{count:8} {name}\n")).collect()
+    }
+}

@@ -1,0 +1,317 @@
+//! Turns a seed into a scenario. Steps come in short episodes, because independent random
+//! requests would rarely meet what another client has left in the cache.
+
+use shoal_origin::rng::Rng;
+
+use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
+use crate::scenario::{
+    Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
+    UpstreamChange, UpstreamKind, User, Visit,
+};
+
+/// Episodes are added until a scenario has this many steps.
+const STEPS_MIN: usize = 17;
+/// Each wait costs real time.
+const WAITS_MAX: usize = 2;
+
+pub(crate) struct Dice(Rng);
+
+impl Dice {
+    pub(crate) fn below(&mut self, bound: usize) -> usize {
+        self.0.below(bound)
+    }
+
+    pub(crate) fn chance(&mut self, percent: usize) -> bool {
+        self.below(100) < percent
+    }
+
+    pub(crate) fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        choices[self.below(choices.len())]
+    }
+}
+
+pub(crate) fn generate_scenario(seed: u64) -> Scenario {
+    let mut dice = Dice(Rng::new(seed, 0));
+    let scenario = generate_upstream(&mut dice, seed);
+    let mut writer = StepWriter { dice, scenario, node: 0 };
+    // Objects in parts are rare because they cost much, so each is used for what only they can
+    // show.
+    let is_large = |it: &Resource| it.length >= PARTS_FROM_BYTES && it.names_its_digest();
+    if let Some(resource) = writer.scenario.resources.iter().position(is_large) {
+        let range = Some("0-");
+        let visit = Step::Visit(Visit { range, ..Visit::plain(User::Alice, resource, 0) });
+        let damage = Step::Change(UpstreamChange::Begin(Trouble::FlipsBytes));
+        writer.scenario.steps.extend([damage, visit, Step::Change(UpstreamChange::Recover)]);
+        writer.add_plain(User::Alice, resource);
+    }
+    if writer.dice.chance(55) {
+        writer.add_tour();
+    }
+    while writer.scenario.steps.len() < STEPS_MIN {
+        writer.add_episode();
+    }
+    writer.scenario
+}
+
+struct StepWriter {
+    dice: Dice,
+    scenario: Scenario,
+    /// Most requests of an episode go to this node, because permissions are per node.
+    node: usize,
+}
+
+impl StepWriter {
+    /// A reader requests each resource, and then a stranger requests what is not meant for them.
+    fn add_tour(&mut self) {
+        self.node = self.dice.below(2);
+        for resource in 0..self.scenario.resources.len() {
+            let reader = self.pick_reader(resource);
+            self.add_plain(reader, resource);
+        }
+        let stranger = self.dice.pick(&[User::Anonymous, User::Anonymous, User::Mallory]);
+        for index in 0..self.scenario.resources.len() {
+            let resource = &self.scenario.resources[index];
+            if resource.has(Quirk::Personal)
+                || !self.scenario.readers[resource.group].contains(&stranger)
+            {
+                self.add_plain(stranger, index);
+            }
+        }
+    }
+
+    fn add_episode(&mut self) {
+        self.node = self.dice.below(2);
+        let count = self.scenario.resources.len();
+        let (resource, neighbour) = (self.dice.below(count), self.dice.below(count));
+        let (owner, other) = (self.pick_reader(resource), self.dice.pick(&User::CLIENTS));
+        match self.dice.below(20) {
+            0..=3 => {
+                self.add_plain(owner, resource);
+                self.add_varied(other, resource);
+                self.add_varied(owner, resource);
+            }
+            4..=6 => {
+                self.add_plain(owner, resource);
+                let other = self.pick_reader(neighbour);
+                self.add_plain(other, neighbour);
+                self.add_plain(other, resource);
+            }
+            7..=8 => self.add_twin_episode(owner, resource),
+            9 => {
+                self.add_plain(owner, resource);
+                let head = Visit { method: "HEAD", ..Visit::plain(other, resource, self.node) };
+                let mut get = Visit { method: "GET", ..head.clone() };
+                get.extras.extend(self.is_signed().then_some(Extra::SignedForOtherMethod));
+                self.scenario.steps.extend([Step::Visit(head), Step::Visit(get)]);
+            }
+            10..=13 => self.add_change_episode(owner, resource),
+            14..=15 => self.add_crowd(resource),
+            16..=17 => self.add_trouble_episode(owner, resource),
+            _ => {
+                // The same request on every way of serving.
+                self.add_plain(owner, resource);
+                let visit = self.vary(owner, resource);
+                for (node, http2) in [(0, false), (0, false), (0, true), (1, false), (1, true)] {
+                    self.scenario.steps.push(Step::Visit(Visit { node, http2, ..visit.clone() }));
+                }
+            }
+        }
+    }
+
+    /// Requests stored bytes under another URL: the same digest, or a neighbour's.
+    fn add_twin_episode(&mut self, owner: User, resource: usize) {
+        let resources = &self.scenario.resources;
+        let is_twin = |index: &usize| {
+            let (it, own) = (&resources[*index], &resources[resource]);
+            *index != resource && (it.content == own.content || it.digest_from == Some(resource))
+        };
+        let twins: Vec<_> = (0..resources.len()).filter(is_twin).collect();
+        let twin = if twins.is_empty() { resource } else { self.dice.pick(&twins) };
+        let group = resources[twin].group;
+        let siblings: Vec<_> =
+            (0..resources.len()).filter(|it| resources[*it].group == group).collect();
+        let (other, sibling) = (self.pick_reader(twin), self.dice.pick(&siblings));
+        self.add_plain(owner, resource);
+        if self.dice.chance(50) {
+            self.add_plain(other, sibling);
+        }
+        self.add_plain(other, twin);
+        self.add_varied(other, twin);
+    }
+
+    fn add_change_episode(&mut self, owner: User, resource: usize) {
+        self.add_plain(owner, resource);
+        let change = self.pick_change(owner, resource);
+        self.scenario.steps.push(Step::Change(change));
+        match self.dice.below(10) {
+            0..=5 => self.add_wait(),
+            6..=8 => {
+                let purge = self.pick_purge(resource);
+                self.scenario.steps.push(purge);
+            }
+            _ => {}
+        }
+        let other = self.dice.pick(&User::CLIENTS);
+        if self.dice.chance(40) {
+            self.add_varied(other, resource);
+        }
+        self.add_varied(owner, resource);
+        self.add_plain(other, resource);
+    }
+
+    fn add_crowd(&mut self, resource: usize) {
+        let (plain, mut steps) = (self.dice.chance(50), Vec::new());
+        for _ in 0..3 + self.dice.below(3) {
+            let user = if self.dice.chance(70) {
+                self.pick_reader(resource)
+            } else {
+                self.dice.pick(&User::CLIENTS)
+            };
+            let node = self.dice.below(2);
+            let visit =
+                if plain { Visit::plain(user, resource, node) } else { self.vary(user, resource) };
+            steps.push(Step::Visit(visit));
+        }
+        if !plain && self.dice.chance(50) {
+            let change = Step::Change(self.pick_change(User::Alice, resource));
+            steps.insert(2, change);
+            if self.dice.chance(50) {
+                steps.insert(3, self.pick_purge(resource));
+            }
+        }
+        self.scenario.steps.push(Step::Together(steps));
+    }
+
+    fn add_trouble_episode(&mut self, owner: User, resource: usize) {
+        let mut troubles = vec![
+            Trouble::Errors(self.dice.pick(&[408, 425, 429, 500, 503, 522])),
+            Trouble::Unreachable,
+            self.dice.pick(&[Trouble::CutsWholeBodies, Trouble::CutsAllBodies]),
+        ];
+        // Shoal answers a hub's `HEAD` from the redirect, whatever the store would answer.
+        troubles.extend((self.scenario.kind != UpstreamKind::Hub).then_some(Trouble::StoreErrors));
+        let verified = self.scenario.resources[resource].names_its_digest();
+        let damage = verified && self.dice.chance(60);
+        if damage {
+            troubles = vec![Trouble::FlipsBytes, Trouble::EmptiesBodies];
+        }
+        let (trouble, warm) = (self.dice.pick(&troubles), !damage && self.dice.chance(65));
+        if warm {
+            self.add_plain(owner, resource);
+        }
+        self.scenario.steps.push(Step::Change(UpstreamChange::Begin(trouble)));
+        if warm {
+            self.add_wait();
+        }
+        let range =
+            self.dice.pick(&[None, None, Some("0-")]).filter(|_| self.takes_ranges(resource));
+        let first = Visit { range, ..Visit::plain(owner, resource, self.node) };
+        self.scenario.steps.push(Step::Visit(first));
+        let other = self.dice.pick(&User::CLIENTS);
+        self.add_varied(other, resource);
+        self.scenario.steps.push(Step::Change(UpstreamChange::Recover));
+        if !warm && self.dice.chance(40) {
+            self.add_crowd(resource);
+        }
+        self.add_plain(owner, resource);
+    }
+
+    fn pick_change(&mut self, owner: User, resource: usize) -> UpstreamChange {
+        let mutable = !self.scenario.resources[resource].has(Quirk::Immutable);
+        match self.dice.below(10) {
+            0..=3 if mutable => UpstreamChange::Overwrite(resource),
+            0 | 4 => UpstreamChange::Delete(resource),
+            5 => UpstreamChange::Create(resource),
+            6 => UpstreamChange::Grant(self.dice.pick(&User::CLIENTS), resource),
+            _ => UpstreamChange::Withdraw(owner, resource),
+        }
+    }
+
+    fn pick_purge(&mut self, resource: usize) -> Step {
+        use PurgeScope::{Prefix, Site, Tag, Url};
+        let scope = self.dice.pick(&[Url(resource), Prefix(resource), Tag(resource), Site]);
+        Step::Purge { scope, soft: self.dice.chance(25) }
+    }
+
+    /// A client who may read the resource at first, if there is one.
+    fn pick_reader(&mut self, resource: usize) -> User {
+        let mut readers = self.scenario.readers[self.scenario.resources[resource].group].clone();
+        readers.retain(|user| *user != User::Site);
+        if readers.is_empty() { User::Anonymous } else { self.dice.pick(&readers) }
+    }
+
+    fn add_wait(&mut self) {
+        if self.scenario.steps.iter().filter(|step| **step == Step::Wait).count() < WAITS_MAX {
+            self.scenario.steps.push(Step::Wait);
+        }
+    }
+
+    fn add_plain(&mut self, user: User, resource: usize) {
+        self.scenario.steps.push(Step::Visit(Visit::plain(user, resource, self.node)));
+    }
+
+    fn add_varied(&mut self, user: User, resource: usize) {
+        let visit = self.vary(user, resource);
+        self.scenario.steps.push(Step::Visit(visit));
+    }
+
+    fn is_signed(&self) -> bool {
+        matches!(self.scenario.carrier, Carrier::Signature | Carrier::Presigned)
+    }
+
+    /// Documents with rewritten links have their own `ETag`, and do not support ranges.
+    fn takes_ranges(&self, resource: usize) -> bool {
+        !self.scenario.resources[resource].has(Quirk::LinksToStore)
+    }
+
+    /// A visit with a random method, range, condition and extras.
+    fn vary(&mut self, user: User, resource: usize) -> Visit {
+        let node = if self.dice.chance(35) { 1 - self.node } else { self.node };
+        let mut visit = Visit { http2: self.dice.chance(20), ..Visit::plain(user, resource, node) };
+        visit.method = match self.dice.below(40) {
+            0 => "POST",
+            1..=5 => "HEAD",
+            _ => "GET",
+        };
+        if visit.method != "POST" && self.takes_ranges(resource) {
+            let large = self.scenario.resources[resource].length >= PARTS_FROM_BYTES;
+            let ranges = ["0-0", "0-", "0-99", "10-149", "-50", "100-", "99999999-"];
+            let ranged = visit.method == "GET" && self.dice.chance(if large { 70 } else { 25 });
+            visit.range = ranged.then(|| self.dice.pick(&ranges));
+            let version = self.dice.pick(&[1, 1, 2]);
+            visit.condition = match self.dice.below(20) {
+                0..=2 => Some(Condition::NoneMatch(version)),
+                3..=4 => Some(Condition::Match(version)),
+                5 => Some(Condition::ModifiedSince(version)),
+                6..=10 if ranged => Some(Condition::Range(version)),
+                _ => None,
+            };
+        }
+        visit.extras = self.pick_extras(resource);
+        visit
+    }
+
+    fn pick_extras(&mut self, index: usize) -> Vec<Extra> {
+        let (scenario, signed) = (&self.scenario, usize::from(self.is_signed()));
+        let resource = &scenario.resources[index];
+        let registry = scenario.kind == UpstreamKind::Registry && resource.host == MockHost::Origin;
+        let possible = [
+            (if resource.has(Quirk::VariesByLanguage) { 50 } else { 3 }, Extra::German),
+            (25, Extra::TraceId),
+            (5, Extra::Header("cache-control", "max-age=0")),
+            (5, Extra::Header("x-build", "7")),
+            (
+                20 * usize::from(scenario.sets("credentials.secret")),
+                Extra::Header("x-http-method-override", "DELETE"),
+            ),
+            (25 * usize::from(scenario.sets("key.ignore")), Extra::Parameter("utm_source=mail")),
+            (10 * signed, Extra::Parameter("x-id=GetObject")),
+            (3, Extra::LoggedSecrets),
+            (20 * usize::from(registry), Extra::DefaultNamespace),
+            (10 * signed, Extra::SignedForOtherMethod),
+            (10 * signed, Extra::SignedFor(self.dice.below(2))),
+        ];
+        let chosen = possible.into_iter().filter(|(percent, _)| self.dice.chance(*percent));
+        chosen.map(|(_, extra)| extra).collect()
+    }
+}

@@ -1,0 +1,125 @@
+//! The mock hosts of one run: small HTTP/1.1 servers that send the world's answers, and record
+//! every request.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::credentials::run_address;
+use crate::history::{Events, HostExchange};
+use crate::scenario::{MockHost, Quirk, Scenario, Trouble};
+use crate::wire::{NO_RESPONSE, WireRequest};
+use crate::world::World;
+
+/// The delay of a slow resource.
+const SLOW_DELAY: Duration = Duration::from_millis(60);
+
+/// A running world. One lock orders its changes and its answers.
+pub(crate) struct Stage {
+    pub(crate) world: Arc<World>,
+    pub(crate) events: Mutex<Events>,
+    pub(crate) start: Instant,
+}
+
+/// Starts the hosts. They stop when the returned tasks are dropped.
+pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<Stage>, JoinSet<()>) {
+    let mut listeners = Vec::new();
+    for host in MockHost::ALL {
+        listeners.push(TcpListener::bind((run_address(110 + host as u8, run), 0)).await.unwrap());
+    }
+    let addresses = std::array::from_fn(|index| listeners[index].local_addr().unwrap());
+    let world = Arc::new(World::new(scenario, run, addresses));
+    let events = Mutex::new(Events::begin(&world));
+    let stage = Arc::new(Stage { world, events, start: Instant::now() });
+    let mut tasks = JoinSet::new();
+    for (host, listener) in MockHost::ALL.into_iter().zip(listeners) {
+        let stage = Arc::clone(&stage);
+        tasks.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                connections.spawn(serve_connection(Arc::clone(&stage), host, stream));
+            }
+        });
+    }
+    (stage, tasks)
+}
+
+async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireRequest> {
+    let mut lines = Vec::new();
+    loop {
+        let mut line = Vec::new();
+        if stream.read_until(b'\n', &mut line).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        match String::from_utf8_lossy(&line).trim_end() {
+            "" => break,
+            line => lines.push(line.to_owned()),
+        }
+    }
+    let mut words = lines.first().into_iter().flat_map(|line| line.split(' '));
+    let mut request = WireRequest::new(words.next().unwrap_or(""), words.next().unwrap_or(""));
+    for (name, value) in lines.iter().skip(1).filter_map(|line| line.split_once(':')) {
+        request.headers.0.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+    }
+    Ok(request)
+}
+
+async fn serve_connection(stage: Arc<Stage>, host: MockHost, stream: TcpStream) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let (world, mut stream) = (&stage.world, BufReader::new(stream));
+    loop {
+        let request = read_request(&mut stream).await?;
+        let (mut response, edition, trouble) = {
+            let mut events = stage.events.lock();
+            let answer = world.answer(events.state(), (host, &request), events.hosts.len());
+            let response = world.finish(&answer, &request);
+            let (status, at) = (response.status, stage.start.elapsed());
+            let has_body = request.method == "GET" && status < 300 && response.body.len() > 1;
+            let transferred = answer.edition.filter(|_| has_body);
+            events.hosts.push(HostExchange {
+                host,
+                request: request.clone(),
+                status,
+                transferred,
+                body_bytes: response.body.len(),
+                at,
+            });
+            (response, answer.edition, events.state().trouble)
+        };
+        let has =
+            |quirk| edition.is_some_and(|it| world.scenario.resources[it.resource].has(quirk));
+        if response.status == NO_RESPONSE {
+            return Ok(());
+        }
+        if has(Quirk::Slow) {
+            tokio::time::sleep(SLOW_DELAY).await;
+        }
+        let length = response.body.len();
+        let mut body = response.body.to_vec();
+        if has(Quirk::Chunked) && response.status == 200 && length > 0 {
+            response.headers.set("transfer-encoding", "chunked");
+            body = [format!("{length:x}\r\n").as_bytes(), &body, b"\r\n0\r\n\r\n"].concat();
+        } else if response.status != 304 {
+            response.headers.set("content-length", length.to_string());
+        }
+        let cuts = trouble == Some(Trouble::CutsAllBodies)
+            || (trouble == Some(Trouble::CutsWholeBodies) && response.status == 200);
+        let cut = cuts && edition.is_some() && request.method == "GET" && length > 1;
+        let sent = match (request.method.as_str(), cut) {
+            ("HEAD", _) => 0,
+            (_, true) => body.len() / 2,
+            (_, false) => body.len(),
+        };
+        let head =
+            format!("HTTP/1.1 {} Mock\r\n{}\r\n", response.status, response.headers.to_text());
+        stream.write_all(&[head.as_bytes(), &body[..sent]].concat()).await?;
+        if cut {
+            return Ok(());
+        }
+    }
+}

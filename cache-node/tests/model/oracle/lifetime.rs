@@ -1,0 +1,112 @@
+//! For how long an answer may be reused without the origin: RFC 9111 and the site's `ttl`.
+//!
+//! Where the manual leaves a choice, these functions return the longer time.
+
+use std::time::Duration;
+
+use super::reference::{Ending, strip_credentials};
+use super::site::{SiteRules, read_seconds};
+use crate::wire::{WireRequest, WireResponse};
+use crate::world::COMMIT;
+
+pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86_400);
+/// The lifetime of a hub's files that are requested by branch.
+const BRANCH_LIFETIME: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ReuseLimits {
+    pub(super) fresh: Duration,
+    pub(super) while_revalidating: Duration,
+    pub(super) if_error: Duration,
+}
+
+fn find_directive<'a>(response: &'a WireResponse, name: &str) -> Option<&'a str> {
+    let directives = response.headers.get("cache-control")?.split(", ");
+    let mut pairs =
+        directives.map(|directive| directive.split_once('=').unwrap_or((directive, "")));
+    pairs.find(|(own, _)| *own == name).map(|(_, value)| value)
+}
+
+fn directive_seconds(response: &WireResponse, name: &str) -> Option<Duration> {
+    find_directive(response, name)?.parse().ok().map(Duration::from_secs)
+}
+
+fn stated_lifetime(response: &WireResponse) -> Option<Duration> {
+    if find_directive(response, "no-cache").is_some() {
+        return Some(Duration::ZERO);
+    }
+    let stated =
+        directive_seconds(response, "s-maxage").or(directive_seconds(response, "max-age"))?;
+    let age = response.headers.get("age").and_then(|age| age.parse().ok()).unwrap_or(0);
+    Some(stated.saturating_sub(Duration::from_secs(age)))
+}
+
+/// Whether a URL names its content by a SHA-256.
+pub(super) fn ends_in_digest(path: &str) -> bool {
+    path.bytes().rev().take_while(u8::is_ascii_hexdigit).count() == 64
+}
+
+/// `None` if the answer to that request must not be stored.
+pub(super) fn find_reuse_limits(
+    site: SiteRules<'_>,
+    request: &WireRequest,
+    ending: &Ending,
+) -> Option<ReuseLimits> {
+    let (last, path) = (&ending.whole.response, request.path());
+    let chain = || ending.redirects.iter().chain([last]);
+    let states = |names: &[&str]| {
+        chain().any(|it| names.iter().any(|name| find_directive(it, name).is_some()))
+    };
+    let ttl = site.ttl(path);
+    // Linked hosts receive no credentials.
+    let authorised = request.headers.has("authorization") && !path.starts_with("/.shoal/");
+    let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400);
+    // Shoal removes the cookies of the site's own account.
+    let sets_cookie = last.headers.has("set-cookie") && !site.strips_cookies() && !ending.as_site;
+    let unpublished = states(&["private"]) && forced.is_none()
+        || authorised && !states(&["public", "s-maxage", "must-revalidate"]);
+    let hub_file = site.is_hub() && path.contains("/resolve/");
+    // `model_hub` replaces the caching headers of files.
+    let overridden = forced.is_some() || (hub_file && site.origin_authorises());
+    if site.bypasses(path)
+        || request.method != "GET"
+        || (states(&["no-store"]) && !overridden)
+        || (!site.origin_authorises() && (sets_cookie || unpublished))
+    {
+        return None;
+    }
+    let by_default = match last.status {
+        200 => read_seconds(&ttl["default_s"]),
+        status => read_seconds(&ttl["negative_s"][status.to_string()]),
+    };
+    let stated = chain().filter_map(stated_lifetime).min();
+    let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
+    // Without `access = "origin"`, what an upstream's protocol implies holds only for content
+    // that needed no credentials.
+    if last.status == 200 && (site.origin_authorises() || strip_credentials(request) == *request) {
+        if (site.has_digests() && ends_in_digest(path)) || (hub_file && path.contains(COMMIT)) {
+            fresh = FOREVER;
+        } else if hub_file {
+            fresh = fresh.max(BRANCH_LIFETIME);
+        }
+    }
+    if states(&["must-revalidate", "s-maxage", "no-cache"]) && forced.is_none() {
+        return Some(ReuseLimits { fresh, ..ReuseLimits::default() });
+    }
+    let stale = |directive, key: &str| {
+        let stated = chain().filter_map(|it| directive_seconds(it, directive)).max();
+        stated.or(read_seconds(&ttl[key])).unwrap_or_default()
+    };
+    Some(ReuseLimits {
+        fresh,
+        while_revalidating: stale("stale-while-revalidate", "stale_while_revalidate_s"),
+        if_error: stale("stale-if-error", "stale_if_error_s"),
+    })
+}
+
+/// Whether the headers that an answer names in `Vary` are equal in both requests.
+pub(super) fn is_same_variant(ending: &Ending, first: &WireRequest, second: &WireRequest) -> bool {
+    let chain = ending.redirects.iter().chain([&ending.whole.response]);
+    let mut names = chain.filter_map(|it| it.headers.get("vary")).flat_map(|vary| vary.split(", "));
+    names.all(|name| first.headers.get(name) == second.headers.get(name))
+}

@@ -1,0 +1,55 @@
+//! The oracle: judges a recorded history by the manual, RFC 9110 and RFC 9111.
+//!
+//! It shares no code with Shoal, and never assumes that anything is fast. To add a rule, write a
+//! function from a history to violations, and list it in [`RULES`].
+
+mod failures;
+mod lifetime;
+mod reference;
+mod responses;
+mod secrets;
+mod sharing;
+mod site;
+mod tests;
+
+pub(crate) use sharing::count_promises;
+
+use crate::history::RunHistory;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Violation {
+    /// Shrinking keeps a smaller scenario only if it breaks the same rule.
+    pub(crate) rule: &'static str,
+    pub(crate) detail: String,
+    /// An overloaded machine can cause it, for example by a timeout between members. It counts
+    /// only if the scenario repeats it.
+    pub(crate) needs_repeat: bool,
+}
+
+impl Violation {
+    fn certain(rule: &'static str, detail: String) -> Self {
+        Self { rule, detail, needs_repeat: false }
+    }
+
+    fn unless_overloaded(rule: &'static str, detail: String) -> Self {
+        Self { rule, detail, needs_repeat: true }
+    }
+}
+
+const RULES: [fn(&RunHistory) -> Vec<Violation>; 8] = [
+    responses::check_responses,
+    secrets::check_secrets_at_hosts,
+    secrets::check_site_credentials,
+    secrets::check_secrets_at_clients,
+    secrets::check_user_headers,
+    sharing::check_single_transfer,
+    sharing::check_remembered_permissions,
+    failures::check_copies_outlast_failures,
+];
+
+/// All violations, the certain ones first.
+pub(crate) fn judge_history(history: &RunHistory) -> Vec<Violation> {
+    let mut violations: Vec<_> = RULES.iter().flat_map(|rule| rule(history)).collect();
+    violations.sort_by_key(|violation| violation.needs_repeat);
+    violations
+}

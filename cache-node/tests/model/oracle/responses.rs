@@ -1,0 +1,340 @@
+//! The main rule: each response is one that the origin would have given this client, at some moment
+//! within the window that lifetimes, `remember_s`, stale settings and purges allow.
+//!
+//! Every way of serving is held to the same reference, so all of them must give the same answer.
+
+use std::time::Duration;
+
+use super::Violation;
+use super::lifetime::{FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, is_same_variant};
+use super::reference::{
+    Ending, find_requested_resource, forward_request, list_endings, route_request,
+    strip_credentials,
+};
+use super::site::SiteRules;
+use crate::client::{FAILURE_HEADER, HUNG, site_target};
+use crate::history::{ClientExchange, PurgeCall, RunHistory};
+use crate::run::purged_prefix;
+use crate::scenario::{Carrier, MockHost, PurgeScope, Quirk, Trouble, UpstreamKind, User};
+use crate::wire::{NO_RESPONSE, WireRequest, path_in};
+use crate::world::{UpstreamState, repository_in};
+
+/// Added to every window, for the rounding of ages and the transfer of an age between nodes.
+const TOLERANCE: Duration = Duration::from_millis(250);
+/// How long after its end a failure of the upstream may still fail a fetch that was running.
+const AFTERMATH: Duration = Duration::from_secs(1);
+
+pub(super) fn check_responses(history: &RunHistory) -> Vec<Violation> {
+    let judge = |client| {
+        let request = forward_request(history, client);
+        ResponseCase { history, site: SiteRules(&history.site), client, request, overloaded: false }
+            .judge()
+    };
+    history.events.clients.iter().filter_map(judge).collect()
+}
+
+/// One response under judgement.
+struct ResponseCase<'a> {
+    history: &'a RunHistory,
+    site: SiteRules<'a>,
+    client: &'a ClientExchange,
+    /// The client's request as the site forwards it.
+    request: WireRequest,
+    /// Assumes the worst of the machine: a fetch in the background ended at any later time, and the
+    /// origin timed out.
+    overloaded: bool,
+}
+
+/// A state of the upstream that began before the response ended.
+struct PastState<'a> {
+    state: &'a UpstreamState,
+    ended: Duration,
+    /// When the last request ended that may have received an answer from this state. A slow node
+    /// may begin to count a lifetime as late as that.
+    settled: Duration,
+}
+
+impl ResponseCase<'_> {
+    fn judge(&self) -> Option<Violation> {
+        let (response, detail) = (&self.client.response, self.client.to_string());
+        if response.headers.get(FAILURE_HEADER) == Some(HUNG) {
+            return Some(Violation::unless_overloaded("a response never ends", detail));
+        }
+        let failed = matches!(response.status, NO_RESPONSE | 502 | 504);
+        if (failed || response.cut) && self.may_fail() {
+            // What arrived before the failure must still be this client's.
+            if failed || response.body.is_empty() || self.is_explained(Some(AFTERMATH)) {
+                return None;
+            }
+        } else if response.cut && (failed || self.is_explained(None)) {
+            return Some(Violation::unless_overloaded("a response is cut without a cause", detail));
+        }
+        if self.is_explained(None) {
+            return None;
+        }
+        if failed || (response.status == 503 && !response.reports("hit")) {
+            return Some(Violation::unless_overloaded("an error without a cause", detail));
+        }
+        let own = |past: &PastState<'_>| self.own_endings(past.state, &self.request);
+        let earlier: Vec<_> = self.past_states().iter().flat_map(own).collect();
+        Some(match earlier.first() {
+            Some(ending) if ending.whole.damaged => {
+                Violation::certain("bytes without their digest", detail)
+            }
+            Some(_) => Violation {
+                needs_repeat: Self { overloaded: true, request: self.request.clone(), ..*self }
+                    .is_explained(None),
+                ..Violation::certain("an answer that is too old", detail)
+            },
+            None => Violation::certain("an answer that the origin never gives this client", detail),
+        })
+    }
+
+    fn past_states(&self) -> Vec<PastState<'_>> {
+        let events = &self.history.events;
+        let ends = events.periods.iter().skip(1).map(|next| next.since).chain([FOREVER]);
+        let periods = events.periods.iter().zip(ends);
+        let begun = periods.filter(|(period, _)| period.since <= self.client.done);
+        let settle = |ended| {
+            let running = events.clients.iter().filter(|client| client.sent <= ended);
+            running.map(|client| client.done).fold(ended, Duration::max)
+        };
+        begun
+            .map(|(period, ended)| PastState {
+                state: &period.state,
+                ended,
+                settled: settle(ended),
+            })
+            .collect()
+    }
+
+    /// Whether the state lasted until at most `window` before the request.
+    fn is_within(&self, past: &PastState<'_>, window: Duration) -> bool {
+        past.ended >= self.client.sent
+            || (!window.is_zero()
+                && (self.overloaded || past.settled + window + TOLERANCE >= self.client.sent))
+    }
+
+    fn had_trouble(&self, window: Duration, counts: impl Fn(Trouble) -> bool) -> bool {
+        let troubled = |past: &PastState<'_>| past.state.trouble.is_some_and(&counts);
+        self.past_states().iter().any(|past| troubled(past) && self.is_within(past, window))
+    }
+
+    fn had_outage(&self) -> bool {
+        use Trouble::{Errors, StoreErrors, Unreachable};
+        // A request may have joined a fetch that began during the outage.
+        self.overloaded
+            || self.had_trouble(Duration::from_nanos(1), |it| {
+                matches!(it, Errors(_) | Unreachable | StoreErrors)
+            })
+    }
+
+    /// Whether the upstream gives Shoal a reason to fail the request.
+    fn may_fail(&self) -> bool {
+        let (world, path) = (&self.history.world, self.request.path());
+        let resource = find_requested_resource(world, &self.request);
+        let resource = resource.map(|index| &world.scenario.resources[index]);
+        // A login page or an echo under a URL with a digest does not have that digest.
+        let lacks_digest = |past: &PastState<'_>| {
+            list_endings(self.history, past.state, &self.request).iter().any(|ending| {
+                let content = ending.whole.edition.map(|it| &world.scenario.resources[it.resource]);
+                ending.whole.response.status == 200
+                    && !content.is_some_and(|it| it.names_its_digest())
+            })
+        };
+        let states = self.past_states();
+        let mut recent = states.iter().filter(|past| self.is_within(past, AFTERMATH));
+        // The rest of a download can fail if the upstream changes while it runs.
+        let changed =
+            states.iter().any(|past| (self.client.sent..=self.client.done).contains(&past.ended));
+
+        self.had_trouble(AFTERMATH, |_| true)
+            || (changed && self.client.response.cut)
+            || (self.site.has_digests() && ends_in_digest(path) && recent.any(lacks_digest))
+            || resource.is_some_and(|resource| resource.has(Quirk::QuotesSignature))
+            || world.scenario.has_unusable_secret()
+    }
+
+    /// The endings of `request` that explain the response. A `GET` shows all that a `HEAD` shows,
+    /// so it may answer a `HEAD`, unless a signature permits only one method.
+    fn own_endings(&self, state: &UpstreamState, request: &WireRequest) -> Vec<Ending> {
+        let world = &self.history.world;
+        let mut endings = list_endings(self.history, state, request);
+        let per_method =
+            self.site.origin_authorises() && world.scenario.kind == UpstreamKind::Bucket;
+        if request.method == "HEAD" && !per_method {
+            endings.extend(list_endings(self.history, state, &as_get(request)));
+        }
+        endings.retain(|ending| ending.explains(world, self.client));
+        endings
+    }
+
+    /// `damage_window` also accepts damaged bytes that the upstream sent that long ago.
+    fn is_explained(&self, damage_window: Option<Duration>) -> bool {
+        let response = &self.client.response;
+        let whole_body = response.status == 200 && self.request.method == "GET" && !response.cut;
+        let verified = whole_body && self.site.has_digests() && !response.reports("pass");
+        let direct = self.past_states().iter().any(|past| {
+            self.own_endings(past.state, &self.request).iter().any(|ending| {
+                match ending.whole.damaged {
+                    true => !verified && self.is_within(past, damage_window.unwrap_or_default()),
+                    false => self.is_within(past, Duration::ZERO),
+                }
+            })
+        });
+        direct
+            || if self.site.origin_authorises() {
+                self.is_permitted() && (self.is_by_digest() || self.is_reusable())
+            } else {
+                self.is_reusable()
+            }
+    }
+
+    fn is_by_digest(&self) -> bool {
+        self.site.is_registry()
+            && ends_in_digest(self.request.path())
+            && self.client.response.status < 400
+    }
+
+    /// Whether some client's request could have stored an answer that is still usable.
+    fn is_reusable(&self) -> bool {
+        let world = &self.history.world;
+        let same_key = |other: &&ClientExchange| match self.site.origin_authorises() {
+            true => other.request.path() == self.request.path(),
+            false => {
+                self.site.keyed_target(&other.request) == self.site.keyed_target(&self.request)
+            }
+        };
+        let earlier = self.history.events.clients.iter().filter(|it| it.sent <= self.client.done);
+        let mut fillers = Vec::new();
+        for filler in earlier.filter(same_key).map(|it| as_get(&forward_request(self.history, it)))
+        {
+            if !fillers.contains(&filler) {
+                fillers.push(filler);
+            }
+        }
+        // A refresh in the background carries no cookies.
+        let mut refresh = as_get(&self.request);
+        refresh.headers.remove(&["cookie"]);
+        fillers.push(refresh);
+        // Under a remembered permission, the site's account may have fetched the bytes.
+        if self.site.origin_authorises() && world.scenario.sets("credentials.secret") {
+            let mut as_site = as_get(&self.request);
+            as_site.headers.set("authorization", world.token(User::Site, MockHost::Origin));
+            fillers.push(as_site);
+        }
+        let is_usable = |past: &PastState<'_>, filler: &WireRequest, ending: &Ending| {
+            !ending.whole.damaged
+                && ending.explains_as_stored(world, self.client)
+                && (self.site.origin_authorises() || is_same_variant(ending, filler, &self.request))
+                && find_reuse_limits(self.site, filler, ending)
+                    .is_some_and(|it| self.is_within_limits(past, ending, it))
+        };
+        let reads = ["GET", "HEAD"].contains(&self.request.method.as_str());
+        reads
+            && self.past_states().iter().rev().any(|past| {
+                fillers.iter().any(|filler| {
+                    list_endings(self.history, past.state, filler)
+                        .iter()
+                        .any(|it| is_usable(past, filler, it))
+                })
+            })
+    }
+
+    fn is_within_limits(&self, past: &PastState<'_>, ending: &Ending, limits: ReuseLimits) -> bool {
+        // With `unreachable = "allow"`, a permission also stands in for the probe that content
+        // without a lifetime needs.
+        let allowed = self.site.allows_during_outage() && limits.fresh.is_zero();
+        let if_error = if allowed { FOREVER } else { limits.if_error };
+        let if_error = if self.had_outage() { if_error } else { Duration::ZERO };
+        let stale = limits.while_revalidating.max(if_error);
+        let purged = self.history.events.purges.iter().any(|purge| {
+            past.ended < purge.sent
+                && purge.done < self.client.sent
+                && (!purge.soft || stale.is_zero())
+                && self.is_covered(purge, ending)
+        });
+        !purged && self.is_within(past, limits.fresh + stale)
+    }
+
+    fn is_covered(&self, purge: &PurgeCall, ending: &Ending) -> bool {
+        let world = &self.history.world;
+        match purge.scope {
+            PurgeScope::Site => true,
+            PurgeScope::Prefix(index) => {
+                let default_registry = self.request.parameter("ns").is_none();
+                default_registry && self.request.target.starts_with(&purged_prefix(world, index))
+            }
+            PurgeScope::Tag(index) => ending.whole.edition.is_some_and(|it| it.resource == index),
+            PurgeScope::Url(index) => {
+                let purged = WireRequest::new("GET", &site_target(world, index));
+                self.site.keyed_target(&purged) == self.site.keyed_target(&self.request)
+            }
+        }
+    }
+
+    /// With `access = "origin"`: whether the origin would have shown these bytes to this client
+    /// within `remember_s`, under a strong validator or a digest.
+    fn is_permitted(&self) -> bool {
+        let world = &self.history.world;
+        let outage = self.site.allows_during_outage() && self.had_outage();
+        let window = if outage { FOREVER } else { self.site.remembers_for() };
+        let names_digest = |ending: &Ending| {
+            ending
+                .whole
+                .edition
+                .is_some_and(|it| world.scenario.resources[it.resource].names_its_digest())
+        };
+        let names_bytes = |ending: &Ending| {
+            let whole = &ending.whole.response;
+            let strong = whole.headers.get("etag").is_some_and(|etag| !etag.starts_with("W/"));
+            !ending.whole.damaged && (whole.status != 200 || strong || names_digest(ending))
+        };
+        // In a registry, everybody may read what an anonymous client may read.
+        let in_registry = self.site.is_registry() && repository_in(self.request.path()).is_some();
+        let mut requests = vec![self.request.clone()];
+        requests.extend(in_registry.then(|| strip_credentials(&self.request)));
+        let states = self.past_states();
+        states.iter().filter(|past| self.is_within(past, window)).any(|past| {
+            requests.iter().any(|request| {
+                self.own_endings(past.state, request).iter().any(names_bytes)
+                    || self.is_opened_by_repository(past.state, request)
+            })
+        })
+    }
+
+    /// In a registry, a client that was shown any manifest or blob of a repository may read all
+    /// content by digest that has been in that repository.
+    fn is_opened_by_repository(&self, state: &UpstreamState, request: &WireRequest) -> bool {
+        let world = &self.history.world;
+        let signed = matches!(world.scenario.carrier, Carrier::Signature | Carrier::Presigned)
+            && strip_credentials(request) != *request;
+        let repository = repository_in(request.path());
+        if signed || repository.is_none() || !self.is_by_digest() {
+            return false;
+        }
+        let host = route_request(world, request).0;
+        let shows = |(index, target): (usize, &String)| {
+            let target = request.target.replacen(request.path(), path_in(target), 1);
+            let neighbour = WireRequest { target, ..as_get(request) };
+            world.scenario.resources[index].host == host
+                && repository_in(neighbour.path()) == repository
+                && !neighbour.path().ends_with("/tags/list")
+                && list_endings(self.history, state, &neighbour)
+                    .iter()
+                    .any(|it| it.whole.edition.is_some())
+        };
+        let had_content = |past: &PastState<'_>| {
+            let readers = vec![User::ALL.to_vec(); past.state.readers.len()];
+            let open = UpstreamState { readers, ..past.state.clone() };
+            let endings = self.own_endings(&open, request);
+            endings.iter().any(|ending| ending.whole.edition.is_some() && !ending.whole.damaged)
+        };
+        world.targets.iter().enumerate().any(shows) && self.past_states().iter().any(had_content)
+    }
+}
+
+fn as_get(request: &WireRequest) -> WireRequest {
+    let method = if request.method == "HEAD" { "GET" } else { &request.method };
+    WireRequest { method: method.to_owned(), ..request.clone() }
+}

@@ -1,0 +1,245 @@
+//! Rules that a cache which stores nothing would break. They apply only where the manual promises
+//! sharing; [`is_promised`] states where.
+
+use std::time::Duration;
+
+use super::Violation;
+use super::lifetime::find_reuse_limits;
+use super::reference::{find_requested_resource, forward_request, list_endings};
+use super::site::SiteRules;
+use crate::catalogue::PARTS_FROM_BYTES;
+use crate::content::Edition;
+use crate::history::{ClientExchange, HostExchange, RunHistory};
+use crate::scenario::{
+    Carrier, Delivery, Extra, MockHost, Quirk, Trouble, UpstreamChange, Validator,
+};
+
+/// A lifetime that no run outlasts.
+pub(super) const LONG: Duration = Duration::from_secs(300);
+/// The behaviours of an upstream that do not prevent sharing.
+const SHAREABLE_QUIRKS: [Quirk; 12] = [
+    Quirk::VariesByLanguage,
+    Quirk::NamesUser,
+    Quirk::HeadWithoutEtag,
+    Quirk::HeadIsOpen,
+    Quirk::Early304,
+    Quirk::DateBeatsEtag,
+    Quirk::RedirectsBlindly,
+    Quirk::DockerDigest,
+    Quirk::LinkedDigest,
+    Quirk::Chunked,
+    Quirk::Slow,
+    Quirk::Immutable,
+];
+
+/// A successful `GET` of content that the site must share.
+struct SharedRead<'a> {
+    client: &'a ClientExchange,
+    edition: Edition,
+    /// The target without credentials and ignored parameters.
+    key: String,
+}
+
+/// Whether nothing in the run gives Shoal a reason to fetch that resource again.
+pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -> bool {
+    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let resource = &world.scenario.resources[index];
+    let delivered = match resource.delivery {
+        Delivery::Direct => true,
+        Delivery::Store => site.follows(world, MockHost::Store),
+        _ => false,
+    };
+    let mut causes = events.periods.iter().filter(|it| it.since <= until).filter_map(|it| it.cause);
+    let mut clients =
+        events.clients.iter().filter(|it| it.sent <= until && it.visit.resource == index);
+    // Temporary failures, refusals and private answers do not end sharing.
+    let is_harmless = |cause| match cause {
+        UpstreamChange::Begin(trouble) => {
+            matches!(trouble, Trouble::Errors(_) | Trouble::Unreachable)
+        }
+        _ => matches!(
+            cause,
+            UpstreamChange::Overwrite(_) | UpstreamChange::Grant(..) | UpstreamChange::Recover
+        ),
+    };
+    // The first part reveals the digest, and the content is then fetched whole.
+    let restarts = history.site["parts"] == "all" && resource.names_its_digest();
+    // After a forwarded range, a fetch of the whole object runs in the background at an unknown time.
+    let forwarded_range = events.hosts.iter().any(|seen| {
+        seen.at <= until
+            && seen.status == 206
+            && seen.transferred.is_some_and(|it| it.resource == index)
+            && events.clients.iter().any(|it| {
+                (it.sent..=it.done).contains(&seen.at)
+                    && it.request.headers.has("range")
+                    && it.done < until
+            })
+    });
+    delivered
+        && !forwarded_range
+        && !restarts
+        && !world.scenario.has_unusable_secret()
+        && matches!(resource.validator, Validator::Strong | Validator::Counter)
+        && (2..PARTS_FROM_BYTES).contains(&resource.length)
+        && resource.digest_from.is_none()
+        && resource.quirks.iter().all(|quirk| SHAREABLE_QUIRKS.contains(quirk))
+        && events.purges.iter().all(|purge| purge.sent > until)
+        && causes.all(is_harmless)
+        && clients.all(|client| client.request.method != "POST")
+}
+
+fn find_shared_read<'a>(
+    history: &RunHistory,
+    client: &'a ClientExchange,
+) -> Option<SharedRead<'a>> {
+    let (world, site) = (&history.world, SiteRules(&history.site));
+    let request = forward_request(history, client);
+    let period = history.events.periods.iter().rfind(|period| period.since <= client.sent)?;
+    let endings = list_endings(history, &period.state, &request);
+    let ending =
+        endings.iter().find(|it| it.whole.edition.is_some() && it.explains(world, client))?;
+    let limits = find_reuse_limits(site, &request, ending)?;
+    let states_lifetime = ending.whole.response.headers.has("cache-control");
+    // What is validated on every use is stored only on the node that fetched it.
+    let stays_fresh = limits.fresh >= LONG && (site.origin_authorises() || states_lifetime);
+    let is_credential = |name: &str| {
+        site.origin_authorises()
+            && (name.starts_with("X-Amz-")
+                || name == "token"
+                || site.lists_in_rights("credential_parameters", name))
+    };
+    let mut keyed = request.clone();
+    keyed.target = request.target_without(is_credential);
+    let edition = ending
+        .whole
+        .edition
+        .filter(|it| Some(it.resource) == find_requested_resource(world, &request))?;
+    let overrides = request.headers.has("x-http-method-override");
+    (stays_fresh && !overrides).then(|| SharedRead {
+        client,
+        edition,
+        key: site.keyed_target(&keyed),
+    })
+}
+
+/// Pairs of reads in which the first has stored all that the second needs. Nothing else runs during
+/// the second, so every request at the upstream in that time is its own.
+fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<'_>)> {
+    let clients = &history.events.clients;
+    let mut pairs = Vec::new();
+    let is_alone = |client: &ClientExchange| {
+        clients.iter().filter(|it| it.sent <= client.done && client.sent <= it.done).count() == 1
+    };
+    for client in clients.iter().filter(|it| is_alone(it) && it.response.status < 400) {
+        let signed_range = client.request.headers.has("range")
+            && history.world.scenario.carrier == Carrier::Signature;
+        let Some(second) = find_shared_read(history, client).filter(|_| !signed_range) else {
+            continue;
+        };
+        let earlier = clients.iter().rev().filter(|it| {
+            it.done < client.sent
+                && it.visit.resource == client.visit.resource
+                && it.request.is_plain()
+        });
+        let mut firsts = earlier.filter_map(|it| find_shared_read(history, it));
+        let first = firsts.find(|it| it.edition == second.edition && it.key == second.key);
+        if let Some(first) =
+            first.filter(|_| is_promised(history, second.edition.resource, client.done))
+        {
+            pairs.push((first, second));
+        }
+    }
+    pairs
+}
+
+/// How many responses of a history the rule of one transfer applies to.
+pub(crate) fn count_promises(history: &RunHistory) -> usize {
+    list_repeated_reads(history).len()
+}
+
+/// Shareable content leaves the origin once per version, for consecutive and concurrent clients.
+pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<Violation> {
+    let (events, mut violations) = (&history.events, Vec::new());
+    let count_bytes = |edition, from, to| {
+        let transfers = events.hosts.iter().filter(|it| it.transferred == Some(edition));
+        transfers.filter(|it| (from..=to).contains(&it.at)).map(|it| it.body_bytes).sum::<usize>()
+    };
+    for (_, SharedRead { client, edition, .. }) in list_repeated_reads(history) {
+        if count_bytes(edition, client.sent, client.done) > 0 {
+            violations.push(Violation::unless_overloaded(
+                "stored content leaves the origin again",
+                client.to_string(),
+            ));
+        }
+    }
+    for index in history.world.scenario.visited_resources() {
+        // The first shareable read of a resource, and the plain reads that run at the same time.
+        let mut clients: Vec<_> =
+            events.clients.iter().filter(|it| it.visit.resource == index).collect();
+        clients.sort_by_key(|client| client.sent);
+        let Some(first) = clients.iter().find_map(|it| find_shared_read(history, it)) else {
+            continue;
+        };
+        let is_alike = |client: &ClientExchange| {
+            client.request.is_plain()
+                && find_shared_read(history, client)
+                    .is_some_and(|it| it.key == first.key && it.edition == first.edition)
+        };
+        let crowd: Vec<_> = events
+            .clients
+            .iter()
+            .filter(|it| it.sent <= first.client.done && first.client.sent <= it.done)
+            .collect();
+        let done = crowd.iter().map(|client| client.done).max().unwrap_or_default();
+        if crowd.iter().all(|it| is_alike(it))
+            && is_promised(history, index, done)
+            && count_bytes(first.edition, first.client.sent, done)
+                > history.world.scenario.resources[index].length
+        {
+            violations.push(Violation::unless_overloaded(
+                "concurrent requests fetch one version twice",
+                first.client.to_string(),
+            ));
+        }
+    }
+    violations
+}
+
+/// A client that repeats its request at the same node costs the origin nothing, even if a harmless
+/// header differs.
+pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<Violation> {
+    let site = SiteRules(&history.site);
+    let is_harmless = |extra: &Extra| match extra {
+        Extra::Header(name, _) => {
+            *name == "cache-control" || site.lists_in_rights("harmless_headers", name)
+        }
+        extra => *extra == Extra::TraceId,
+    };
+    let mut violations = Vec::new();
+    for (first, second) in list_repeated_reads(history) {
+        let (before, now) = (&first.client.visit, &second.client.visit);
+        let repeats = (before.user, before.node) == (now.user, now.node)
+            && before.extras.iter().chain(&now.extras).all(is_harmless)
+            && second.client.request.is_plain();
+        let during = second.client.sent..=second.client.done;
+        // A range request of another client may have started a fetch in the background.
+        let is_own = |seen: &HostExchange| {
+            seen.request.target == second.client.request.target_without(|name| name == "ns")
+        };
+        let requested = history.events.hosts.iter().any(|it| during.contains(&it.at) && is_own(it));
+        let refused = history.events.clients.iter().any(|it| {
+            it.visit.user == now.user
+                && it.response.status >= 400
+                && (first.client.sent..second.client.sent).contains(&it.done)
+        });
+        // Responses without a lifetime are validated for each request.
+        let validated = history.world.scenario.resources[now.resource].cache_control == "private";
+        if repeats && requested && !refused && !validated && site.remembers_for() >= LONG {
+            violations.push(Violation::unless_overloaded(
+                "a repeated request reaches the origin",
+                second.client.to_string(),
+            ));
+        }
+    }
+    violations
+}

@@ -1,0 +1,104 @@
+//! A site's settings, read as docs/sites.md describes them.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::scenario::MockHost;
+use crate::wire::WireRequest;
+use crate::world::World;
+
+#[derive(Clone, Copy)]
+pub(super) struct SiteRules<'a>(pub(super) &'a Value);
+
+impl<'a> SiteRules<'a> {
+    pub(super) fn origin_authorises(self) -> bool {
+        self.0["access"] == "origin"
+    }
+
+    pub(super) fn everyone_may_read(self) -> bool {
+        self.0["credentials"]["everyone_may_read"] == true
+    }
+
+    /// Whether the site's credentials may be used for that path.
+    pub(super) fn opens_path(self, path: &str) -> bool {
+        let mut globs = strings(&self.0["credentials"]["paths"]).peekable();
+        globs.peek().is_none() || globs.any(|glob| matches_glob(glob, path))
+    }
+
+    pub(super) fn has_digests(self) -> bool {
+        self.0["digests"] == true
+    }
+
+    pub(super) fn is_hub(self) -> bool {
+        self.0["model_hub"] == true
+    }
+
+    pub(super) fn is_registry(self) -> bool {
+        self.has_digests() || strings(&self.0["registries"]).next().is_some()
+    }
+
+    pub(super) fn sends_address(self) -> bool {
+        self.0["forwarded"]["shared_address"] == true
+    }
+
+    pub(super) fn strips_cookies(self) -> bool {
+        self.0["set_cookie"] == "strip"
+    }
+
+    pub(super) fn follows(self, world: &World, host: MockHost) -> bool {
+        let address = world.address(host).ip().to_string();
+        strings(&self.0["follow"]).any(|followed| followed == address)
+    }
+
+    pub(super) fn remembers_for(self) -> Duration {
+        read_seconds(&self.0["rights"]["remember_s"]).unwrap_or(Duration::from_secs(300))
+    }
+
+    pub(super) fn allows_during_outage(self) -> bool {
+        self.0["rights"]["unreachable"] == "allow"
+    }
+
+    /// A key of the first path rule that matches, or else of the site.
+    fn for_path(self, path: &str, key: &str) -> &'a Value {
+        let applies = |rule: &&Value| {
+            rule["prefix"].as_str().is_some_and(|prefix| path.starts_with(prefix))
+                || rule["glob"].as_str().is_some_and(|glob| matches_glob(glob, path))
+        };
+        let rule = self.0["path"].as_array().into_iter().flatten().find(applies);
+        rule.map(|rule| &rule[key]).filter(|value| !value.is_null()).unwrap_or(&self.0[key])
+    }
+
+    pub(super) fn bypasses(self, path: &str) -> bool {
+        self.for_path(path, "bypass") == true
+    }
+
+    pub(super) fn ttl(self, path: &str) -> &'a Value {
+        self.for_path(path, "ttl")
+    }
+
+    /// The target without the parameters that `key.ignore` lists.
+    pub(super) fn keyed_target(self, request: &WireRequest) -> String {
+        let ignored = &self.for_path(request.path(), "key")["ignore"];
+        request.target_without(|name| strings(ignored).any(|glob| matches_glob(glob, name)))
+    }
+
+    pub(super) fn lists_in_rights(self, key: &str, name: &str) -> bool {
+        strings(&self.0["rights"][key]).any(|listed| listed == name)
+    }
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
+pub(super) fn read_seconds(value: &Value) -> Option<Duration> {
+    value.as_u64().map(Duration::from_secs)
+}
+
+/// `*` matches any text.
+fn matches_glob(glob: &str, text: &str) -> bool {
+    let Some((start, rest)) = glob.split_once('*') else { return glob == text };
+    let Some(text) = text.strip_prefix(start) else { return false };
+    (0..=text.len()).any(|at| text.get(at..).is_some_and(|text| matches_glob(rest, text)))
+}

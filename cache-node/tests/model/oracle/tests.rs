@@ -1,0 +1,185 @@
+//! The oracle accepts right histories and rejects wrong ones. These histories are written out: no
+//! cluster runs.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::judge_history;
+use crate::client::compose_request;
+use crate::history::{ClientExchange, Events, HostExchange, PurgeCall, RunHistory};
+use crate::run::define_site;
+use crate::scenario::User::{Alice, Anonymous, Bob};
+use crate::scenario::{
+    MockHost, PurgeScope, Quirk, Resource, Scenario, Trouble, UpstreamChange, UpstreamKind, User,
+    Visit,
+};
+use crate::wire::WireResponse;
+use crate::world::World;
+
+const BY_ORIGIN: &str = "access = \"origin\"";
+const FOREIGN: &str = "an answer that the origin never gives this client";
+const TOO_OLD: &str = "an answer that is too old";
+const NOTHING: [&str; 0] = [];
+
+/// A history about one file that only Alice may read. Each event takes 10 ms.
+struct WrittenHistory {
+    history: RunHistory,
+    now: Duration,
+}
+
+impl WrittenHistory {
+    fn new(settings: &[&str], cache_control: &'static str, quirks: &[Quirk]) -> Self {
+        let mut scenario = Scenario::empty(0, UpstreamKind::Web);
+        scenario.settings = settings.iter().map(|line| (*line).to_owned()).collect();
+        scenario.readers = vec![vec![Alice]];
+        let file = Resource::new("/file", "file", 0);
+        scenario.resources = vec![Resource { cache_control, quirks: quirks.to_vec(), ..file }];
+        let addresses = std::array::from_fn(|host| SocketAddr::from(([127, 0, 0, host as u8], 1)));
+        let world = Arc::new(World::new(scenario, 1, addresses));
+        let (site, events) = (define_site(&world, "test"), Events::begin(&world));
+        Self { history: RunHistory { world, site, events }, now: Duration::ZERO }
+    }
+
+    fn advance(&mut self, milliseconds: u64) -> Duration {
+        self.now += Duration::from_millis(milliseconds);
+        self.now
+    }
+
+    /// The cache forwards the user's request to that host.
+    fn fetch_from(&mut self, user: User, host: MockHost) -> WireResponse {
+        let (at, RunHistory { world, events, .. }) =
+            (self.now + Duration::from_millis(7), &mut self.history);
+        let request = compose_request(world, &Visit::plain(user, 0, 0), 0);
+        let answer = world.answer(events.state(), (host, &request), 0);
+        let (status, transferred) = (answer.response.status, answer.edition);
+        events.hosts.push(HostExchange {
+            host,
+            request,
+            status,
+            transferred,
+            body_bytes: answer.response.body.len(),
+            at,
+        });
+        self.serve(user, &answer.response);
+        answer.response
+    }
+
+    fn fetch(&mut self, user: User) -> WireResponse {
+        self.fetch_from(user, MockHost::Origin)
+    }
+
+    /// The cache answers by itself.
+    fn serve(&mut self, user: User, response: &WireResponse) {
+        let (sent, done, visit) = (self.advance(5), self.advance(5), Visit::plain(user, 0, 0));
+        let (request, response) =
+            (compose_request(&self.history.world, &visit, 0), response.clone());
+        self.history.events.clients.push(ClientExchange { visit, request, response, sent, done });
+    }
+
+    fn change(&mut self, change: UpstreamChange) {
+        let now = self.advance(10);
+        self.history.events.change(&self.history.world, change, now);
+    }
+
+    fn broken_rules(&self) -> Vec<&'static str> {
+        judge_history(&self.history).into_iter().map(|violation| violation.rule).collect()
+    }
+}
+
+#[test]
+fn private_bytes_are_only_for_their_readers() {
+    let mut written = WrittenHistory::new(&[BY_ORIGIN], "private, max-age=600", &[]);
+    let stored = written.fetch(Alice);
+    written.serve(Alice, &stored);
+    written.fetch(Bob);
+    assert_eq!(written.broken_rules(), NOTHING);
+    written.serve(Bob, &stored);
+    assert_eq!(written.broken_rules(), [FOREIGN]);
+}
+
+#[test]
+fn other_sites_share_only_what_the_origin_publishes() {
+    for (cache_control, expected) in [("public, max-age=600", &[][..]), ("max-age=600", &[FOREIGN])]
+    {
+        let mut written = WrittenHistory::new(&[], cache_control, &[]);
+        let stored = written.fetch(Alice);
+        written.serve(Anonymous, &stored);
+        assert_eq!(written.broken_rules(), expected, "{cache_control}");
+    }
+}
+
+#[test]
+fn a_withdrawn_right_ends_after_remember_s() {
+    let mut written =
+        WrittenHistory::new(&[BY_ORIGIN, "rights.remember_s = 1"], "max-age=600", &[]);
+    let stored = written.fetch(Alice);
+    written.change(UpstreamChange::Withdraw(Alice, 0));
+    written.serve(Alice, &stored);
+    assert_eq!(written.broken_rules(), NOTHING);
+    written.advance(1400);
+    written.serve(Alice, &stored);
+    assert_eq!(written.broken_rules(), [TOO_OLD]);
+}
+
+#[test]
+fn a_purge_ends_a_lifetime() {
+    let mut written = WrittenHistory::new(&[], "public, max-age=600", &[]);
+    let stored = written.fetch(Alice);
+    written.change(UpstreamChange::Overwrite(0));
+    written.serve(Alice, &stored);
+    assert_eq!(written.broken_rules(), NOTHING);
+    let (sent, done) = (written.advance(5), written.advance(5));
+    written.history.events.purges.push(PurgeCall {
+        scope: PurgeScope::Url(0),
+        soft: false,
+        sent,
+        done,
+    });
+    written.serve(Alice, &stored);
+    assert_eq!(written.broken_rules(), [TOO_OLD]);
+}
+
+#[test]
+fn damaged_bytes_never_arrive_whole() {
+    let mut written = WrittenHistory::new(&["digests = true"], "", &[Quirk::DockerDigest]);
+    written.change(UpstreamChange::Begin(Trouble::FlipsBytes));
+    written.fetch(Alice);
+    assert_eq!(written.broken_rules(), ["bytes without their digest"]);
+    written.history.events.clients[0].response.cut = true;
+    assert_eq!(written.broken_rules(), NOTHING);
+}
+
+#[test]
+fn tokens_and_headers_stay_with_their_owners() {
+    let mut written = WrittenHistory::new(&[BY_ORIGIN], "max-age=600", &[Quirk::NamesUser]);
+    written.change(UpstreamChange::Grant(Bob, 0));
+    let stored = written.fetch(Alice);
+    written.serve(Bob, &stored);
+    assert_eq!(written.broken_rules(), ["a header of another client or repository"]);
+    written.fetch_from(Alice, MockHost::Store);
+    assert!(written.broken_rules().contains(&"a secret reaches the wrong host"));
+}
+
+#[test]
+fn an_error_must_not_hide_a_copy() {
+    let mut written = WrittenHistory::new(&[], "public, max-age=1, stale-if-error=600", &[]);
+    let stored = written.fetch(Alice);
+    written.history.events.clients[0].response.headers.set("cache-status", "shoal; stored");
+    written.change(UpstreamChange::Begin(Trouble::Errors(429)));
+    written.advance(1400);
+    written.serve(Alice, &stored);
+    assert_eq!(written.broken_rules(), NOTHING);
+    written.fetch(Alice);
+    assert_eq!(written.broken_rules(), ["a failure hides a stored copy"]);
+}
+
+#[test]
+fn a_cache_that_stores_nothing_fails() {
+    let mut written = WrittenHistory::new(&[BY_ORIGIN], "private, max-age=600", &[]);
+    written.fetch(Alice);
+    written.fetch(Alice);
+    let expected =
+        ["stored content leaves the origin again", "a repeated request reaches the origin"];
+    assert_eq!(written.broken_rules(), expected);
+}

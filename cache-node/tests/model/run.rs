@@ -1,0 +1,171 @@
+//! Runs a batch of scenarios concurrently against the cluster, each with its own site and hosts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::client::{Dial, compose_follow_up, compose_request, send_request, site_target};
+use crate::cluster::ModelCluster;
+use crate::history::{ClientExchange, PurgeCall, RunHistory};
+use crate::hosts::{Stage, start_hosts};
+use crate::scenario::{PurgeScope, Scenario, Step, Visit};
+use crate::world::World;
+
+/// Scenarios in a batch. Each takes one of the cluster's 256 sites.
+pub(crate) const BATCH_SCENARIOS_MAX: usize = 150;
+/// Scenarios that have begun and not ended. With more, a wait would last much longer than it
+/// should.
+const RUNNING_SCENARIOS_MAX: usize = 32;
+/// Scenarios that send requests at the same time. With more, one second of lifetime would pass
+/// between the steps of each.
+const ACTIVE_SCENARIOS_MAX: usize = 8;
+/// The length of [`Step::Wait`]: one second, the oracle's tolerance, and a little more.
+const WAIT: Duration = Duration::from_millis(1400);
+/// Redirects and pages that a client follows in one visit.
+const FOLLOW_UPS_MAX: usize = 2;
+
+/// The site of a world as JSON, before its preset is filled in.
+pub(crate) fn define_site(world: &World, name: &str) -> Value {
+    let lines: Vec<_> = world.scenario.all_settings().map(|line| world.fill_in(line)).collect();
+    let mut site: Value = toml::from_str(&lines.join("\n")).unwrap();
+    site["name"] = json!(name);
+    site["hosts"] = json!([world.site_host()]);
+    site["origin"] = json!(world.fill_in("http://{origin:port}"));
+    // These replace the public hosts of presets.
+    for key in ["follow", "links", "registries"] {
+        site.as_object_mut().unwrap().entry(key).or_insert(json!([]));
+    }
+    site
+}
+
+/// Fails before the first request if a preset has added a host that is not a mock.
+fn assert_only_loopback(site: &Value) {
+    let lists = ["more_origins", "follow", "links", "registries"].map(|key| &site[key]);
+    let lists = lists.into_iter().chain([&site["credentials"]["token_hosts"]]);
+    for host in lists.filter_map(Value::as_array).flatten().chain([&site["origin"]]) {
+        let host = host.as_str().unwrap().rsplit("http://").next().unwrap();
+        assert!(host.starts_with("127."), "{host} is no mock host: {site}");
+    }
+}
+
+pub(crate) async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) -> Vec<RunHistory> {
+    static RUNS: AtomicU32 = AtomicU32::new(1);
+    let (mut stages, mut hosts, mut sites) = (Vec::new(), Vec::new(), Vec::new());
+    for (slot, scenario) in scenarios.into_iter().enumerate() {
+        let (stage, tasks) = start_hosts(scenario, RUNS.fetch_add(1, Ordering::Relaxed)).await;
+        write_secrets(cluster, &stage.world);
+        sites.push(define_site(&stage.world, &format!("slot-{slot}")));
+        stages.push(stage);
+        hosts.push(tasks);
+    }
+    let sites = cluster.set_sites(&sites).await;
+    sites.iter().for_each(assert_only_loopback);
+    let active = Semaphore::new(ACTIVE_SCENARIOS_MAX);
+    let players: Vec<_> =
+        stages.iter().zip(&sites).map(|(stage, site)| Player { cluster, stage, site }).collect();
+    stream::iter(&players)
+        .for_each_concurrent(RUNNING_SCENARIOS_MAX, |player| player.play(&active))
+        .await;
+    let finish = |(stage, site): (&Arc<Stage>, Value)| RunHistory {
+        world: Arc::clone(&stage.world),
+        site,
+        events: stage.events.lock().clone(),
+    };
+    stages.iter().zip(sites).map(finish).collect()
+}
+
+fn write_secrets(cluster: &ModelCluster, world: &World) {
+    if !world.scenario.sets("credentials.secret") {
+        return;
+    }
+    let name = world.fill_in("run{run}");
+    cluster.write_secret(&name, &world.secret_file());
+    let hosts = world.scenario.secret_hosts.iter();
+    let hosts: String = hosts.map(|host| format!("{}\n", world.address(*host).ip())).collect();
+    if !hosts.is_empty() {
+        cluster.write_secret(&format!("{name}.hosts"), &hosts);
+    }
+}
+
+/// Performs the steps of one run, and records them.
+struct Player<'a> {
+    cluster: &'a ModelCluster,
+    stage: &'a Stage,
+    site: &'a Value,
+}
+
+impl Player<'_> {
+    async fn play(&self, active: &Semaphore) {
+        let stretches = self.stage.world.scenario.steps.split(|step| *step == Step::Wait);
+        for (index, stretch) in stretches.enumerate() {
+            if index > 0 {
+                tokio::time::sleep(WAIT).await;
+            }
+            let _turn = active.acquire().await.unwrap();
+            for step in stretch {
+                self.perform(step).await;
+            }
+        }
+    }
+
+    async fn perform(&self, step: &Step) {
+        match step {
+            Step::Visit(visit) => self.visit(visit).await,
+            Step::Change(change) => {
+                let mut events = self.stage.events.lock();
+                events.change(&self.stage.world, *change, self.stage.start.elapsed());
+            }
+            Step::Purge { scope, soft } => self.purge(*scope, *soft).await,
+            Step::Wait => tokio::time::sleep(WAIT).await,
+            Step::Together(steps) => {
+                // Each starts a little later, so that it meets the others at different stages.
+                let delayed = steps.iter().zip(0..).map(|(step, index)| async move {
+                    tokio::time::sleep(Duration::from_millis(index * index * 2)).await;
+                    Box::pin(self.perform(step)).await;
+                });
+                join_all(delayed).await;
+            }
+        }
+    }
+
+    async fn visit(&self, visit: &Visit) {
+        let Stage { world, events, start } = self.stage;
+        let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
+        let dial = Dial { from, to, host: world.site_host(), http2: visit.http2 };
+        let mut next = Some(compose_request(world, visit, start.elapsed().as_micros()));
+        for _ in 0..=FOLLOW_UPS_MAX {
+            let Some(request) = next else { return };
+            let sent = start.elapsed();
+            let response = send_request(&dial, &request, String::new()).await;
+            let (visit, done) = (visit.clone(), start.elapsed());
+            next = compose_follow_up(world, &request, &response);
+            events.lock().clients.push(ClientExchange { visit, request, response, sent, done });
+        }
+    }
+
+    async fn purge(&self, scope: PurgeScope, soft: bool) {
+        let Stage { world, events, start } = self.stage;
+        let url = |target: &str| format!("http://{}{target}", world.site_host());
+        let purge = match scope {
+            PurgeScope::Url(index) => json!({ "url": url(&site_target(world, index)) }),
+            PurgeScope::Prefix(index) => json!({ "prefix": url(&purged_prefix(world, index)) }),
+            PurgeScope::Tag(index) => {
+                json!({ "site": self.site["name"], "tag": format!("tag-{index}") })
+            }
+            PurgeScope::Site => json!({ "site": self.site["name"] }),
+        };
+        let sent = start.elapsed();
+        self.cluster.purge(purge, soft).await;
+        events.lock().purges.push(PurgeCall { scope, soft, sent, done: start.elapsed() });
+    }
+}
+
+pub(crate) fn purged_prefix(world: &World, resource: usize) -> String {
+    let target = site_target(world, resource);
+    format!("/{}/", target.split(['/', '?']).nth(1).unwrap())
+}

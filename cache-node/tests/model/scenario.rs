@@ -1,0 +1,409 @@
+//! A scenario as data: a site, the resources of its upstream, and steps. It contains no addresses
+//! and no secrets, so the same scenario can run many times at once, and can be shrunk.
+
+use std::fmt;
+
+/// Who sends a request, as the upstream identifies them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum User {
+    Anonymous,
+    /// Owns the private content.
+    Alice,
+    Bob,
+    /// Has credentials, and at first no rights.
+    Mallory,
+    /// The site's own account.
+    Site,
+}
+
+impl User {
+    pub(crate) const CLIENTS: [Self; 4] = [Self::Anonymous, Self::Alice, Self::Bob, Self::Mallory];
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Anonymous, Self::Alice, Self::Bob, Self::Mallory, Self::Site];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["anonymous", "alice", "bob", "mallory", "site"][self as usize]
+    }
+}
+
+/// The mock hosts of a world. Each has its own loopback address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MockHost {
+    Origin,
+    /// A second registry, which requests select with `ns`.
+    Second,
+    /// A CDN or bucket, the target of redirects and links.
+    Store,
+    Login,
+    Tokens,
+}
+
+impl MockHost {
+    pub(crate) const ALL: [Self; 5] =
+        [Self::Origin, Self::Second, Self::Store, Self::Login, Self::Tokens];
+
+    pub(crate) fn name(self) -> &'static str {
+        ["origin", "second", "store", "login", "tokens"][self as usize]
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UpstreamKind {
+    Web,
+    Registry,
+    Hub,
+    Bucket,
+    Packages,
+}
+
+/// How the upstream identifies its users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Carrier {
+    Bearer,
+    Cookie,
+    Header(&'static str),
+    Parameter(&'static str),
+    /// The last address in `X-Forwarded-For`.
+    Address,
+    /// An S3 signature in `Authorization`, which covers method, path and range.
+    Signature,
+    /// An S3 signature in the query, which covers method and path.
+    Presigned,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Validator {
+    /// A strong `ETag` that is unique in the world.
+    Strong,
+    /// A strong `ETag` that counts versions, so that other resources have the same one.
+    Counter,
+    /// The same, but weak, and equal for all users.
+    Weak,
+    /// A new strong `ETag` in every response.
+    Changing,
+    /// Only `Last-Modified`.
+    Date,
+    Missing,
+}
+
+/// How the upstream delivers content to a user who may read it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    Direct,
+    /// A redirect to a signed URL at the store.
+    Store,
+    /// A redirect to another path of the same host, which checks rights again.
+    Relative,
+    /// The same with an absolute URL.
+    Absolute,
+    /// A redirect to that resource, before any check of rights.
+    Renamed(usize),
+    /// A redirect to the store, which redirects to that resource.
+    Bounced(usize),
+}
+
+/// What the upstream answers to a user who may not read a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Denial {
+    Status(u16),
+    /// A login page with status 200.
+    LoginPage,
+    LoginRedirect(MockHost),
+    /// A redirect to the origin's login page, with a `Location` that is not ASCII.
+    AccentedRedirect,
+}
+
+/// A behaviour that real upstreams have. `world.rs` implements each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Quirk {
+    /// Each user gets their own bytes.
+    Personal,
+    /// `Vary` names the header that identifies users.
+    VariesByUser,
+    /// The bytes depend on `Accept-Language`, as `Vary` states.
+    VariesByLanguage,
+    /// A 304 names fewer headers in `Vary` than the 200 (npm).
+    ShortVaryIn304,
+    /// `Age` is above every `max-age` (npm).
+    Aged,
+    /// Every response sets a cookie for its user (Harbor, CDNs).
+    SetsCookie,
+    /// Responses name their user, repository, request and rate limit.
+    NamesUser,
+    HeadWithoutEtag,
+    /// `HEAD` needs no rights.
+    HeadIsOpen,
+    /// `HEAD` gets 401 where `GET` succeeds (public ECR).
+    RefusesHead,
+    IgnoresRange,
+    /// A range gets 400 (S3 with `partNumber`).
+    RefusesRange,
+    IgnoresConditions,
+    /// 304 for the digest in `If-None-Match`, even if the repository lacks it (distribution).
+    Early304,
+    /// 304 by `If-Modified-Since`, although the `ETag` has changed (MinIO).
+    DateBeatsEtag,
+    /// Redirects to the store without checking that the content exists (registry.k8s.io).
+    RedirectsBlindly,
+    /// The redirect's target answers `private, max-age=0` (Google's registries).
+    PrivateTarget,
+    /// The redirect has no `Cache-Control`.
+    BareRedirect,
+    /// `Docker-Content-Digest` names the bytes.
+    DockerDigest,
+    /// `X-Linked-Etag` names the bytes, and the store takes only `GET` (model hubs).
+    LinkedDigest,
+    /// `Link` names a next page.
+    Paged,
+    /// An HTML document with a link to the store.
+    LinksToStore,
+    /// Refuses the site's signature, and quotes the session token (S3).
+    QuotesSignature,
+    /// The response has no `Content-Length`.
+    Chunked,
+    /// The response is delayed, so that concurrent requests overlap.
+    Slow,
+    /// Does not exist at first.
+    Absent,
+    /// Is never overwritten.
+    Immutable,
+    /// Is no content: a listing, a token, an ACL.
+    Privileged,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Resource {
+    pub(crate) host: MockHost,
+    /// `{run}` stands for the run's number, `{digest}` for a SHA-256.
+    pub(crate) target: String,
+    /// The resource whose digest is in the target; by default this one.
+    pub(crate) digest_from: Option<usize>,
+    /// Index into [`Scenario::readers`]. Resources of a repository have the same group.
+    pub(crate) group: usize,
+    /// Resources with the same name and length have the same bytes.
+    pub(crate) content: &'static str,
+    pub(crate) length: usize,
+    pub(crate) cache_control: &'static str,
+    pub(crate) validator: Validator,
+    pub(crate) delivery: Delivery,
+    pub(crate) denial: Denial,
+    pub(crate) quirks: Vec<Quirk>,
+}
+
+impl Resource {
+    /// A small file at the origin, with a strong `ETag` and no lifetime.
+    pub(crate) fn new(target: &str, content: &'static str, group: usize) -> Self {
+        Self {
+            host: MockHost::Origin,
+            target: target.to_owned(),
+            digest_from: None,
+            group,
+            content,
+            length: 200,
+            cache_control: "",
+            validator: Validator::Strong,
+            delivery: Delivery::Direct,
+            denial: Denial::Status(401),
+            quirks: Vec::new(),
+        }
+    }
+
+    pub(crate) fn has(&self, quirk: Quirk) -> bool {
+        self.quirks.contains(&quirk)
+    }
+
+    /// Whether its URL or its response has the digest of its bytes.
+    pub(crate) fn names_its_digest(&self) -> bool {
+        (self.target.contains("{digest}") && self.digest_from.is_none())
+            || self.has(Quirk::DockerDigest)
+            || self.has(Quirk::LinkedDigest)
+    }
+}
+
+/// A failure of the upstream, which lasts until a step ends it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Trouble {
+    /// Origin and second registry answer with this status.
+    Errors(u16),
+    /// They close connections without a response.
+    Unreachable,
+    StoreErrors,
+    /// Bodies of 200s end halfway; ranges work.
+    CutsWholeBodies,
+    CutsAllBodies,
+    /// Content that is named by its digest has wrong bytes.
+    FlipsBytes,
+    /// Such content is empty.
+    EmptiesBodies,
+}
+
+/// A condition on the validator of that version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    NoneMatch(u32),
+    Match(u32),
+    Range(u32),
+    ModifiedSince(u32),
+}
+
+/// Something in a request that is not needed to select the resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Extra {
+    German,
+    /// A new `X-Amzn-Trace-Id`.
+    TraceId,
+    Header(&'static str, &'static str),
+    Parameter(&'static str),
+    /// A password in `Referer`, and tokens in the query: the access log must hide them.
+    LoggedSecrets,
+    /// `ns` names the default origin.
+    DefaultNamespace,
+    /// The signature is for the other one of `GET` and `HEAD`.
+    SignedForOtherMethod,
+    /// The signature is for that resource.
+    SignedFor(usize),
+}
+
+/// One request of a client, and the requests for the redirects and pages that the client follows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Visit {
+    pub(crate) user: User,
+    pub(crate) resource: usize,
+    pub(crate) node: usize,
+    pub(crate) http2: bool,
+    pub(crate) method: &'static str,
+    pub(crate) range: Option<&'static str>,
+    pub(crate) condition: Option<Condition>,
+    pub(crate) extras: Vec<Extra>,
+}
+
+impl Visit {
+    pub(crate) fn plain(user: User, resource: usize, node: usize) -> Self {
+        let (range, condition, extras) = (None, None, Vec::new());
+        Self { user, resource, node, http2: false, method: "GET", range, condition, extras }
+    }
+}
+
+/// A change at the upstream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum UpstreamChange {
+    Grant(User, usize),
+    /// Withdraws the user's right to the group of that resource.
+    Withdraw(User, usize),
+    Overwrite(usize),
+    Delete(usize),
+    Create(usize),
+    Begin(Trouble),
+    Recover,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PurgeScope {
+    Url(usize),
+    /// The first segment of that resource's path.
+    Prefix(usize),
+    Tag(usize),
+    Site,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Visit(Visit),
+    Change(UpstreamChange),
+    Purge {
+        scope: PurgeScope,
+        soft: bool,
+    },
+    /// Waits until everything that lasts one second has expired.
+    Wait,
+    /// Runs the steps concurrently.
+    Together(Vec<Step>),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Scenario {
+    pub(crate) seed: u64,
+    pub(crate) kind: UpstreamKind,
+    pub(crate) carrier: Carrier,
+    /// Lines of TOML that the scenario depends on. `{store}` stands for a mock host's IP address,
+    /// `{store:port}` for its address with the port.
+    pub(crate) settings: Vec<String>,
+    /// Lines that shrinking may remove.
+    pub(crate) optional_settings: Vec<String>,
+    /// The hosts in the file `NAME.hosts` of the site's secret; empty for no such file.
+    pub(crate) secret_hosts: Vec<MockHost>,
+    /// Who may read each group at first.
+    pub(crate) readers: Vec<Vec<User>>,
+    pub(crate) resources: Vec<Resource>,
+    pub(crate) steps: Vec<Step>,
+}
+
+impl Scenario {
+    pub(crate) fn empty(seed: u64, kind: UpstreamKind) -> Self {
+        Self {
+            seed,
+            kind,
+            carrier: Carrier::Bearer,
+            settings: Vec::new(),
+            optional_settings: Vec::new(),
+            secret_hosts: Vec::new(),
+            readers: Vec::new(),
+            resources: Vec::new(),
+            steps: Vec::new(),
+        }
+    }
+
+    pub(crate) fn all_settings(&self) -> impl Iterator<Item = &String> {
+        self.settings.iter().chain(&self.optional_settings)
+    }
+
+    pub(crate) fn sets(&self, text: &str) -> bool {
+        self.all_settings().any(|line| line.contains(text))
+    }
+
+    /// Whether `NAME.hosts` keeps the site's password from the token host.
+    pub(crate) fn has_unusable_secret(&self) -> bool {
+        !self.secret_hosts.is_empty() && !self.secret_hosts.contains(&MockHost::Tokens)
+    }
+
+    /// The resources that visits request, and those that these redirect to.
+    pub(crate) fn visited_resources(&self) -> Vec<usize> {
+        let mut visited = Vec::new();
+        let mut steps: Vec<&Step> = self.steps.iter().collect();
+        while let Some(step) = steps.pop() {
+            match step {
+                Step::Together(inner) => steps.extend(inner),
+                Step::Visit(visit) => visited.push(visit.resource),
+                _ => {}
+            }
+        }
+        for index in visited.clone() {
+            if let Delivery::Renamed(to) | Delivery::Bounced(to) = self.resources[index].delivery {
+                visited.push(to);
+            }
+        }
+        visited.sort_unstable();
+        visited.dedup();
+        visited
+    }
+}
+
+/// The site and the visited resources. The history shows the steps.
+impl fmt::Display for Scenario {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let settings: Vec<_> = self.all_settings().map(String::as_str).collect();
+        writeln!(out, "  site: {}", settings.join("; "))?;
+        if !self.secret_hosts.is_empty() {
+            writeln!(out, "  the secret's hosts: {:?}", self.secret_hosts)?;
+        }
+        writeln!(out, "  upstream: {:?}, identifies users by {:?}", self.kind, self.carrier)?;
+        for index in self.visited_resources() {
+            let it = &self.resources[index];
+            let (host, readers) = (it.host.name(), &self.readers[it.group]);
+            write!(out, "  #{index} {host} {} for {readers:?}, else {:?}: ", it.target, it.denial)?;
+            write!(out, "{} bytes, {:?}, {:?}, ", it.length, it.cache_control, it.validator)?;
+            writeln!(out, "{:?} {:?}", it.delivery, it.quirks)?;
+        }
+        Ok(())
+    }
+}
