@@ -63,11 +63,12 @@ pub(super) fn find_reuse_limits(
     let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400);
     // Shoal removes the cookies of the site's own account.
     let sets_cookie = last.headers.has("set-cookie") && !site.strips_cookies() && !ending.as_site;
-    let unpublished = states(&["private"]) && forced.is_none()
-        || authorised && !states(&["public", "s-maxage", "must-revalidate"]);
     let hub_file = site.is_hub() && path.contains("/resolve/");
-    // `model_hub` replaces the caching headers of files.
-    let overridden = forced.is_some() || (hub_file && site.origin_authorises());
+    // `model_hub` replaces the caching headers of files, unless they could be one client's.
+    let overridden = forced.is_some() || (hub_file && (site.origin_authorises() || ending.as_site));
+    let unpublished = states(&["private"]) && !overridden
+        || authorised && !states(&["public", "s-maxage", "must-revalidate"]);
+
     if site.bypasses(path)
         || request.method != "GET"
         || (states(&["no-store"]) && !overridden)

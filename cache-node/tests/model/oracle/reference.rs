@@ -20,7 +20,7 @@ pub(super) struct Ending {
     pub(super) whole: HostAnswer,
     /// Its answer to the request as it is.
     pub(super) exact: WireResponse,
-    /// The request had the site's credentials.
+    /// The first request had the site's credentials.
     pub(super) as_site: bool,
 }
 
@@ -84,11 +84,18 @@ pub(super) fn list_endings(
     request: &WireRequest,
 ) -> Vec<Ending> {
     let (host, routed) = route_request(&history.world, request);
-    let mut walk = RedirectWalk { history, state, first: (host, &routed), endings: Vec::new() };
+    let mut walk = RedirectWalk {
+        history,
+        state,
+        first: (host, &routed),
+        as_site: false,
+        endings: Vec::new(),
+    };
     walk.request(host, &routed, &[]);
     if !routed.headers.has("authorization") && is_open_to_everyone(history, host, &routed) {
         let mut as_site = routed.clone();
         as_site.headers.set("authorization", history.world.token(User::Site, MockHost::Origin));
+        walk.as_site = true;
         walk.request(host, &as_site, &[]);
     }
     let mut endings = walk.endings;
@@ -107,6 +114,7 @@ struct RedirectWalk<'a> {
     history: &'a RunHistory,
     state: &'a UpstreamState,
     first: (MockHost, &'a WireRequest),
+    as_site: bool,
     endings: Vec<Ending>,
 }
 
@@ -121,7 +129,7 @@ impl RedirectWalk<'_> {
             redirects: redirects.to_vec(),
             whole,
             exact,
-            as_site: world.is_from_site(request),
+            as_site: self.as_site || world.is_from_site(request),
         };
         let (own_host, response) = (host == self.first.0, ending.whole.response.clone());
         // Shoal reports a missing response, and a followed host's refusal, as 502.

@@ -143,7 +143,9 @@ impl ResponseCase<'_> {
             })
         };
         let states = self.past_states();
-        let mut recent = states.iter().filter(|past| self.is_within(past, AFTERMATH));
+        let window =
+            if self.site.origin_authorises() { self.site.remembers_for() } else { AFTERMATH };
+        let mut recent = states.iter().filter(|past| self.is_within(past, window));
         // The rest of a download can fail if the upstream changes while it runs.
         let changed =
             states.iter().any(|past| (self.client.sent..=self.client.done).contains(&past.ended));

@@ -75,7 +75,14 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
                     && it.done < until
             })
     });
+    // Repositories share a blob's cache key, so one that passes the blob through affects the others.
+    let passed_twin = world
+        .scenario
+        .resources
+        .iter()
+        .any(|it| it.content == resource.content && it.has(Quirk::PrivateTarget));
     delivered
+        && !passed_twin
         && !forwarded_range
         && !restarts
         && !world.scenario.has_unusable_secret()
