@@ -185,6 +185,11 @@ metrics! {
         fills: IntCounter = counter("shoal_fills_total");
         /// Fills continued after their node or the connection to the origin was lost.
         fills_resumed: IntCounter = counter("shoal_fills_resumed_total");
+        /// Seconds that requests to origins waited for their site's budget, refused ones included.
+        budget_wait_seconds: Histogram = histogram("shoal_origin_budget_wait_seconds", &LATENCY_S);
+        /// Requests that Shoal did not send to an origin, by the limit that refused them: `node`, `budget` or `pause`.
+        limited_by_node = "node", limited_by_budget = "budget", limited_by_pause = "pause": IntCounter =
+            counters("shoal_origin_limited_total", "limit");
     } and {
         sites: Option<SiteMetrics>,
         site: Option<Arc<SiteFigures>>,

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`site`] | sites: origins, host names and settings, validated |
 //! | [`blank`] | removes members of JSON documents while they stream |
+//! | [`budget`] | limits for requests to origins, and pauses after `Retry-After` |
 //! | [`address`] | the addresses that an origin may have |
 //! | `amounts` | times and sizes in settings, with or without a unit |
 //! | [`key`] | cache keys |
@@ -56,6 +57,7 @@
 pub mod address;
 mod amounts;
 pub mod blank;
+pub mod budget;
 pub mod choices;
 mod codings;
 pub mod conditional;

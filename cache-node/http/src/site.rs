@@ -392,6 +392,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
     faults.take("health", choices::check_health(&config.health));
+    faults.take("budget", config.budget.check());
     config.buffer.check(faults);
     let edits = choices::read_edits;
     let request_headers = faults.take("request_headers", edits(&config.request_headers));

@@ -214,6 +214,7 @@ mod tests {
         definition["balance"] = json!("round-robin");
         definition["buffer"] = json!({ "request_bytes": 0 });
         definition["health"] = json!({ "path": "/" });
+        definition["budget"] = json!({ "concurrent_requests": 1 });
         definition["path"] = json!([
             { "prefix": "/", "bypass": true, "ttl": ttl, "key": {} }, { "glob": "*" },
         ]);

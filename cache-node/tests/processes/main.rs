@@ -12,6 +12,7 @@
 mod admin_tls;
 mod asking;
 mod bad_origins;
+mod budget;
 mod certificates;
 mod common;
 mod crowds;

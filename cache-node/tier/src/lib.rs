@@ -6,6 +6,7 @@
 //! | [`supernode`] | keeps the index, by Raft |
 //! | [`directory`] | a node's client of the index, and what it does without one |
 //! | [`home`] | who has a key, and who fills it |
+//! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
 //! | [`fences`] | PURE: what purges match |
 //!
 //! A super-node calls its own index by the same calls as everyone else: `supernode` and `directory`
@@ -15,6 +16,7 @@
 mod arbitrary;
 #[cfg(test)]
 mod authority;
+pub mod budget;
 pub mod directory;
 pub mod fences;
 mod home;

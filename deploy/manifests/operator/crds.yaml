@@ -3829,6 +3829,10 @@ spec:
                 minimum: 1.0
                 nullable: true
                 type: integer
+              budget:
+                description: "Limits for the requests of all nodes to the origin, as in `concurrent_requests: 16`."
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               buffer:
                 description: |-
                   How much of an upload or of an uncached response is buffered for a slow client, as in

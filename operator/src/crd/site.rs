@@ -167,6 +167,10 @@ pub struct CacheSiteSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::common::table")]
     pub health: Option<Map<String, Value>>,
+    /// Limits for the requests of all nodes to the origin, as in `concurrent_requests: 16`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "super::common::table")]
+    pub budget: Option<Map<String, Value>>,
     /// Who may use the method `PURGE`, as in `from: ["10.0.0.0/8"]`; nobody by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::common::table")]

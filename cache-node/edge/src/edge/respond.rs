@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{
-    AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, DATE, RANGE, TRAILER,
-    VIA,
+    AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, DATE, RANGE,
+    RETRY_AFTER, TRAILER, VIA,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
 use shoal_proto::ObjectHead;
@@ -114,9 +114,17 @@ impl Reply {
             FetchError::Origin(OriginError::Timeout { .. }) => {
                 (StatusCode::GATEWAY_TIMEOUT, "origin timed out")
             }
+            FetchError::Origin(OriginError::Limited { limit, .. }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, limit.detail())
+            }
             FetchError::Closed => (StatusCode::SERVICE_UNAVAILABLE, "shutting down"),
         };
-        Self::made_here(status, &format!("fwd={forwarded}; detail=\"{detail}\""), detail)
+        let cache_status = format!("fwd={forwarded}; detail=\"{detail}\"");
+        let mut reply = Self::made_here(status, &cache_status, detail);
+        if let FetchError::Origin(OriginError::Limited { retry_after_s, .. }) = error {
+            reply.response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*retry_after_s));
+        }
+        reply
     }
 
     fn made_here(status: StatusCode, cache_status: &str, detail: &str) -> Self {

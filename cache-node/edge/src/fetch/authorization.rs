@@ -172,7 +172,9 @@ impl Inner {
             }
             ProbeOutcome::Unavailable
             | ProbeOutcome::Failed(FetchError::Origin(
-                OriginError::Unreachable { .. } | OriginError::Timeout { .. },
+                OriginError::Unreachable { .. }
+                | OriginError::Timeout { .. }
+                | OriginError::Limited { .. },
             )) => true,
             _ => false,
         };

@@ -57,7 +57,7 @@ impl Fetcher {
                 let part = Arc::new(Part { number, total, tag, modified });
                 request.extent = Extent::Part { part, reads: None };
             }
-            let mut job = Job::new(&self.inner, request, flight);
+            let mut job = Job::new(&self.inner, request.in_background(), flight);
             job.purpose = Purpose::Copy(Box::new(copy));
             self.inner.tasks.spawn("copy", async move {
                 job.run().await;

@@ -127,12 +127,14 @@ impl Job {
     /// served.
     pub(super) fn end_unanswered(&mut self, error: FetchError) -> Step {
         let reason = match error {
+            _ if error.is_abandoned() => return self.end_abandoned(),
             // The origin is up, and may have the right bytes for the clients of other nodes.
             FetchError::OtherVersion { .. } => Reason::Gone,
             _ if self.serve_stale(OriginTrouble::Unreachable, &error.to_string()) => {
                 return Step::Landed;
             }
             FetchError::Origin(OriginError::Timeout { .. }) => Reason::Timeout,
+            FetchError::Origin(OriginError::Limited { .. }) => Reason::Limited,
             _ => Reason::Origin,
         };
         self.entry.ended(reason, error.to_string());

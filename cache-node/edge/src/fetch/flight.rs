@@ -137,6 +137,12 @@ impl Flight {
         self.outcome.send_replace(outcome);
     }
 
+    /// Returns a function that counts the requests on this node that wait for the outcome.
+    pub(super) fn waiter_count(&self) -> impl Fn() -> usize + Send + Sync + use<> {
+        let outcome = self.outcome.clone();
+        move || outcome.receiver_count()
+    }
+
     /// Whether requests get a growing object.
     pub(super) fn shows_growing(&self) -> bool {
         matches!(&*self.outcome.borrow(), Outcome::Found(found) if found.growing().is_some())

@@ -362,6 +362,7 @@ impl Job {
                 let error = OriginError::Timeout { origin: site.origin(), waited_ms };
                 self.end_unanswered(error.into())
             }
+            Reason::Limited => self.end_limited_at_filler(),
             Reason::Origin => self.end_unanswered(self.unreachable(message)),
             // The filler's readers left, and this node has none.
             Reason::Unread if self.live.as_ref().is_some_and(|live| live.readers() == 0) => {

@@ -87,7 +87,7 @@ impl Inner {
     /// Fetches an object for the store, unless a flight for it is under way.
     pub(super) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
         if let (_, Some(flight)) = self.flights.join(request.key, true) {
-            Job::new(self, request, flight).spawn(name);
+            Job::new(self, request.in_background(), flight).spawn(name);
         }
     }
 }

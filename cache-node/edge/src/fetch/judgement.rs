@@ -174,6 +174,7 @@ impl Inner {
             confirmed: as_site,
             is_probe: request.is_probe,
             policy: Arc::clone(&request.policy),
+            priority: request.priority.clone(),
         };
         // In a box: the steps to an origin and those before them would fill a thread's stack together.
         let response = self.origin.fetch(&request.site, sent, true).boxed().await?;

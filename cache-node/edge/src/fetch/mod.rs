@@ -5,6 +5,7 @@
 //! | `read` | the path: the states of a request, and the steps of the flight that it waits for |
 //! | `flight` | one flight per key and node; who waits for it |
 //! | `job` | the state of a flight, and what all sources do with it |
+//! | `priority` | a flight's priority while it waits for its site's budget |
 //! | **private content** | for sites whose origin authorises each client |
 //! | `private` | reads under a permission, and releases only what that names |
 //! | `authorization` | obtains a client's permission from the origin |
@@ -56,6 +57,7 @@ mod parts;
 mod permissions;
 mod pour;
 mod prefetch;
+mod priority;
 mod private;
 mod purges;
 mod read;

@@ -57,7 +57,7 @@ impl Fetcher {
         let policy = upstream::classify(&site, &target, &none).into();
         let request = FetchRequest {
             headers,
-            ..FetchRequest::new((site, policy), key, target, source.authority)
+            ..FetchRequest::new((site, policy), key, target, source.authority).in_background()
         };
         let place = self.inner.find_place(&request).await.map_err(|error| error.to_string())?;
         let request = request.at_place(secret, place);

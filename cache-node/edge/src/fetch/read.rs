@@ -113,7 +113,12 @@ impl Fetcher {
                     request.key = url;
                 }
                 // The origin answered a request of this node's badly; the client's own decides.
-                Err(FetchError::Origin(error)) if !matches!(error, OriginError::Timeout { .. }) => {
+                Err(FetchError::Origin(error))
+                    if !matches!(
+                        error,
+                        OriginError::Timeout { .. } | OriginError::Limited { .. }
+                    ) =>
+                {
                     break;
                 }
                 answered => return answered,

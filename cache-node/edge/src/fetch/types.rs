@@ -15,6 +15,7 @@ use super::body::StoredBody;
 pub use crate::metrics::StaleReason;
 use crate::metrics::Tier;
 use crate::origin::OriginError;
+use crate::origin::PrioritySource;
 pub use crate::origin::{
     BodyError, BodyStream, Duplex, Interim, Interims, OriginRequest, OriginResponse, Piece,
     RequestBody, Switched, Trailers,
@@ -70,6 +71,8 @@ pub struct FetchRequest {
     pub(crate) is_probe: bool,
     /// What is missing in the cluster is not requested from the origin.
     pub(crate) only_cluster: bool,
+    /// Its priority while it waits for the site's budget.
+    pub(crate) priority: PrioritySource,
 }
 
 /// How much of an object a request fetches.
@@ -117,6 +120,7 @@ impl FetchRequest {
             place: None,
             is_probe: false,
             only_cluster: false,
+            priority: PrioritySource::default(),
         }
     }
 

@@ -103,7 +103,8 @@ impl Job {
         if self.tierless {
             self.flight.land();
         }
-        self.inner.fetch_answer(&self.request, extra).await
+        let request = self.prioritised_request();
+        self.inner.fetch_answer(&request, extra).await
     }
 
     /// Whether an object is current, by the answer at hand or by a new one.

@@ -40,6 +40,8 @@ impl OriginClient {
             && policy.is_hidden_listing(response.status, &response.headers)
         {
             Arc::make_mut(&mut again.policy).resource = Resource::Listing;
+            // The first response must return its part of the budget.
+            drop(response);
             response = Box::pin(self.exchange(site, again, follows)).await?;
         }
         let Some((adapter, target, is_anonymous)) = adapted else { return Ok(response) };

@@ -171,16 +171,12 @@ impl Stream for OriginBody {
     type Item = Piece;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.held.slot.note_reader(true);
         let piece = ready!(self.incoming.poll_next_unpin(cx)).transpose();
         let piece = piece.and_then(|piece| self.verify(piece));
-        match &piece {
-            Ok(_) => self.held.slot.note_reader(false),
-            Err(_) => {
-                (self.incoming.body, self.left) = (None, None);
-                if self.held.upload.lock().error.is_none() {
-                    self.held.metrics.failed();
-                }
+        if piece.is_err() {
+            (self.incoming.body, self.left) = (None, None);
+            if self.held.upload.lock().error.is_none() {
+                self.held.metrics.failed();
             }
         }
         Poll::Ready(piece.transpose())

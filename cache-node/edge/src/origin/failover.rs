@@ -24,8 +24,9 @@ impl OriginClient {
     /// the last response, or the last error if there was no response.
     pub(super) async fn try_origins(&self, site: &Site, mut request: OriginRequest) -> Answered {
         let login = self.login(site, &mut request).await?;
+        let permit = self.admit(site, &mut request).await?;
         let slot = self.slot(site).await?;
-        let origins = self.health.order(clock::monotonic(), site);
+        let origins = permit.skip_paused(self.health.order(clock::monotonic(), site));
         let is_idempotent = is_repeatable(&request.method, true);
         let keeps_copy = is_idempotent && origins.len() > 1;
         let body = request.body.take().map(|body| ReplayableBody::new(body, keeps_copy));
@@ -52,6 +53,7 @@ impl OriginClient {
             step::end(span.as_mut(), &sent);
             let fails_over = match sent {
                 Ok(checked) => {
+                    permit.apply_retry_after(to, &checked.parts);
                     let is_unavailable = UNAVAILABLE.contains(&checked.parts.status);
                     match is_unavailable {
                         true => self.health.failed(clock::monotonic(), to, 1),
@@ -76,7 +78,8 @@ impl OriginClient {
         }
         let (checked, upload, span) = outcome?;
         let metrics = self.metrics.of(site.label());
-        Ok(checked.into_response(site, Held { metrics, slot, upload, _span: span }))
+        let held = Held { metrics, slot, upload, _span: span };
+        Ok(permit.attach(checked.into_response(site, held)))
     }
 
     fn record_failure(&self, to: Destination<'_>, error: &OriginError, upload: &Progress) {

@@ -29,6 +29,7 @@ impl OriginRequest {
             confirmed: self.confirmed,
             is_probe: self.is_probe,
             policy: Arc::clone(&self.policy),
+            priority: self.priority.clone(),
         }
     }
 }

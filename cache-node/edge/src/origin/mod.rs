@@ -29,11 +29,13 @@
 //! | `interim` | informational responses |
 //! | `failover`, `replay` | when a request goes to a further origin, and its body for that |
 //! | `health` | which of several origins gets a request |
-//! | `slots` | how many requests a site's origin gets at a time |
+//! | `slots` | the limit of one node for its requests to a site's origin |
+//! | `budget` | the limits of all nodes together, and pauses after `Retry-After` |
 //! | `step` | spans of requests |
 
 mod adapt;
 mod body;
+mod budget;
 mod connect;
 mod failover;
 mod failure;
@@ -53,16 +55,15 @@ mod targets;
 mod tracked;
 mod upgrade;
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
-use parking_lot::Mutex;
 
 pub(crate) use body::IncomingBody;
 pub use body::{BodyError, BodyStream, Piece, RequestBody, Trailers};
+pub use budget::{OriginLimit, PrioritySource, RequestPriority};
 pub use connect::OriginSetupError;
 pub(crate) use head::append_member;
 pub use interim::{Interim, Interims};
@@ -75,16 +76,15 @@ use crate::policy::site::{OriginUrl, Site};
 use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
 use body::SendBody;
+use budget::Budgets;
 use connect::Connector;
 use failure::Failure;
 use health::Health;
 use http1::{Http1, Reuse};
 use http2::Http2;
 use login::Logins;
-use slots::{Slot, Slots};
+use slots::Slots;
 
-/// Requests to one site's origin that wait for a response or read one at a time; more wait here.
-const SITE_REQUESTS_MAX: usize = 512;
 /// An idle connection's life, in milliseconds: less than the 5 s after which common servers close.
 const IDLE_MS: u64 = 4_000;
 
@@ -110,6 +110,8 @@ pub struct OriginRequest {
     pub is_probe: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
+    /// Its priority while it waits for the site's budget.
+    pub priority: PrioritySource,
 }
 
 /// A response streamed straight from the origin: end-to-end headers only, without
@@ -153,6 +155,14 @@ pub enum OriginError {
         origin: String,
         /// How long this node waited, in milliseconds.
         waited_ms: u64,
+    },
+    /// One of Shoal's own limits kept the request from being sent.
+    #[error("the request was not sent to the origin: {limit}")]
+    Limited {
+        /// The limit.
+        limit: OriginLimit,
+        /// When a client should try again, in seconds.
+        retry_after_s: u64,
     },
     /// The site's own credentials cannot be used, so nothing was sent.
     #[error("the credentials of site {site:?} cannot be used: {reason}")]
@@ -211,7 +221,8 @@ pub struct OriginClient {
     http1: Http1,
     http2: Http2,
     metrics: OriginMetrics,
-    slots: Arc<Mutex<HashMap<String, Arc<Slots>>>>,
+    slots: Arc<Slots>,
+    budgets: Option<Arc<Budgets>>,
     health: Arc<Health>,
     logins: Arc<Logins>,
     /// For work on responses: these tasks are stopped only after the edge has drained.
@@ -242,6 +253,7 @@ impl OriginClient {
             tasks,
             metrics,
             slots: Arc::default(),
+            budgets: None,
             health: Arc::default(),
             logins: Arc::default(),
         })
@@ -273,7 +285,7 @@ impl OriginClient {
             Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
                 self.metrics.not_modified.inc();
             }
-            Ok(_) | Err(OriginError::Upload { .. }) => {}
+            Ok(_) | Err(OriginError::Upload { .. } | OriginError::Limited { .. }) => {}
             Err(_) => self.metrics.of(site.label()).failed(),
         }
         sent
@@ -315,18 +327,6 @@ impl OriginClient {
             (sent, _) => sent,
         };
         check(sent.map_err(fail)?.map(http1::received))
-    }
-
-    /// A place among the site's requests, held until the response body has ended.
-    async fn slot(&self, site: &Site) -> Result<Slot> {
-        let slots = Arc::clone(
-            self.slots
-                .lock()
-                .entry(site.label().to_owned())
-                .or_insert_with(|| Slots::new(SITE_REQUESTS_MAX)),
-        );
-        let waited = tokio::time::timeout(site.first_byte_timeout, slots.take()).await;
-        waited.ok().and_then(Result::ok).ok_or_else(|| timeout(site))
     }
 }
 

@@ -94,7 +94,7 @@ impl Checked {
     }
 
     /// The response as the rest of Shoal sees it.
-    pub(super) fn into_response(self, site: &Site, held: Held) -> OriginResponse {
+    pub(super) fn into_response(self, site: &Site, mut held: Held) -> OriginResponse {
         let Parts { status, mut headers, .. } = self.parts;
         let trailers = Trailers::new(headers.remove(TRAILER));
         hop::keep_end_to_end(&mut headers);
@@ -106,7 +106,7 @@ impl Checked {
         let length = self.declared.filter(|_| status != StatusCode::NOT_MODIFIED);
         let silence_max = site.between_bytes_timeout;
         let incoming = IncomingBody::new(self.incoming, "origin", silence_max, trailers.clone());
-        held.slot.note_reader(false);
+        held.slot.release_place();
         let body = Box::pin(OriginBody { incoming, left: self.expected, held });
         OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
     }

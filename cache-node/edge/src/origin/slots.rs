@@ -1,103 +1,82 @@
-//! Places for the requests to one site's origin.
+//! The limit of one node for its requests to one site's origin: `budget.node_requests`.
 //!
-//! Invariants: a limited number of requests wait for a response or read one at a time; one that nobody
-//! reads for a while, such as that of a client who downloads slowly, gives its place to the next and goes
-//! on without one; [`OPEN_MAX`] bounds them all. This module must not know what is requested.
+//! Invariants: a request needs a place only until its response head has arrived, so event streams and
+//! slow downloads never block other requests. [`OPEN_MAX`] bounds all requests, including those bodies.
+//! This module must not know what is requested.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::clock;
+use super::{OriginClient, OriginError, OriginLimit, Result};
+use crate::policy::site::Site;
 
-/// Requests of a site at a time, whether or not anybody reads their responses: as many as an edge has
-/// connections unless configured otherwise.
+/// Most open requests of a site: the default number of an edge's connections.
 const OPEN_MAX: usize = 16_384;
-/// After so long without a reader a response's place is free for others.
-const UNREAD_MAX: Duration = Duration::from_secs(1);
-/// Interval between two looks for such places, while somebody waits for one.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// The places of all sites, by their labels.
+pub(super) type Slots = Mutex<HashMap<String, SiteSlots>>;
 
 /// The places of one site.
-pub(super) struct Slots {
-    busy: Arc<Semaphore>,
+#[derive(Clone)]
+pub(super) struct SiteSlots {
+    /// The setting for which `awaiting_head` was created.
+    limit: u64,
+    awaiting_head: Arc<Semaphore>,
     open: Arc<Semaphore>,
-    next_number: AtomicU64,
-    /// Requests that still have their place, by number, and since when nobody has read the response.
-    holders: Mutex<BTreeMap<u64, (OwnedSemaphorePermit, Option<Instant>)>>,
 }
 
 /// A request's place, until it is dropped.
 pub(super) struct Slot {
-    slots: Arc<Slots>,
-    number: u64,
+    awaiting_head: Option<OwnedSemaphorePermit>,
     _open: OwnedSemaphorePermit,
 }
 
-impl Slots {
-    /// Places for `busy_max` requests that wait or are read.
-    pub(super) fn new(busy_max: usize) -> Arc<Self> {
-        let semaphore = |places| Arc::new(Semaphore::new(places));
-        let (busy, open) = (semaphore(busy_max), semaphore(OPEN_MAX));
-        Arc::new(Self { busy, open, next_number: AtomicU64::new(0), holders: Mutex::default() })
-    }
-
-    /// Waits for a place. The caller limits the time.
-    pub(super) async fn take(self: Arc<Self>) -> Result<Slot, AcquireError> {
-        let open = Arc::clone(&self.open).acquire_owned().await?;
-        let mut place = std::pin::pin!(Arc::clone(&self.busy).acquire_owned());
-        let place = loop {
-            match tokio::time::timeout(LOOK_EVERY, place.as_mut()).await {
-                Ok(place) => break place?,
-                Err(_) => self.holders.lock().retain(|_, (_, unread_since)| {
-                    unread_since.is_none_or(|since| clock::since(since) < UNREAD_MAX)
-                }),
-            }
-        };
-        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
-        self.holders.lock().insert(number, (place, None));
-        Ok(Slot { slots: self, number, _open: open })
-    }
-}
-
 impl Slot {
-    /// Notes whether somebody wants more of the response now.
-    pub(super) fn note_reader(&self, reads: bool) {
-        if let Some((_, unread_since)) = self.slots.holders.lock().get_mut(&self.number) {
-            *unread_since = (!reads).then(clock::monotonic);
+    /// Frees the place for the next request, because the response head has arrived.
+    pub(super) fn release_place(&mut self) {
+        self.awaiting_head = None;
+    }
+}
+
+impl OriginClient {
+    /// Waits for a place, for at most the site's `first_byte_timeout`.
+    pub(super) async fn slot(&self, site: &Site) -> Result<Slot> {
+        let SiteSlots { awaiting_head, open, .. } = self.site_slots(site);
+        let acquire = async {
+            let _open = open.acquire_owned().await.ok()?;
+            Some(Slot { awaiting_head: Some(awaiting_head.acquire_owned().await.ok()?), _open })
+        };
+        let slot = tokio::time::timeout(site.first_byte_timeout, acquire).await;
+        slot.ok().flatten().ok_or_else(|| self.refuse(OriginLimit::Node, 0))
+    }
+
+    fn site_slots(&self, site: &Site) -> SiteSlots {
+        let limit = site.budget.node_limit();
+        let semaphore = |places| Arc::new(Semaphore::new(places));
+        let mut all = self.slots.lock();
+        let slots = all.entry(site.label().to_owned()).or_insert_with(|| SiteSlots {
+            limit,
+            awaiting_head: semaphore(limit as usize),
+            open: semaphore(OPEN_MAX),
+        });
+        if slots.limit != limit {
+            // Running requests finish under the old limit.
+            (slots.limit, slots.awaiting_head) = (limit, semaphore(limit as usize));
         }
+        slots.clone()
     }
-}
 
-impl Drop for Slot {
-    fn drop(&mut self) {
-        self.slots.holders.lock().remove(&self.number);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_response_that_nobody_reads_gives_its_place_to_the_next() {
-        let slots = Slots::new(1);
-        let soon = |wait| tokio::time::timeout(wait, Arc::clone(&slots).take());
-        let first = soon(UNREAD_MAX).await.unwrap().unwrap();
-        first.note_reader(false);
-        first.note_reader(true);
-        assert!(soon(2 * UNREAD_MAX).await.is_err(), "it is being read");
-        first.note_reader(false);
-        let second = soon(10 * UNREAD_MAX).await.unwrap().unwrap();
-        // It goes on without a place, and has none to give back.
-        first.note_reader(true);
-        drop(first);
-        assert!(soon(2 * UNREAD_MAX).await.is_err(), "the second has the only place");
-        drop(second);
-        assert!(soon(UNREAD_MAX).await.is_ok());
+    /// Counts a request that `limit` keeps from being sent, and returns its error.
+    pub(super) fn refuse(&self, limit: OriginLimit, retry_ms: u64) -> OriginError {
+        match limit {
+            OriginLimit::Node => self.metrics.limited_by_node.inc(),
+            OriginLimit::Budget => self.metrics.limited_by_budget.inc(),
+            OriginLimit::Pause => self.metrics.limited_by_pause.inc(),
+            OriginLimit::Abandoned => {}
+        }
+        OriginError::Limited { limit, retry_after_s: retry_ms.div_ceil(1_000).max(1) }
     }
 }

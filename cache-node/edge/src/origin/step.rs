@@ -48,6 +48,7 @@ pub(super) fn end(span: Option<&mut Span>, sent: &Result<Checked>) {
                 OriginError::Timeout { .. } => "timeout",
                 OriginError::Malformed { .. } => "malformed",
                 OriginError::Upload { .. } => "upload",
+                OriginError::Limited { .. } => "limited",
                 OriginError::Credentials { .. } => "credentials",
             };
             (kind.to_owned(), error.to_string())

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use http::HeaderValue;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -6,6 +6,7 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 
 use super::origins::{self, Balance, BufferConfig};
 use crate::amounts;
+use crate::budget::BudgetConfig;
 use crate::choices::{HeadersConfig, HealthConfig, KeyConfig, PathConfig, SetCookie, TtlConfig};
 use crate::credentials::CredentialsConfig;
 use crate::doors::{PurgeConfig, UpgradeConfig};
@@ -105,6 +106,9 @@ pub struct SiteConfig {
     /// When an origin is considered down, if there are several.
     #[serde(default)]
     pub health: HealthConfig,
+    /// Limits for requests to the origin, of all nodes together and of each node.
+    #[serde(default, skip_serializing_if = "BudgetConfig::is_unset")]
+    pub budget: BudgetConfig,
     /// Who may use the method `PURGE`; nobody by default.
     #[serde(default)]
     pub purge: PurgeConfig,

@@ -7,6 +7,7 @@
 //! | `session` | heartbeats up; view, fences, sites and the session lease down |
 //! | `sites` | reads and changes the cluster's sites |
 //! | `purge` | requests purges, and applies them here |
+//! | `budget` | requests shares of origin budgets |
 //! | `homes` | calls to a key's home and past it |
 //! | `leases` | keeps held fill leases alive at two homes |
 //! | `followed` | which tier this node follows, on disk |
@@ -16,6 +17,7 @@
 //! | `owed` | PURE: changes that the tier must receive once it answers again |
 
 mod announce;
+mod budget;
 mod followed;
 mod homes;
 mod leases;

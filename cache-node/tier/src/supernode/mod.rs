@@ -14,6 +14,7 @@
 //! | `ledger` | PURE: sessions, what their members acknowledged, until when they trust |
 //! | `lookup` | finds holders, publishes objects |
 //! | `purge`, `sites`, `verify` | purges, changes of sites, audits |
+//! | `budgets` | on the leader: leases shares of origin budgets |
 //! | `join`, `may_found` | a super-node's path into its tier, and whether it may found one |
 //! | `standing`, `view` | keeps this super-node's own membership, and its view of the cluster |
 //! | `changes` | changes of the view, encoded once for all members |
@@ -35,6 +36,7 @@
 mod admission;
 mod agreement;
 mod batch;
+mod budgets;
 mod changes;
 mod checks;
 mod clearing;
@@ -238,6 +240,7 @@ impl SuperNode {
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),
+            budgets: Mutex::default(),
             probes: Default::default(),
             view: watch::Sender::default(),
             changes: Default::default(),
@@ -257,6 +260,7 @@ impl SuperNode {
         tasks.spawn_until_stopped("tier-agreement", agreement::run(node.clone()));
         tasks.spawn_until_stopped("tier-clearing", clearing::run(node.clone()));
         tasks.spawn_until_stopped("tier-selecting", selecting::run(node.clone(), wanted));
+        tasks.spawn_until_stopped("tier-budgets", budgets::run(node.clone()));
         tasks.spawn_until_stopped("tier-join", join::run(node.clone(), seeds));
         Ok(node)
     }

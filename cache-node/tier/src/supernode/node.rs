@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use tonic::Request;
 
 use super::batch::{Batcher, Outcome};
+use super::budgets::Budgets;
 use super::changes::{ChangeCache, EncodedChange};
 use super::environment::Environment;
 use super::index::Index;
@@ -68,6 +69,7 @@ pub struct SuperNode {
     /// How the leader selects voters, if this super-node is the leader.
     pub(super) selected: watch::Sender<Option<Selected>>,
     pub(super) absences: Mutex<Absences>,
+    pub(super) budgets: Budgets,
     pub(super) probes: Probes,
     pub(super) view: watch::Sender<ClusterView>,
     pub(super) changes: ChangeCache,

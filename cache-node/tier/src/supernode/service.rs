@@ -240,6 +240,14 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(v1::StandbysReply { standbys: standbys::list_reports(&node) }))
     }
 
+    async fn lease_budget(
+        &self,
+        request: Request<v1::LeaseBudgetRequest>,
+    ) -> Answer<v1::LeaseBudgetReply> {
+        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+        Ok(Response::new(node.lease_budget(caller.id, request.get_ref()).await?))
+    }
+
     async fn verify(&self, request: Request<v1::VerifyRequest>) -> Answer<v1::VerifyReply> {
         let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
         Ok(Response::new(node.verify().await?))

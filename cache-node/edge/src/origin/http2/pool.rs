@@ -11,14 +11,13 @@ use http::Uri;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::super::SITE_REQUESTS_MAX;
 use super::super::connect::BoxError;
 use super::Http2;
 use super::connection::{self, Connection, STREAMS_MAX};
 use crate::clock;
 
 /// Connections to one origin: with one stream each, as many as HTTP/1.1 would need.
-const CONNECTIONS_MAX: usize = SITE_REQUESTS_MAX;
+const CONNECTIONS_MAX: usize = crate::policy::budget::NODE_REQUESTS_DEFAULT as usize;
 /// How long an origin that wanted HTTP/1.1 gets it.
 const HTTP1: Duration = Duration::from_secs(60);
 

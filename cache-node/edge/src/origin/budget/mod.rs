@@ -1,0 +1,314 @@
+//! Holds requests to origins within their site's cluster-wide budget. [`shoal_tier::budget`] divides the
+//! budget among the nodes.
+//!
+//! Invariants: a site without a budget has no state here and causes no RPC. Waiting is bounded in time and
+//! in number, and does not count against the origin's timeouts.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `mod` | admits a request: the wait, pauses, refusals |
+//! | `permit` | a running request: when it ends, and the rate of its body |
+//! | `queue` | PURE: the order of requests, rates, and the node's demand |
+//! | `renewal` | leases the node's share |
+
+mod permit;
+mod queue;
+mod renewal;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::header::AUTHORIZATION;
+use parking_lot::Mutex;
+use shoal_tier::budget::Pauses;
+use tokio::sync::Notify;
+
+pub(super) use permit::BudgetPermit;
+
+use super::{OriginClient, OriginRequest, Result};
+use crate::clock;
+use crate::directory::Directory;
+use crate::policy::budget::speaks_for_cluster;
+use crate::policy::site::{OriginUrl, Site};
+use crate::tasks::Tasks;
+use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
+
+/// Most requests in the queue of one budget on one node. Background requests may fill half of it.
+const WAITING_MAX: usize = 4_096;
+/// Interval at which a waiting request checks its priority and its deadline, in milliseconds.
+const CHECK_MS: u64 = 250;
+
+/// The limit that kept a request from being sent.
+#[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
+pub enum OriginLimit {
+    /// The site's `budget.node_requests`.
+    #[error("this node has reached budget.node_requests; raise it if the origin can take more")]
+    Node,
+    /// The site's cluster-wide budget.
+    #[error("the site's budget is exhausted; raise it if the origin can take more")]
+    Budget,
+    /// A pause that the upstream has requested.
+    #[error("the origin has requested a pause with Retry-After")]
+    Pause,
+    /// All clients left while the request waited.
+    #[error("all clients left while it waited for the site's budget")]
+    Abandoned,
+}
+
+impl OriginLimit {
+    /// The `detail` in `Cache-Status`.
+    pub fn detail(self) -> &'static str {
+        match self {
+            Self::Node => "node request limit reached",
+            Self::Budget | Self::Abandoned => "origin budget exhausted",
+            Self::Pause => "origin paused",
+        }
+    }
+}
+
+/// Who needs the response to a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestPriority {
+    /// A client waits for it.
+    Client,
+    /// Only the store: a prefetch, a copy or a refresh.
+    Background,
+    /// Nobody any more.
+    Abandoned,
+}
+
+/// The priority of a request, which changes as clients arrive and leave. The default is that of a client.
+#[derive(Clone, Default)]
+pub struct PrioritySource(Option<Arc<dyn Fn() -> RequestPriority + Send + Sync>>);
+
+impl PrioritySource {
+    /// A source that calls `priority` whenever a waiting request checks its place.
+    pub fn new(priority: impl Fn() -> RequestPriority + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(priority)))
+    }
+
+    /// The priority at this moment.
+    pub fn current(&self) -> RequestPriority {
+        self.0.as_ref().map_or(RequestPriority::Client, |priority| priority())
+    }
+}
+
+impl std::fmt::Debug for PrioritySource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.current().fmt(f)
+    }
+}
+
+/// The budgets that this node has used, by the labels of their sites.
+pub(super) struct Budgets {
+    directory: Arc<Directory>,
+    tasks: Tasks,
+    by_label: Mutex<HashMap<String, Arc<SiteBudget>>>,
+}
+
+/// This node's part of one budget.
+struct SiteBudget {
+    name: String,
+    created: Instant,
+    state: Mutex<BudgetState>,
+    /// Shortens the wait for the next renewal.
+    renew_now: Notify,
+}
+
+#[derive(Default)]
+struct BudgetState {
+    queue: BudgetQueue<Arc<Notify>>,
+    /// Requests that are waiting, paused or running.
+    requests: u64,
+    next_number: u64,
+    /// When the budget was last in use.
+    used_ms: u64,
+    is_renewing: bool,
+    /// Of the latest request for a share.
+    sequence: u64,
+    /// All known pauses.
+    pauses: Pauses,
+    /// Those that upstreams requested of this node. Only these are reported: a pause that went back and
+    /// forth would grow by each delay.
+    own_pauses: Pauses,
+}
+
+impl BudgetState {
+    fn wake_next(&self) {
+        if let Some(waker) = self.queue.waiting.values().next() {
+            waker.notify_one();
+        }
+    }
+}
+
+impl SiteBudget {
+    fn now_ms(&self) -> u64 {
+        clock::since(self.created).as_millis() as u64
+    }
+}
+
+/// A request's entry in a budget, from its arrival until it is dropped.
+struct BudgetEntry {
+    budget: Arc<SiteBudget>,
+    ticket: QueueTicket,
+    is_running: bool,
+}
+
+impl Drop for BudgetEntry {
+    fn drop(&mut self) {
+        let mut state = self.budget.state.lock();
+        match self.is_running {
+            true => state.queue.finish(self.ticket),
+            false => drop(state.queue.waiting.remove(&self.ticket)),
+        }
+        state.requests -= 1;
+        state.wake_next();
+    }
+}
+
+impl Budgets {
+    /// Registers a request, and starts the renewals if necessary. Returns `None` if the queue is full.
+    fn enter(&self, site: &Site, is_background: bool) -> Option<BudgetEntry> {
+        let create = || {
+            // The home must not mistake the requests of a restarted node for delayed ones.
+            let state = BudgetState { sequence: clock::unix_ms(), ..BudgetState::default() };
+            Arc::new(SiteBudget {
+                name: site.label().to_owned(),
+                created: clock::monotonic(),
+                state: Mutex::new(state),
+                renew_now: Notify::new(),
+            })
+        };
+        let label = site.label().to_owned();
+        let budget = Arc::clone(self.by_label.lock().entry(label).or_insert_with(create));
+        let mut state = budget.state.lock();
+        if state.queue.waiting.len() >= WAITING_MAX >> u8::from(is_background) {
+            return None;
+        }
+        let config = &site.budget;
+        let request_rate = config.requests_per_s.map(|rate| rate * REQUEST_COST);
+        state.queue.budget = [config.concurrent_requests, request_rate, config.bytes_per_s]
+            .map(Option::unwrap_or_default);
+        state.requests += 1;
+        state.next_number += 1;
+        state.used_ms = budget.now_ms();
+        if !std::mem::replace(&mut state.is_renewing, true) {
+            let renewals = Arc::clone(&budget).renew_share(Arc::clone(&self.directory));
+            self.tasks.spawn_until_stopped("budget-renewal", renewals);
+        }
+        let ticket =
+            QueueTicket { is_background, arrived_ms: state.used_ms, number: state.next_number };
+        drop(state);
+        Some(BudgetEntry { budget, ticket, is_running: false })
+    }
+}
+
+impl BudgetEntry {
+    /// Starts the request, or returns what prevents that and for how many milliseconds. A paused request
+    /// leaves the queue, so that it blocks no request to another upstream.
+    fn try_start(
+        &mut self,
+        is_background: bool,
+        upstreams: &[u64],
+        waker: &Arc<Notify>,
+    ) -> Result<(), (OriginLimit, u64)> {
+        let mut state = self.budget.state.lock();
+        let now_ms = self.budget.now_ms();
+        let was_next = state.queue.waiting.keys().next() == Some(&self.ticket);
+        let was_queued = state.queue.waiting.remove(&self.ticket).is_some();
+        self.ticket.is_background = is_background;
+        let pauses = upstreams.iter().map(|upstream| state.pauses.remaining_ms(now_ms, *upstream));
+        let started = match pauses.min().unwrap_or(0) {
+            0 => {
+                state.queue.waiting.insert(self.ticket, Arc::clone(waker));
+                state.queue.start(now_ms, self.ticket).map_err(|ms| (OriginLimit::Budget, ms))
+            }
+            pause_ms => Err((OriginLimit::Pause, pause_ms)),
+        };
+        self.is_running = started.is_ok();
+        if was_next && state.queue.waiting.keys().next() != Some(&self.ticket) {
+            state.wake_next();
+        }
+        if !was_queued && state.queue.waiting.len() == 1 && !self.is_running {
+            self.budget.renew_now.notify_one();
+        }
+        started
+    }
+
+    /// Waits until the request may start. The error has the limit, and the milliseconds after which a
+    /// client should try again.
+    async fn wait(
+        &mut self,
+        site: &Site,
+        priority: &PrioritySource,
+        upstreams: &[u64],
+    ) -> Result<(), (OriginLimit, u64)> {
+        let (waker, wait_ms) = (Arc::new(Notify::new()), site.budget.wait_limit_ms());
+        // No client waits for a background request, so it can outlast a longer burst.
+        let background_ms = wait_ms.max(site.first_byte_timeout_ms / 2);
+        let mut deadline_ms = self.ticket.arrived_ms + background_ms;
+        loop {
+            let (priority, now_ms) = (priority.current(), self.budget.now_ms());
+            match priority {
+                RequestPriority::Abandoned => return Err((OriginLimit::Abandoned, 0)),
+                RequestPriority::Client => deadline_ms = deadline_ms.min(now_ms + wait_ms),
+                RequestPriority::Background => {}
+            }
+            let is_background = priority == RequestPriority::Background;
+            let Err((limit, blocked_ms)) = self.try_start(is_background, upstreams, &waker) else {
+                return Ok(());
+            };
+            let left_ms = deadline_ms.saturating_sub(now_ms);
+            match limit {
+                OriginLimit::Pause if blocked_ms > left_ms => return Err((limit, blocked_ms)),
+                _ if left_ms == 0 => return Err((limit, wait_ms)),
+                _ => {}
+            }
+            let sleep = Duration::from_millis(blocked_ms.min(left_ms).min(CHECK_MS));
+            let _ = tokio::time::timeout(sleep, waker.notified()).await;
+        }
+    }
+}
+
+/// Identifies an upstream in pauses, so that super-nodes learn no address.
+fn hash_upstream(origin: &OriginUrl) -> u64 {
+    let hash = blake3::hash(origin.to_string().as_bytes());
+    hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+impl OriginClient {
+    /// Applies the sites' cluster-wide budgets, with shares that tasks in `tasks` lease from `directory`.
+    #[must_use]
+    pub fn with_budgets(self, directory: Arc<Directory>, tasks: Tasks) -> Self {
+        let budgets = Budgets { directory, tasks, by_label: Mutex::default() };
+        Self { budgets: Some(Arc::new(budgets)), ..self }
+    }
+
+    /// Waits until the site's budget allows the request. The request is borrowed mutably only because
+    /// its body is not `Sync`.
+    pub(super) async fn admit(
+        &self,
+        site: &Site,
+        request: &mut OriginRequest,
+    ) -> Result<BudgetPermit> {
+        let Some(budgets) = self.budgets.as_ref().filter(|_| site.budget.is_cluster_wide()) else {
+            return Ok(BudgetPermit::default());
+        };
+        let OriginRequest { method, target, headers, priority, .. } = request;
+        let is_background = priority.current() == RequestPriority::Background;
+        let full = || self.refuse(OriginLimit::Budget, site.budget.wait_limit_ms());
+        let mut entry = budgets.enter(site, is_background).ok_or_else(full)?;
+        // A client with its own account has its own quota.
+        let obeys_pauses = !headers.contains_key(AUTHORIZATION);
+        let upstreams =
+            site.origins().filter(|_| obeys_pauses).map(hash_upstream).collect::<Vec<_>>();
+        let started = clock::monotonic();
+        let waited = entry.wait(site, priority, &upstreams).await;
+        self.metrics.budget_wait_seconds.observe(clock::since(started).as_secs_f64());
+        waited.map_err(|(limit, retry_ms)| self.refuse(limit, retry_ms))?;
+        let may_pause = speaks_for_cluster(site, method, target, headers);
+        let has_body = *method != http::Method::HEAD;
+        Ok(BudgetPermit { entry: Some(entry), obeys_pauses, may_pause, has_body })
+    }
+}

@@ -1,0 +1,197 @@
+//! Limits for requests to origins: those of one node, and the budget of the whole cluster.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::thread;
+use std::time::Duration;
+
+use shoal_node::clock;
+
+use crate::common::{Cluster, Reply, Scripted, Setup, Then, turn, until, wide_turn};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+const LARGE_BYTES: usize = 256 * 1024;
+
+/// What the origin has seen, and whether it answers `/held`.
+#[derive(Default)]
+struct OriginState {
+    running: AtomicUsize,
+    peak: AtomicUsize,
+    is_released: AtomicBool,
+}
+
+/// A cluster with a budget, and its origin.
+struct BudgetLab {
+    cluster: Cluster,
+    origin: Scripted,
+    state: Arc<OriginState>,
+    _folder: tempfile::TempDir,
+}
+
+fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::Result<Then> {
+    let (mut status, mut length) = ("200 OK\r\nCache-Control: max-age=600", 2);
+    match target.split('/').nth(1).unwrap() {
+        "events" => {
+            out.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n:\n\n")?;
+            return Ok(Then::Keep);
+        }
+        "held" => {
+            until("the release", 3 * DEADLINE, || state.is_released.load(SeqCst).then_some(()))
+        }
+        "slow" => {
+            state.peak.fetch_max(state.running.fetch_add(1, SeqCst) + 1, SeqCst);
+            thread::sleep(Duration::from_millis(200));
+            state.running.fetch_sub(1, SeqCst);
+        }
+        "busy" => status = "429 Too Many Requests\r\nRetry-After: 500",
+        "stale" => status = "200 OK\r\nCache-Control: max-age=1, stale-if-error=600",
+        "large" => length = LARGE_BYTES,
+        _ => {}
+    }
+    write!(out, "HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n")?;
+    out.write_all(&vec![b'x'; length]).map(|()| Then::Keep)
+}
+
+impl BudgetLab {
+    fn start(nodes: usize, settings: &[&str]) -> Self {
+        let (folder, state) = (tempfile::tempdir().unwrap(), Arc::new(OriginState::default()));
+        let shared = Arc::clone(&state);
+        let origin = Scripted::start(move |asked, out| respond(&asked.target, &shared, out));
+        let cluster = Setup::new(folder.path(), origin.url()).members(1, nodes).start();
+        let lab = Self { cluster, origin, state, _folder: folder };
+        lab.set(settings);
+        lab
+    }
+
+    fn set(&self, settings: &[&str]) {
+        let set = self.cluster.control("node-0", &[&["site", "set", "default"], settings].concat());
+        assert_eq!(set.code, Some(0), "{}{}", set.output, set.errors);
+    }
+
+    fn get(&self, node: usize, target: &str) -> Reply {
+        self.cluster.edge(node).get(target).unwrap()
+    }
+
+    /// Sends a request to the first node, and leaves the response unread.
+    fn open(&self, target: &str) -> TcpStream {
+        let address = self.cluster.edge_url(0).strip_prefix("http://").unwrap();
+        let mut stream = TcpStream::connect(address).unwrap();
+        write!(stream, "GET {target} HTTP/1.1\r\nHost: {address}\r\n\r\n").unwrap();
+        stream
+    }
+
+    /// The same, once the origin has received it.
+    fn occupy(&self, target: &str) -> TcpStream {
+        let stream = self.open(target);
+        until(target, DEADLINE, || self.origin.asked_for(target).pop());
+        stream
+    }
+
+    /// Requests `count` cold objects at once, spread over `nodes`. Returns how long that took.
+    fn crowd(&self, nodes: usize, prefix: &str, count: usize) -> Duration {
+        let started = clock::monotonic();
+        thread::scope(|scope| {
+            for number in 0..count {
+                let mut edge = self.cluster.edge(number % nodes);
+                scope.spawn(move || {
+                    let reply = edge.get(&format!("{prefix}/{number}")).unwrap();
+                    assert_eq!(reply.head.status, 200, "{}", reply.head.header("cache-status"));
+                });
+            }
+        });
+        clock::since(started)
+    }
+}
+
+fn assert_refused(reply: &Reply, detail: &str) {
+    let cache_status = reply.head.header("cache-status");
+    assert!(reply.head.status == 503 && cache_status.contains(detail), "{cache_status}");
+    assert!(reply.head.header("retry-after").parse::<u64>().unwrap() > 0);
+}
+
+#[test]
+fn streams_leave_their_places_and_the_node_limit_names_itself() {
+    let _turn = turn();
+    let lab = BudgetLab::start(1, &["budget={ node_requests = 1 }"]);
+    let _streams = ["/events/1", "/events/2"].map(|target| lab.occupy(target));
+    assert_eq!(lab.get(0, "/page").head.status, 200);
+    let _held = lab.occupy("/held");
+    lab.set(&["first_byte_timeout_ms=300"]);
+    assert_refused(&lab.get(0, "/other"), "node request limit reached");
+    lab.state.is_released.store(true, SeqCst);
+}
+
+#[test]
+fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
+    let _turn = wide_turn();
+    let lab = BudgetLab::start(3, &["budget={ concurrent_requests = 3, wait_ms = 50000 }"]);
+    let _stream = lab.occupy("/events");
+    lab.crowd(3, "/slow/leased", 30);
+    assert!(lab.state.peak.swap(0, SeqCst) <= 3);
+    assert!(lab.cluster.metric("node-1", "shoal_origin_budget_wait_seconds_sum") > 0.0);
+    lab.cluster.kill("super-0");
+    for node in ["node-0", "node-1", "node-2"] {
+        let has_no_session = || (lab.cluster.metric(node, "shoal_session_up") == 0.0).then_some(());
+        until("the end of the session", DEADLINE, has_no_session);
+    }
+    lab.crowd(3, "/slow/alone", 12);
+    assert!(lab.state.peak.load(SeqCst) <= 3);
+}
+
+#[test]
+fn requests_and_bytes_per_second_are_limited() {
+    let _turn = wide_turn();
+    let budget = r#"budget={ requests_per_s = 10, bytes_per_s = "512KiB", wait_ms = 50000 }"#;
+    let lab = BudgetLab::start(2, &[budget]);
+    lab.crowd(2, "/first", 2);
+    assert!(lab.crowd(2, "/small", 30) > Duration::from_secs(2));
+    assert!(lab.crowd(2, "/large", 6) > Duration::from_secs(2));
+}
+
+#[test]
+fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_dropped() {
+    let _turn = turn();
+    let lab = BudgetLab::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    assert_eq!(lab.get(0, "/stale").head.status, 200);
+    let _held = lab.occupy("/held");
+    let metric = |name| lab.cluster.metric("node-0", name);
+    let (fills, waits) = ("shoal_fills_total", "shoal_origin_budget_wait_seconds_count");
+    let (fills_before, waits_before) = (metric(fills), metric(waits));
+    let leaving = lab.open("/abandoned");
+    until("the fill", DEADLINE, || (metric(fills) > fills_before).then_some(()));
+    drop(leaving);
+    until("the end of its wait", DEADLINE / 2, || (metric(waits) > waits_before).then_some(()));
+
+    lab.set(&["budget={ concurrent_requests = 1, wait_ms = 1100 }"]);
+    assert_refused(&lab.get(0, "/cold"), "origin budget exhausted");
+    assert_eq!(lab.get(0, "/stale").head.status, 200);
+    lab.state.is_released.store(true, SeqCst);
+    until("a free budget", DEADLINE, || (lab.get(0, "/later").head.status == 200).then_some(()));
+    assert_eq!(lab.origin.asked_for("/stale").len(), 1);
+    assert!(lab.origin.asked_for("/abandoned").is_empty());
+}
+
+#[test]
+fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
+    let _turn = turn();
+    let lab = BudgetLab::start(2, &["budget={ max_pause_s = 200, wait_ms = 30000 }"]);
+    let with = |header, target| lab.cluster.edge(0).request("GET", target, &[header]).unwrap();
+    for header in [("authorization", "Bearer a"), ("cookie", "a=b"), ("x-api-key", "a")] {
+        assert_eq!(with(header, "/busy/own").head.status, 429);
+    }
+    assert_eq!(lab.get(0, "/stored").head.status, 200);
+
+    assert_eq!(with(("referer", "http://a.test/"), "/busy/all").head.status, 429);
+    assert_refused(&lab.get(0, "/cold"), "origin paused");
+    let mut numbers = 0..;
+    let refused = until("the pause on the other node", DEADLINE, || {
+        let reply = lab.get(1, &format!("/cold/{}", numbers.next().unwrap()));
+        (reply.head.status != 200).then_some(reply)
+    });
+    assert_refused(&refused, "origin paused");
+    assert!(refused.head.header("retry-after").parse::<u64>().unwrap() <= 201);
+    assert_eq!(lab.get(0, "/stored").head.status, 200);
+    assert_eq!(with(("authorization", "Bearer a"), "/private").head.status, 200);
+}
