@@ -35,6 +35,10 @@ pub struct OriginUse {
     pub requests: u64,
     /// Those it answered with 304.
     pub not_modified: u64,
+    /// Those it answered with 429 because all its workers were busy.
+    pub shed: u64,
+    /// Most requests that were open at the origin at one time.
+    pub concurrency_max: u64,
     /// Body bytes that left the origin, for whatever path.
     pub origin_bytes: u64,
     /// Of them, for paths that are none of the run's objects.
@@ -160,7 +164,11 @@ fn origin_use(
     }
     let own_bytes: u64 = by_object.values().sum();
     let percent_kept = |origin: u64, all: u64| part(origin, all).map(|part| 100.0 * (1.0 - part));
+    let mut levels = after.concurrency.iter();
+    let peak = levels.rfind(|(level, count)| before.concurrency.get(level) != Some(count));
     Ok(OriginUse {
+        shed: after.shed.saturating_sub(before.shed),
+        concurrency_max: peak.map_or(0, |(level, _)| *level),
         requests,
         not_modified: since(|of| of.not_modified),
         origin_bytes,
@@ -213,12 +221,15 @@ fn checks(limits: &Limits, outcome: &Outcome, origin: Option<&OriginUse>) -> Vec
         |quantile| (latency.count() > 0).then(|| latency.quantile_us(quantile) as f64 / 1e3);
     let per_s = recorder.verified as f64 / elapsed.as_secs_f64().max(1e-6);
     let failures = recorder.failures() as f64;
+    let concurrency = origin.map(|origin| origin.concurrency_max as f64);
+    let concurrency_max = limits.origin_concurrency_max.map(|limit| limit as f64);
     let all = [
         ("max-failures", "", Some(limits.failures_max as f64), Some(failures)),
         ("max-wrong", "", Some(limits.wrong_max as f64), Some(of(FailureKind::Wrong))),
         ("max-stale", "", limits.stale_max.map(|limit| limit as f64), stale),
         ("max-origin-ratio", "", limits.origin_ratio_max, origin_ratio),
         ("max-object-ratio", "", limits.object_ratio_max, object_ratio),
+        ("max-origin-concurrency", "", concurrency_max, concurrency),
         ("min-offload", "%", limits.offload_min_pct, offload),
         ("max-p50", "ms", ms(limits.p50_max), within(0.5)),
         ("max-p99", "ms", ms(limits.p99_max), within(0.99)),

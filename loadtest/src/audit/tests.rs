@@ -50,6 +50,7 @@ const LIMITS: Limits = Limits {
     stale_max: None,
     origin_ratio_max: Some(1.05),
     object_ratio_max: Some(1.5),
+    origin_concurrency_max: None,
     offload_min_pct: Some(80.0),
     p50_max: None,
     p99_max: None,

@@ -13,7 +13,7 @@ use super::run::{earlier, finish, load};
 use crate::clock::Clock;
 use crate::output::{self, EXIT_FAILED, print};
 use crate::play::{self, Programs, Stage};
-use crate::report::{Played, Report};
+use crate::report::{Baseline, Played, Report};
 use crate::scenario::play::{FILE_BYTES_MAX, PlayArgs, RunningArgs, SHIPPED};
 use crate::scenario::run::EdgeArgs;
 use crate::scenario::{PlayScenario, UsageError};
@@ -23,26 +23,16 @@ use crate::tier::lab::{self, Lab};
 /// Plays a scenario, or lists the built-in ones.
 pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
     let Some(wanted) = args.scenario.as_ref().filter(|_| !args.list) else {
-        let lines = SHIPPED.iter().filter_map(|(name, text)| {
-            let scenario = PlayScenario::read(name, text, &[]).ok()?;
-            Some(format!("{name:<16}{}\n", scenario.about))
-        });
-        print(&lines.collect::<String>())?;
+        print(&list_scenarios())?;
         return Ok(ExitCode::SUCCESS);
     };
-    let text = match SHIPPED.iter().find(|(name, _)| name == wanted) {
-        Some((_, text)) => (*text).to_owned(),
-        None => input::read_text(Path::new(wanted), FILE_BYTES_MAX).map_err(|error| {
-            let remedy = "give a file, or a name that `shoal-loadtest play --list` shows";
-            UsageError::new(format!("{wanted}: {error}; {remedy}"))
-        })?,
-    };
+    let text = read_scenario_text(wanted)?;
     let is_running = !args.running.edge.is_empty();
     let mut scenario = match is_running {
         false => PlayScenario::read(wanted, &text, &args.set)?,
         true => PlayScenario::read_for_load(wanted, &text, &args.set)?,
     };
-    let before = earlier(args.baseline.as_deref())?;
+    let mut before = earlier(args.baseline.as_deref())?;
     output::check(&args.outputs)?;
     let (name, about) = (scenario.name.clone(), scenario.about.clone());
     let mut played = Played { name, about, toml: text, ..Played::default() };
@@ -56,11 +46,18 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
         let hub = lab.as_ref().map(Lab::join_hub).transpose()?;
         played.super_nodes = Some(scenario.cluster.super_nodes);
         played.nodes = Some(scenario.cluster.nodes);
+        let compares = scenario.cluster.budget.is_some() && before.is_none() && lab.is_none();
+        if compares {
+            let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
+            before = perform_without_budget(&scenario, programs).await?;
+        }
+        let is_interrupted = compares && before.is_none();
         let perform = async move || {
             let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
             perform(&scenario, programs, lab).await
         };
         let done = match hub {
+            None if is_interrupted => None,
             None => perform().await?,
             // All threads that reach the hosts must be in the hub's namespace from their start.
             Some(hub) => {
@@ -84,6 +81,40 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
     finish(report, before, &args.outputs)
 }
 
+fn list_scenarios() -> String {
+    let lines = SHIPPED.iter().filter_map(|(name, text)| {
+        let scenario = PlayScenario::read(name, text, &[]).ok()?;
+        Some(format!("{name:<16}{}\n", scenario.about))
+    });
+    lines.collect()
+}
+
+/// The text of the built-in scenario or the file `wanted`.
+fn read_scenario_text(wanted: &str) -> Result<String, UsageError> {
+    match SHIPPED.iter().find(|(name, _)| *name == wanted) {
+        Some((_, text)) => Ok((*text).to_owned()),
+        None => input::read_text(Path::new(wanted), FILE_BYTES_MAX).map_err(|error| {
+            let remedy = "give a file, or a name that `shoal-loadtest play --list` shows";
+            UsageError::new(format!("{wanted}: {error}; {remedy}"))
+        }),
+    }
+}
+
+/// Plays the scenario on a cluster without its budget. Returns that run as a named baseline, or `None` if
+/// a signal ended it.
+async fn perform_without_budget(
+    scenario: &PlayScenario,
+    programs: Programs<'_>,
+) -> Result<Option<(String, Baseline)>> {
+    let mut scenario = scenario.clone();
+    scenario.cluster.budget = None;
+    drop(writeln!(stderr(), "two runs: first without the budget, then with it"));
+    let done = perform(&scenario, programs, None).await?;
+    let Some((report, _)) = done.filter(|(report, _)| !report.interrupted) else { return Ok(None) };
+    let baseline = Baseline::read(&serde_json::to_string(&report)?).map_err(anyhow::Error::msg)?;
+    Ok(Some(("without a budget".to_owned(), baseline)))
+}
+
 /// Has the scenario's load go to a running cluster, with purges if it has them.
 fn use_running(scenario: &mut PlayScenario, running: RunningArgs) -> Result<(), UsageError> {
     let RunningArgs { edge, origin, admin, admin_ca, host, token_file } = running;
@@ -91,6 +122,10 @@ fn use_running(scenario: &mut PlayScenario, running: RunningArgs) -> Result<(), 
     let host = host.or(load.edges.host.take());
     load.edges = EdgeArgs { edge, origin, admins: admin, admin_ca, host, ..load.edges.clone() };
     load.edges.check()?;
+    if scenario.cluster.budget.is_some() {
+        // The budget of a running cluster is not changed, so its effect is not judged.
+        load.limits.origin_concurrency_max = None;
+    }
     let has_purges = load.purges.purge_every.is_some();
     let token = token_file.as_ref().map(|file| file.display().to_string()).unwrap_or_default();
     let admins = "add --admin URL, and --token-file FILE or SHOAL_TOKEN";

@@ -126,7 +126,12 @@ impl Stage {
 
     /// Has something ail the origin, or nothing any more.
     async fn tell_origin(&self, method: Method, query: &str) -> Result<()> {
-        let path = format!("/_origin/trouble{query}");
+        self.control_origin(method, &format!("trouble{query}")).await
+    }
+
+    /// Makes the control call `/_origin/{query}`.
+    pub(super) async fn control_origin(&self, method: Method, query: &str) -> Result<()> {
+        let path = format!("/_origin/{query}");
         let order = Order { method, path, body: Value::Null, token: None };
         let answer = client::call((&self.origin, &Trust::System), order, ORIGIN_DEADLINE).await;
         let (status, _) = answer.context("the origin does not answer")?;

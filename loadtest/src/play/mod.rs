@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `seats` | one member: how it stops and starts |
 //! | `faults` | what breaks, and what comes back |
+//! | `budget` | the origin's capacity and the site's budget |
 //! | `disk` | disks that can fill up |
 //!
 //! Invariants: a node whose process is to be lost leaves the list of edges first, as a load balancer
 //! would have it; everything that was started has ended when [`Stage::end`] returns.
 
+mod budget;
 mod disk;
 mod faults;
 mod seats;
@@ -178,6 +180,7 @@ impl Stage {
                 stage.seat(name)?.give_disk(&options.program, fault.disk_bytes).await?;
             }
         }
+        stage.apply_limits(cluster).await?;
         stage.list_edges()?;
         Ok(stage)
     }

@@ -30,7 +30,7 @@ pub enum Unit {
 }
 
 /// What is compared: its name, its unit, where it is in a report, and whether more of it is better.
-const FIGURES: [(&str, Unit, &str, bool); 15] = [
+const FIGURES: [(&str, Unit, &str, bool); 17] = [
     ("failed requests", Unit::Number, "/requests/failed", false),
     ("verified requests per second", Unit::Number, "/requests/verified_per_s", true),
     ("received per second", Unit::BytesPerS, "/received/bytes_per_s", true),
@@ -43,6 +43,8 @@ const FIGURES: [(&str, Unit, &str, bool); 15] = [
     ("first byte, 50 % within", Unit::Us, "/first_byte/p50_us", false),
     ("first byte, 99 % within", Unit::Us, "/first_byte/p99_us", false),
     ("requests to the origin", Unit::Number, "/origin/requests", false),
+    ("most requests at the origin at once", Unit::Number, "/origin/concurrency_max", false),
+    ("requests that the origin shed", Unit::Number, "/origin/shed", false),
     ("bytes from the origin", Unit::Bytes, "/origin/origin_bytes", false),
     ("origin bytes per unique byte", Unit::Number, "/origin/origin_ratio", false),
     ("offload by bytes", Unit::Pct, "/origin/offload_bytes_pct", true),

@@ -296,7 +296,7 @@ impl Report {
         let origin = self.origin.as_ref()?;
         let columns = ": name | requests | 304: not_modified | bytes: origin_bytes | \
              bytes/unique: origin_ratio | offload (bytes): offload_bytes_pct | \
-             offload (requests): offload_requests_pct";
+             offload (requests): offload_requests_pct | at once: concurrency_max";
         let worst = origin.worst_object.as_ref().map(|worst| {
             let (bytes, size) = (show_bytes(worst.origin_bytes), show_bytes(worst.size_bytes));
             format!(

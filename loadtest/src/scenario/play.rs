@@ -17,7 +17,7 @@ pub const FILE_BYTES_MAX: u64 = 256 * 1024;
 const NOWHERE: [&str; 2] = ["--edge=http://127.0.0.1:1", "--origin=http://127.0.0.1:1"];
 
 /// The built-in scenarios: name and content.
-pub const SHIPPED: [(&str, &str); 12] = [
+pub const SHIPPED: [(&str, &str); 13] = [
     ("quick-look", include_str!("../../scenarios/quick-look.toml")),
     ("cdn-offload", include_str!("../../scenarios/cdn-offload.toml")),
     ("flash-crowd", include_str!("../../scenarios/flash-crowd.toml")),
@@ -25,6 +25,7 @@ pub const SHIPPED: [(&str, &str); 12] = [
     ("purge-storm", include_str!("../../scenarios/purge-storm.toml")),
     ("origin-outage", include_str!("../../scenarios/origin-outage.toml")),
     ("slow-origin", include_str!("../../scenarios/slow-origin.toml")),
+    ("origin-budget", include_str!("../../scenarios/origin-budget.toml")),
     ("rolling-upgrade", include_str!("../../scenarios/rolling-upgrade.toml")),
     ("partition", include_str!("../../scenarios/partition.toml")),
     ("full-disk", include_str!("../../scenarios/full-disk.toml")),
@@ -105,7 +106,7 @@ pub struct PlayScenario {
 }
 
 /// The cluster to start.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterWish {
     /// 1, 3, 5 or 7.
@@ -116,6 +117,12 @@ pub struct ClusterWish {
     pub origin_rate: Option<String>,
     /// Each node's disk budget; the product's default when left out.
     pub store_budget: Option<String>,
+    /// The origin answers requests beyond this many at a time with 429.
+    pub origin_workers: Option<u64>,
+    /// How long the origin works on each response, in milliseconds.
+    pub origin_work_ms: Option<u64>,
+    /// The site's table `budget`. With it, a first run without the budget becomes the baseline.
+    pub budget: Option<toml::Value>,
 }
 
 #[derive(Deserialize)]

@@ -192,6 +192,9 @@ pub struct Limits {
     /// Maximum origin bytes per byte received, for the worst single object.
     #[arg(long = "max-object-ratio", value_name = "RATIO", value_parser = real(0.0..=1e9))]
     pub object_ratio_max: Option<f64>,
+    /// Maximum requests that are open at the origin at one time.
+    #[arg(long = "max-origin-concurrency", value_name = "N")]
+    pub origin_concurrency_max: Option<u64>,
     /// Minimum percentage of the received bytes that the origin did not have to send.
     #[arg(long = "min-offload", value_name = "PCT", value_parser = real(0.0..=100.0))]
     pub offload_min_pct: Option<f64>,
@@ -242,6 +245,7 @@ impl Scenario {
         UsageError::check([
             (limits.origin_ratio_max.is_some(), needs_origin("max-origin-ratio")),
             (limits.object_ratio_max.is_some(), needs_origin("max-object-ratio")),
+            (limits.origin_concurrency_max.is_some(), needs_origin("max-origin-concurrency")),
             (limits.offload_min_pct.is_some(), needs_origin("min-offload")),
         ])?;
         Ok(self)

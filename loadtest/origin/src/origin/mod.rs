@@ -7,6 +7,7 @@
 
 pub mod body;
 pub mod bucket;
+mod capacity;
 pub mod echo;
 pub mod knobs;
 pub mod object;
@@ -55,6 +56,7 @@ pub struct State {
     cache_control: HeaderValue,
     latency: Duration,
     trouble: Mutex<Trouble>,
+    capacity: Mutex<capacity::Capacity>,
 }
 
 /// An origin that listens; it answers once it is served.
@@ -89,6 +91,7 @@ impl Origin {
             cache_control: max_age.unwrap_or(HeaderValue::from_static("public")),
             latency: scenario.latency,
             trouble: Mutex::default(),
+            capacity: Mutex::default(),
         };
         Ok(Self { listener, address, state: Arc::new(state) })
     }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
+use http::header::RETRY_AFTER;
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
+use super::capacity::Capacity;
 use super::knobs::Knobs;
 use super::pages::{self, METHOD, Reply};
 use super::stats::Tally;
@@ -28,6 +30,16 @@ pub async fn handle(state: Arc<State>, request: Request<Incoming>) -> Result<Rep
     }
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     let tally = state.stats.begin(path, request.headers());
+    let Capacity { workers, work } = *state.capacity.lock();
+    if workers.is_some_and(|workers| tally.concurrency() > workers) {
+        tally.shed();
+        let mut reply = pages::empty(StatusCode::TOO_MANY_REQUESTS);
+        reply.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        return Ok(reply);
+    }
+    if !work.is_zero() {
+        tokio::time::sleep(work).await;
+    }
     if !state.latency.is_zero() {
         tokio::time::sleep(state.latency).await;
     }
@@ -55,7 +67,7 @@ pub async fn handle(state: Arc<State>, request: Request<Incoming>) -> Result<Rep
 fn control(state: &State, method: &Method, name: &str, query: &str) -> Reply {
     let allowed = match name {
         "stats" | "totals" => "GET, HEAD",
-        "reset" | "version" => "POST",
+        "reset" | "version" | "capacity" => "POST",
         "trouble" => "POST, DELETE",
         _ => return pages::empty(StatusCode::NOT_FOUND),
     };
@@ -69,6 +81,7 @@ fn control(state: &State, method: &Method, name: &str, query: &str) -> Reply {
         }
         ("totals", _) => return pages::json(&state.stats.totals()),
         ("version", _) => state.versions.lock().set(query),
+        ("capacity", _) => Capacity::parse(query).map(|parsed| *state.capacity.lock() = parsed),
         ("reset", _) => {
             state.stats.reset();
             Ok(())

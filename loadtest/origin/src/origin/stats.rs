@@ -5,6 +5,7 @@
 //! handed to a connection, slice by slice; a connection takes a new slice only when all but a few
 //! kilobytes of the last one are with the operating system.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::{collections::BTreeMap, sync::Arc};
 
 use http::HeaderMap;
@@ -50,12 +51,33 @@ pub struct StatsDocument {
     /// Objects that were given another version, by path; see `/_origin/version`.
     #[serde(default)]
     pub versions: BTreeMap<String, u32>,
+    /// Requests by the number of requests that were open when they arrived, themselves included.
+    #[serde(default)]
+    pub concurrency: BTreeMap<u64, u64>,
+    /// Requests that got 429 because all workers were busy; see `/_origin/capacity`.
+    #[serde(default)]
+    pub shed: u64,
 }
 
 /// The origin's counters.
 #[derive(Debug)]
 pub struct Stats {
     document: Arc<Mutex<StatsDocument>>,
+    open: Arc<AtomicU64>,
+}
+
+/// Counts a request as open, until its response has been sent.
+#[derive(Debug)]
+struct OpenRequest {
+    open: Arc<AtomicU64>,
+    /// The number of open requests when it arrived.
+    concurrency: u64,
+}
+
+impl Drop for OpenRequest {
+    fn drop(&mut self) {
+        self.open.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
 /// Counts for one request, until the counts are cleared.
@@ -65,13 +87,14 @@ pub struct Tally {
     path: String,
     /// How often the counts had been cleared when it came.
     resets: u64,
+    open: Arc<OpenRequest>,
 }
 
 impl Stats {
     /// Counters at zero for the origin that `instance` names.
     pub fn new(instance: String) -> Self {
         let document = StatsDocument { instance, ..StatsDocument::default() };
-        Self { document: Arc::new(Mutex::new(document)) }
+        Self { document: Arc::new(Mutex::new(document)), open: Arc::default() }
     }
 
     /// Counts a request.
@@ -83,7 +106,10 @@ impl Stats {
         } else if !counted.paths.contains_key(&path) {
             counted.paths_truncated = true;
         }
-        let tally = Tally { document: self.document.clone(), path, resets: counted.resets };
+        let concurrency = self.open.fetch_add(1, Ordering::Relaxed) + 1;
+        *counted.concurrency.entry(concurrency).or_default() += 1;
+        let open = Arc::new(OpenRequest { open: self.open.clone(), concurrency });
+        let tally = Tally { document: self.document.clone(), path, resets: counted.resets, open };
         drop(counted);
         tally.add(|counts| {
             counts.requests += 1;
@@ -115,6 +141,16 @@ impl Tally {
     /// Counts body bytes.
     pub fn body_bytes(&self, bytes: usize) {
         self.add(|counts| counts.body_bytes += bytes as u64);
+    }
+
+    /// The number of open requests when this one arrived, itself included.
+    pub fn concurrency(&self) -> u64 {
+        self.open.concurrency
+    }
+
+    /// Counts a request that no worker was free for.
+    pub fn shed(&self) {
+        self.document.lock().shed += 1;
     }
 
     /// Counts a 304.

@@ -212,8 +212,15 @@ fn text(value: &Value) -> String {
 mod tests {
     use super::*;
 
-    const CLUSTER: ClusterWish =
-        ClusterWish { super_nodes: 3, nodes: 2, origin_rate: None, store_budget: None };
+    const CLUSTER: ClusterWish = ClusterWish {
+        super_nodes: 3,
+        nodes: 2,
+        origin_rate: None,
+        store_budget: None,
+        origin_workers: None,
+        origin_work_ms: None,
+        budget: None,
+    };
 
     fn one(text: &str) -> Result<Fault, String> {
         let entry: Table = toml::from_str(text).map_err(|error| error.to_string())?;

@@ -1,0 +1,33 @@
+//! Applies a scenario's limits before its load begins: the origin's capacity and the site's budget.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use http::Method;
+
+use super::Stage;
+use crate::scenario::play::ClusterWish;
+
+/// For `shoal site set`, which waits until all nodes have applied the change.
+const SITE_DEADLINE: Duration = Duration::from_secs(60);
+
+impl Stage {
+    pub(super) async fn apply_limits(&self, cluster: &ClusterWish) -> Result<()> {
+        let keys = [("workers", cluster.origin_workers), ("work-ms", cluster.origin_work_ms)];
+        let query = keys.iter().filter_map(|(key, value)| Some(format!("{key}={}", (*value)?)));
+        let query = query.collect::<Vec<_>>().join("&");
+        if !query.is_empty() {
+            self.control_origin(Method::POST, &format!("capacity?{query}")).await?;
+        }
+        let Some(budget) = &cluster.budget else { return Ok(()) };
+        let admin = self.admins().next().context("the cluster has no node")?;
+        let mut command = tokio::process::Command::new(&self.program);
+        command.args(["site", "set", "default", &format!("budget={budget}"), "--admin", admin]);
+        command.arg("--token-file").arg(&self.token_file).kill_on_drop(true);
+        let output = tokio::time::timeout(SITE_DEADLINE, command.output()).await;
+        let output = output.context("cluster.budget: `shoal site set` did not finish")??;
+        let errors = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "cluster.budget = {budget}: {}", errors.trim());
+        Ok(())
+    }
+}
