@@ -64,7 +64,8 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
     };
     // The first part reveals the digest, and the content is then fetched whole.
     let restarts = history.site["parts"] == "all" && resource.names_its_digest();
-    // After a forwarded range, a fetch of the whole object runs in the background at an unknown time.
+    // After a forwarded range, a fetch of the whole object runs in the background at an unknown
+    // time.
     let forwarded_range = events.hosts.iter().any(|seen| {
         seen.at <= until
             && seen.status == 206
@@ -75,7 +76,8 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
                     && it.done < until
             })
     });
-    // Repositories share a blob's cache key, so one that passes the blob through affects the others.
+    // Repositories share a blob's cache key, so one that passes the blob through affects the
+    // others.
     let passed_twin = world
         .scenario
         .resources
