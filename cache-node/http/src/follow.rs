@@ -13,6 +13,7 @@ use http::header::{
 };
 use http::uri::Scheme;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use percent_encoding::{CONTROLS, percent_encode};
 
 use super::address::parse_origin;
 use super::conditional::{Tag, any_tag, only_tag};
@@ -122,13 +123,15 @@ pub fn is_on(site: &Site) -> bool {
 
 /// Where a response from `from` leads.
 pub fn leads(site: &Site, from: &Place, status: StatusCode, headers: &HeaderMap) -> Leads {
-    let location = headers.get(LOCATION).and_then(|location| location.to_str().ok());
+    // Servers copy the raw bytes of a request into it.
+    let encode = |location: &HeaderValue| percent_encode(location.as_bytes(), CONTROLS).to_string();
+    let location = headers.get(LOCATION).map(encode);
     let Some(location) = location.filter(|_| matches!(status.as_u16(), 301..=303 | 307 | 308))
     else {
         return Leads::Here;
     };
     let before = from.elsewhere.as_ref().map_or(site.scheme(), |origin| &origin.scheme);
-    let (scheme, authority, path) = split_reference(location);
+    let (scheme, authority, path) = split_reference(&location);
     let Some(authority) = authority else {
         let own = from.elsewhere.is_none().then(|| site.authority().as_str());
         return match own.filter(|own| !follows(site, own, true)) {

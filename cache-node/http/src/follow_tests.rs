@@ -47,6 +47,7 @@ fn only_listed_hosts_are_followed() {
             "https://x.cdn.test:8443 /y?next=http://o.test",
         ),
         ("https://127.0.0.1/y", "https://127.0.0.1 /y"),
+        ("https://127.0.0.1/é", "https://127.0.0.1 /%C3%A9"),
         ("https://cdn.test/y", "not https://cdn.test"),
         ("https://evil.test/x.cdn.test", "not https://evil.test"),
         // No plain text after TLS, no user, and no address that an origin may not have.

@@ -87,6 +87,7 @@ fn a_public_readme_or_a_redirect_opens_no_gated_file() {
             let head = format!("302 Found\r\nX-Linked-Etag: \"1\"\r\nLocation: {page}/login");
             answer(asked, out, &head, b"")
         }
+        (_, target) if target.starts_with("/login") => answer(asked, out, "200 OK", b"who?"),
         ("eve", _) => answer(asked, out, "302 Found\r\nLocation: /login?next=\u{e9}", b""),
         _ if asked.head.starts_with("head ") => file(asked, out, "ETag: \"1\"", b"gated weights"),
         _ => answer(asked, out, "401 Unauthorized", b""),
@@ -99,7 +100,7 @@ fn a_public_readme_or_a_redirect_opens_no_gated_file() {
         let head = site.cluster.edge(node).request("HEAD", &path("model.bin"), &[]).unwrap();
         assert_eq!(head.head.status, 200);
         assert_eq!(site.get(node, &path("model.bin"), "").head.status, 401);
-        assert_eq!(site.get(node, &path("model.bin"), "eve").head.status, 302);
+        assert_eq!(site.get(node, &path("model.bin"), "eve").body, b"who?");
     }
     assert_eq!(site.get(0, &path("model.bin"), "bob").body, b"log in, please");
     assert_eq!(site.get(0, &path("model.bin"), "ann").body, b"gated weights");

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, StatusCode};
 use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::wire::v1::follow_failed::Reason;
@@ -71,7 +72,13 @@ impl Job {
             // The position is that from before the origin was asked, whatever the lease says.
             Some(answer) => answer,
             None => {
-                let extra = self.choose_headers();
+                let mut extra = self.choose_headers();
+                // A response that passes through must not be another version than the client demands.
+                for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
+                    if let Some(demand) = self.request.conditions.get(&name) {
+                        extra.insert(name, demand.clone());
+                    }
+                }
                 match self.fetch_answer(extra).await {
                     // Only later fences cover the response: all that the lease's giver or this node
                     // knew is older than the request to the origin.

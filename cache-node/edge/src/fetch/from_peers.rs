@@ -313,7 +313,8 @@ impl Job {
         }
         // A response that is not fresh is for the filler's client, until the origin confirms it to this
         // one.
-        let fresh = serve::answers_others(&head, true, clock::unix_ms());
+        let waited = head.freshness.response_time_ms >= self.started_ms;
+        let fresh = serve::answers_others(&head, waited, clock::unix_ms());
         if self.tierless || (self.serves_client() && !fresh) {
             if self.inner.directory.fenced(&head) {
                 return Some(self.pass_on());

@@ -14,6 +14,7 @@ use super::found::Found;
 use super::from_peers::{Filler, Holders};
 use super::judgement::OriginAnswer;
 use super::types::{FetchError, FetchRequest, Lookup, OriginResponse};
+use crate::clock;
 use crate::directory::{Known, Lease, Verdict};
 use crate::metrics::Tier;
 use crate::origin::OriginError;
@@ -79,6 +80,8 @@ pub(super) struct Job {
     pub(super) requested: Option<Range<u64>>,
     /// The position up to which the index has checked the holders' object.
     pub(super) vouched: u64,
+    /// When the flight began, in Unix milliseconds.
+    pub(super) started_ms: u64,
     /// The first followed fill whose response was not shared, and how often this flight has met one.
     pub(super) unshared_fill: Option<(LeaseId, u32)>,
 }
@@ -110,6 +113,7 @@ impl Job {
             turn: None,
             requested: None,
             vouched: 0,
+            started_ms: clock::unix_ms(),
             unshared_fill: None,
         }
     }

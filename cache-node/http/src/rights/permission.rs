@@ -187,6 +187,9 @@ impl Permission {
         let is_verified =
             policy.digest.is_some() && answer.0 == StatusCode::OK && answer.2.is_none();
         let version = Version::from_answer(answer, sent);
+        if version.is_page && self.is_complete && !self.version.is_page {
+            return false;
+        }
         let length = version.length.or(self.version.length.filter(|_| is_verified));
         let not_modified = answer.0 == StatusCode::NOT_MODIFIED;
         self.names(policy, &Version { length, ..version.clone() })

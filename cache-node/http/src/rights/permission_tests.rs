@@ -100,6 +100,8 @@ fn an_error_to_the_sites_credentials_is_not_the_named_content() {
     let none = HeaderMap::new();
     let shown = Permission::from_answer((StatusCode::OK, &named, Some(10)), Requested, &none).0;
     assert!(shown.names_answer(&policy, (StatusCode::OK, &none, Some(10)), &none));
+    let page = headers("content-type: text/html");
+    assert!(!shown.names_answer(&policy, (StatusCode::OK, &page, None), &none));
     assert!(!shown.names_answer(&policy, (StatusCode::UNAUTHORIZED, &none, Some(10)), &none));
 }
 
