@@ -115,7 +115,8 @@ impl Inner {
         let adds_nothing =
             request.policy.digest.is_some() && !permission.names_any(&request.policy);
         if !adds_nothing || grant.is_none() {
-            self.permissions.grant(&authorization.claim, &permission, sent);
+            let period = Duration::from_secs(request.site.rights.remember_s);
+            self.permissions.grant(&authorization.claim, &permission, (sent, period));
             *grant =
                 Some(Grant { permission: Arc::clone(&permission), basis: Basis::Current, once });
         }

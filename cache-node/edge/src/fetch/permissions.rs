@@ -43,19 +43,31 @@ impl Permissions {
         }
         let scope = claim.scope.as_ref()?;
         let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
-        let others = [Some(scope.anonymous), scope.presence.filter(|_| is_reader)];
-        others.iter().flatten().find_map(|right| valid(right)?.for_readers(policy)).map(Arc::new)
+        let other = match &scope.presence {
+            Some(presence) => valid(presence).filter(|_| is_reader),
+            None => valid(&scope.anonymous),
+        };
+        other?.for_readers(policy).map(Arc::new)
     }
 
-    /// Remembers the answer to a request that was sent at `sent`.
-    pub(super) fn grant(&self, claim: &Claim, permission: &Arc<Permission>, sent: Instant) {
+    /// Remembers the answer to a request that was sent at `sent`. Permissions last for `period`.
+    pub(super) fn grant(
+        &self,
+        claim: &Claim,
+        permission: &Arc<Permission>,
+        (sent, period): (Instant, Duration),
+    ) {
         let mut granted = self.0.lock();
         if permission.header_bytes() > HEADER_BYTES_MAX {
             return granted.remove(&claim.own);
         }
         let scope = claim.scope.as_ref();
         let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
-        let presence = scope.and_then(|scope| scope.presence);
+        // A stranger's success may be a login page, so only a reader shows what the scope contains.
+        let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
+        let is_reader = reader.is_some()
+            || known.is_some_and(|(at, _)| sent.saturating_duration_since(*at) < period);
+        let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
         for right in [Some(claim.own), reader, presence].into_iter().flatten() {
             granted.insert(right, (sent, Arc::clone(permission)));
         }
@@ -85,13 +97,13 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    /// The claim of a client, anonymous if it is 0, for a URL of one repository.
+    /// The claim of a client, anonymous if it is 0, for a URL of one repository. URL 1 is a tag.
     fn claim(client: u8, url: u8) -> Claim {
         let right = |kind, client, url| *blake3::hash(&[kind, client, url]).as_bytes();
         let scope = ScopeClaim {
             anonymous: right(0, 0, url),
             readers: [right(1, client, 0), right(1, 0, 0)],
-            presence: Some(right(2, 0, url)),
+            presence: (url > 1).then(|| right(2, 0, url)),
         };
         Claim { own: right(0, client, url), scope: Some(scope) }
     }
@@ -111,17 +123,21 @@ mod tests {
     fn permissions_end_in_time_and_with_a_refusal() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let tagged = permission("etag", "\"1\"");
-        permissions.grant(&claim(1, 1), &tagged, start);
+        permissions.grant(&claim(1, 1), &tagged, (start, MINUTE));
         assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
         assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
         assert!(!has(&permissions, &claim(2, 1), start), "another client");
         permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start));
-        permissions.grant(&claim(0, 1), &tagged, start);
+        permissions.grant(&claim(0, 1), &tagged, (start, MINUTE));
         assert!(has(&permissions, &claim(2, 1), start), "anybody may");
         permissions.revoke(&claim(2, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start), "somebody may not");
-        permissions.grant(&claim(1, 1), &permission("link", &"a".repeat(HEADER_BYTES_MAX)), start);
+        permissions.grant(
+            &claim(1, 1),
+            &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
+            (start, MINUTE),
+        );
         assert!(!has(&permissions, &claim(1, 1), start), "too large");
     }
 
@@ -129,12 +145,14 @@ mod tests {
     fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
         let (permissions, now) = (Permissions::default(), clock::monotonic());
         let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
-        permissions.grant(&claim(1, 1), &digest, now);
+        permissions.grant(&claim(1, 1), &digest, (now, MINUTE));
         assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
-        permissions.grant(&claim(2, 5), &digest, now);
+        permissions.grant(&claim(2, 5), &digest, (now, MINUTE));
         assert!(has(&permissions, &claim(1, 5), now));
-        permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), now);
+        permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), (now, MINUTE));
         assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
+        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE));
+        assert!(!has(&permissions, &claim(1, 7), now), "only a stranger has seen it");
         permissions.revoke(&claim(1, 6), StatusCode::NOT_FOUND);
         assert!(has(&permissions, &claim(1, 5), now), "something else is missing");
         permissions.revoke(&claim(1, 6), StatusCode::UNAUTHORIZED);

@@ -26,7 +26,7 @@ pub struct Claim {
 /// The permissions within a scope, whose content is the same for all who may read it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeClaim {
-    /// For an anonymous client and this URL: it covers everybody.
+    /// For an anonymous client and this URL. It covers everybody, unless `presence` decides.
     pub anonymous: Right,
     /// For the whole scope: this client's, then an anonymous client's.
     pub readers: [Right; 2],
