@@ -16,7 +16,7 @@ use crate::directory::Verdict;
 use crate::membership::{Member, placement};
 use crate::metrics::Tier;
 use crate::origin::OriginError;
-use crate::policy::{parts, serve};
+use crate::policy::{digest, parts, serve};
 use crate::store::{StoreError, StoredObject};
 use crate::transfer::{End, FOLLOWED_WHOLE_CHUNKS, Followed, GatherError, Live};
 
@@ -217,11 +217,22 @@ impl Job {
         let Some(live) = self.live.clone() else { return self.begin(head.clone()).await };
         let mut held = (0..manifest.chunk_count()).filter_map(|i| Some((i, live.hash(i)?)));
         let same = head.length == live.head().length || live.head().length.is_none();
-        if same && held.all(|(i, hash)| manifest.hash(i) == Some(hash)) {
+        if same
+            && self.is_same_version(live.head(), head)
+            && held.all(|(i, hash)| manifest.hash(i) == Some(hash))
+        {
             return Some(live);
         }
         self.break_off(OTHER_VERSION);
         None
+    }
+
+    /// Whether the bytes of `other` may follow a head that readers have got. Until a chunk has arrived,
+    /// only the heads can show that another fill has brought another version, or another user's.
+    fn is_same_version(&self, shown: &ObjectHead, other: &ObjectHead) -> bool {
+        let is_named_alike = shown.header("etag") == other.header("etag")
+            && digest::stated(shown) == digest::stated(other);
+        shown.status == other.status && (is_named_alike || self.request.policy.digest.is_some())
     }
 
     /// A place in the store for a new object; without room every request goes to the origin.
@@ -305,7 +316,7 @@ impl Job {
         if let Some(live) = self.live.clone() {
             let same = head.length == live.head().length
                 && head.chunk_size == live.head().chunk_size
-                && head.header("etag") == live.head().header("etag");
+                && self.is_same_version(live.head(), &head);
             return (!same).then(|| self.break_off(OTHER_VERSION));
         }
         if self.would_replace_content(head.status).await {
