@@ -27,13 +27,15 @@ impl OriginClient {
     pub async fn fetch(&self, site: &Site, mut request: OriginRequest, follows: bool) -> Answered {
         let policy = Arc::clone(&request.policy);
         policy.prepare(&request.target, &mut request.headers);
+        // With the site's secret, nothing of the client's identity is sent.
+        let is_as_site =
+            site.credentials.are_open() && site.credentials.are_for(request.login_facts());
         let adapted = policy.adapter.map(|adapter| {
-            let is_anonymous = site.identity.is_anonymous(&request.target, &request.headers);
+            let is_anonymous =
+                is_as_site || site.identity.is_anonymous(&request.target, &request.headers);
             (adapter, request.target.clone(), is_anonymous)
         });
-        let must_be_content = site.credentials.are_open()
-            && !site.credentials.listings
-            && site.credentials.are_for(request.login_facts());
+        let must_be_content = is_as_site && !site.credentials.listings;
         let again = must_be_content.then(|| request.copy());
         let mut response = self.exchange(site, request, follows).await?;
         if let Some(mut again) = again

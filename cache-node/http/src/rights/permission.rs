@@ -190,6 +190,12 @@ impl Permission {
         if version.is_page && self.is_complete && !self.version.is_page {
             return false;
         }
+        // Readers get the bytes before they are verified, and only a registry guarantees the digest.
+        let is_other =
+            version.tag.is_some() && self.version.tag.is_some() && version.tag != self.version.tag;
+        if is_other && policy.shared_digest.is_none() {
+            return false;
+        }
         let length = version.length.or(self.version.length.filter(|_| is_verified));
         let not_modified = answer.0 == StatusCode::NOT_MODIFIED;
         self.names(policy, &Version { length, ..version.clone() })
@@ -197,12 +203,12 @@ impl Permission {
     }
 
     /// Adds an `If-Match` to the conditions of a request with other credentials, so that the origin sends
-    /// only the named bytes. A digest in the URL does the same.
+    /// only the named bytes. A registry's digest in the URL does the same.
     pub fn restrict(&self, policy: &RequestPolicy, conditions: &mut HeaderMap) {
         let tag = self.headers.iter().find(|it| it.name == "etag" && it.value.starts_with(b"\""));
         let is_free =
             !conditions.contains_key(IF_MATCH) && !conditions.contains_key(IF_UNMODIFIED_SINCE);
-        if let Some(tag) = tag.filter(|_| is_free && policy.digest.is_none()) {
+        if let Some(tag) = tag.filter(|_| is_free && policy.shared_digest.is_none()) {
             hop::set(conditions, IF_MATCH, &tag.value);
         }
     }
