@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use crate::scenario::{Carrier, Quirk, Trouble, User, Validator};
+use crate::scenario::{Carrier, Delivery, Quirk, Trouble, User, Validator};
 use crate::wire::{WireRequest, WireResponse};
 use crate::world::{HostAnswer, UpstreamState, World};
 
@@ -70,7 +70,8 @@ impl World {
     /// The `ETag` that clients of Shoal see, if it is stable.
     pub(crate) fn etag(&self, edition: Edition) -> Option<String> {
         let resource = &self.scenario.resources[edition.resource];
-        if resource.has(Quirk::LinkedDigest) {
+        // `X-Linked-Etag` describes the target of a redirect.
+        if resource.has(Quirk::LinkedDigest) && resource.delivery != Delivery::Direct {
             return Some(format!("\"{}\"", self.body_and_digest(edition).1));
         }
         self.own_etag(edition)

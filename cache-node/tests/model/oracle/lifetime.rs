@@ -84,7 +84,9 @@ pub(super) fn find_reuse_limits(
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
     // Without `access = "origin"`, what an upstream's protocol implies holds only for content
     // that needed no credentials.
-    if last.status == 200 && (site.origin_authorises() || strip_credentials(request) == *request) {
+    let is_public = strip_credentials(request) == *request || (hub_file && ending.as_site);
+    let missing_from_commit = hub_file && last.status == 404 && last.headers.has("x-repo-commit");
+    if (last.status == 200 || missing_from_commit) && (site.origin_authorises() || is_public) {
         if (site.has_digests() && ends_in_digest(path)) || (hub_file && path.contains(COMMIT)) {
             fresh = FOREVER;
         } else if hub_file {
