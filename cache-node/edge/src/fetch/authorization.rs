@@ -1,9 +1,10 @@
 //! Obtains a client's permission from the origin, and keeps it while the client's request is served.
 //!
 //! Invariants: a permission comes only from the final answer to a request with the client's own URL and
-//! credentials. Requests of one identity that arrive together share one probe. A refusal goes to the
-//! client as the origin sent it.
+//! credentials. Requests of one identity that arrive together share one probe; for those that arrive after
+//! it was sent, its permission counts as remembered. A refusal goes to the client as the origin sent it.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -46,8 +47,8 @@ impl std::fmt::Debug for Authorization {
     }
 }
 
-/// The result of a probe and the time of its answer, for the requests that waited for it.
-pub(super) type SharedProbe = Option<(Instant, ProbeOutcome)>;
+/// The result of a probe and the time from its request to its answer, for the requests that waited for it.
+pub(super) type SharedProbe = Option<(Range<Instant>, ProbeOutcome)>;
 
 /// How a probe ended.
 #[derive(Clone)]
@@ -154,21 +155,32 @@ impl Inner {
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<OriginResponse>> {
+        // A request that holds a permission is here because a remembered one was not enough.
+        let may_remember = authorization.grant().is_none() && request.site.rights.remember_s > 0;
         authorization.hold(None, Basis::Current);
         let turn = self.probes.lock_for(authorization.claim.own);
         let mut shared = turn.lock().await;
-        let (outcome, response) = match shared.clone() {
-            Some((at, outcome)) if at >= authorization.arrived => (outcome, None),
+        let (outcome, response, basis) = match shared.clone() {
+            Some((time, outcome)) if time.start >= authorization.arrived => {
+                (outcome, None, Basis::Current)
+            }
+            Some((time, outcome))
+                if time.end >= authorization.arrived
+                    && (may_remember || !matches!(outcome, ProbeOutcome::Allowed(_))) =>
+            {
+                (outcome, None, Basis::Remembered)
+            }
             _ => {
+                let sent = clock::monotonic();
                 let (outcome, response) = self.probe(request, authorization).await;
-                *shared = Some((clock::monotonic(), outcome.clone()));
-                (outcome, response)
+                *shared = Some((sent..clock::monotonic(), outcome.clone()));
+                (outcome, response, Basis::Current)
             }
         };
         drop(shared);
         let is_outage = match &outcome {
             ProbeOutcome::Allowed(permission) if authorization.grant().is_none() => {
-                authorization.hold(Some(Arc::clone(permission)), Basis::Current);
+                authorization.hold(Some(Arc::clone(permission)), basis);
                 false
             }
             ProbeOutcome::Unavailable

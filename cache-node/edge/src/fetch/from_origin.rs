@@ -100,7 +100,12 @@ impl Job {
         if let Some(part) = self.request.part().cloned() {
             return self.fill_part(answer, &part).await;
         }
-        let of_part = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
+        // Some origins refuse a `Range`, which the client has not sent, with 400.
+        let of_part = [
+            StatusCode::PARTIAL_CONTENT,
+            StatusCode::BAD_REQUEST,
+            StatusCode::RANGE_NOT_SATISFIABLE,
+        ];
         if let Some(asked) = self.requested.take().filter(|_| of_part.contains(&status)) {
             return self.fill_first(answer, asked).await;
         }

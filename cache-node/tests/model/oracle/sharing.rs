@@ -11,7 +11,8 @@ use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
-    Carrier, Delivery, Extra, MockHost, Quirk, Trouble, UpstreamChange, Validator,
+    Carrier, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
+    Validator,
 };
 
 /// A lifetime that no run outlasts.
@@ -83,7 +84,13 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
         .resources
         .iter()
         .any(|it| it.content == resource.content && it.has(Quirk::PrivateTarget));
+    // Shoal logs in to a registry when a 401 tells it how.
+    let hides_challenge = world.scenario.kind == UpstreamKind::Registry
+        && world.scenario.sets("credentials.secret")
+        && !matches!(resource.denial, Denial::Status(401))
+        && !world.scenario.readers[resource.group].contains(&User::Anonymous);
     delivered
+        && !hides_challenge
         && !passed_twin
         && !forwarded_range
         && !restarts
