@@ -3,6 +3,9 @@
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
@@ -154,6 +157,48 @@ fn each_client_gets_shared_bytes_with_its_own_headers() {
     assert_eq!(found, ["", "", "inline; filename=bob.pdf"]);
     assert_eq!(downloads(&origin, "/report"), 1);
     assert!(!crate::redirects::is_kept(site.cluster.data_dir(), "ann-account"));
+}
+
+#[test]
+fn a_strangers_login_page_does_not_end_sharing() {
+    let origin = Scripted::start(|asked, out| match user(asked) {
+        "" => answer(asked, out, "200 OK\r\nCache-Control: no-store", b"log in"),
+        _ => file(asked, out, "ETag: \"1\"\r\nCache-Control: max-age=600", b"report"),
+    });
+    let site = Site::start(&origin, &[PRIVATE]);
+    assert_eq!(site.get(1, "/report", "ann").body, b"report");
+    assert_eq!(site.get(0, "/report", "").body, b"log in");
+    let before = downloads(&origin, "/report");
+    assert_eq!(site.get(0, "/report", "ann").body, b"report");
+    assert_eq!(downloads(&origin, "/report"), before);
+}
+
+#[test]
+fn a_probe_from_before_a_request_confirms_nothing_for_it() {
+    let [slow, probed, deleted] = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+    let flags = [&slow, &probed, &deleted].map(Arc::clone);
+    let origin = Scripted::start(move |asked, out| {
+        let [slow, probed, deleted] = &flags;
+        if deleted.load(Ordering::SeqCst) {
+            return answer(asked, out, "404 Not Found", b"");
+        }
+        if slow.load(Ordering::SeqCst) {
+            probed.store(true, Ordering::SeqCst);
+            // Time for the second request to reach the node.
+            thread::sleep(Duration::from_secs(1));
+        }
+        file(asked, out, "ETag: \"1\"", b"report")
+    });
+    let site = Site::start(&origin, &[PRIVATE]);
+    assert_eq!(site.get(0, "/report", "ann").body, b"report");
+    slow.store(true, Ordering::SeqCst);
+    let mut edge = site.cluster.edge(0);
+    thread::scope(|scope| {
+        scope.spawn(|| edge.request("GET", "/report", &[("x-user", "bob")]).unwrap());
+        until("the first probe", DEADLINE, || probed.load(Ordering::SeqCst).then_some(()));
+        deleted.store(true, Ordering::SeqCst);
+        assert_eq!(site.get(0, "/report", "bob").head.status, 404);
+    });
 }
 
 #[test]
