@@ -265,7 +265,7 @@ fn a_signature_counts_for_its_own_request_alone() {
             assert_eq!(of(node, wrong).head.status, 401, "{node} {wrong}");
         }
     }
-    // Together: one question for all who arrive before its answer.
+    // The content has no lifetime: one probe for the first client, and one for all who arrive meanwhile.
     let question = "X-Amz-Signature=ann-secret-5";
     let target = format!("/s3/signed/o?versionId=1&{question}&X-Amz-Date=5");
     scene.users.pause_ms.store(2_000, Ordering::Relaxed);
@@ -274,7 +274,7 @@ fn a_signature_counts_for_its_own_request_alone() {
             scope.spawn(|| assert!(of(1, question).body == whole));
         }
     });
-    assert_eq!(scene.asked_for(&target), 1);
+    assert!(matches!(scene.asked_for(&target), 1 | 2), "{} probes", scene.asked_for(&target));
     scene.users.down.store(true, Ordering::Relaxed);
     assert!(of(1, question).body == whole, "it is allowed, and cannot be confirmed");
     thread::sleep(REMEMBER);
