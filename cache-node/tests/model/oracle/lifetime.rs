@@ -18,6 +18,8 @@ pub(super) struct ReuseLimits {
     pub(super) fresh: Duration,
     pub(super) while_revalidating: Duration,
     pub(super) if_error: Duration,
+    /// Whether it answers the requests that waited for it, although its `Age` has used up its lifetime.
+    pub(super) answers_waiting: bool,
 }
 
 fn find_directive<'a>(response: &'a WireResponse, name: &str) -> Option<&'a str> {
@@ -35,8 +37,11 @@ fn stated_lifetime(response: &WireResponse) -> Option<Duration> {
     if find_directive(response, "no-cache").is_some() {
         return Some(Duration::ZERO);
     }
-    let stated =
-        directive_seconds(response, "s-maxage").or(directive_seconds(response, "max-age"))?;
+    directive_seconds(response, "s-maxage").or(directive_seconds(response, "max-age"))
+}
+
+fn remaining_lifetime(response: &WireResponse) -> Option<Duration> {
+    let stated = stated_lifetime(response)?;
     let age = response.headers.get("age").and_then(|age| age.parse().ok()).unwrap_or(0);
     Some(stated.saturating_sub(Duration::from_secs(age)))
 }
@@ -80,7 +85,8 @@ pub(super) fn find_reuse_limits(
         200 => read_seconds(&ttl["default_s"]),
         status => read_seconds(&ttl["negative_s"][status.to_string()]),
     };
-    let stated = chain().filter_map(stated_lifetime).min();
+    let stated = chain().filter_map(remaining_lifetime).min();
+    let answers_waiting = chain().filter_map(stated_lifetime).min().is_some_and(|it| !it.is_zero());
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
     // Without `access = "origin"`, what an upstream's protocol implies holds only for content
     // that needed no credentials.
@@ -94,7 +100,7 @@ pub(super) fn find_reuse_limits(
         }
     }
     if states(&["must-revalidate", "s-maxage", "no-cache"]) && forced.is_none() {
-        return Some(ReuseLimits { fresh, ..ReuseLimits::default() });
+        return Some(ReuseLimits { fresh, answers_waiting, ..ReuseLimits::default() });
     }
     let stale = |directive, key: &str| {
         let stated = chain().filter_map(|it| directive_seconds(it, directive)).max();
@@ -102,6 +108,7 @@ pub(super) fn find_reuse_limits(
     };
     Some(ReuseLimits {
         fresh,
+        answers_waiting,
         while_revalidating: stale("stale-while-revalidate", "stale_while_revalidate_s"),
         if_error: stale("stale-if-error", "stale_if_error_s"),
     })

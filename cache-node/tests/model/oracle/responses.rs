@@ -256,7 +256,9 @@ impl ResponseCase<'_> {
                 && (!purge.soft || stale.is_zero())
                 && self.is_covered(purge, ending)
         });
-        !purged && self.is_within(past, limits.fresh + stale)
+        let waited = limits.answers_waiting && self.client.response.reports("collapsed");
+        let waiting = Duration::from_nanos(waited.into());
+        !purged && self.is_within(past, limits.fresh + stale + waiting)
     }
 
     fn is_covered(&self, purge: &PurgeCall, ending: &Ending) -> bool {
