@@ -13,7 +13,7 @@ use super::reference::{
 };
 use super::site::SiteRules;
 use crate::client::{FAILURE_HEADER, HUNG, site_target};
-use crate::history::{ClientExchange, PurgeCall, RunHistory};
+use crate::history::{ClientExchange, HostExchange, PurgeCall, RunHistory};
 use crate::run::purged_prefix;
 use crate::scenario::{Carrier, MockHost, PurgeScope, Quirk, Trouble, UpstreamKind, User};
 use crate::wire::{NO_RESPONSE, WireRequest, path_in};
@@ -69,7 +69,7 @@ impl ResponseCase<'_> {
         } else if response.cut && (failed || self.is_explained(None)) {
             return Some(Violation::unless_overloaded("a response is cut without a cause", detail));
         }
-        if self.is_explained(None) {
+        if self.is_explained(None) || self.is_refused_after_redirect() {
             return None;
         }
         if failed || (response.status == 503 && !response.reports("hit")) {
@@ -88,6 +88,23 @@ impl ResponseCase<'_> {
             },
             None => Violation::certain("an answer that the origin never gives this client", detail),
         })
+    }
+
+    /// Whether the client lost its right between a redirect and the request for its target, and
+    /// received the target's refusal. No single state of the upstream explains that.
+    fn is_refused_after_redirect(&self) -> bool {
+        let (events, client) = (&self.history.events, self.client);
+        let during = client.sent..=client.done;
+        let is_refusal = |seen: &HostExchange| {
+            during.contains(&seen.at)
+                && seen.status == 403
+                && seen.request.path().starts_with("/downloads/")
+                && self.history.world.identify(seen.host, &seen.request) == client.visit.user
+        };
+        client.response.status == 403
+            && client.response.reports("pass")
+            && self.past_states().iter().any(|past| during.contains(&past.ended))
+            && events.hosts.iter().any(is_refusal)
     }
 
     fn past_states(&self) -> Vec<PastState<'_>> {
@@ -256,9 +273,11 @@ impl ResponseCase<'_> {
                 && (!purge.soft || stale.is_zero())
                 && self.is_covered(purge, ending)
         });
-        let waited = limits.answers_waiting && self.client.response.reports("collapsed");
-        let waiting = Duration::from_nanos(waited.into());
-        !purged && self.is_within(past, limits.fresh + stale + waiting)
+        // The request missed while a fetch from that state was still running, on either node.
+        let waited = limits.answers_waiting
+            && self.client.response.reports("fwd=")
+            && past.settled >= self.client.sent;
+        !purged && (waited || self.is_within(past, limits.fresh + stale))
     }
 
     fn is_covered(&self, purge: &PurgeCall, ending: &Ending) -> bool {
