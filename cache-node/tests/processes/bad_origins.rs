@@ -14,7 +14,7 @@ const NOTICED: Duration = Duration::from_secs(20);
 
 /// The bytes of a version of an object.
 fn body(version: u8, length: usize) -> Vec<u8> {
-    (0..length).map(|at| (at / 7) as u8 ^ (at >> 11) as u8 ^ version.wrapping_mul(101)).collect()
+    crate::common::generate_bytes(version, length)
 }
 
 fn head(status: &str, version: u8, length: usize) -> String {

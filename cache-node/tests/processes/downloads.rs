@@ -4,20 +4,24 @@
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::common::{Asked, Client, Cluster, Scripted, Setup, Then, turn, until};
+use crate::common::{
+    Asked, Client, Scripted, Setup, Then, contains_bytes, generate_bytes, share_cluster, turn,
+    until,
+};
 
 const MIB: usize = 1024 * 1024;
 const FILE: usize = 20 * MIB + 321;
 /// For something to be noticed.
 const NOTICED: Duration = Duration::from_secs(20);
+/// Some three million bytes a second: the file takes seven seconds.
+const SLOW_PAUSE: Duration = Duration::from_millis(20);
 
 fn bytes() -> Vec<u8> {
-    (0..FILE).map(|at| (at / 3) as u8 ^ (at >> 12) as u8).collect()
+    generate_bytes(0, FILE)
 }
 
 /// How an origin answers, beside sending the right bytes.
@@ -97,11 +101,6 @@ impl Origin {
     }
 }
 
-/// A cluster for cases that add a site each; its default site has no origin.
-fn start_cluster(folder: &Path, nodes: usize) -> Cluster {
-    Setup::new(folder, "http://127.0.0.1:1").members(1, nodes).start()
-}
-
 /// Downloads `range` of the file and compares every byte.
 #[track_caller]
 fn download(mut edge: Client, range: &str, expected: &[u8]) {
@@ -116,10 +115,8 @@ fn download(mut edge: Client, range: &str, expected: &[u8]) {
 
 #[test]
 fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
-    let _turn = turn();
+    let cluster = share_cluster(2);
     let file = bytes();
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = start_cluster(folder.path(), 2);
     for (range, expected) in [
         (format!("bytes={}-{}", 3 * MIB + 5, 14 * MIB + 7), 3 * MIB + 5..14 * MIB + 8),
         ("bytes=0-".to_owned(), 0..FILE),
@@ -144,10 +141,8 @@ fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
 
 #[test]
 fn what_a_plain_proxy_completes_is_completed() {
-    let _turn = turn();
+    let cluster = share_cluster(2);
     let file = bytes();
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = start_cluster(folder.path(), 2);
     let middle = format!("bytes={}-{}", 5 * MIB + 1, 12 * MIB);
     let irregular = [
         Origin { servers: 2, ..Origin::default() },
@@ -173,10 +168,8 @@ fn what_a_plain_proxy_completes_is_completed() {
 
 #[test]
 fn a_link_that_works_once_is_enough_for_one_download() {
-    let _turn = turn();
+    let cluster = share_cluster(1);
     let file = bytes();
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = start_cluster(folder.path(), 1);
     for (range, expected) in [("bytes=0-", 0..FILE), ("bytes=1048577-", MIB + 1..FILE)] {
         let (origin, _) = Origin { once: true, ..Origin::default() }.start();
         let site = cluster.add_site(origin.url());
@@ -186,10 +179,8 @@ fn a_link_that_works_once_is_enough_for_one_download() {
 
 #[test]
 fn a_broken_connection_to_the_origin_is_continued_for_all_who_follow() {
-    let _turn = turn();
+    let cluster = share_cluster(3);
     let file = bytes();
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = start_cluster(folder.path(), 3);
     let pause = Duration::from_millis(5);
     for range in ["", "bytes=0-", "bytes=1000-"] {
         let breaks_after = Some(6 * MIB + 77);
@@ -209,11 +200,11 @@ fn a_broken_connection_to_the_origin_is_continued_for_all_who_follow() {
 }
 
 /// Begins a download and leaves after `count` bytes.
-fn leave_after(cluster: &Cluster, range: &str, count: usize) {
+fn leave_after(mut edge: Client, range: &str, count: usize) {
     let headers = [("range", range)];
     let headers = if range.is_empty() { &[][..] } else { &headers[..] };
     let mut read = 0;
-    let left = cluster.edge(0).stream("GET", "/film", headers, &mut |piece| {
+    let left = edge.stream("GET", "/film", headers, &mut |piece| {
         read += piece.len();
         if read < count { Ok(()) } else { Err(ErrorKind::Interrupted.into()) }
     });
@@ -222,15 +213,12 @@ fn leave_after(cluster: &Cluster, range: &str, count: usize) {
 
 #[test]
 fn the_origin_is_not_read_for_clients_that_have_left() {
-    let _turn = turn();
+    let cluster = share_cluster(2);
     let file = bytes();
-    // Some three million bytes a second: the file takes seven seconds.
-    let pause = Duration::from_millis(20);
-    for range in ["bytes=0-", "", "bytes=5-"] {
-        let (origin, sent) = Origin { pause, ..Origin::default() }.start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
-        leave_after(&cluster, range, MIB);
+    for_each_range(|range| {
+        let (origin, sent) = Origin { pause: SLOW_PAUSE, ..Origin::default() }.start();
+        let site = cluster.add_site(origin.url());
+        leave_after(site.edge(0), range, MIB);
         let mut before = usize::MAX;
         let stopped = until("the origin sends nothing more", NOTICED, || {
             std::thread::sleep(Duration::from_secs(1));
@@ -240,34 +228,48 @@ fn the_origin_is_not_read_for_clients_that_have_left() {
         println!("{range:?}: the origin sent {stopped} bytes");
         assert!(stopped < FILE - 6 * MIB, "{range:?}: {stopped} of {FILE} bytes");
         // The next client gets all of it.
-        download(cluster.edge(1), "", &file);
-        // Little was missing when its only client left: it was fetched to the end.
-        let (origin, sent) = Origin { pause, ..Origin::default() }.start();
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-        leave_after(&cluster, range, FILE - 2 * MIB);
+        download(site.edge(1), "", &file);
+    });
+}
+
+#[test]
+fn a_download_that_its_only_client_left_near_the_end_is_finished() {
+    let cluster = share_cluster(1);
+    for_each_range(|range| {
+        let (origin, sent) = Origin { pause: SLOW_PAUSE, ..Origin::default() }.start();
+        let site = cluster.add_site(origin.url());
+        leave_after(site.edge(0), range, FILE - 2 * MIB);
         until("all of it was fetched", NOTICED, || {
             (sent.load(Ordering::Relaxed) as usize > FILE - 10).then_some(())
         });
-    }
+    });
+}
+
+/// Runs a case for each way to request the file up to its end, all at the same time.
+fn for_each_range(case: impl Fn(&str) + Sync) {
+    std::thread::scope(|scope| {
+        for range in ["bytes=0-", "", "bytes=5-"] {
+            let case = &case;
+            scope.spawn(move || case(range));
+        }
+    });
 }
 
 #[test]
 fn who_skips_ahead_does_not_wait_for_a_running_download() {
-    let _turn = turn();
+    let cluster = share_cluster(2);
     let file = bytes();
     // Some 600,000 bytes a second: the file takes half a minute.
     let pause = Duration::from_millis(100);
     let (origin, _) = Origin { pause, ..Origin::default() }.start();
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let site = cluster.add_site(origin.url());
     for first in ["", "bytes=0-"] {
         std::thread::scope(|scope| {
-            scope.spawn(|| leave_after(&cluster, first, 5 * MIB));
+            scope.spawn(|| leave_after(site.edge(0), first, 5 * MIB));
             until("the download runs", NOTICED, || origin.asked_for("/film").pop());
             for node in [0, 1] {
                 let last = format!("bytes={}-", FILE - 1000);
-                download(cluster.edge(node), &last, &file[FILE - 1000..]);
+                download(site.edge(node), &last, &file[FILE - 1000..]);
             }
         });
         let asked = origin.asked_for("/film");
@@ -302,7 +304,7 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
         (cluster.metric("node-0", "shoal_store_objects") > 0.0).then_some(())
     });
     // Whoever leaves half-way disturbs nobody.
-    leave_after(&cluster, "", 5 * MIB);
+    leave_after(cluster.edge(0), "", 5 * MIB);
     std::thread::scope(|scope| {
         for client in 0..4 {
             let (cluster, file) = (&cluster, &file);
@@ -320,7 +322,5 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
     let several = several.unwrap();
     assert_eq!(several.head.status, 206);
     let second = &file[3_000_000..=7_000_000];
-    assert!(
-        several.body.windows(second.len()).any(|part| part[..9] == second[..9] && part == second)
-    );
+    assert!(contains_bytes(&several.body, second));
 }

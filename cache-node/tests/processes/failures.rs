@@ -7,9 +7,9 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use tempfile::TempDir;
+use serde_json::json;
 
-use crate::common::{Asked, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+use crate::common::{Asked, Reply, Scripted, SharedCluster, Then, share_cluster, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// After this time, a response with `max-age=1` is stale.
@@ -27,9 +27,8 @@ fn answer(out: &mut TcpStream, status: u16, lines: &str, body: &str) -> std::io:
 /// Two nodes before an origin.
 struct Site {
     origin: Scripted,
-    cluster: Cluster,
-    _folder: TempDir,
-    _turn: Turn,
+    site: crate::common::Site,
+    _cluster: SharedCluster,
 }
 
 impl Site {
@@ -37,16 +36,14 @@ impl Site {
         ttl: &str,
         script: impl Fn(&Asked, &mut TcpStream) -> std::io::Result<Then> + Send + Sync + 'static,
     ) -> Self {
-        let (turn, folder, origin) =
-            (turn(), tempfile::tempdir().unwrap(), Scripted::start(script));
-        let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
-        let setup = setup.flags(&["--site", &format!("ttl={{ {ttl} }}")]);
-        let cluster = setup.flags(&["--site", "key={ cookies = [\"lang\"] }"]).start();
-        Self { origin, cluster, _folder: folder, _turn: turn }
+        let (cluster, origin) = (share_cluster(2), Scripted::start(script));
+        let keys: toml::Table = format!("ttl = {{ {ttl} }}").parse().unwrap();
+        let keys = json!({ "ttl": keys["ttl"], "key": { "cookies": ["lang"] } });
+        Self { site: cluster.add_site_with(origin.url(), keys), origin, _cluster: cluster }
     }
 
     fn get(&self, node: usize, target: &str, headers: &[(&str, &str)]) -> Reply {
-        self.cluster.edge(node).request("GET", target, headers).unwrap()
+        self.site.edge(node).request("GET", target, headers).unwrap()
     }
 
     fn text(&self, node: usize, target: &str) -> String {

@@ -24,7 +24,7 @@ const AFTERWARDS: Duration = Duration::from_secs(3);
 const FOR_EVER: Duration = Duration::from_secs(120);
 
 fn content() -> Vec<u8> {
-    (0..LENGTH).map(|at| (at / 7) as u8 ^ (at >> 11) as u8).collect()
+    crate::common::generate_bytes(0, LENGTH)
 }
 
 /// What the registry does is in the name of the image.

@@ -222,7 +222,7 @@ fn curl_resumes_a_download_as_from_nginx_itself() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("large")).unwrap();
-    let whole: Vec<u8> = (0..30_000_000_u32).map(|at| (at / 7) as u8 ^ (at >> 13) as u8).collect();
+    let whole = crate::common::generate_bytes(0, 30_000_000);
     fs::write(folder.path().join("large/film"), &whole).unwrap();
     fs::write(folder.path().join("large/empty"), "").unwrap();
     let nginx = Nginx::start(folder.path(), folder.path());

@@ -10,7 +10,10 @@ use std::time::Duration;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+use crate::common::{
+    Asked, Client, Cluster, Reply, Scripted, Setup, Then, Turn, generate_bytes, share_cluster,
+    turn, until,
+};
 
 const MIB: usize = 1024 * 1024;
 /// For a copy to be taken, and for the rest of a part to arrive.
@@ -20,7 +23,7 @@ const SMALL: usize = 3 * MIB + 5;
 
 /// The bytes of a version of an object.
 fn body(version: u8, length: usize) -> Vec<u8> {
-    (0..length).map(|at| (at / 5) as u8 ^ (at >> 13) as u8 ^ version.wrapping_mul(73)).collect()
+    generate_bytes(version, length)
 }
 
 /// What an origin does with ranges.
@@ -173,7 +176,11 @@ fn assert_range(cluster: &Cluster, node: usize, range: std::ops::Range<usize>, r
 }
 
 fn assert_whole(cluster: &Cluster, node: usize, right: &[u8]) {
-    let reply = cluster.edge(node).get("/o").unwrap();
+    assert_whole_from(cluster.edge(node), right);
+}
+
+fn assert_whole_from(mut edge: Client, right: &[u8]) {
+    let reply = edge.get("/o").unwrap();
     assert_eq!(reply.head.status, 200);
     assert!(reply.body == right, "{} of {} bytes", reply.body.len(), right.len());
 }
@@ -311,7 +318,7 @@ fn what_nobody_else_has_any_more_comes_from_the_origin() {
 /// Right bytes, or an error that shows; and right bytes for whoever wants all of it.
 #[test]
 fn origins_that_do_ranges_wrong_spoil_nothing() {
-    let _turn = turn();
+    let cluster = share_cluster(2);
     for does in [
         Does::IgnoresRange,
         Does::Weak,
@@ -323,13 +330,12 @@ fn origins_that_do_ranges_wrong_spoil_nothing() {
         Does::Private,
     ] {
         let origin = Origin::start(does, LARGE);
-        let folder = tempfile::tempdir().unwrap();
-        let cluster = Setup::new(folder.path(), origin.scripted.url()).members(1, 2).start();
+        let site = cluster.add_site(origin.scripted.url());
         let right = body(1, LARGE);
         let wanted = 5 * MIB + 9..8 * MIB + 109;
         for node in [0, 1, 0] {
             let text = format!("bytes={}-{}", wanted.start, wanted.end - 1);
-            match ranged(&mut cluster.edge(node), &text) {
+            match ranged(&mut site.edge(node), &text) {
                 Ok(reply) if reply.head.status == 206 => {
                     // An origin's own answer says itself what it brings.
                     let back = usize::from(does == Does::Elsewhere);
@@ -353,7 +359,7 @@ fn origins_that_do_ranges_wrong_spoil_nothing() {
             }
         }
         if does != Does::Short {
-            assert_whole(&cluster, 1, &right);
+            assert_whole_from(site.edge(1), &right);
         }
     }
 }

@@ -117,9 +117,7 @@ pub(crate) fn is_kept(folder: &Path, text: &str) -> bool {
         let path = entry.unwrap().path();
         match path.is_dir() {
             true => is_kept(&path, text),
-            false => fs::read(&path).is_ok_and(|bytes| {
-                bytes.windows(text.len()).any(|window| window == text.as_bytes())
-            }),
+            false => fs::read(&path).is_ok_and(|bytes| crate::common::contains_bytes(&bytes, text)),
         }
     })
 }

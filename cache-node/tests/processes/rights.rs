@@ -24,7 +24,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const REMEMBER: Duration = Duration::from_secs(3);
 
 fn content() -> Vec<u8> {
-    (0..LENGTH).map(|at| (at / 7) as u8 ^ (at >> 12) as u8).collect()
+    crate::common::generate_bytes(0, LENGTH)
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -170,7 +170,7 @@ fn contains(folder: &Path, texts: &[&str]) -> bool {
         let mut bytes = Vec::new();
         // Sockets and files that have just gone are none of these.
         let read = fs::File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes));
-        let has = |text: &&str| bytes.windows(text.len()).any(|window| window == text.as_bytes());
+        let has = |text: &&str| crate::common::contains_bytes(&bytes, text);
         read.is_ok() && texts.iter().any(has)
     })
 }

@@ -229,7 +229,7 @@ fn large_origin(whole: Vec<u8>) -> Scripted {
 fn rules_count_for_objects_in_parts() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let whole: Vec<u8> = (0..9 * MIB + 5).map(|at| (at / 7) as u8 ^ (at >> 11) as u8).collect();
+    let whole = crate::common::generate_bytes(0, 9 * MIB + 5);
     let origin = large_origin(whole.clone());
     let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
     let cluster = setup.start();

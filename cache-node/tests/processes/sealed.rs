@@ -24,7 +24,7 @@ struct Store {
 }
 
 fn content(changed: bool) -> Vec<u8> {
-    (0..LENGTH).map(|at| (at / 3) as u8 ^ (at >> 13) as u8 ^ u8::from(changed)).collect()
+    crate::common::generate_bytes(u8::from(changed), LENGTH)
 }
 
 impl Store {
@@ -90,7 +90,7 @@ fn signed_ranges_are_shared_without_a_key_of_the_site() {
             shares = all.into_iter().map(|share| share.join().unwrap()).collect();
         });
         assert!(shares.iter().all(|reply: &Reply| reply.head.status == 206));
-        shares.into_iter().flat_map(|reply| reply.body).collect::<Vec<u8>>()
+        shares.into_iter().map(|reply| reply.body).collect::<Vec<_>>().concat()
     };
     let sent = || store.sent.load(Ordering::Relaxed);
     for changed in [false, true] {

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, turn, until};
+use crate::common::{Asked, Client, Reply, Scripted, Site, Then, share_cluster, until};
 
 /// For requests to meet at the origin, and for what happens in the background.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -26,24 +26,20 @@ fn header<'a>(asked: &'a Asked, name: &str) -> Option<&'a str> {
     lines.filter_map(|line| line.split_once(": ")).find(|line| line.0 == name).map(|line| line.1)
 }
 
-fn small(folder: &tempfile::TempDir, origin: &Scripted) -> Cluster {
-    Setup::new(folder.path(), origin.url()).members(1, 1).start()
-}
-
 fn text(reply: &Reply) -> &str {
     std::str::from_utf8(&reply.body).unwrap()
 }
 
 /// What `count` clients get that ask the nodes in turn, all at once.
 fn at_once(
-    cluster: &Cluster,
+    site: &Site,
     (nodes, count): (usize, usize),
     ask: impl Fn(usize, &mut Client) -> Reply + Sync,
 ) -> Vec<Reply> {
     std::thread::scope(|scope| {
         let ask = &ask;
         let asked = (0..count).map(|number| {
-            let mut client = cluster.edge(number % nodes);
+            let mut client = site.edge(number % nodes);
             scope.spawn(move || ask(number, &mut client))
         });
         let asked: Vec<_> = asked.collect();
@@ -85,10 +81,9 @@ fn account(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
 
 #[test]
 fn forty_users_at_once_get_their_own_pages() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(2);
     let origin = Scripted::start(account);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let site = cluster.add_site(origin.url());
     for control in
         ["silent", "no-cache", "max-age=0", "no-cache+must-revalidate+max-age=0", "public+no-cache"]
     {
@@ -96,7 +91,7 @@ fn forty_users_at_once_get_their_own_pages() {
             let target = format!("/{name}/{control}");
             // The first round meets nothing, the second what the first one left.
             for round in 0..2 {
-                let replies = at_once(&cluster, (2, 40), |user, client| {
+                let replies = at_once(&site, (2, 40), |user, client| {
                     let headers = [(name, format!("user={user}"))];
                     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
                     client.request("GET", &target, &headers).unwrap()
@@ -108,7 +103,7 @@ fn forty_users_at_once_get_their_own_pages() {
             }
             // A browser that comes back is told that its page still stands.
             let headers = [(name, "user=7"), ("If-None-Match", "\"user-7\"")];
-            let reply = cluster.edge(0).request("GET", &target, &headers).unwrap();
+            let reply = site.edge(0).request("GET", &target, &headers).unwrap();
             assert_eq!(reply.head.status, 304, "{target}");
         }
     }
@@ -116,18 +111,17 @@ fn forty_users_at_once_get_their_own_pages() {
 
 #[test]
 fn a_copy_is_validated_for_each_client_alone() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(1);
     let origin = Scripted::start(account);
-    let cluster = small(&folder, &origin);
+    let site = cluster.add_site(origin.url());
     let target = "/page/no-cache";
-    assert_eq!(text(&cluster.edge(0).get(target).unwrap()), "account of nobody");
+    assert_eq!(text(&site.edge(0).get(target).unwrap()), "account of nobody");
     // The same copy, confirmed without its bytes.
-    let reply = cluster.edge(0).get(target).unwrap();
+    let reply = site.edge(0).get(target).unwrap();
     assert_eq!(text(&reply), "account of nobody");
     assert!(reply.head.header("cache-status").contains("fwd-status=304"), "{:?}", reply.head);
     for user in ["a=1", "a=2"] {
-        let reply = cluster.edge(0).request("GET", target, &[("Cookie", user)]).unwrap();
+        let reply = site.edge(0).request("GET", target, &[("Cookie", user)]).unwrap();
         assert_eq!(text(&reply), format!("account of {user}"));
     }
     let asked = origin.asked_for(target);
@@ -137,8 +131,7 @@ fn a_copy_is_validated_for_each_client_alone() {
 #[test]
 fn nobody_waits_for_what_cannot_be_shared() {
     const CLIENTS: usize = 6;
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(2);
     let meetings: Arc<Mutex<std::collections::HashMap<String, Arc<Meeting>>>> = Arc::default();
     let origin = Scripted::start(move |asked, out| {
         // The first one may be alone; all others have to be here at the same time. After an error they
@@ -160,7 +153,7 @@ fn nobody_waits_for_what_cannot_be_shared() {
             _ => answer(out, "200 OK", "cache-control: no-store\r\n", "x"),
         }
     });
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let site = cluster.add_site(origin.url());
     for (target, status) in [
         ("/missing", 404),
         ("/moved", 302),
@@ -169,7 +162,7 @@ fn nobody_waits_for_what_cannot_be_shared() {
         ("/private", 200),
         ("/no-store", 200),
     ] {
-        let replies = at_once(&cluster, (2, CLIENTS), |_, client| client.get(target).unwrap());
+        let replies = at_once(&site, (2, CLIENTS), |_, client| client.get(target).unwrap());
         let statuses: Vec<_> = replies.iter().map(|reply| reply.head.status).collect();
         assert_eq!(statuses, [status; CLIENTS], "{target}");
         assert_eq!(origin.asked_for(target).len(), CLIENTS, "{target}");
@@ -178,21 +171,20 @@ fn nobody_waits_for_what_cannot_be_shared() {
 
 #[test]
 fn credentials_of_one_client_cost_the_others_nothing() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(2);
     let origin = Scripted::start(|asked, out| {
         let user = header(asked, "authorization").unwrap_or("nobody").to_owned();
         answer(out, "200 OK", "cache-control: max-age=60\r\n", &user)
     });
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let site = cluster.add_site(origin.url());
     // Many rounds: the next request races with the release of the first one's lease.
     for round in 0..20 {
         let target = &format!("/{round}");
         let headers = [("Authorization", "one")];
-        let reply = cluster.edge(0).request("GET", target, &headers).unwrap();
+        let reply = site.edge(0).request("GET", target, &headers).unwrap();
         assert_eq!(text(&reply), "one");
         for node in [0, 1, 0] {
-            assert_eq!(text(&cluster.edge(node).get(target).unwrap()), "nobody");
+            assert_eq!(text(&site.edge(node).get(target).unwrap()), "nobody");
         }
         assert_eq!(origin.asked_for(target).len(), 2, "one with credentials, one for all others");
     }
@@ -200,8 +192,7 @@ fn credentials_of_one_client_cost_the_others_nothing() {
 
 #[test]
 fn an_outage_shows_nothing_that_was_not_allowed_to_be_stale() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(1);
     let origin = Scripted::start(|asked, out| {
         if asked.before > 0 {
             return Ok(Then::Reset);
@@ -214,25 +205,24 @@ fn an_outage_shows_nothing_that_was_not_allowed_to_be_stale() {
         };
         answer(out, "200 OK", &format!("etag: \"1\"\r\n{control}"), "old")
     });
-    let cluster = small(&folder, &origin);
+    let site = cluster.add_site(origin.url());
     for target in ["/silent", "/short", "/never", "/allowed"] {
-        assert_eq!(text(&cluster.edge(0).get(target).unwrap()), "old");
+        assert_eq!(text(&site.edge(0).get(target).unwrap()), "old");
     }
     until("the short ones have become stale", PATIENCE, || {
-        let reply = cluster.edge(0).get("/short").unwrap();
+        let reply = site.edge(0).get("/short").unwrap();
         (reply.head.status == 502).then_some(())
     });
     for (target, status) in [("/silent", 502), ("/short", 502), ("/never", 502), ("/allowed", 200)]
     {
-        assert_eq!(cluster.edge(0).get(target).unwrap().head.status, status, "{target}");
+        assert_eq!(site.edge(0).get(target).unwrap().head.status, status, "{target}");
     }
 }
 
 #[test]
 fn in_an_outage_all_nodes_serve_what_may_be_stale() {
     const NODES: usize = 3;
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(NODES);
     let origin = Scripted::start(|asked, out| {
         if asked.before == 0 {
             let lines = "etag: \"1\"\r\ncache-control: max-age=1, stale-if-error=600\r\n";
@@ -245,21 +235,20 @@ fn in_an_outage_all_nodes_serve_what_may_be_stale() {
             _ => answer(out, "503 Service Unavailable", "", "busy"),
         }
     });
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let site = cluster.add_site(origin.url());
     for target in ["/reset", "/busy"] {
         for node in 0..2 {
-            assert_eq!(text(&cluster.edge(node).get(target).unwrap()), "old", "{target}");
+            assert_eq!(text(&site.edge(node).get(target).unwrap()), "old", "{target}");
         }
         until("it is stale", PATIENCE, || {
-            let status =
-                cluster.edge(0).get(target).unwrap().head.header("cache-status").to_owned();
+            let status = site.edge(0).get(target).unwrap().head.header("cache-status").to_owned();
             status.contains("hit; ttl=-").then_some(())
         });
         // Whether it has a copy or not, it disturbs nobody.
-        let third = cluster.edge(2).get(target).unwrap();
+        let third = site.edge(2).get(target).unwrap();
         assert!(third.head.status >= 502 || text(&third) == "old", "{target}");
         for round in 0..4 {
-            for reply in at_once(&cluster, (2, 6), |_, client| client.get(target).unwrap()) {
+            for reply in at_once(&site, (2, 6), |_, client| client.get(target).unwrap()) {
                 assert_eq!((reply.head.status, text(&reply)), (200, "old"), "{target}, {round}");
             }
         }
@@ -268,8 +257,7 @@ fn in_an_outage_all_nodes_serve_what_may_be_stale() {
 
 #[test]
 fn what_the_origin_answers_now_ends_what_it_answered_before() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(1);
     let origin = Scripted::start(|asked, out| {
         if asked.before == 0 {
             let lines = "cache-control: max-age=1, stale-while-revalidate=600\r\netag: \"1\"\r\n";
@@ -289,34 +277,32 @@ fn what_the_origin_answers_now_ends_what_it_answered_before() {
             _ => answer(out, "500 Internal Server Error", "", "broken"),
         }
     });
-    let cluster = small(&folder, &origin);
+    let site = cluster.add_site(origin.url());
     let ended = ["/deleted", "/closed", "/login", "/no-store"];
     for target in ended.iter().chain(&["/private", "/broken"]) {
-        assert_eq!(text(&cluster.edge(0).get(target).unwrap()), "old");
+        assert_eq!(text(&site.edge(0).get(target).unwrap()), "old");
     }
     for target in ended {
         until(&format!("{target} is not served any more"), PATIENCE, || {
-            (text(&cluster.edge(0).get(target).unwrap()) != "old").then_some(())
+            (text(&site.edge(0).get(target).unwrap()) != "old").then_some(())
         });
     }
     // It is still the origin's page, and every client's own from now on.
     until("the page is private", PATIENCE, || {
-        let status =
-            cluster.edge(0).get("/private").unwrap().head.header("cache-status").to_owned();
+        let status = site.edge(0).get("/private").unwrap().head.header("cache-status").to_owned();
         status.contains("detail=pass").then_some(())
     });
     // A server error ends nothing.
     until("the origin was asked again", PATIENCE, || {
-        assert_eq!(text(&cluster.edge(0).get("/broken").unwrap()), "old");
+        assert_eq!(text(&site.edge(0).get("/broken").unwrap()), "old");
         (origin.asked_for("/broken").len() > 1).then_some(())
     });
-    assert_eq!(text(&cluster.edge(0).get("/broken").unwrap()), "old");
+    assert_eq!(text(&site.edge(0).get("/broken").unwrap()), "old");
 }
 
 #[test]
 fn what_passes_through_is_asked_for_as_the_client_did() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(1);
     let origin = Scripted::start(|asked, out| {
         let lines = match asked.target.as_str() {
             "/private" => "etag: \"2\"\r\ncache-control: private\r\n",
@@ -337,13 +323,12 @@ fn what_passes_through_is_asked_for_as_the_client_did() {
             None => answer(out, "200 OK", lines, "0123456789"),
         }
     });
-    let cluster = small(&folder, &origin);
+    let site = cluster.add_site(origin.url());
     for target in ["/private", "/no-store", "/cookie"] {
         // Before anything is known of it, and after.
         for _ in 0..2 {
             let before = origin.asked_for(target).len();
-            let get =
-                |name, value| cluster.edge(0).request("GET", target, &[(name, value)]).unwrap();
+            let get = |name, value| site.edge(0).request("GET", target, &[(name, value)]).unwrap();
             let part = get("Range", "bytes=2-4");
             assert_eq!((part.head.status, text(&part)), (206, "234"), "{target}");
             assert_eq!(get("If-None-Match", "\"2\"").head.status, 304, "{target}");

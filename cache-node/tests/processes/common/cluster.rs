@@ -106,18 +106,23 @@ impl Cluster {
 
     /// Adds a site for that origin under a host of its own, and returns once every node serves it.
     /// Cases that kill nothing take a site each instead of a cluster.
-    pub(crate) fn add_site(&self, origin: &str) -> Site<'_> {
+    pub(crate) fn add_site(&self, origin: &str) -> Site {
+        self.add_site_with(origin, json!({}))
+    }
+
+    /// Like [`Self::add_site`], with further keys of the site.
+    pub(crate) fn add_site_with(&self, origin: &str, mut site: Value) -> Site {
         static SITES: AtomicUsize = AtomicUsize::new(0);
         let name = format!("site-{}", SITES.fetch_add(1, Ordering::Relaxed));
         let host = format!("{name}.test");
-        let site = json!({ "name": name, "hosts": [host], "origin": origin });
+        (site["name"], site["hosts"], site["origin"]) = (json!(name), json!([host]), json!(origin));
         let nodes = self.facts["nodes"].as_array().unwrap().len();
         // Setting it again changes nothing, and reports who has applied it.
         until(&format!("all nodes serve {name}"), READY_DEADLINE, || {
             let answer = self.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
             (answer["applied_on"] == nodes).then_some(())
         });
-        Site { cluster: self, host }
+        Site { edges: (0..nodes).map(|i| self.edge_url(i).to_owned()).collect(), host }
     }
 
     /// All processes, `shoal up` first.
@@ -256,15 +261,15 @@ impl Cluster {
 }
 
 /// One site of a cluster that several cases share.
-pub(crate) struct Site<'a> {
-    cluster: &'a Cluster,
+pub(crate) struct Site {
+    edges: Vec<String>,
     host: String,
 }
 
-impl Site<'_> {
+impl Site {
     /// A client of this site at node `i`'s edge.
     pub(crate) fn edge(&self, i: usize) -> Client {
-        Client::for_host(self.cluster.edge_url(i), &self.host)
+        Client::for_host(&self.edges[i], &self.host)
     }
 }
 

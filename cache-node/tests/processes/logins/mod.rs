@@ -86,7 +86,7 @@ impl Bench {
         }
         for (path, text) in texts {
             for word in words {
-                let found = text.windows(word.len()).any(|part| part == word.as_bytes());
+                let found = crate::common::contains_bytes(&text, word);
                 assert!(!found, "{word} is in {}", path.display());
             }
         }
@@ -354,7 +354,7 @@ fn store(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
 }
 
 fn body() -> Vec<u8> {
-    (0..10 * MIB).map(|at| (at / 251) as u8).collect()
+    crate::common::generate_bytes(0, 10 * MIB)
 }
 
 /// Standard clients sign `Range` and conditions too: what Shoal requests for itself must not take

@@ -230,7 +230,7 @@ fn nothing_of_a_client_is_kept_told_or_shown() {
         .chain(["Peer/GetManifest", "Peer/TakeCopy", "Home/Acquire", "Raft/Append"])
     {
         let path = format!("/shoal.v1.{service}");
-        let heard = said.windows(path.len()).any(|window| window == path.as_bytes());
+        let heard = crate::common::contains_bytes(&said, path);
         assert!(heard, "{service} was never heard");
     }
     assert_eq!(search.find(&said), [""; 0], "in {} bytes between members", said.len());

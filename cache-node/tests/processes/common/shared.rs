@@ -1,0 +1,49 @@
+//! Clusters that tests share. A test that kills nothing and reads no metric of a whole node adds a site
+//! to one of these instead of starting a cluster.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+
+use tempfile::TempDir;
+
+use super::{Cluster, Setup, Turn, turn};
+
+/// The default site of a shared cluster is not used; nothing listens on this port.
+const NO_ORIGIN: &str = "http://127.0.0.1:1";
+
+/// Started by the first test that gets its turn.
+type LazyCluster = OnceLock<(Cluster, TempDir)>;
+
+/// By number of nodes. A cluster stops once no test uses it or waits for it.
+static CLUSTERS: Mutex<BTreeMap<usize, Weak<LazyCluster>>> = Mutex::new(BTreeMap::new());
+
+/// A test's turn on a cluster that other tests use at the same time.
+pub(crate) struct SharedCluster {
+    cluster: Arc<LazyCluster>,
+    _turn: Turn,
+}
+
+/// Takes a turn, and joins or starts the cluster with one super-node and that many nodes.
+pub(crate) fn share_cluster(nodes: usize) -> SharedCluster {
+    let cluster = {
+        let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);
+        let cluster = clusters.get(&nodes).and_then(Weak::upgrade).unwrap_or_default();
+        clusters.insert(nodes, Arc::downgrade(&cluster));
+        cluster
+    };
+    let shared = SharedCluster { cluster, _turn: turn() };
+    shared.cluster.get_or_init(|| {
+        let folder = tempfile::tempdir().unwrap();
+        (Setup::new(folder.path(), NO_ORIGIN).members(1, nodes).start(), folder)
+    });
+    shared
+}
+
+impl Deref for SharedCluster {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.cluster.get().unwrap().0
+    }
+}
