@@ -34,6 +34,8 @@ use crate::certs::MEMBER_NAME;
 
 /// The port of members' admin listeners.
 pub const ADMIN_PORT: u16 = 9400;
+/// The paths that need a token begin with this.
+const API_PREFIX: &str = "/v1/";
 /// Longest answer.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Timeout for calls that only read.
@@ -110,7 +112,7 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// Calls members with `token`, if there is one.
+    /// Calls members with `token`. Without one, calls that need it fail as if nobody answered.
     pub fn new(token: Option<String>, port: u16) -> Self {
         Self {
             token,
@@ -199,6 +201,11 @@ impl Caller {
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let address = self.address(host);
+        // The member would refuse, and a refusal is final: it would fail a purge for good.
+        if self.token.is_none() && path.starts_with(API_PREFIX) {
+            let reason = "the cluster's shared Secret has no token yet".to_owned();
+            return Err(CallError::Unreachable { address, reason });
+        }
         let request = |token: Option<&String>| {
             let mut request = Request::builder().method(method).uri(path).header(HOST, &address);
             if let Some(token) = token {

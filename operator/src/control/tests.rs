@@ -98,6 +98,21 @@ async fn members_are_called_as_their_pods_were_made() {
     }
 }
 
+/// The Secret is missing for a moment when a cluster is deleted and created again.
+#[tokio::test]
+async fn a_call_without_a_token_is_not_sent_and_may_be_retried() {
+    let (listener, _) = listen().await;
+    let caller = Caller::new(None, listener.local_addr().unwrap().port());
+    let calls = async {
+        let error = caller.get::<Drain>(at(false), "/v1/drain").await.unwrap_err();
+        assert!(!error.is_final() && error.to_string().contains("has no token"), "{error}");
+        caller.text(at(false), "/metrics").await
+    };
+    let (read, metrics) = tokio::join!(serve(&listener, None), calls);
+    metrics.unwrap();
+    assert!(read.unwrap().starts_with("GET /metrics "), "the first request that arrives");
+}
+
 /// Members read tokens at their start: until they are restarted, they know the one of before.
 #[tokio::test]
 async fn members_with_the_former_token_are_called_by_it() {
