@@ -25,7 +25,7 @@ mod probe;
 
 pub use claim::{Claim, Right, ScopeClaim};
 pub use permission::{Basis, Decision, Permission, Version, may_serve};
-pub use probe::{Probe, ProbeResult, validator};
+pub use probe::{Probe, ProbeResult, shared_basis, validator};
 
 /// Who decides which clients may read what is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]

@@ -17,7 +17,9 @@ use super::judgement::OriginAnswer;
 use super::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::clock;
 use crate::origin::OriginError;
-use crate::policy::rights::{Basis, Claim, Permission, Probe, ProbeResult, Unreachable};
+use crate::policy::rights::{
+    Basis, Claim, Permission, Probe, ProbeResult, Unreachable, shared_basis,
+};
 
 /// How long a permission counts while the origin cannot decide, if the site allows that.
 const OUTAGE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
@@ -160,17 +162,13 @@ impl Inner {
         authorization.hold(None, Basis::Current);
         let turn = self.probes.lock_for(authorization.claim.own);
         let mut shared = turn.lock().await;
-        let (outcome, response, basis) = match shared.clone() {
-            Some((time, outcome)) if time.start >= authorization.arrived => {
-                (outcome, None, Basis::Current)
-            }
-            Some((time, outcome))
-                if time.end >= authorization.arrived
-                    && (may_remember || !matches!(outcome, ProbeOutcome::Allowed(_))) =>
-            {
-                (outcome, None, Basis::Remembered)
-            }
-            _ => {
+        let reused = shared.clone().and_then(|(time, outcome)| {
+            let may_precede = may_remember || !matches!(outcome, ProbeOutcome::Allowed(_));
+            Some((outcome, shared_basis(&time, &authorization.arrived, may_precede)?))
+        });
+        let (outcome, response, basis) = match reused {
+            Some((outcome, basis)) => (outcome, None, basis),
+            None => {
                 let sent = clock::monotonic();
                 let (outcome, response) = self.probe(request, authorization).await;
                 *shared = Some((sent..clock::monotonic(), outcome.clone()));

@@ -156,3 +156,18 @@ fn a_client_gets_no_header_that_was_made_for_another() {
         None
     );
 }
+
+#[test]
+fn a_shared_probe_is_current_only_if_it_was_sent_after_the_request_arrived() {
+    for (arrived, may_precede, expected) in [
+        (9, false, Some(Basis::Current)),
+        (10, false, Some(Basis::Current)),
+        (11, false, None),
+        (11, true, Some(Basis::Remembered)),
+        (20, true, Some(Basis::Remembered)),
+        (21, true, None),
+    ] {
+        let basis = crate::rights::shared_basis(&(10..20), &arrived, may_precede);
+        assert_eq!(basis, expected, "{arrived} {may_precede}");
+    }
+}

@@ -3,10 +3,13 @@
 //! Invariants: a probe has the client's URL and credentials. It has the client's method, unless the
 //! upstream is known to authorise `HEAD` like `GET`. It keeps what a signature covers.
 
+use std::ops::Range;
+
 use http::header::{HeaderValue, IF_NONE_MATCH, RANGE};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
+use super::Basis;
 use super::headers::needs_own_headers;
 use crate::follow::LINKED_ETAG;
 use crate::hop;
@@ -49,6 +52,16 @@ impl ProbeResult {
             _ => Self::Refused,
         }
     }
+}
+
+/// How the result of another request's probe counts for a request of the same identity; `None` if that
+/// request needs a probe of its own. `probe` is the time from its request to its answer. `may_precede`
+/// allows a probe that was already under way when the request `arrived`.
+pub fn shared_basis<T: Ord>(probe: &Range<T>, arrived: &T, may_precede: bool) -> Option<Basis> {
+    if probe.start >= *arrived {
+        return Some(Basis::Current);
+    }
+    (may_precede && probe.end >= *arrived).then_some(Basis::Remembered)
 }
 
 impl Probe {
