@@ -47,7 +47,7 @@ fn elsewhere(server: &Scripted) -> String {
     server.url().replace("127.0.0.1", "localhost")
 }
 
-/// Two nodes before an origin. The secret `site` is the bearer token `site-secret`.
+/// Nodes before an origin, two by default. The secret `site` is the bearer token `site-secret`.
 struct Site {
     cluster: Cluster,
     _folder: TempDir,
@@ -56,11 +56,15 @@ struct Site {
 
 impl Site {
     fn start(origin: &Scripted, settings: &[&str]) -> Self {
+        Self::start_nodes(2, origin, settings)
+    }
+
+    fn start_nodes(nodes: usize, origin: &Scripted, settings: &[&str]) -> Self {
         let (turn, folder) = (turn(), tempfile::tempdir().unwrap());
         let secrets = folder.path().join("secrets");
         fs::create_dir(&secrets).unwrap();
         fs::write(secrets.join("site"), "site-secret").unwrap();
-        let setup = Setup::new(&folder.path().join("cluster"), origin.url()).members(1, 2);
+        let setup = Setup::new(&folder.path().join("cluster"), origin.url()).members(1, nodes);
         let setup = setup.variable("SHOAL_SECRETS_DIR", secrets.to_str().unwrap());
         let setup = settings.iter().fold(setup, |setup, setting| setup.flags(&["--site", setting]));
         Self { cluster: setup.start(), _folder: folder, _turn: turn }
@@ -199,6 +203,39 @@ fn a_probe_from_before_a_request_confirms_nothing_for_it() {
         deleted.store(true, Ordering::SeqCst);
         assert_eq!(site.get(0, "/report", "bob").head.status, 404);
     });
+}
+
+#[test]
+fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_one() {
+    let overwritten = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&overwritten);
+    let origin = Scripted::start(move |asked, out| {
+        let version = u8::from(flag.load(Ordering::SeqCst));
+        if version == 1 && asked.range.is_none() {
+            // Time for the other nodes to reach the key's home.
+            thread::sleep(Duration::from_millis(500));
+        }
+        let lines = format!("ETag: \"{version}\"\r\nCache-Control: max-age=600");
+        file(asked, out, &lines, &vec![version; 1 << 20])
+    });
+    // Two of the four nodes hold the old version.
+    let site = Site::start_nodes(4, &origin, &[PRIVATE]);
+    assert!(site.get(0, "/report", "ann").body == vec![0; 1 << 20]);
+    until("the copy is published", DEADLINE, || {
+        let objects =
+            (0..4).map(|node| site.cluster.metric(&format!("node-{node}"), "shoal_store_objects"));
+        (objects.sum::<f64>() >= 2.0).then_some(())
+    });
+    overwritten.store(true, Ordering::SeqCst);
+    thread::scope(|scope| {
+        for mut edge in (0..4).map(|node| site.cluster.edge(node)) {
+            scope.spawn(move || {
+                let reply = edge.request("GET", "/report", &[("x-user", "bob")]).unwrap();
+                assert!(reply.body == vec![1; 1 << 20]);
+            });
+        }
+    });
+    assert_eq!(downloads(&origin, "/report"), 2);
 }
 
 #[test]

@@ -109,7 +109,9 @@ impl Job {
         };
         let step = match (copy.lease, copy.object) {
             (Some(lease), _) => self.follow(Filler { node, lease }).await,
-            (None, Some(object)) => self.pull(Holders { object, nodes: vec![node] }).await,
+            (None, Some(object)) => {
+                self.pull(Holders { object, manifest: None, nodes: vec![node] }).await
+            }
             (None, None) => Step::Again,
         };
         if matches!(step, Step::Again) {

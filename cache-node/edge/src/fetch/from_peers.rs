@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use shoal_proto::wire::v1::{self, follow_failed::Reason};
-use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectHead, ObjectId, ObjectKey};
+use shoal_proto::{
+    ChunkHash, LeaseId, Manifest, ManifestId, NodeId, ObjectHead, ObjectId, ObjectKey,
+};
 
 use super::flight::Outcome;
 use super::found::Found;
@@ -27,6 +29,8 @@ const OTHER_VERSION: &str = "the object has another version now";
 /// one another.
 pub(super) struct Holders {
     pub(super) object: ObjectId,
+    /// The newest manifest of the object, if the index has named it.
+    pub(super) manifest: Option<ManifestId>,
     pub(super) nodes: Vec<Member>,
 }
 
@@ -36,7 +40,8 @@ impl Holders {
         let object = ObjectId::try_from(head.object_id.as_ref()).ok()?;
         let publisher = NodeId(head.publisher_node_id);
         nodes.sort_by_key(|node| node.id != publisher);
-        Some(Self { object, nodes })
+        let manifest = ManifestId::try_from(head.manifest_id.as_ref()).ok();
+        Some(Self { object, manifest, nodes })
     }
 
     fn ids(&self) -> impl Iterator<Item = NodeId> {
@@ -154,6 +159,13 @@ impl Job {
         let me = (self.inner.gatherer.me, zone.as_str());
         for holder in order_for_manifest(&holders.nodes, me, self.key()) {
             match self.inner.peers.manifest(holder, self.key(), holders.object).await {
+                Ok((manifest, _)) if self.is_outdated(manifest.head()) => {
+                    // The home then names the fill of the new version, or grants the lease for it.
+                    if holders.manifest == Some(manifest.id()) {
+                        self.known.stale = holders.manifest;
+                        return None;
+                    }
+                }
                 Ok((manifest, body)) if self.is_of_use(manifest.head(), now_ms) => {
                     return Some((manifest, body));
                 }
@@ -166,6 +178,11 @@ impl Job {
             self.go_on_without([holder.id]);
         }
         None
+    }
+
+    /// Whether the client of this flight would not get the object, because it has been replaced.
+    fn is_outdated(&self, head: &ObjectHead) -> bool {
+        self.live.is_none() && self.selects(head) && self.request.was_shown_other_bytes(head)
     }
 
     fn is_of_use(&self, head: &ObjectHead, now_ms: u64) -> bool {

@@ -52,6 +52,16 @@ impl FetchRequest {
         Ok(object)
     }
 
+    /// Whether the origin has just shown this client other bytes than those of `head`.
+    pub(super) fn was_shown_other_bytes(&self, head: &ObjectHead) -> bool {
+        // A part has no version of its own, and content with a digest has only one.
+        let has_versions = self.part().is_none() && self.policy.digest.is_none();
+        self.grant().is_some_and(|Grant { permission, basis, .. }| {
+            let decision = may_serve(&self.policy, (&permission, basis), (head, self.place));
+            has_versions && basis == Basis::Current && decision == Decision::OtherBytes
+        })
+    }
+
     /// The same request for the content at the place that a redirect has led to.
     pub(super) fn at_place(&self, secret: &[u8; 32], place: Option<[u8; 32]>) -> Self {
         let key = place.map_or(self.key, |place| redirected_key(secret, &self.key, &place));
