@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use tokio::net::TcpSocket;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::content::modification_date;
@@ -113,6 +114,19 @@ pub(crate) async fn send_request(dial: &Dial, request: &WireRequest, body: Strin
         response.headers.set(FAILURE_HEADER, failure);
     }
     WireResponse { body: received.into(), ..response }
+}
+
+/// Requests `path`, and returns the open connection once a 200 has begun.
+pub(crate) async fn open_stream(to: SocketAddr, host: &str, path: &str) -> Option<TcpStream> {
+    let open = async {
+        let mut stream = TcpStream::connect(to).await.ok()?;
+        let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.ok()?;
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).await.ok()?;
+        start.ends_with(b" 200").then_some(stream)
+    };
+    tokio::time::timeout(EXCHANGE_DEADLINE, open).await.ok()?
 }
 
 /// Holds the client's error in a response that is cut.

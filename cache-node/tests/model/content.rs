@@ -99,6 +99,9 @@ impl World {
         if !resource.cache_control.is_empty() {
             headers.set("cache-control", resource.cache_control);
         }
+        if resource.has(Quirk::PrivateForUsers) && edition.user != User::Anonymous {
+            headers.set("cache-control", "private");
+        }
         let user_header = match self.scenario.carrier {
             Carrier::Cookie => "cookie",
             Carrier::Header(name) => name,

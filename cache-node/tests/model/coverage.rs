@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{ClientExchange, RunHistory};
-use crate::oracle::count_promises;
+use crate::oracle::{count_promises, count_stalled_crowds};
 use crate::scenario::User;
 
 type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
@@ -13,7 +13,7 @@ fn is_from_cluster(client: &ClientExchange) -> bool {
 }
 
 /// Kinds of responses that every batch of seeds must contain.
-const EXPECTED_RESPONSES: [(&str, ResponseTest); 14] = [
+const EXPECTED_RESPONSES: [(&str, ResponseTest); 16] = [
     ("hits in memory on node 0", |_, it| {
         it.response.reports("detail=memory") && it.visit.node == 0
     }),
@@ -30,6 +30,12 @@ const EXPECTED_RESPONSES: [(&str, ResponseTest); 14] = [
     ("refusals", |_, it| matches!(it.response.status, 401 | 403)),
     ("redirects", |_, it| it.response.is_redirect()),
     ("errors", |_, it| it.response.status >= 500),
+    ("refusals by a budget", |_, it| it.response.reports("origin budget exhausted")),
+    ("misses beside streams", |history, it| {
+        let mut streams = history.events.streams.iter();
+        it.response.reports("detail=origin")
+            && streams.any(|open| (open.since..open.until).contains(&it.sent))
+    }),
     ("cut responses", |_, it| it.response.cut),
     ("reads by the site's account", |history, it| {
         let world = &history.world;
@@ -53,6 +59,8 @@ impl CoverageCounts {
         }
         *self.0.entry("responses").or_default() += clients.len();
         *self.0.entry("reads that must be shared").or_default() += count_promises(history);
+        *self.0.entry("crowds at a stalled origin").or_default() += count_stalled_crowds(history);
+        *self.0.entry("requests to a broken origin").or_default() += history.events.detours.len();
         *self.0.entry("purges").or_default() += history.events.purges.len();
     }
 

@@ -4,6 +4,7 @@
 use shoal_origin::rng::Rng;
 
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
+use crate::overload::{add_origin_burdens, generate_overload};
 use crate::scenario::{
     Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
     UpstreamChange, UpstreamKind, User, Visit,
@@ -13,6 +14,8 @@ use crate::scenario::{
 const STEPS_MIN: usize = 17;
 /// Each wait costs real time.
 const WAITS_MAX: usize = 2;
+/// One of this many seeds is a scenario about an overloaded origin.
+const OVERLOAD_EVERY: u64 = 10;
 
 pub(crate) struct Dice(Rng);
 
@@ -32,6 +35,9 @@ impl Dice {
 
 pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     let mut dice = Dice(Rng::new(seed, 0));
+    if seed.is_multiple_of(OVERLOAD_EVERY) {
+        return generate_overload(&mut dice, seed, seed / OVERLOAD_EVERY);
+    }
     let scenario = generate_upstream(&mut dice, seed);
     let mut writer = StepWriter { dice, scenario, node: 0 };
     // Objects in parts are rare because they cost much, so each is used for what only they can
@@ -50,6 +56,7 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     while writer.scenario.steps.len() < STEPS_MIN {
         writer.add_episode();
     }
+    add_origin_burdens(&mut writer.dice, &mut writer.scenario);
     writer.scenario
 }
 
@@ -184,7 +191,7 @@ impl StepWriter {
 
     fn add_trouble_episode(&mut self, owner: User, resource: usize) {
         let mut troubles = vec![
-            Trouble::Errors(self.dice.pick(&[408, 425, 429, 500, 503, 522])),
+            Trouble::Errors(self.dice.pick(&[408, 425, 429, 500, 502, 503, 504, 520, 522, 530])),
             Trouble::Unreachable,
             self.dice.pick(&[Trouble::CutsWholeBodies, Trouble::CutsAllBodies]),
         ];

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::content::Edition;
-use crate::scenario::{MockHost, PurgeScope, UpstreamChange, User, Visit};
+use crate::scenario::{MockHost, PurgeScope, StreamKind, UpstreamChange, User, Visit};
 use crate::wire::{CONDITIONS, WireRequest, WireResponse};
 use crate::world::{UpstreamState, World};
 
@@ -41,6 +41,14 @@ pub(crate) struct PurgeCall {
     pub(crate) done: Duration,
 }
 
+/// A stream that was open at least from `since` to `until`.
+#[derive(Clone, Debug)]
+pub(crate) struct OpenStream {
+    pub(crate) kind: StreamKind,
+    pub(crate) since: Duration,
+    pub(crate) until: Duration,
+}
+
 /// A time in which the upstream did not change. It lasts until the next one begins.
 #[derive(Clone, Debug)]
 pub(crate) struct Period {
@@ -55,6 +63,9 @@ pub(crate) struct Events {
     pub(crate) clients: Vec<ClientExchange>,
     pub(crate) hosts: Vec<HostExchange>,
     pub(crate) purges: Vec<PurgeCall>,
+    pub(crate) streams: Vec<OpenStream>,
+    /// The requests that the broken origin received.
+    pub(crate) detours: Vec<HostExchange>,
 }
 
 impl Events {
@@ -122,7 +133,11 @@ impl fmt::Display for RunHistory {
             lines.push((purge.sent, format!("{soft}purge: {:?}", purge.scope)));
         }
         lines.extend(self.events.clients.iter().map(|client| (client.sent, client.to_string())));
-        for seen in &self.events.hosts {
+        for stream in &self.events.streams {
+            lines.push((stream.since, format!("stream begins: {:?}", stream.kind)));
+            lines.push((stream.until, format!("stream ends: {:?}", stream.kind)));
+        }
+        for seen in self.events.hosts.iter().chain(&self.events.detours) {
             let user = Some(self.world.identify(seen.host, &seen.request));
             let user = user.filter(|user| *user != User::Anonymous);
             let user = user.map(|user| format!(" as {}", user.name())).unwrap_or_default();

@@ -8,22 +8,27 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::credentials::run_address;
 use crate::history::{Events, HostExchange};
-use crate::scenario::{MockHost, Quirk, Scenario, Trouble};
+use crate::scenario::{MockHost, OriginFault, Quirk, Scenario, StreamKind, Trouble, User};
 use crate::wire::{NO_RESPONSE, WireRequest};
 use crate::world::World;
 
 /// The delay of a slow resource.
 const SLOW_DELAY: Duration = Duration::from_millis(60);
+/// The delay of a resource that stalls.
+pub(crate) const STALL: Duration = Duration::from_millis(1300);
 
 /// A running world. One lock orders its changes and its answers.
 pub(crate) struct Stage {
     pub(crate) world: Arc<World>,
     pub(crate) events: Mutex<Events>,
     pub(crate) start: Instant,
+    /// Ends the bodies of all streams.
+    pub(crate) end_streams: Notify,
 }
 
 /// Starts the hosts. They stop when the returned tasks are dropped.
@@ -35,9 +40,14 @@ pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<Stage>, Jo
     let addresses = std::array::from_fn(|index| listeners[index].local_addr().unwrap());
     let world = Arc::new(World::new(scenario, run, addresses));
     let events = Mutex::new(Events::begin(&world));
-    let stage = Arc::new(Stage { world, events, start: Instant::now() });
+    let stage =
+        Arc::new(Stage { world, events, start: Instant::now(), end_streams: Notify::new() });
     let mut tasks = JoinSet::new();
     for (host, listener) in MockHost::ALL.into_iter().zip(listeners) {
+        let fault = stage.world.scenario.origin_fault;
+        if host == MockHost::Broken && fault == Some(OriginFault::RefusesConnections) {
+            continue;
+        }
         let stage = Arc::clone(&stage);
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
@@ -69,11 +79,45 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireReque
     Ok(request)
 }
 
+/// Answers one request as the broken origin.
+async fn serve_fault(stage: &Stage, request: WireRequest, out: &mut TcpStream) -> io::Result<()> {
+    let status = match stage.world.scenario.origin_fault {
+        Some(OriginFault::Answers(status)) => status,
+        _ => NO_RESPONSE,
+    };
+    let (host, at) = (MockHost::Broken, stage.start.elapsed());
+    let seen = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
+    stage.events.lock().detours.push(seen);
+    if status == NO_RESPONSE {
+        return Ok(());
+    }
+    let head = format!("HTTP/1.1 {status} Mock\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
+    out.write_all(head.as_bytes()).await
+}
+
+async fn serve_stream(stage: &Stage, kind: StreamKind, out: &mut TcpStream) -> io::Result<()> {
+    let ended = stage.end_streams.notified();
+    let line = match kind {
+        StreamKind::Events => "content-type: text/event-stream",
+        StreamKind::Download => "content-length: 6",
+    };
+    let lines = format!("{line}\r\ncache-control: no-store\r\nconnection: close");
+    out.write_all(format!("HTTP/1.1 200 Mock\r\n{lines}\r\n\r\n:\n\n").as_bytes()).await?;
+    ended.await;
+    out.write_all(b":\n\n").await
+}
+
 async fn serve_connection(stage: Arc<Stage>, host: MockHost, stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (world, mut stream) = (&stage.world, BufReader::new(stream));
     loop {
         let request = read_request(&mut stream).await?;
+        if host == MockHost::Broken {
+            return serve_fault(&stage, request, stream.get_mut()).await;
+        }
+        if let Some(kind) = StreamKind::ALL.into_iter().find(|it| it.path() == request.path()) {
+            return serve_stream(&stage, kind, stream.get_mut()).await;
+        }
         let (mut response, edition, trouble) = {
             let mut events = stage.events.lock();
             let answer = world.answer(events.state(), (host, &request), events.hosts.len());
@@ -98,6 +142,9 @@ async fn serve_connection(stage: Arc<Stage>, host: MockHost, stream: TcpStream) 
         }
         if has(Quirk::Slow) {
             tokio::time::sleep(SLOW_DELAY).await;
+        }
+        if has(Quirk::Stalls) && world.identify(host, &request) == User::Anonymous {
+            tokio::time::sleep(STALL).await;
         }
         let length = response.body.len();
         let mut body = response.body.to_vec();

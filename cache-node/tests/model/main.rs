@@ -1,10 +1,10 @@
 //! The model test of the edge: whatever Shoal answers, the origin would have given that client
 //! within the time that the rules allow.
 //!
-//! Each seed generates a site, an upstream (`catalogue/`) and steps (`generate.rs`). The steps run
-//! against real nodes and mock hosts on loopback (`run.rs`), the oracle judges the recorded history
-//! (`oracle/`), and a failing scenario is shrunk (`shrink.rs`). A seed fixes the scenario, but not
-//! the order of concurrent requests.
+//! Each seed generates a site, an upstream (`catalogue/`) and steps (`generate.rs`,
+//! `overload.rs`). The steps run against real nodes and mock hosts on loopback (`run.rs`), the oracle
+//! judges the recorded history (`oracle/`), and a failing scenario is shrunk (`shrink.rs`). A seed
+//! fixes the scenario, but not the order of concurrent requests.
 //!
 //! To add a behaviour of upstreams, add a `Quirk`, implement it in `world.rs`, and use it in
 //! `catalogue/`. The oracle calls the same world, so it needs a change only for a new rule.
@@ -30,6 +30,7 @@ mod generate;
 mod history;
 mod hosts;
 mod oracle;
+mod overload;
 mod run;
 mod scenario;
 mod shrink;

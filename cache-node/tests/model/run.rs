@@ -6,14 +6,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
-use crate::client::{Dial, compose_follow_up, compose_request, send_request, site_target};
+use crate::client::{
+    Dial, compose_follow_up, compose_request, open_stream, send_request, site_target,
+};
 use crate::cluster::ModelCluster;
-use crate::history::{ClientExchange, PurgeCall, RunHistory};
+use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
 use crate::hosts::{Stage, start_hosts};
-use crate::scenario::{PurgeScope, Scenario, Step, Visit};
+use crate::scenario::{PurgeScope, Scenario, Step, StreamKind, Visit};
 use crate::world::World;
 
 /// Scenarios in a batch. Each takes one of the cluster's 256 sites.
@@ -28,6 +32,8 @@ const ACTIVE_SCENARIOS_MAX: usize = 8;
 const WAIT: Duration = Duration::from_millis(1400);
 /// Redirects and pages that a client follows in one visit.
 const FOLLOW_UPS_MAX: usize = 2;
+/// Requests for one stream. A budget with a short wait may refuse the first ones.
+const STREAM_ATTEMPTS_MAX: usize = 4;
 
 /// The site of a world as JSON, before its preset is filled in.
 pub(crate) fn define_site(world: &World, name: &str) -> Value {
@@ -35,7 +41,8 @@ pub(crate) fn define_site(world: &World, name: &str) -> Value {
     let mut site: Value = toml::from_str(&lines.join("\n")).unwrap();
     site["name"] = json!(name);
     site["hosts"] = json!([world.site_host()]);
-    site["origin"] = json!(world.fill_in("http://{origin:port}"));
+    let origin = json!(world.fill_in("http://{origin:port}"));
+    site.as_object_mut().unwrap().entry("origin").or_insert(origin);
     // These replace the public hosts of presets.
     for key in ["follow", "links", "registries"] {
         site.as_object_mut().unwrap().entry(key).or_insert(json!([]));
@@ -66,8 +73,11 @@ pub(crate) async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) 
     let sites = cluster.set_sites(&sites).await;
     sites.iter().for_each(assert_only_loopback);
     let active = Semaphore::new(ACTIVE_SCENARIOS_MAX);
-    let players: Vec<_> =
-        stages.iter().zip(&sites).map(|(stage, site)| Player { cluster, stage, site }).collect();
+    let players: Vec<_> = stages
+        .iter()
+        .zip(&sites)
+        .map(|(stage, site)| Player { cluster, stage, site, streams: Mutex::default() })
+        .collect();
     stream::iter(&players)
         .for_each_concurrent(RUNNING_SCENARIOS_MAX, |player| player.play(&active))
         .await;
@@ -97,6 +107,8 @@ struct Player<'a> {
     cluster: &'a ModelCluster,
     stage: &'a Stage,
     site: &'a Value,
+    /// The open streams, each with the time at which its head arrived.
+    streams: Mutex<Vec<(StreamKind, Duration, TcpStream)>>,
 }
 
 impl Player<'_> {
@@ -111,6 +123,7 @@ impl Player<'_> {
                 self.perform(step).await;
             }
         }
+        self.end_streams();
     }
 
     async fn perform(&self, step: &Step) {
@@ -122,6 +135,8 @@ impl Player<'_> {
             }
             Step::Purge { scope, soft } => self.purge(*scope, *soft).await,
             Step::Wait => tokio::time::sleep(WAIT).await,
+            Step::OpenStream(kind, node) => self.open_stream(*kind, *node).await,
+            Step::EndStreams => self.end_streams(),
             Step::Together(steps) => {
                 // Each starts a little later, so that it meets the others at different stages.
                 let delayed = steps.iter().zip(0..).map(|(step, index)| async move {
@@ -133,8 +148,24 @@ impl Player<'_> {
         }
     }
 
+    async fn open_stream(&self, kind: StreamKind, node: usize) {
+        let (edge, host) = (self.cluster.edge(node), self.stage.world.site_host());
+        for _ in 0..STREAM_ATTEMPTS_MAX {
+            if let Some(connection) = open_stream(edge, &host, kind.path()).await {
+                return self.streams.lock().push((kind, self.stage.start.elapsed(), connection));
+            }
+        }
+    }
+
+    fn end_streams(&self) {
+        let (until, open) = (self.stage.start.elapsed(), std::mem::take(&mut *self.streams.lock()));
+        let ended = open.iter().map(|&(kind, since, _)| OpenStream { kind, since, until });
+        self.stage.events.lock().streams.extend(ended);
+        self.stage.end_streams.notify_waiters();
+    }
+
     async fn visit(&self, visit: &Visit) {
-        let Stage { world, events, start } = self.stage;
+        let Stage { world, events, start, .. } = self.stage;
         let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
         let dial = Dial { from, to, host: world.site_host(), http2: visit.http2 };
         let mut next = Some(compose_request(world, visit, start.elapsed().as_micros()));
@@ -149,7 +180,7 @@ impl Player<'_> {
     }
 
     async fn purge(&self, scope: PurgeScope, soft: bool) {
-        let Stage { world, events, start } = self.stage;
+        let Stage { world, events, start, .. } = self.stage;
         let url = |target: &str| format!("http://{}{target}", world.site_host());
         let purge = match scope {
             PurgeScope::Url(index) => json!({ "url": url(&site_target(world, index)) }),

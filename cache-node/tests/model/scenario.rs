@@ -36,14 +36,16 @@ pub(crate) enum MockHost {
     Store,
     Login,
     Tokens,
+    /// A further origin of the site, which always has the scenario's [`OriginFault`].
+    Broken,
 }
 
 impl MockHost {
-    pub(crate) const ALL: [Self; 5] =
-        [Self::Origin, Self::Second, Self::Store, Self::Login, Self::Tokens];
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Origin, Self::Second, Self::Store, Self::Login, Self::Tokens, Self::Broken];
 
     pub(crate) fn name(self) -> &'static str {
-        ["origin", "second", "store", "login", "tokens"][self as usize]
+        ["origin", "second", "store", "login", "tokens", "broken"][self as usize]
     }
 }
 
@@ -163,6 +165,10 @@ pub(crate) enum Quirk {
     Chunked,
     /// The response is delayed, so that concurrent requests overlap.
     Slow,
+    /// The response to an anonymous client is delayed for more than a lifetime of one second.
+    Stalls,
+    /// Users who are logged in get `private`, whatever the others get.
+    PrivateForUsers,
     /// Does not exist at first.
     Absent,
     /// Is never overwritten.
@@ -235,6 +241,30 @@ pub(crate) enum Trouble {
     FlipsBytes,
     /// Such content is empty.
     EmptiesBodies,
+}
+
+/// How [`MockHost::Broken`] fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OriginFault {
+    RefusesConnections,
+    /// Reads the request, and closes the connection.
+    Closes,
+    Answers(u16),
+}
+
+/// A response whose head arrives at once, and whose body lasts until [`Step::EndStreams`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StreamKind {
+    Events,
+    Download,
+}
+
+impl StreamKind {
+    pub(crate) const ALL: [Self; 2] = [Self::Events, Self::Download];
+
+    pub(crate) fn path(self) -> &'static str {
+        ["/streams/events", "/streams/download"][self as usize]
+    }
 }
 
 /// A condition on the validator of that version.
@@ -316,6 +346,9 @@ pub(crate) enum Step {
     },
     /// Waits until everything that lasts one second has expired.
     Wait,
+    /// Requests a stream at that node, and waits for its head.
+    OpenStream(StreamKind, usize),
+    EndStreams,
     /// Runs the steps concurrently.
     Together(Vec<Step>),
 }
@@ -332,6 +365,8 @@ pub(crate) struct Scenario {
     pub(crate) optional_settings: Vec<String>,
     /// The hosts in the file `NAME.hosts` of the site's secret; empty for no such file.
     pub(crate) secret_hosts: Vec<MockHost>,
+    /// Set if the site lists [`MockHost::Broken`] among its origins.
+    pub(crate) origin_fault: Option<OriginFault>,
     /// Who may read each group at first.
     pub(crate) readers: Vec<Vec<User>>,
     pub(crate) resources: Vec<Resource>,
@@ -347,6 +382,7 @@ impl Scenario {
             settings: Vec::new(),
             optional_settings: Vec::new(),
             secret_hosts: Vec::new(),
+            origin_fault: None,
             readers: Vec::new(),
             resources: Vec::new(),
             steps: Vec::new(),
@@ -395,6 +431,9 @@ impl fmt::Display for Scenario {
         writeln!(out, "  site: {}", settings.join("; "))?;
         if !self.secret_hosts.is_empty() {
             writeln!(out, "  the secret's hosts: {:?}", self.secret_hosts)?;
+        }
+        if let Some(fault) = self.origin_fault {
+            writeln!(out, "  the broken origin: {fault:?}")?;
         }
         writeln!(out, "  upstream: {:?}, identifies users by {:?}", self.kind, self.carrier)?;
         for index in self.visited_resources() {

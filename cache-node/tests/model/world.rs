@@ -89,7 +89,11 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(scenario: Scenario, run: u32, addresses: [SocketAddr; 5]) -> Self {
+    pub(crate) fn new(
+        scenario: Scenario,
+        run: u32,
+        addresses: [SocketAddr; MockHost::ALL.len()],
+    ) -> Self {
         let (targets, bodies) = (Vec::new(), Mutex::default());
         let mut world = Self { scenario, run, addresses, targets, bodies };
         let resolve = |(index, resource): (usize, &Resource)| {

@@ -1,12 +1,14 @@
 //! The failure rule: a temporary failure of the origin never removes or hides a stored copy.
+//! Neither a failure, nor a slow origin, nor one user's private answer changes what is shared.
 
 use super::Violation;
 use super::lifetime::find_reuse_limits;
 use super::reference::{find_requested_resource, list_endings};
 use super::sharing::{LONG, is_promised};
-use super::site::SiteRules;
-use crate::history::{ClientExchange, RunHistory};
-use crate::scenario::{Delivery, UpstreamChange};
+use super::site::{SiteRules, read_seconds};
+use crate::history::{ClientExchange, HostExchange, RunHistory};
+use crate::hosts::STALL;
+use crate::scenario::{Delivery, Quirk, UpstreamChange, User, Visit};
 
 fn is_temporary_failure(status: u16) -> bool {
     matches!(status, 408 | 425 | 429 | 500..)
@@ -24,7 +26,7 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
         let only_failed =
             causes().all(|it| matches!(it, UpstreamChange::Begin(_) | UpstreamChange::Recover));
         let applies = only_failed
-            && causes().next().is_some()
+            && (causes().next().is_some() || site.has_short_wait())
             && request.is_plain()
             && world.scenario.resources[index].delivery == Delivery::Direct
             && is_promised(history, index, client.done);
@@ -56,4 +58,105 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
         })
     };
     events.clients.iter().filter_map(judge).collect()
+}
+
+/// Whether the site may share its response to this request with every anonymous client.
+fn is_anonymous_read(client: &ClientExchange) -> bool {
+    let Visit { resource, node, .. } = client.visit;
+    client.visit == Visit::plain(User::Anonymous, resource, node)
+}
+
+/// For each crowd that waited for a stalled response with a lifetime: the transfers of that content
+/// while the crowd ran. All its clients had arrived long before the first transfer began.
+fn list_stalled_crowds(history: &RunHistory) -> Vec<Vec<&HostExchange>> {
+    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let find_transfers = |first: &HostExchange| {
+        let index = first.transferred?.resource;
+        world.scenario.resources[index].has(Quirk::Stalls).then_some(())?;
+        let overlaps = |it: &&ClientExchange| it.sent <= first.at + STALL && first.at <= it.done;
+        let crowd: Vec<_> = events.clients.iter().filter(overlaps).collect();
+        let during = first.at..=crowd.iter().map(|client| client.done).max()?;
+        let waits = |it: &&ClientExchange| {
+            is_anonymous_read(it) && it.visit.resource == index && it.sent < first.at + STALL / 2
+        };
+        let state = &events.periods.iter().rfind(|period| period.since <= first.at)?.state;
+        let ending = list_endings(history, state, &crowd[0].request).pop()?;
+        let applies = crowd.len() > 1
+            && crowd.iter().all(waits)
+            && find_reuse_limits(site, &crowd[0].request, &ending)?.answers_waiting
+            && !events.periods.iter().any(|period| during.contains(&period.since));
+        let is_same = |seen: &&HostExchange| {
+            seen.transferred == first.transferred && during.contains(&seen.at)
+        };
+        applies.then(|| events.hosts.iter().filter(is_same).collect())
+    };
+    events.hosts.iter().filter_map(find_transfers).collect()
+}
+
+/// How many crowds of a history [`check_crowds_share_a_late_response`] applies to.
+pub(crate) fn count_stalled_crowds(history: &RunHistory) -> usize {
+    list_stalled_crowds(history).len()
+}
+
+/// A response with a lifetime answers all who waited for it, even if the origin took longer than that
+/// lifetime, and even if the URL's last response was an error or private.
+pub(super) fn check_crowds_share_a_late_response(history: &RunHistory) -> Vec<Violation> {
+    let report = |transfers: Vec<&HostExchange>| {
+        let detail = format!("{} transfers of {}", transfers.len(), transfers[0].request.target);
+        Violation::unless_overloaded("a crowd does not share a late response", detail)
+    };
+    list_stalled_crowds(history).into_iter().filter(|it| it.len() > 1).map(report).collect()
+}
+
+/// `ttl.default_s` counts from the receipt of a response, whatever its `Age`.
+pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<Violation> {
+    let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
+    let expires_early = |client: &&ClientExchange| {
+        let resource = &world.scenario.resources[client.visit.resource];
+        let lifetime = read_seconds(&site.ttl(client.request.path())["default_s"]);
+        let has_stored = |earlier: &ClientExchange| {
+            earlier.visit == client.visit
+                && earlier.done < client.sent
+                && earlier.response.status == 200
+                && earlier.response.reports("stored")
+        };
+        resource.quirks == [Quirk::Aged]
+            && resource.cache_control.is_empty()
+            && lifetime >= Some(LONG)
+            // A preset may have lifetimes of its own.
+            && history.site["preset"].is_null()
+            && events.purges.is_empty()
+            && is_anonymous_read(client)
+            && events.clients.iter().any(has_stored)
+            && !client.response.reports("hit")
+    };
+    let report = |client: &ClientExchange| {
+        Violation::unless_overloaded(
+            "the origin's Age ends the site's lifetime",
+            client.to_string(),
+        )
+    };
+    events.clients.iter().filter(expires_early).map(report).collect()
+}
+
+/// The refresh of a public response has none of its visitor's cookies, since no site of the model has
+/// cookies in its key. So the origin never sees a cookie whose requests were all hits.
+pub(super) fn check_refreshes_have_no_cookies(history: &RunHistory) -> Vec<Violation> {
+    let events = &history.events;
+    // There, a hit may follow a probe.
+    if SiteRules(&history.site).origin_authorises() {
+        return Vec::new();
+    }
+    let judge = |seen: &HostExchange| {
+        let cookie = seen.request.headers.get("cookie")?;
+        let mut senders =
+            events.clients.iter().filter(|it| it.request.headers.get("cookie") == Some(cookie));
+        let state = &events.periods.iter().rfind(|period| period.since <= seen.at)?.state;
+        // After a failure, the client's own request may end as a stale hit.
+        (state.trouble.is_none() && senders.all(|it| it.response.reports("hit"))).then(|| {
+            let detail = format!("{} with {cookie}", seen.request.target);
+            Violation::unless_overloaded("a refresh has a visitor's cookie", detail)
+        })
+    };
+    events.hosts.iter().filter_map(judge).collect()
 }

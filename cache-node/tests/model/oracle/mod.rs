@@ -3,8 +3,11 @@
 //! It shares no code with Shoal, and never assumes that anything is fast. To add a rule, write a
 //! function from a history to violations, and list it in [`RULES`].
 
+mod failover;
 mod failures;
 mod lifetime;
+mod limits;
+mod overload_tests;
 mod reference;
 mod responses;
 mod secrets;
@@ -12,6 +15,7 @@ mod sharing;
 mod site;
 mod tests;
 
+pub(crate) use failures::count_stalled_crowds;
 pub(crate) use sharing::count_promises;
 
 use crate::history::RunHistory;
@@ -36,7 +40,7 @@ impl Violation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<Violation>; 8] = [
+const RULES: [fn(&RunHistory) -> Vec<Violation>; 14] = [
     responses::check_responses,
     secrets::check_secrets_at_hosts,
     secrets::check_site_credentials,
@@ -45,6 +49,12 @@ const RULES: [fn(&RunHistory) -> Vec<Violation>; 8] = [
     sharing::check_single_transfer,
     sharing::check_remembered_permissions,
     failures::check_copies_outlast_failures,
+    failures::check_crowds_share_a_late_response,
+    failures::check_site_lifetimes_ignore_age,
+    failures::check_refreshes_have_no_cookies,
+    failover::check_posts_are_sent_once,
+    limits::check_refusals,
+    limits::check_concurrent_requests,
 ];
 
 /// All violations, the certain ones first.

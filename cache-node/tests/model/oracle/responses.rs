@@ -6,7 +6,9 @@
 use std::time::Duration;
 
 use super::Violation;
+use super::failover::{is_fault_of_broken_origin, is_left_to_other_origins};
 use super::lifetime::{FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, is_same_variant};
+use super::limits::is_refused_by_limit;
 use super::reference::{
     Ending, find_requested_resource, forward_request, list_endings, route_request,
     strip_credentials,
@@ -59,6 +61,14 @@ impl ResponseCase<'_> {
         let (response, detail) = (&self.client.response, self.client.to_string());
         if response.headers.get(FAILURE_HEADER) == Some(HUNG) {
             return Some(Violation::unless_overloaded("a response never ends", detail));
+        }
+        // A request may end at the broken origin if it must not be repeated, or if both have failed.
+        let may_end_there =
+            self.request.method == "POST" || self.had_trouble(AFTERMATH, is_left_to_other_origins);
+        if is_refused_by_limit(response)
+            || (may_end_there && is_fault_of_broken_origin(self.history, self.client))
+        {
+            return None;
         }
         let failed = matches!(response.status, NO_RESPONSE | 502 | 504);
         if (failed || response.cut) && self.may_fail() {
@@ -141,6 +151,7 @@ impl ResponseCase<'_> {
         use Trouble::{Errors, StoreErrors, Unreachable};
         // A request may have joined a fetch that began during the outage.
         self.overloaded
+            || self.site.has_short_wait()
             || self.had_trouble(Duration::from_nanos(1), |it| {
                 matches!(it, Errors(_) | Unreachable | StoreErrors)
             })

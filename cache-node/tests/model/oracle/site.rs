@@ -59,6 +59,15 @@ impl<'a> SiteRules<'a> {
         self.0["rights"]["unreachable"] == "allow"
     }
 
+    pub(super) fn concurrent_requests(self) -> Option<u64> {
+        self.0["budget"]["concurrent_requests"].as_u64()
+    }
+
+    /// Whether `budget.wait_ms` may end before a node has leased its share.
+    pub(super) fn has_short_wait(self) -> bool {
+        self.0["budget"]["wait_ms"].as_u64().is_some_and(|wait_ms| wait_ms < 2_000)
+    }
+
     /// A key of the first path rule that matches, or else of the site.
     fn for_path(self, path: &str, key: &str) -> &'a Value {
         let applies = |rule: &&Value| {

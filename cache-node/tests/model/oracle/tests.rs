@@ -18,30 +18,34 @@ use crate::wire::WireResponse;
 use crate::world::World;
 
 const BY_ORIGIN: &str = "access = \"origin\"";
-const FOREIGN: &str = "an answer that the origin never gives this client";
-const TOO_OLD: &str = "an answer that is too old";
-const NOTHING: [&str; 0] = [];
+pub(super) const FOREIGN: &str = "an answer that the origin never gives this client";
+pub(super) const TOO_OLD: &str = "an answer that is too old";
+pub(super) const NOTHING: [&str; 0] = [];
 
 /// A history about one file that only Alice may read. Each event takes 10 ms.
-struct WrittenHistory {
-    history: RunHistory,
+pub(super) struct WrittenHistory {
+    pub(super) history: RunHistory,
     now: Duration,
 }
 
 impl WrittenHistory {
-    fn new(settings: &[&str], cache_control: &'static str, quirks: &[Quirk]) -> Self {
+    pub(super) fn new(settings: &[&str], cache_control: &'static str, quirks: &[Quirk]) -> Self {
         let mut scenario = Scenario::empty(0, UpstreamKind::Web);
         scenario.settings = settings.iter().map(|line| (*line).to_owned()).collect();
         scenario.readers = vec![vec![Alice]];
         let file = Resource::new("/file", "file", 0);
         scenario.resources = vec![Resource { cache_control, quirks: quirks.to_vec(), ..file }];
+        Self::from_scenario(scenario)
+    }
+
+    pub(super) fn from_scenario(scenario: Scenario) -> Self {
         let addresses = std::array::from_fn(|host| SocketAddr::from(([127, 0, 0, host as u8], 1)));
         let world = Arc::new(World::new(scenario, 1, addresses));
         let (site, events) = (define_site(&world, "test"), Events::begin(&world));
         Self { history: RunHistory { world, site, events }, now: Duration::ZERO }
     }
 
-    fn advance(&mut self, milliseconds: u64) -> Duration {
+    pub(super) fn advance(&mut self, milliseconds: u64) -> Duration {
         self.now += Duration::from_millis(milliseconds);
         self.now
     }
@@ -65,24 +69,24 @@ impl WrittenHistory {
         answer.response
     }
 
-    fn fetch(&mut self, user: User) -> WireResponse {
+    pub(super) fn fetch(&mut self, user: User) -> WireResponse {
         self.fetch_from(user, MockHost::Origin)
     }
 
     /// The cache answers by itself.
-    fn serve(&mut self, user: User, response: &WireResponse) {
+    pub(super) fn serve(&mut self, user: User, response: &WireResponse) {
         let (sent, done, visit) = (self.advance(5), self.advance(5), Visit::plain(user, 0, 0));
         let (request, response) =
             (compose_request(&self.history.world, &visit, 0), response.clone());
         self.history.events.clients.push(ClientExchange { visit, request, response, sent, done });
     }
 
-    fn change(&mut self, change: UpstreamChange) {
+    pub(super) fn change(&mut self, change: UpstreamChange) {
         let now = self.advance(10);
         self.history.events.change(&self.history.world, change, now);
     }
 
-    fn broken_rules(&self) -> Vec<&'static str> {
+    pub(super) fn broken_rules(&self) -> Vec<&'static str> {
         judge_history(&self.history).into_iter().map(|violation| violation.rule).collect()
     }
 }

@@ -1,0 +1,31 @@
+//! Sites with a broken origin beside the working one. The main rule already demands that clients get the
+//! working origin's answers; this file has its exceptions, and the limit of failover.
+
+use super::Violation;
+use crate::history::{ClientExchange, HostExchange, RunHistory};
+use crate::scenario::{OriginFault, Trouble};
+
+/// Whether an idempotent request goes to the next origin after this trouble.
+pub(super) fn is_left_to_other_origins(trouble: Trouble) -> bool {
+    matches!(trouble, Trouble::Errors(502..=504) | Trouble::Unreachable)
+}
+
+/// Whether the response is what a request gets that the broken origin has received.
+pub(super) fn is_fault_of_broken_origin(history: &RunHistory, client: &ClientExchange) -> bool {
+    let status = match history.world.scenario.origin_fault {
+        Some(OriginFault::Answers(status)) => status,
+        Some(OriginFault::Closes) => 502,
+        Some(OriginFault::RefusesConnections) | None => return false,
+    };
+    client.response.status == status && history.events.detours.iter().any(|it| it.at <= client.done)
+}
+
+/// A `POST` that one origin has received goes to no other.
+pub(super) fn check_posts_are_sent_once(history: &RunHistory) -> Vec<Violation> {
+    let events = &history.events;
+    let is_post = |seen: &&HostExchange| seen.request.method == "POST";
+    let received = events.hosts.iter().chain(&events.detours).filter(is_post).count();
+    let sent = events.clients.iter().filter(|client| client.request.method == "POST").count();
+    let detail = format!("clients sent {sent}, origins received {received}");
+    Vec::from_iter((received > sent).then(|| Violation::certain("a POST is repeated", detail)))
+}
