@@ -26,6 +26,8 @@ const OBJECTS_PART: u64 = 4;
 /// A response to a slow client, and the default limit of connections.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const CONNECTIONS: u64 = 8_192;
+/// The default of `edge.buffer_memory`.
+const BUFFER_BYTES: u64 = 64 * MIB;
 /// RocksDB, transfers, and the process itself.
 const FIXED_BYTES: u64 = 384 * MIB;
 
@@ -45,10 +47,11 @@ impl MemoryNeed {
     /// A node.
     pub fn of_node(cluster: &CacheCluster, pool: &CachePool) -> Self {
         let bodies = memory(pool);
-        let configured = |variable: &str| {
+        let option = |variable: &str| {
             let mut all = options::variables(&cluster.spec.config, &pool.spec.config);
-            all.find(|(name, _)| *name == variable)?.1.parse::<u64>().ok()
+            Some(all.find(|(name, _)| *name == variable)?.1)
         };
+        let configured = |variable: &str| option(variable)?.parse::<u64>().ok();
         let by_size = nine_tenths(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
         let objects = match configured("SHOAL_STORE_OBJECTS") {
             Some(objects) => objects * OBJECT_BYTES,
@@ -58,7 +61,10 @@ impl MemoryNeed {
         };
         let connections = configured("SHOAL_CONNECTIONS_MAX").unwrap_or(CONNECTIONS);
         let slow = bodies.max(64 * MIB) + connections * CONNECTION_BYTES;
-        let most_bytes = bodies + slow + objects + FIXED_BYTES;
+        // Members write `64MiB` for the quantity `64Mi`.
+        let buffers = option("SHOAL_BUFFER_MEMORY")
+            .map_or(BUFFER_BYTES, |size| bytes(size.trim_end_matches('B')));
+        let most_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
         Self { start_bytes: bodies + START_BYTES, most_bytes }
     }
 }

@@ -92,7 +92,7 @@ fn pods_have_requests_and_a_limit_that_fits() {
     };
     let mib = |mib: u64| (mib << 20).to_string();
     let own = json!({ "cpu": "100m", "memory": mib(512) });
-    assert_eq!(of(json!({})), [own, json!({ "memory": mib(2_048) })]);
+    assert_eq!(of(json!({})), [own, json!({ "memory": mib(2_112) })]);
     assert_eq!(of(json!({ "requests": { "cpu": "2" } })), [json!({ "cpu": "2" }), json!(null)]);
     let limit = json!({ "memory": "2Gi" });
     assert_eq!(of(json!({ "limits": limit })), [json!(null), limit], "Kubernetes takes the limit");
@@ -105,11 +105,14 @@ fn the_limit_grows_with_what_a_node_may_have() {
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         sizes::MemoryNeed::of_node(&cluster(json!({})), &pool(spec)).most_bytes >> 20
     };
-    // Bodies twice, a million objects, 8,192 slow clients, and 384 MiB.
-    assert_eq!(limit_mib(json!({})), 256 + 256 + 640 + 512 + 384);
-    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 640 + 512 + 384);
+    // Bodies twice, a million objects, 8,192 slow clients, 384 MiB, and the buffers.
+    assert_eq!(limit_mib(json!({})), 256 + 256 + 640 + 512 + 384 + 64);
+    assert_eq!(limit_mib(json!({ "memory": "1Gi" })), 1_024 + 1_024 + 640 + 512 + 384 + 64);
     let few = json!({ "config": { "store.objects": 16_384, "edge.connections_max": 1_024 } });
-    assert_eq!(limit_mib(few), 256 + 256 + 10 + 64 + 384);
+    assert_eq!(limit_mib(few), 256 + 256 + 10 + 64 + 384 + 64);
+    for (size, mib) in [("1GiB", 1_024), ("2048KiB", 2), ("0B", 0)] {
+        assert_eq!(limit_mib(json!({ "config": { "edge.buffer_memory": size } })), 2_048 + mib);
+    }
     // A node stores no more objects than fit into a quarter of its limit.
     let large = limit_mib(json!({ "storage": { "size": "1Ti" } }));
     let objects_mib = ((1_u64 << 40) / 10 * 9 / 32_768 * 640) >> 20;
