@@ -42,9 +42,9 @@ fn pictures_for_the_documents() {
     browser.open(&format!("{}/", cluster.admin_url("node-0")));
     let load = Process::start(&mut load, &folder.path().join("load.log"));
     browser.until_says("#requests", "2 min ago", REPORT);
-    keep(&mut browser, "status-page.webp", 880);
+    keep(&mut browser, "status-page.webp", 853);
     browser.dark(true);
-    keep(&mut browser, "status-page-dark.webp", 880);
+    keep(&mut browser, "status-page-dark.webp", 853);
     browser.dark(false);
     until("the report is written", REPORT, || {
         let whole = fs::read_to_string(&report).ok()?.contains("</html>");
