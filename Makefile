@@ -47,7 +47,7 @@ test: ## Check form and lints; run the tests that need only Rust and the distrib
 	$(CARGO) fmt --all --check
 	@$(TESTS) core
 
-test-system: ## Check API server, charts, clients, packages, images, traces, licences and scripts
+test-system: ## Check API server, charts, clients, packages, images, traces, licences and scripts; run the long variants of tests
 	@ci/deps.sh charts clients scripts
 	@$(TESTS) system
 

@@ -3,8 +3,8 @@
 # `core` is `make test`, `system` is `make test-system`. Goes on after a failure, so that one run shows
 # them all, and fails in the end. The summary has the time of each step, and every check that was skipped.
 #
-# Tests with real processes mostly wait, but judge how long things take. What only computes therefore
-# runs beside them, at the lowest priority.
+# Tests with real processes mostly wait, so test programs run side by side, each on its own ports. They
+# judge how long things take, so what only computes runs at the lowest priority.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . ci/env.sh
@@ -32,6 +32,8 @@ step() {
     log=$(mktemp "$work/log.XXXXXX")
     { time "$@" >"$log" 2>&1 </dev/null || result=FAILED; } 2>"$log.time"
     grep -a '^SKIPPED ' "$log" >>"$work/skipped" || true
+    # Process tests that wait for their turn are reported as slow.
+    sed -i '/^test .* has been running for over 60 seconds$/d' "$log"
     printf '%-7s %s: %s\n' "$result" "$name" "$(<"$log.time")" | tee -a "$work/steps" | sed 's/^/\n== /' | cat - "$log"
 }
 
@@ -67,7 +69,8 @@ test_collector() {
         grep -q '^test result: ok. [1-9]' "$work/collector"
 }
 
-simulation=supernode::sim::
+# Long variants of tests belong to `system`.
+simulation=supernode::sim:: long=_at_length
 compute() {
     renice -n 19 -p "$BASHPID" >/dev/null
     if [ -n "$system" ]; then
@@ -77,25 +80,31 @@ compute() {
         step "faults in charts" deploy/check-test.sh
         step dependencies ci/deny.sh licenses bans sources
         step scripts ci/lint-scripts.sh
+        programs shoal_tier "$long"
     fi
-    [ -z "$core" ] || programs shoal_tier "$simulation"
+    [ -z "$core" ] || programs shoal_tier "$simulation" --skip "$long"
+}
+
+# The API server's tests and the process tests each keep two cores busy, so one follows the other.
+test_clusters() {
+    [ -z "$system" ] || programs apiserver
+    # Each test gets a thread, in which it waits for its turn.
+    [ -z "$core" ] || programs processes --test-threads 512 --skip "$long"
 }
 
 [ -z "$system" ] || step programs provide_programs
 compute >"$work/compute" &
 computing=$!
-{ [ -z "$system" ] || programs apiserver; } >"$work/apiserver" &
+test_clusters >"$work/clusters" &
 waiting=$!
-[ -z "$core" ] || programs '(?!(apiserver|model|processes)$)[\w-]+' --test-threads 4 --skip "$simulation"
-wait "$waiting"
-cat "$work/apiserver"
 if [ -n "$core" ]; then
-    # These choose ports as the load test's tests do, and must not run beside them.
-    programs model
-    programs processes --test-threads 8
+    programs '(?!(apiserver|processes)$)[\w-]+' --test-threads 2 --skip "$simulation" --skip "$long"
     step "earlier releases" ci/compat.sh
 fi
+wait "$waiting"
+cat "$work/clusters"
 if [ -n "$system" ]; then
+    programs '(integration|processes|shoal_store)' "$long"
     step collector test_collector
     step clients deploy/checks/clients.sh --quick
 fi

@@ -1,12 +1,13 @@
 //! Everybody asks at once for what nobody has.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{Origin, Setup, turn};
+use crate::common::{Origin, Setup, wide_turn};
 
 const NODES: usize = 6;
 const CLIENTS: usize = 2_000;
@@ -42,7 +43,7 @@ fn body(mut client: TcpStream) -> Vec<u8> {
 
 #[test]
 fn a_flash_crowd_is_one_request_of_the_origin() {
-    let _turn = turn();
+    let _turn = wide_turn();
     many_files();
     let folder = tempfile::tempdir().unwrap();
     // Slow enough that all of them come while it runs.
@@ -57,7 +58,10 @@ fn a_flash_crowd_is_one_request_of_the_origin() {
         connection.write_all(request.as_bytes()).unwrap();
     }
     let bodies: Vec<_> = clients.into_iter().map(body).collect();
-    assert_eq!((bodies.len(), origin.requests_for(&target)), (CLIENTS, 1));
+    let read_log =
+        |node| fs::read_to_string(cluster.data_dir().join(format!("logs/node-{node}.log")));
+    let logs: String = (0..NODES).flat_map(read_log).collect();
+    assert_eq!((bodies.len(), origin.requests_for(&target)), (CLIENTS, 1), "{logs}");
     let expected = origin.body(&target);
     assert!(bodies.iter().all(|body| *body == expected), "a body differs");
 }

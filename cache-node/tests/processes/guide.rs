@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{Cluster, Origin, Setup, binary, run, turn};
+use crate::common::{Cluster, Origin, Setup, binary, run, wide_turn};
 
 /// Where all blocks marked `sh` are run; those that install something, or start something that
 /// stays, have another mark.
@@ -74,7 +74,7 @@ fn here(text: &str, cluster: &Cluster, origin: &Origin) -> String {
 
 #[test]
 fn its_commands_do_what_it_says() {
-    let _turn = turn();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();

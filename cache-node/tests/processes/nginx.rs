@@ -1,7 +1,7 @@
 //! The main job on real input: a real nginx with thousands of real files and a few of over 100 MB,
 //! fetched through every node of a cluster, compared byte by byte, each leaving nginx once.
 //!
-//! `SHOAL_NGINX_FILES` sets how many small files are fetched; `all` takes the whole tree.
+//! `SHOAL_NGINX_FILES` sets how many small files the long variant fetches; `all` takes the whole tree.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -19,6 +19,8 @@ use crate::common::{Client, Process, Setup, free_port, turn, until};
 
 /// Small files that are fetched unless the variable says otherwise.
 const FILES_DEFAULT: usize = 2_000;
+/// Small files of the short variant.
+const FILES_SHORT: usize = 200;
 /// A tree with fewer files is not what this test is about.
 const FILES_MIN: usize = 1_000;
 /// A large file has more bytes than this.
@@ -30,9 +32,22 @@ const NGINX_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
 fn each_file_leaves_nginx_once() {
+    fetch_through_every_node(FILES_SHORT);
+}
+
+#[test]
+fn each_file_leaves_nginx_once_at_length() {
+    fetch_through_every_node(match std::env::var("SHOAL_NGINX_FILES").ok().as_deref() {
+        Some("all") => usize::MAX,
+        Some(count) => count.parse().unwrap(),
+        None => FILES_DEFAULT,
+    });
+}
+
+fn fetch_through_every_node(small_count: usize) {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let (tree, small) = small_files();
+    let (tree, small) = small_files(small_count);
     let large = large_files(&folder.path().join("large"));
     let nginx = Nginx::start(folder.path(), &tree);
     let cluster = Setup::new(&folder.path().join("cluster"), &nginx.url()).members(3, 3).start();
@@ -89,7 +104,7 @@ fn percent_encoded(path: &str) -> String {
 
 /// The toolchain's own documentation or, where it is not installed, the sources of the crates that
 /// this workspace is built from; evenly spread files of it.
-fn small_files() -> (PathBuf, Vec<Page>) {
+fn small_files(wanted: usize) -> (PathBuf, Vec<Page>) {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| std::env::home_dir().map(|home| home.join(".cargo"))).unwrap();
     let trees = [sysroot().join("share/doc/rust/html"), home.join("registry/src")];
@@ -100,11 +115,6 @@ fn small_files() -> (PathBuf, Vec<Page>) {
         (tree, files)
     });
     let (tree, files) = walked.into_iter().find(|(_, files)| files.len() >= FILES_MIN).unwrap();
-    let wanted = match std::env::var("SHOAL_NGINX_FILES").ok().as_deref() {
-        Some("all") => files.len(),
-        Some(count) => count.parse().unwrap(),
-        None => FILES_DEFAULT,
-    };
     let step = files.len().div_ceil(wanted.max(1)).max(1);
     let chosen = files.into_iter().step_by(step);
     let pages = chosen.map(|file| Page::new(file, &tree, "/")).collect();

@@ -246,13 +246,23 @@ fn control(stage: &Stage) -> String {
     format!("{admins}--token-file {}", stage.token_file.display())
 }
 
+#[tokio::test]
+async fn the_load_of_the_quick_look_passes_on_a_small_cluster() {
+    play_loads(|name| name == "quick-look").await;
+}
+
 /// Their faults, of which each kind is tested here, want a minute or more each.
 #[tokio::test]
-async fn the_load_of_all_that_come_along_passes_on_a_small_cluster() {
+async fn the_load_of_all_that_come_along_passes_on_a_small_cluster_at_length() {
+    play_loads(|_| true).await;
+}
+
+/// Plays the load of each chosen shipped scenario for two seconds.
+async fn play_loads(is_chosen: impl Fn(&str) -> bool) {
     let folder = tempfile::tempdir().unwrap();
     let stage = cluster(folder.path()).await;
     let mut played = Vec::new();
-    for (name, text) in SHIPPED {
+    for (name, text) in SHIPPED.iter().filter(|(name, _)| is_chosen(name)) {
         let mut line = format!("play {name} {} --json --set duration=2s", places(&stage));
         if text.contains("purge_every") {
             line += &format!(" {}", control(&stage));
@@ -264,6 +274,7 @@ async fn the_load_of_all_that_come_along_passes_on_a_small_cluster() {
         played.push((name, loadtest(&line).await));
     }
     stage.end().await.unwrap();
+    assert!(!played.is_empty(), "no scenario was chosen");
     for (name, said) in played {
         assert_eq!(said.code, 0, "{name}: {said:?}");
         assert!(said.json()["requests"]["verified"].as_u64().unwrap() > 0, "{name}: {said:?}");

@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn a_taken_port_is_named_with_its_use() {
         // Below the ports that the system gives to connections, and where nobody else has one.
-        let refused = (20_000..32_000).step_by(500).find_map(|base_port| {
+        let refused = (17_200..17_500).step_by(10).find_map(|base_port| {
             let holder = TcpListener::bind(("127.0.0.1", base_port)).ok()?;
             let options = UpArgs { base_port: Some(base_port), ..UpArgs::default() };
             let refused = all_free(&Plan::new(&options, None).unwrap()).unwrap_err();

@@ -77,8 +77,17 @@ async fn a_full_disk_evicts_files_and_goes_on() {
 
 #[tokio::test]
 async fn small_bodies_stop_short_of_a_full_disk() {
+    overfill_with_small_bodies("small_bodies_stop_short_of_a_full_disk", 50).await;
+}
+
+#[tokio::test]
+async fn small_bodies_stop_short_of_a_full_disk_at_length() {
+    overfill_with_small_bodies("small_bodies_stop_short_of_a_full_disk_at_length", u32::MAX).await;
+}
+
+/// Every refusal searches the whole store for a file to evict, which takes most of the time.
+async fn overfill_with_small_bodies(test: &str, refusals_max: u32) {
     const SMALL: usize = 60 * KIB;
-    let test = "small_bodies_stop_short_of_a_full_disk";
     let Some(dir) = small_directory(test) else { return };
     let store = open(dir.path(), 1024 * MIB, 0).await;
     let (mut stored, mut refused) = (0, 0);
@@ -87,6 +96,9 @@ async fn small_bodies_stop_short_of_a_full_disk() {
             Ok(_) => stored += 1,
             Err(StoreError::NoRoom { cause: Full::Disk, .. }) => refused += 1,
             Err(error) => panic!("{error}"),
+        }
+        if refused == refusals_max {
+            break;
         }
     }
     assert!(stored > 500 && refused > 0, "{stored} stored, {refused} refused");

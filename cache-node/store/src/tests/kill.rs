@@ -14,9 +14,8 @@ use crate::clock;
 const DIRECTORY: &str = "SHOAL_TEST_KILL_DIRECTORY";
 const SEED: &str = "SHOAL_TEST_KILL_SEED";
 const FINISHED_BEFORE_KILL: usize = 25;
-/// Number of kills and of concurrent directories.
-const KILLS: u64 = 200;
-const DIRECTORIES: u64 = 4;
+/// Kills of processes that use one directory, one after the other.
+const KILLS_PER_DIRECTORY: u64 = 50;
 /// Small, so that almost every object evicts another one.
 const BUDGET: usize = 3 * MIB;
 const KEYS: u64 = 24;
@@ -224,13 +223,23 @@ fn live_and_die(dir: &Path, seed: u64, draw: &mut Draw) -> usize {
 }
 
 #[test]
-fn two_hundred_kills_tear_nothing() {
+fn kills_tear_nothing() {
+    kill_repeatedly(1);
+}
+
+#[test]
+fn kills_tear_nothing_at_length() {
+    kill_repeatedly(4);
+}
+
+fn kill_repeatedly(directories: u64) {
+    let kills = directories * KILLS_PER_DIRECTORY;
     let seed = clock::unix_ms();
     println!("seed {seed}");
     let lives = |directory: u64| {
         let dir = tempfile::tempdir().unwrap();
         let mut draw = Draw(seed + directory);
-        let lives = 0..KILLS / DIRECTORIES;
+        let lives = 0..KILLS_PER_DIRECTORY;
         lives
             .map(|life| live_and_die(dir.path(), seed + life, &mut draw))
             .filter(|n| *n > 3)
@@ -238,8 +247,8 @@ fn two_hundred_kills_tear_nothing() {
     };
     let full: usize = std::thread::scope(|scope| {
         let threads: Vec<_> =
-            (0..DIRECTORIES).map(|directory| scope.spawn(move || lives(directory))).collect();
+            (0..directories).map(|directory| scope.spawn(move || lives(directory))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).sum()
     });
-    assert!(full as u64 > KILLS / 2, "of {KILLS} kills {full} had something to tear");
+    assert!(full as u64 > kills / 2, "of {kills} kills {full} had something to tear");
 }

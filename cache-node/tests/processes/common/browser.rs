@@ -55,6 +55,9 @@ impl Browser {
         let mut browser = Self { client, session: String::new(), driver };
         let begun = browser.ask("POST", "/session", &capabilities);
         browser.session = format!("/session/{}", begun["sessionId"].as_str().unwrap());
+        // The browser's own start page logs warnings on a busy machine.
+        browser.open("about:blank");
+        browser.complaints();
         Some(browser)
     }
 

@@ -8,13 +8,13 @@ mod origin;
 mod process;
 mod scripted;
 mod shared;
+mod turns;
 mod versions;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, PoisonError};
 
 use socket2::{Domain, Socket, Type};
 
@@ -26,6 +26,7 @@ pub(crate) use origin::Origin;
 pub(crate) use process::{Finished, Paused, Process, hang_up, run, shoal, until};
 pub(crate) use scripted::{Asked, Scripted, Then, trickle};
 pub(crate) use shared::{SharedCluster, share_cluster};
+pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
 pub(crate) use versions::{Versions, version_of};
 
 /// From a cluster's base port to the last port it takes.
@@ -34,59 +35,6 @@ const CLUSTER_PORTS: u16 = 510;
 const CLUSTER_RANGES: [Range<u16>; 2] = [18_800..26_000, 27_000..32_400];
 /// Ports of single servers, below those that the system gives to outgoing connections.
 const SINGLE_RANGE: Range<u16> = 32_400..32_768;
-
-/// Places for clusters, which tests share. Clusters wait more than they work, so two cores carry several.
-const PLACES: usize = 6;
-/// Places of a test that loads its cluster, or judges how it keeps its time-outs. Three loaded clusters
-/// starve one another on two slow cores.
-const WIDE_PLACES: usize = 3;
-
-/// Tests get their places in the order of their tickets, so that wide ones do not wait until the end.
-struct Queue {
-    tickets: usize,
-    admitted: usize,
-    taken: usize,
-}
-
-static QUEUE: Mutex<Queue> = Mutex::new(Queue { tickets: 0, admitted: 0, taken: 0 });
-static CHANGED: Condvar = Condvar::new();
-
-/// The right to have a cluster, until it goes out of scope.
-pub(crate) struct Turn(usize);
-
-/// Waits until few enough other tests of this program have clusters.
-pub(crate) fn turn() -> Turn {
-    take(1)
-}
-
-/// Like [`turn`], for a test that needs more of the machine.
-pub(crate) fn wide_turn() -> Turn {
-    take(WIDE_PLACES)
-}
-
-/// Waits until no other test has a cluster, for a test that needs the whole machine.
-pub(crate) fn whole_turn() -> Turn {
-    take(PLACES)
-}
-
-fn take(places: usize) -> Turn {
-    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
-    let ticket = queue.tickets;
-    queue.tickets += 1;
-    let waits = |queue: &mut Queue| queue.admitted < ticket || queue.taken + places > PLACES;
-    let mut queue = CHANGED.wait_while(queue, waits).unwrap_or_else(PoisonError::into_inner);
-    queue.admitted += 1;
-    queue.taken += places;
-    CHANGED.notify_all();
-    Turn(places)
-}
-
-impl Drop for Turn {
-    fn drop(&mut self) {
-        QUEUE.lock().unwrap_or_else(PoisonError::into_inner).taken -= self.0;
-        CHANGED.notify_all();
-    }
-}
 
 /// The binary of that name, built into the same folder as `shoal`.
 pub(crate) fn binary(name: &str) -> PathBuf {

@@ -12,14 +12,16 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Between two looks at something that is waited for.
-const POLL: Duration = Duration::from_millis(25);
+/// Shortest and longest pause between two checks of a condition.
+const POLL: Duration = Duration::from_millis(10);
+const POLL_MAX: Duration = Duration::from_millis(250);
 /// For a command that is to end by itself, on a machine that does much else.
 const RUN_DEADLINE: Duration = Duration::from_secs(120);
 /// Lines of a log that a failure shows.
 const LOG_LINES_MAX: usize = 40;
 
-/// Asks `look` until it has an answer.
+/// Calls `look` until it returns something. Many checks start a process or render all metrics, so the
+/// pauses grow with the time that has passed.
 pub(crate) fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
@@ -27,7 +29,7 @@ pub(crate) fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() ->
             return found;
         }
         assert!(start.elapsed() < deadline, "{what}: not within {deadline:?}");
-        thread::sleep(POLL);
+        thread::sleep((start.elapsed() / 4).clamp(POLL, POLL_MAX));
     }
 }
 

@@ -12,7 +12,6 @@ use super::flaps::Flaps;
 use super::*;
 use crate::supernode::sim::rng::Rng;
 
-const HISTORIES: u64 = 1_000;
 const STEP_MS: u64 = 1_000;
 const TROUBLE_MS: u64 = 1_800_000;
 const QUIET_MS: u64 = 120_000;
@@ -209,9 +208,18 @@ impl World {
 
 #[test]
 fn many_histories_hold() {
+    run_histories(200);
+}
+
+#[test]
+fn many_histories_hold_at_length() {
+    run_histories(1_000);
+}
+
+fn run_histories(count: u64) {
     let (mut absences, mut leaders, mut failed) = (0, 0, 0);
     let mut changes: BTreeMap<&'static str, u64> = BTreeMap::new();
-    for seed in 1..=HISTORIES {
+    for seed in 1..=count {
         let mut world = World::new(seed);
         let every_s = world.rng.pick(&[20, 60, 300]);
         while world.now_ms < TROUBLE_MS {
@@ -234,7 +242,7 @@ fn many_histories_hold() {
             *changes.entry(why).or_default() += count;
         }
     }
-    let rich = absences > HISTORIES && leaders > HISTORIES && failed > HISTORIES / 10;
+    let rich = absences > count && leaders > count && failed > count / 10;
     let all = [Why::TOO_FEW, Why::EVEN, Why::LOST, Why::BETTER].map(|why| why.0);
     let all = all.iter().all(|why| changes.contains_key(why));
     assert!(rich && all, "{absences} absences, {leaders} leaders, {failed} failed, {changes:?}");

@@ -5,8 +5,8 @@ use super::plan::Plan;
 use super::planted::ALL;
 use super::run::run;
 
-/// Seeds in CI, and in a quick run by hand.
-const SEEDS_CI: u64 = 300;
+/// Seeds of `make test-system`, and of `make test`.
+const SEEDS_LONG: u64 = 300;
 const SEEDS_QUICK: u64 = 12;
 /// A planted bug must show within so many seeds.
 const PLANTED_SEEDS: u64 = 1_000;
@@ -21,12 +21,20 @@ fn threads() -> usize {
 
 #[test]
 fn seeds_hold() {
-    if let Some(seed) = number("SHOAL_SIM_SEED") {
-        return replay(seed);
+    match number("SHOAL_SIM_SEED") {
+        Some(seed) => replay(seed),
+        None => run_seeds(SEEDS_QUICK),
     }
-    let quick = if std::env::var_os("CI").is_some() { SEEDS_CI } else { SEEDS_QUICK };
+}
+
+#[test]
+fn seeds_hold_at_length() {
+    run_seeds(SEEDS_LONG);
+}
+
+fn run_seeds(default_count: u64) {
     let asked = number("SHOAL_SIM_SEEDS");
-    let range = (number("SHOAL_SIM_FROM").unwrap_or(1), asked.unwrap_or(quick));
+    let range = (number("SHOAL_SIM_FROM").unwrap_or(1), asked.unwrap_or(default_count));
     let summary = run_many(range, threads(), None, asked.is_some());
     let text = summary.text();
     say(&text);
@@ -62,7 +70,7 @@ fn the_same_seed_is_the_same_history() {
 
 /// Every planted bug shows within [`PLANTED_SEEDS`] seeds, and as what it is.
 #[test]
-fn planted_bugs_are_found() {
+fn planted_bugs_are_found_at_length() {
     let wanted = std::env::var("SHOAL_SIM_PLANTED").ok();
     let mut missed = Vec::new();
     for (planted, invariants) in ALL {
