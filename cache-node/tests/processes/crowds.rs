@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{Origin, Setup, wide_turn};
+use crate::common::{Origin, Setup, whole_turn};
 
 const NODES: usize = 6;
 const CLIENTS: usize = 2_000;
@@ -43,7 +43,8 @@ fn body(mut client: TcpStream) -> Vec<u8> {
 
 #[test]
 fn a_flash_crowd_is_one_request_of_the_origin() {
-    let _turn = wide_turn();
+    // The node that fills must answer its peers within two seconds, while all clients arrive.
+    let _turn = whole_turn();
     many_files();
     let folder = tempfile::tempdir().unwrap();
     // Slow enough that all of them come while it runs.
