@@ -54,6 +54,7 @@ if ! wants run; then
     need nginx nginx-light
     need haproxy haproxy
     need openssl openssl
+    need skopeo skopeo
     need groff groff-base
     need zstd zstd
     # The status page is tested in a real browser. Ubuntu has it as a snap only.

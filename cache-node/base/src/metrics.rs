@@ -226,6 +226,13 @@ impl OriginMetrics {
         }
     }
 
+    /// Counts a redirect that sends a client past the cache.
+    pub fn count_unfollowed_redirect(&self) {
+        if let Some(site) = &self.site {
+            site.unfollowed_redirects.inc();
+        }
+    }
+
     /// Counts received body bytes.
     pub fn received(&self, bytes: u64) {
         self.count(&self.bytes, bytes, |site| &site.origin_bytes);

@@ -10,9 +10,12 @@ use http::uri::{Authority, Scheme};
 const HOST_BYTES_MAX: usize = 253;
 
 /// Cloud metadata services, which reveal a machine's credentials, besides 169.254.169.254.
-const METADATA: [IpAddr; 2] = [
+const METADATA: [IpAddr; 4] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)),
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)),
+    // EKS Pod Identity, and Google's metadata server.
+    IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x23)),
+    IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
 /// The address of an origin.
@@ -155,6 +158,8 @@ mod tests {
             "255.255.255.255",
             "100.100.100.200",
             "fd00:ec2::254",
+            "fd00:ec2::23",
+            "fd20:ce::254",
         ] {
             assert!(!may_be_origin(refused.parse().unwrap()), "{refused}");
             let host = if refused.contains(':') { format!("[{refused}]") } else { refused.into() };

@@ -195,6 +195,12 @@ fn skip_empty(text: &[u8]) -> &[u8] {
     &text[start.unwrap_or(text.len())..]
 }
 
+/// Whether a request's `If-None-Match` names the entity-tag of a response.
+pub fn is_not_modified(request: &HeaderMap, response: &HeaderMap) -> bool {
+    let tag = response.get(ETAG).and_then(|tag| only_tag(tag.as_bytes()));
+    tag.is_some() && any_tag(request, &IF_NONE_MATCH, |named| named.matches_weakly(tag))
+}
+
 /// Whether a request with these conditions can be answered with `304`.
 pub fn allows_not_modified(conditions: &HeaderMap) -> bool {
     conditions.contains_key(IF_NONE_MATCH) || conditions.contains_key(IF_MODIFIED_SINCE)

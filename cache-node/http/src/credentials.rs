@@ -17,7 +17,9 @@ use super::choices::Wrong;
 use super::hosts::HostList;
 use super::rights::Access;
 use super::rights::credentials::without;
+use super::site::OriginUrl;
 use super::upstream::Resource;
+use super::upstream::routes::DOCKER_HUB;
 use paths::AllowedPaths;
 pub use request::headers_with_secret;
 
@@ -25,6 +27,11 @@ pub use request::headers_with_secret;
 const SECRET_NAME_BYTES_MAX: usize = 63;
 /// Longest region or service, in bytes.
 const SCOPE_BYTES_MAX: usize = 64;
+
+/// The token server of Docker Hub.
+const DOCKER_HUB_TOKEN_HOST: &str = "auth.docker.io";
+/// The only key of a Kubernetes secret for image pulls, and so the name of its file.
+const PULL_SECRET: &str = ".dockerconfigjson";
 
 /// How a site logs in at its origin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
@@ -101,6 +108,8 @@ pub struct Credentials {
     pub service: String,
     /// Hosts other than the origin's that may issue tokens.
     pub token_hosts: HostList,
+    /// Clients choose the host, so the secret must name the hosts that it is for.
+    pub is_for_wildcard: bool,
     /// The names of secrets for registries that clients select.
     registries: BTreeMap<String, String>,
     paths: AllowedPaths,
@@ -126,16 +135,38 @@ pub struct LoginFacts<'a> {
 }
 
 impl Credentials {
-    /// The credentials for one of the site's registries.
-    pub(super) fn of_registry(&self, name: &str) -> Self {
-        let secret = match self.registries.get(name) {
-            Some(secret) => secret.clone(),
-            // What anybody may read at one registry, anybody may at the others.
-            None if self.is_anonymous() => String::new(),
-            None => return Self::default(),
-        };
+    /// The credentials for the registry `name`, which the site lists as `pattern`. With `is_own`, it is
+    /// at the site's own origin.
+    pub(super) fn of_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
         let registries = BTreeMap::new();
-        Self { scheme: Scheme::Registry, secret, registries, ..self.clone() }
+        let exact = self.registries.get(name);
+        match exact.or_else(|| self.registries.get(pattern)) {
+            Some(secret) => Self {
+                scheme: Scheme::Registry,
+                secret: secret.clone(),
+                registries,
+                is_for_wildcard: exact.is_none(),
+                ..self.clone()
+            },
+            // What anybody may read at one registry, anybody may at the others.
+            None if is_own || self.is_anonymous() => Self { registries, ..self.clone() },
+            None => Self { token_hosts: self.token_hosts.clone(), ..Self::default() },
+        }
+    }
+
+    /// The credentials for clients that cannot bring their own: anonymous tokens, unless everybody may use
+    /// the secret.
+    pub(super) fn for_anonymous_clients(&self) -> Self {
+        if self.are_open() || self.is_anonymous() {
+            return self.clone();
+        }
+        Self { scheme: Scheme::Registry, token_hosts: self.token_hosts.clone(), ..Self::default() }
+    }
+
+    /// Whether `host` may issue tokens for the registry at `origin`, although it is another server.
+    pub fn allows_token_host(&self, origin: &OriginUrl, host: &str) -> bool {
+        let is_docker_hubs = origin.to_string() == DOCKER_HUB.1 && host == DOCKER_HUB_TOKEN_HOST;
+        self.token_hosts.contains(host) || (is_docker_hubs && self.is_anonymous())
     }
 
     /// Whether these are a registry's tokens for anybody.
@@ -209,7 +240,10 @@ pub(super) fn read_credentials(
                 "credentials.paths limits credentials: write scheme and secret too",
             );
         }
-        (true, true) if !has_registries => return Ok(Credentials::default()),
+        (true, true) if !has_registries => {
+            let token_hosts = HostList::read(&config.token_hosts)?;
+            return Ok(Credentials { token_hosts, ..Credentials::default() });
+        }
         (true, false) => {
             return no("scheme = \"none\"", "write the scheme: basic, bearer, registry or s3");
         }
@@ -262,6 +296,7 @@ pub(super) fn read_credentials(
         region: region.clone(),
         service: service.clone(),
         token_hosts: HostList::read(&config.token_hosts)?,
+        is_for_wildcard: false,
         registries: config.registries.iter().map(lower_name).collect(),
         paths: AllowedPaths::read(&config.paths)?,
         is_open: access == Access::Shared,
@@ -273,7 +308,7 @@ pub(super) fn read_credentials(
 fn is_plain_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     (1..=SECRET_NAME_BYTES_MAX).contains(&name.len())
-        && !name.starts_with('.')
+        && (!name.starts_with('.') || name == PULL_SECRET)
         && name.chars().all(plain)
 }
 
@@ -356,7 +391,7 @@ mod tests {
         }
         let long = "a".repeat(SECRET_NAME_BYTES_MAX + 1);
         assert!(read_credentials(&config(Scheme::S3, &long, true), Access::Shared).is_err());
-        for right in ["hub", "aws-key.txt", "A_1"] {
+        for right in ["hub", "aws-key.txt", "A_1", PULL_SECRET] {
             assert!(read_credentials(&config(Scheme::S3, right, true), Access::Shared).is_ok());
         }
     }

@@ -18,13 +18,14 @@ use percent_encoding::{CONTROLS, percent_encode};
 use super::address::parse_origin;
 use super::conditional::{Tag, any_tag, only_tag};
 use super::directives::ResponseDirectives;
+use super::forwarded::Front;
 use super::freshness::{Times, explicit_lifetime_ms};
 use super::hash::add_part;
 use super::hop::{self, conditional};
 use super::invalidate::{relative, split_reference};
-use super::rules::Rules;
+use super::rules::{Lifetimes, Rules};
 use super::site::{OriginUrl, Site};
-use super::{target, upstream};
+use super::{links, target, upstream};
 
 /// Most redirects that are followed for one request.
 pub const REDIRECTS_MAX: usize = 5;
@@ -157,6 +158,19 @@ pub fn leads(site: &Site, from: &Place, status: StatusCode, headers: &HeaderMap)
     Leads::To(Place { elsewhere: (!is_trusted).then_some(origin), target })
 }
 
+/// The other host to which a response sends its client past the cache. Sites without a preset or
+/// `follow` have none: their redirects usually lead to other pages, not to their own content.
+pub fn find_bypass(site: &Site, status: StatusCode, headers: &HeaderMap) -> Option<OriginUrl> {
+    if !status.is_redirection() || !(is_on(site) || site.preset.is_some()) {
+        return None;
+    }
+    let from = Place { elsewhere: None, target: "/".to_owned() };
+    let Leads::Unlisted(url) = leads(site, &from, status, headers) else { return None };
+    let front = Front { address: None, secure: false, authority: "" };
+    let stays = site.rewrite_redirects && links::lead(site, front, url.as_bytes()).is_some();
+    parse_origin(&url).ok().filter(|origin| !stays && !site.is_own_origin(origin))
+}
+
 fn follows(site: &Site, authority: &str, is_own: bool) -> bool {
     site.follow.contains(authority) || (is_own && upstream::follows_own_redirects(site))
 }
@@ -275,12 +289,16 @@ fn stricter_limit(
     answer: &HeaderMap,
     rules: &Rules,
 ) -> Option<HeaderValue> {
+    let stores_private = rules.lifetimes != Lifetimes::Stated;
     let rules = Rules { targeted: rules.targeted.clone(), ..Rules::default() };
     // `None` is no limit.
     let limit = |headers: &HeaderMap| {
         let said = ResponseDirectives::of(headers, &rules);
-        if said.no_store || said.private {
+        if said.no_store || (said.private && !stores_private) {
             return Some(Limit::Store);
+        }
+        if said.private {
+            return Some(Limit::Private);
         }
         // Only `Expires` without `Date` needs the time of receipt, and received heads have a `Date`.
         let times = Times { request_ms: 0, response_ms: 0 };
@@ -296,6 +314,7 @@ fn stricter_limit(
     };
     counts.then(|| match answer {
         Limit::Store => HeaderValue::from_static("no-store"),
+        Limit::Private => HeaderValue::from_static("private, no-cache"),
         Limit::Reuse => HeaderValue::from_static("no-cache"),
         Limit::LifetimeMs(ms) => HeaderValue::from_str(&format!("max-age={}", ms / 1_000))
             .unwrap_or(HeaderValue::from_static("no-cache")),
@@ -307,6 +326,8 @@ fn stricter_limit(
 enum Limit {
     /// It may not be stored for others.
     Store,
+    /// It is stored only because the origin authorises each client, and is validated for each use.
+    Private,
     /// It is validated for each use.
     Reuse,
     /// So long after it was made, in milliseconds.

@@ -9,7 +9,7 @@ use shoal_proto::ObjectKey;
 
 use super::key::{object_key, purged_keys};
 use super::site::{Site, Sites};
-use super::target;
+use super::{target, upstream};
 
 /// A URL that a site serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,10 +53,9 @@ impl Named {
             return Err(malformed());
         }
         let site = sites.find(&authority).ok_or_else(|| unknown(sites, &authority))?;
-        let target = target::with_slash(target).into_owned();
-        let site = site.at(&target);
+        let (site, target) = upstream::route(site, target::with_slash(target));
         let secure = uri.scheme() == Some(&Scheme::HTTPS);
-        Ok(Self { site, authority, target, secure })
+        Ok(Self { site, authority, target: target.into_owned(), secure })
     }
 
     /// The key of a request for the URL with these headers. It differs from [`Named::key`] if

@@ -1,8 +1,8 @@
 //! Continues an interrupted transfer from an origin (RFC 9110 sections 13.1.5 and 14.2): what to
 //! request, and whether the response continues the same version.
 //!
-//! Invariant: only an object with a strong validator is continued by a range request. Otherwise the
-//! whole body is requested again and compared with the received chunks.
+//! Invariant: only an object with a strong validator, or with a digest in its URL, is continued by a range
+//! request. Otherwise the whole body is requested again and compared with the received chunks.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -76,14 +76,23 @@ pub enum Continues {
 /// The headers that request the bytes `part` of an object. Empty if that is the whole object, or if
 /// the object has no strong validator or no known length.
 pub fn headers(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
+    let Some(tag) = strong_tag(head) else { return HeaderMap::new() };
+    let mut headers = range_header(head, part);
+    if !headers.is_empty() {
+        headers.insert(IF_RANGE, tag);
+    }
+    headers
+}
+
+/// The same without a validator, for content that is verified against the digest in its URL.
+pub fn range_header(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    let (Some(tag), Some(length)) = (strong_tag(head), head.length) else { return headers };
+    let Some(length) = head.length else { return headers };
     if (part.start == 0 && part.end >= length) || part.is_empty() {
         return headers;
     }
     let last = if part.end >= length { String::new() } else { (part.end - 1).to_string() };
     hop::set(&mut headers, RANGE, format!("bytes={}-{last}", part.start));
-    headers.insert(IF_RANGE, tag);
     headers
 }
 

@@ -25,12 +25,13 @@ use super::rights::Access;
 use super::rights::credentials::IdentityRules;
 use super::rules::{self, Lifetimes, Rules};
 use super::target;
-use super::upstream::{self, registry};
+use super::upstream::{self, routes};
 
 mod config;
 mod faults;
 mod futile;
 mod origins;
+mod registries;
 mod sites;
 
 pub use super::address::OriginUrl;
@@ -40,6 +41,7 @@ pub use origins::{Balance, BufferConfig};
 pub use sites::{Sites, host_of};
 
 use faults::Faults;
+use registries::{MirroredRegistry, SelectedRegistry};
 
 /// Most additional origins, and most path rules, of a site.
 const ORIGINS_MAX: usize = 8;
@@ -74,9 +76,9 @@ pub struct Site {
     /// The host is another than the site's own origins.
     elsewhere: bool,
     /// The site for each registry that clients may select.
-    by_registry: Vec<(String, Arc<Self>)>,
-    /// The registry that this is for, as metrics name it.
-    registry: Option<String>,
+    by_registry: Vec<MirroredRegistry>,
+    /// The registry that this is for.
+    registry: Option<SelectedRegistry>,
     /// Which headers and parameters say who a client is.
     pub identity: IdentityRules,
     /// The parts of a request that belong to the cache key.
@@ -174,65 +176,6 @@ impl Site {
             Arc::new(Self { rules, parts: InParts::Off, ..self.clone() })
         });
         Self { immutable, ..self }
-    }
-
-    fn registry_for(&self, target: &str) -> Option<Arc<Self>> {
-        if self.by_registry.is_empty() {
-            return None;
-        }
-        let selected = registry::selected(target)?;
-        let found = self.by_registry.iter().find(|(name, _)| *name == selected);
-        found.map(|(_, site)| Arc::clone(site))
-    }
-
-    /// Whether a request selects a registry that the site does not have.
-    pub(crate) fn lacks_registry(&self, target: &str) -> bool {
-        !self.by_registry.is_empty()
-            && registry::selected(target).is_some()
-            && self.registry_for(target).is_none()
-    }
-
-    /// The path and query that the origin gets for `target`.
-    pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        match self.registry.is_some() && !self.elsewhere {
-            true => registry::without_selection(target),
-            false => Cow::Borrowed(target),
-        }
-    }
-
-    /// The name of the registry that the client has selected.
-    pub(crate) fn selected_registry(&self) -> Option<&str> {
-        Some(self.registry.as_deref()?.split_once('/')?.1)
-    }
-
-    /// The site's name in metrics, which each registry has for itself.
-    pub fn label(&self) -> &str {
-        self.registry.as_deref().unwrap_or(self.name())
-    }
-
-    /// All names of the site in metrics.
-    pub fn labels(&self) -> impl Iterator<Item = &str> {
-        std::iter::once(self.label()).chain(self.by_registry.iter().map(|(_, site)| site.label()))
-    }
-
-    fn with_registries(self, registries: Vec<(String, OriginUrl)>) -> Self {
-        let registries = registries.into_iter().map(|(name, origin)| {
-            let registry = Arc::new(self.for_registry(&name, origin));
-            (name, registry)
-        });
-        Self { by_registry: registries.collect(), ..self }
-    }
-
-    /// The same site for one of its registries. What is for the site's own origin does not reach it.
-    fn for_registry(&self, name: &str, origin: OriginUrl) -> Self {
-        let registry = Some(format!("{}/{name}", self.name));
-        // The parameter `ns` has to stay in keys.
-        let key = KeyRules { bare: self.key.bare.clone(), ..KeyRules::default() };
-        let between_bytes_timeout = self.between_bytes_timeout.min(registry::SILENCE_MAX);
-        let credentials = self.credentials.of_registry(name);
-        let there = self.elsewhere(origin);
-        Self { elsewhere: false, registry, key, between_bytes_timeout, credentials, ..there }
-            .with_digests()
     }
 
     /// The site for a request to another host than its own origins: with the same limits, and without
@@ -406,11 +349,12 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     let identity = faults.take("rights", IdentityRules::read(&config.rights));
     key.bare = (config.access == Access::Origin).then(|| identity.clone());
     let follow = faults.take("follow", HostList::read(&config.follow));
-    let registries = faults.take("registries", registry::read_registries(&config.registries));
+    let registries = faults.take("registries", routes::read_registries(&config.registries));
     let links = faults.take("links", LinkHosts::read(&config.links));
     let credentials = faults
         .take("credentials", credentials::read_credentials(&config.credentials, config.access));
-    let is_listed = |name: &str| registries.iter().any(|(listed, _)| listed == name);
+    let is_listed =
+        |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
     if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {
         faults.add("credentials", name, "name only registries that the site's registries list");
     }

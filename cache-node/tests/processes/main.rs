@@ -43,6 +43,7 @@ mod ranges;
 mod redirects;
 mod refusals;
 mod registries;
+mod registry_clients;
 mod restarts;
 mod rights;
 mod rules;

@@ -30,6 +30,8 @@ pub struct SiteFigures {
     pub origin_bytes: IntCounter,
     /// Failed requests to the site's origins.
     pub origin_failures: IntCounter,
+    /// Redirects that sent a client past the cache.
+    pub unfollowed_redirects: IntCounter,
 }
 
 metrics! {
@@ -52,6 +54,9 @@ metrics! {
         origin_bytes: IntCounterVec = counters("shoal_site_origin_bytes_total", "site");
         /// Failed requests to the site's origins: no connection, time-out, or interrupted response.
         origin_failures: IntCounterVec = counters("shoal_site_origin_failures_total", "site");
+        /// Redirects that sent a client past the cache, to a host that is not in the site's `follow`.
+        unfollowed_redirects: IntCounterVec =
+            counters("shoal_site_unfollowed_redirects_total", "site");
     } and {
         known: Arc<RwLock<HashMap<String, Arc<SiteFigures>>>>,
     }
@@ -101,6 +106,7 @@ impl SiteMetrics {
             origin_requests: self.origin_requests.with_label_values(&[site]),
             origin_bytes: self.origin_bytes.with_label_values(&[site]),
             origin_failures: self.origin_failures.with_label_values(&[site]),
+            unfollowed_redirects: self.unfollowed_redirects.with_label_values(&[site]),
         }
     }
 
@@ -118,6 +124,7 @@ impl SiteMetrics {
             let _ = self.requests.remove_label_values(&[site, tier.name()]);
             let _ = self.response_bytes.remove_label_values(&[site, tier.name()]);
         }
+        let _ = self.unfollowed_redirects.remove_label_values(&[site]);
         for counters in [&self.origin_requests, &self.origin_bytes, &self.origin_failures] {
             let _ = counters.remove_label_values(&[site]);
         }

@@ -1,6 +1,6 @@
 //! Finds out where a request leads to: site, authority, target, and cache key.
 //!
-//! Invariants: path and query stay as they arrived; a request that names no known host leads nowhere.
+//! Invariants: only [`upstream::route`] changes path and query; a request that names no known host leads nowhere.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -59,7 +59,7 @@ impl<'a> Address<'a> {
         if let Some(refusal) = upstream::refusal(&site, &target) {
             return Err(refusal);
         }
-        let site = site.at(&target);
+        let (site, target) = upstream::route(site, target);
         let front = site.forwarded.front(headers, seen);
         Ok(Self { site, front, target })
     }
@@ -138,6 +138,12 @@ pub(super) fn of<'a, R, B>(
         }),
         None => Ok(Cow::Borrowed("/")),
     })
+}
+
+/// The site of a request's host, also if the request is refused.
+pub(super) fn find_site<R, B>(edge: &Edge<R>, request: &Request<B>) -> Option<Arc<Site>> {
+    let authority = authority(request).ok()?;
+    edge.sites.with(|sites| sites.find(authority))
 }
 
 /// The requested authority (RFC 9112 section 3.2, RFC 9113 section 8.3.1); empty for a client of

@@ -55,7 +55,7 @@ struct Patience {
 /// What was too slow.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Slow {
-    /// The responses of a registry, by its name in metrics.
+    /// The responses of a registry, by its name in metrics and its address.
     Registry(String),
     /// A body that stopped arriving, by the key of its URL.
     Content(ObjectKey),
@@ -87,7 +87,7 @@ impl Mirror {
         let is_later = policy.digest.is_some() && headers.get(RANGE).is_some_and(later);
         Self(policy.client_has_fallback.then(|| Limits {
             troubles: Arc::clone(&edge.troubles),
-            registry: Slow::Registry(site.label().to_owned()),
+            registry: Slow::Registry(format!("{} {}", site.label(), site.origin())),
             content: Slow::Content(key),
             origin: site.origin(),
             patience: PATIENCE,

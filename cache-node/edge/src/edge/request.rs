@@ -32,7 +32,7 @@ use crate::origin::OriginError;
 use crate::policy::forwarded::Front;
 use crate::policy::key::purged_keys;
 use crate::policy::site::Site;
-use crate::policy::upstream::RequestPolicy;
+use crate::policy::upstream::{self, RequestPolicy};
 use crate::policy::{hop, invalidate, links, serve};
 
 /// A client's request.
@@ -103,7 +103,11 @@ pub(super) fn answer<R: ReadPath>(
         Ok(address) => hit::reply(edge, &request, connection, address),
         Err((status, detail)) => {
             ending.seen.follow(edge, &request, connection.secure);
-            Either::Left(Reply::refused(status, detail))
+            let mut reply = Reply::refused(status, detail);
+            if let Some(site) = address::find_site(edge, &request) {
+                reply.describe_error(&site);
+            }
+            Either::Left(reply)
         }
     };
     let client_request = match found {
@@ -159,7 +163,7 @@ impl Ending {
 
     /// Counts, logs and sends a response.
     fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> Answered {
-        let Reply { mut response, tier, failed, stale, site } = reply;
+        let Reply { mut response, tier, failed, stale, site, .. } = reply;
         let took = clock::since(self.start);
         let label = site.as_ref().map(|site| site.label());
         let sent = edge.metrics.answered(label, tier, response.status().as_u16(), took);
@@ -211,6 +215,7 @@ async fn decide<R: ReadPath>(
     let (parts, body) = incoming.into_parts();
     request.headers = parts.headers;
     links::withhold_credentials(&request.site, &request.target, &mut request.headers);
+    upstream::withhold_credentials(&request.site, &mut request.headers);
     if request.version == Version::HTTP_2 && body.is_end_stream() {
         hop::add_zero_length(&request.method, &mut request.headers);
     }

@@ -24,9 +24,9 @@ use crate::origin::{OriginError, append_member};
 use crate::policy::conditional::{self, Preconditions};
 use crate::policy::doors::takes_trailers;
 use crate::policy::forwarded::Front;
-use crate::policy::hop;
 use crate::policy::range::{self, Part};
 use crate::policy::site::Site;
+use crate::policy::{hop, upstream};
 use crate::trace::REQUEST_ID;
 
 pub(super) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
@@ -41,6 +41,8 @@ pub(super) struct Reply {
     pub(super) failed: bool,
     /// Why the response is stale, if it is.
     pub(super) stale: Option<StaleReason>,
+    /// The reason in the text of a response that was created here.
+    detail: Option<&'static str>,
     /// The site of the request; `None` if no site serves it.
     pub(super) site: Option<Arc<Site>>,
 }
@@ -53,13 +55,25 @@ impl Reply {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
-        Self { response, tier, failed: false, stale: None, site: None }
+        Self { response, tier, failed: false, stale: None, detail: None, site: None }
     }
 
     /// Sets the site of the request, and applies its filters to the head.
     pub(super) fn filtered(mut self, site: Arc<Site>, front: Front<'_>) -> Self {
+        self.describe_error(&site);
         filters::edit(&site, front, self.response.headers_mut());
         Self { site: Some(site), ..self }
+    }
+
+    /// Replaces the text of an error that was created here by the JSON that the site's clients expect.
+    pub(super) fn describe_error(&mut self, site: &Site) {
+        let status = self.response.status();
+        let describe = |detail| upstream::describe_error(site, status, detail);
+        let Some(document) = self.detail.and_then(describe) else { return };
+        let headers = self.response.headers_mut();
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(document.len()));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        *self.response.body_mut() = ClientBody::whole(document);
     }
 
     /// Refuses a request without a lookup or a request to the origin.
@@ -127,14 +141,14 @@ impl Reply {
         reply
     }
 
-    fn made_here(status: StatusCode, cache_status: &str, detail: &str) -> Self {
+    fn made_here(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
         let text = format!("{status}: {detail}\n");
         let mut reply = Self::document(status, "text/plain; charset=utf-8", text, cache_status);
         if status == StatusCode::METHOD_NOT_ALLOWED {
             let allowed = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
             insert(reply.response.headers_mut(), ALLOW, allowed);
         }
-        Self { failed: status.is_server_error(), ..reply }
+        Self { failed: status.is_server_error(), detail: Some(detail), ..reply }
     }
 
     /// A text created by the edge.

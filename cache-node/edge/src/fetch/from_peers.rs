@@ -265,7 +265,15 @@ impl Job {
 
     /// Follows a fill that runs on another node.
     pub(super) async fn follow(&mut self, filler: Filler) -> Step {
-        match self.follow_events(&filler).await {
+        let followed = loop {
+            let had_reader = self.gained_reader;
+            match self.follow_events(&filler).await {
+                // The filler pauses without readers, and counts this node only if it follows anew.
+                Ok(None) if self.gained_reader != had_reader => {}
+                followed => break followed,
+            }
+        };
+        match followed {
             Ok(Some(step)) => step,
             Ok(None) => self.go_on_without_filler(&filler, "the stream ended without an end"),
             Err(GatherError::FillerLost(error) | GatherError::Stuck { last: error }) => {
@@ -278,10 +286,11 @@ impl Job {
         }
     }
 
-    /// Follows a fill to its end; `None` if its events end before.
+    /// Follows a fill to its end; `None` if its events end before, or if a copy gains a reader.
     async fn follow_events(&mut self, filler: &Filler) -> Result<Option<Step>, GatherError> {
         let which = (self.key(), filler.lease);
-        let who = (self.inner.gatherer.follower(), !self.serves_client());
+        let is_copy = !self.serves_client() && !self.gained_reader;
+        let who = (self.inner.gatherer.follower(), is_copy);
         let events = self.inner.peers.follow(&filler.node, which, who).await;
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
@@ -293,8 +302,13 @@ impl Job {
                     self.inner.fills.grows(&live);
                     let gathering = self.inner.gatherer.follow(&filler.node, &live, others, events);
                     let manifest = tokio::select! {
-                        manifest = gathering => manifest?,
+                        manifest = gathering => Some(manifest?),
+                        () = live.wait_for_readers(true), if is_copy => None,
                         () = self.wait_until_unread(&live) => return Ok(Some(self.give_up(&live))),
+                    };
+                    let Some(manifest) = manifest else {
+                        self.gained_reader = true;
+                        return Ok(None);
                     };
                     return Ok(Some(self.finish_pull(&live, manifest.length()).await));
                 }

@@ -68,6 +68,8 @@ pub(super) struct Job {
     pub(super) live: Option<Arc<Live>>,
     /// The object is stale: it is stored, but does not answer requests that wait.
     pub(super) hidden: bool,
+    /// A client has begun to read an object that this flight followed without one.
+    pub(super) gained_reader: bool,
     pub(super) known: Known,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(super) tierless: bool,
@@ -107,6 +109,7 @@ impl Job {
             stale: None,
             live: None,
             hidden: false,
+            gained_reader: false,
             known: Known::default(),
             tierless: false,
             answer: Mutex::default(),

@@ -3,7 +3,7 @@
 //! of it is missing.
 //!
 //! Readers are this node's clients and the nodes that follow the fill for clients of theirs. A node
-//! that takes a copy is no reader: when a client comes to it later, it continues the fill itself.
+//! that takes a copy is no reader until a client comes to it.
 //! Fills that no client started, such as validations in the background, always go on.
 
 use std::ops::Range;
@@ -16,7 +16,7 @@ use http::Method;
 use shoal_proto::ChunkHash;
 use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
 
-use super::job::{Job, Step};
+use super::job::{Job, Purpose, Step};
 use super::types::{BodyStream, FetchRequest};
 use crate::policy::resume::is_nearly_complete;
 use crate::transfer::{Live, Tail};
@@ -76,8 +76,9 @@ impl Job {
 
     /// Whether the fill goes on. Without a reader, waits some time for one.
     async fn is_read(&self, live: &Live, received: u64) -> bool {
+        let is_read_copy = self.gained_reader && matches!(self.purpose, Purpose::Copy(_));
         if live.readers() > 0
-            || !self.serves_client()
+            || !(self.serves_client() || is_read_copy)
             || is_nearly_complete(received, live.head().length)
         {
             return true;

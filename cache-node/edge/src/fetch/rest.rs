@@ -1,7 +1,7 @@
 //! Goes on with what broke off: a body whose connection to the origin broke, and an object whose filler
 //! was lost. The rest is requested with `Range` and `If-Range`.
 //!
-//! Invariant: only the same version, by its strong validator, continues a body. A body without one
+//! Invariant: only the same version, by its strong validator or its URL's digest, continues a body. A body without one
 //! ends where its connection broke; an object without one is fetched again from its beginning, and each
 //! chunk compared with what is known of it.
 
@@ -56,7 +56,9 @@ impl Rest {
     /// has readers.
     pub(super) fn unbroken(mut self, body: BodyStream, live: Option<&Arc<Live>>) -> BodyStream {
         let Some(length) = self.whole.length else { return body };
-        if resume::strong_tag(&self.whole).is_none() || self.request.only_cluster {
+        let is_named =
+            resume::strong_tag(&self.whole).is_some() || self.request.policy.digest.is_some();
+        if !is_named || self.request.only_cluster {
             return body;
         }
         self.range.end = self.range.end.min(length);
@@ -73,7 +75,10 @@ impl Rest {
         if self.request.only_cluster {
             return Err(FetchError::OtherVersion { origin: self.request.site.origin() });
         }
-        let headers = resume::headers(&self.whole, &self.range);
+        let mut headers = resume::headers(&self.whole, &self.range);
+        if headers.is_empty() && self.request.policy.digest.is_some() {
+            headers = resume::range_header(&self.whole, &self.range);
+        }
         let response = self.inner.send_fill(&self.request, headers).await?;
         Ok((resume::continues(&self.whole, &self.range, response.head()), response))
     }

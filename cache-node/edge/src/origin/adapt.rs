@@ -8,15 +8,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::Method;
-use http::header::ETAG;
+use http::header::{ETAG, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use http::{Method, StatusCode};
 
-use super::{Answered, OriginClient, OriginRequest, OriginResponse};
+use super::{Answered, OriginClient, OriginRequest, OriginResponse, Result};
 use crate::policy::blank::Blanker;
 use crate::policy::links::DIGESTS;
 use crate::policy::site::Site;
-use crate::policy::upstream::{AdaptedRequest, Resource};
-use crate::policy::{follow, hop};
+use crate::policy::upstream::{AdaptedRequest, ProbeMethod, Resource};
+use crate::policy::{conditional, follow, hop};
 
 impl OriginClient {
     /// Sends a request like [`OriginClient::send`], by its policy. With `follows`, redirects of reads to
@@ -53,11 +53,50 @@ impl OriginClient {
     }
 
     async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> Answered {
-        let reads = request.method == Method::GET || request.method == Method::HEAD;
-        match follows && reads && request.body.is_none() && follow::is_on(site) {
-            true => self.send_following(site, request).await,
-            false => self.send(site, request).await,
+        let is_get = request.method == Method::GET;
+        let follows =
+            follows && (is_get || request.method == Method::HEAD) && request.body.is_none();
+        if follows && request.can_validate_by_head() {
+            let confirmed = Box::pin(self.validate_by_head(site, request.copy())).await?;
+            if let Some(not_modified) = confirmed {
+                return Ok(not_modified);
+            }
         }
+        let response = match follows && follow::is_on(site) {
+            true => self.send_following(site, request).await?,
+            false => self.send(site, request).await?,
+        };
+        if follows && is_get {
+            self.report_bypass(site, &response);
+        }
+        Ok(response)
+    }
+
+    /// Answers a conditional `GET` by a `HEAD`; `None` unless that shows the same entity-tag.
+    async fn validate_by_head(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+    ) -> Result<Option<OriginResponse>> {
+        let mut head = OriginRequest { method: Method::HEAD, ..request.copy() };
+        hop::conditional().for_each(|name| drop(head.headers.remove(name)));
+        let mut response = self.send(site, head).await?;
+        let is_current = response.status == StatusCode::OK
+            && conditional::is_not_modified(&request.headers, &response.headers);
+        (response.status, response.length) = (StatusCode::NOT_MODIFIED, None);
+        Ok(is_current.then_some(response))
+    }
+}
+
+impl OriginRequest {
+    /// Whether this is a validation at an upstream that counts each `GET`, also one that gets `304`.
+    fn can_validate_by_head(&self) -> bool {
+        let has = |name| self.headers.contains_key(name);
+        self.policy.probe == ProbeMethod::Head
+            && self.method == Method::GET
+            && has(IF_NONE_MATCH)
+            && !has(IF_MATCH)
+            && !has(IF_UNMODIFIED_SINCE)
     }
 }
 

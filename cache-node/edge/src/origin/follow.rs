@@ -8,13 +8,13 @@
 use std::sync::Arc;
 
 use futures::stream;
-use http::header::{CONTENT_RANGE, RANGE};
+use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::{Answered, OriginClient, OriginError, OriginRequest, OriginResponse, Result, Trailers};
 use crate::policy::follow::{self, ContentSource, Leads, Place};
 use crate::policy::site::Site;
-use crate::policy::upstream::redirected_resource;
+use crate::policy::upstream::{describe_error, redirected_resource};
 
 impl OriginRequest {
     /// The same request without a body, to be sent to one of several places.
@@ -127,10 +127,25 @@ impl OriginClient {
             return Ok(head_of(self.send(there, first_byte).await?));
         }
         Ok(match is_error(status) {
-            true => without_body(status, follow::headers_of_error(&response.headers), Some(0)),
+            true => replace_error(there, &request.method, &response),
             false => response,
         })
     }
+}
+
+/// Another host's error without its text, which may quote the signed request.
+fn replace_error(site: &Site, method: &Method, error: &OriginResponse) -> OriginResponse {
+    const DETAIL: &str = "the host that the origin redirects to answered with an error";
+    let headers = follow::headers_of_error(&error.headers);
+    let mut response = without_body(error.status, headers, Some(0));
+    if let Some(document) =
+        describe_error(site, error.status, DETAIL).filter(|_| method == Method::GET)
+    {
+        response.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        response.length = Some(document.len() as u64);
+        response.body = Box::pin(stream::iter([Ok(document.into())]));
+    }
+    response
 }
 
 /// The response to `HEAD`, by the response to a `GET` for the first byte.

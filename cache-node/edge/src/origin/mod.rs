@@ -22,6 +22,7 @@
 //! | `login` | a site's own credentials |
 //! | `response`, `framing` | what a response head must be to be trusted |
 //! | `follow` | requests whose redirects are followed here |
+//! | `bypass` | reports redirects that are not followed |
 //! | `adapt` | applies a request's policy |
 //! | `failure` | why there was no response |
 //! | `body` | bodies, and the trailers after them |
@@ -36,6 +37,7 @@
 mod adapt;
 mod body;
 mod budget;
+mod bypass;
 mod connect;
 mod failover;
 mod failure;
@@ -77,6 +79,7 @@ use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
 use body::SendBody;
 use budget::Budgets;
+use bypass::Bypasses;
 use connect::Connector;
 use failure::Failure;
 use health::Health;
@@ -225,6 +228,7 @@ pub struct OriginClient {
     budgets: Option<Arc<Budgets>>,
     health: Arc<Health>,
     logins: Arc<Logins>,
+    bypasses: Arc<Bypasses>,
     /// For work on responses: these tasks are stopped only after the edge has drained.
     pub(crate) tasks: Tasks,
 }
@@ -256,6 +260,7 @@ impl OriginClient {
             budgets: None,
             health: Arc::default(),
             logins: Arc::default(),
+            bypasses: Arc::default(),
         })
     }
 

@@ -83,7 +83,7 @@ impl Upstream for ModelHub {
         true
     }
 
-    fn follows_own_redirects(&self) -> bool {
+    fn follows_own_redirects(&self, _site: &Site) -> bool {
         true
     }
 

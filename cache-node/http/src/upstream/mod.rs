@@ -8,11 +8,14 @@
 //! | `hub` | model hubs with the API of Hugging Face |
 //! | `s3` | object stores with the API of S3 |
 //! | `registry` | container registries |
+//! | `routes` | how the clients of a mirror select a registry |
 //! | `web` | everything else, git-lfs included |
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another kind
 //! of upstream gets none of that kind's wider rights.
 
+use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http::header::ACCEPT_ENCODING;
@@ -24,6 +27,7 @@ use super::target;
 
 mod hub;
 pub(crate) mod registry;
+pub(crate) mod routes;
 mod s3;
 mod web;
 
@@ -71,8 +75,13 @@ trait Upstream: Sync {
     }
 
     /// Whether redirects from the origin to itself are followed without a setting.
-    fn follows_own_redirects(&self) -> bool {
+    fn follows_own_redirects(&self, _site: &Site) -> bool {
         false
+    }
+
+    /// The JSON document for an error, if this kind's clients expect one.
+    fn describe_error(&self, _site: &Site, _status: StatusCode, _detail: &str) -> Option<String> {
+        None
     }
 
     /// The changes to this kind's requests and responses.
@@ -307,7 +316,7 @@ pub(crate) fn pages_by_link(site: &Site) -> bool {
 
 /// Whether redirects from the site's origin to itself are followed without a setting.
 pub(crate) fn follows_own_redirects(site: &Site) -> bool {
-    select(site).follows_own_redirects()
+    select(site).follows_own_redirects(site)
 }
 
 /// Whether a client's next request needs more than a path to reach the same upstream.
@@ -317,13 +326,39 @@ pub(crate) fn routes_by_query(site: &Site) -> bool {
 
 /// Changes a reference to this cache so that it leads to the upstream that sent it.
 pub(crate) fn keep_route(site: &Site, reference: &str) -> String {
-    registry::with_selection(reference, site.selected_registry())
+    match site.selected_registry() {
+        Some(registry) if registry.is_prefix => routes::with_prefix(reference, &registry.name),
+        registry => routes::with_selection(reference, registry.map(|it| it.name.as_str())),
+    }
+}
+
+/// Finds the site's settings for a client's target, and the target under which it is cached.
+pub fn route(site: Arc<Site>, target: Cow<'_, str>) -> (Arc<Site>, Cow<'_, str>) {
+    let replaced = routes_by_query(&site).then(|| routes::replace_prefix(&target)).flatten();
+    match replaced.filter(|replaced| !site.lacks_registry(replaced)) {
+        Some(replaced) => (Arc::new(site.at(&replaced).for_prefix()), Cow::Owned(replaced)),
+        None => (site.at(&target), target),
+    }
+}
+
+/// Removes a client's credentials if they are for another upstream. A client that names a registry in the
+/// path has logged in as `/v2/` told it to, which is at the site's own origin.
+pub fn withhold_credentials(site: &Site, headers: &mut HeaderMap) {
+    if site.selected_registry().is_some_and(|registry| registry.is_prefix) {
+        site.identity.remove_headers(headers);
+    }
 }
 
 /// The status and reason with which a request for an upstream that the site lacks is refused.
 pub fn refusal(site: &Site, target: &str) -> Option<(StatusCode, &'static str)> {
     // containerd goes on to the registry itself.
-    site.lacks_registry(target).then_some((StatusCode::NOT_FOUND, "unknown registry"))
+    site.lacks_registry(target).then_some((StatusCode::NOT_FOUND, registry::UNKNOWN_REGISTRY))
+}
+
+/// The JSON document for an error that Shoal creates, if the site's clients expect one. `detail` is
+/// printable ASCII.
+pub fn describe_error(site: &Site, status: StatusCode, detail: &str) -> Option<String> {
+    select(site).describe_error(site, status, detail)
 }
 
 /// The segments of a path, if no server could resolve it to another path.

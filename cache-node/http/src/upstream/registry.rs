@@ -1,32 +1,24 @@
-//! PURE. Container registries: their URLs and rights, and the registries that clients select by the
-//! query parameter `ns`, as containerd does when a mirror serves several.
+//! PURE. Container registries: their URLs, rights and errors.
 //!
 //! The distribution protocol grants rights to a whole repository, for `GET` and `HEAD` alike, and
 //! verifies the digest of every blob and manifest that is pushed. Only for that reason do rights here
 //! cover more than one URL, and is content stored once for all repositories.
 
-use std::borrow::Cow;
 use std::time::Duration;
 
-use percent_encoding::percent_decode_str;
+use http::StatusCode;
 
 use super::{ProbeMethod, RequestPolicy, Resource, Upstream, plain_segments, split_query, web};
-use crate::address::{OriginUrl, parse_origin};
-use crate::choices::Wrong;
 use crate::credentials::Scheme;
 use crate::digest::{Digest, Kind, read_prefixed};
 use crate::site::Site;
-use crate::target;
 
-/// Most registries of a site.
-const REGISTRIES_MAX: usize = 32;
+/// Why a request for a registry that the site does not list is refused.
+pub(super) const UNKNOWN_REGISTRY: &str = "unknown registry";
 
 /// After this silence of a registry the rest of a body is requested again: clients of a mirror do not wait as
 /// long as others.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
-
-/// The registry whose name is not that of its host.
-const DOCKER_HUB: (&str, &str) = ("docker.io", "https://registry-1.docker.io");
 
 /// A container registry.
 pub(super) struct Registry;
@@ -70,6 +62,15 @@ impl Upstream for Registry {
 
     fn pages_by_link(&self) -> bool {
         true
+    }
+
+    /// Google's registries redirect layers to another path of their own.
+    fn follows_own_redirects(&self, site: &Site) -> bool {
+        is_declared(site)
+    }
+
+    fn describe_error(&self, site: &Site, status: StatusCode, detail: &str) -> Option<String> {
+        is_declared(site).then(|| describe_error(status, detail))
     }
 }
 
@@ -129,62 +130,19 @@ pub(super) fn is_listing(target: &str) -> bool {
     path.contains("/v2/") && (path.ends_with("/_catalog") || path.ends_with("/tags/list"))
 }
 
-/// Reads registries: `ghcr.io` is at `https://ghcr.io`, and `NAME=URL` at that URL.
-pub(crate) fn read_registries(entries: &[String]) -> Result<Vec<(String, OriginUrl)>, Wrong> {
-    if entries.len() > REGISTRIES_MAX {
-        return Err((format!("{} registries", entries.len()), "name at most 32 registries"));
-    }
-    let mut registries: Vec<(String, OriginUrl)> = Vec::with_capacity(entries.len());
-    for entry in entries {
-        let (name, url) = match entry.split_once('=') {
-            Some((name, url)) => (name, Cow::Borrowed(url)),
-            None if entry == DOCKER_HUB.0 => (DOCKER_HUB.0, DOCKER_HUB.1.into()),
-            None => (entry.as_str(), format!("https://{entry}").into()),
-        };
-        let name = name.to_ascii_lowercase();
-        let is_host = parse_origin(&format!("https://{name}")).is_ok() && !name.ends_with('/');
-        let is_new = registries.iter().all(|(known, _)| *known != name);
-        match parse_origin(&url) {
-            Ok(origin) if is_host && is_new => registries.push((name, origin)),
-            _ => {
-                return Err((
-                    entry.clone(),
-                    "write each registry once, as \"ghcr.io\" or \"NAME=URL\"",
-                ));
-            }
-        }
-    }
-    Ok(registries)
-}
-
-/// The value of a query parameter if its name is `ns`, in any spelling: all have one cache key.
-fn selection(pair: &str) -> Option<&str> {
-    let (name, value) = pair.split_once('=')?;
-    (target::normal(name) == "ns").then_some(value)
-}
-
-/// The registry that a target selects, in lower case.
-pub(crate) fn selected(target: &str) -> Option<String> {
-    let name = target.split_once('?')?.1.split('&').find_map(selection)?;
-    Some(percent_decode_str(name).decode_utf8_lossy().to_ascii_lowercase())
-}
-
-/// The target as the registry itself is asked for it.
-pub(crate) fn without_selection(target: &str) -> Cow<'_, str> {
-    let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
-    let others: Vec<&str> = query.split('&').filter(|pair| selection(pair).is_none()).collect();
-    target::with_parameters(path, &others)
-}
-
-/// Makes a reference select `registry`, or none. Clients follow it with their token for that registry.
-pub(super) fn with_selection(reference: &str, registry: Option<&str>) -> String {
-    let (target, fragment) = reference.split_at(reference.find('#').unwrap_or(reference.len()));
-    let target = without_selection(target);
-    let separator = if target.contains('?') { '&' } else { '?' };
-    match registry {
-        Some(name) => format!("{target}{separator}ns={name}{fragment}"),
-        None => format!("{target}{fragment}"),
-    }
+/// The specification's document for an error that the registry itself has not described.
+fn describe_error(status: StatusCode, detail: &str) -> String {
+    let code = match status.as_u16() {
+        401 => "UNAUTHORIZED",
+        403 => "DENIED",
+        404 if detail == UNKNOWN_REGISTRY => "NAME_UNKNOWN",
+        404 => "BLOB_UNKNOWN",
+        429 => "TOOMANYREQUESTS",
+        // The specification has no code for these. This is the reference implementation's.
+        500.. => "UNAVAILABLE",
+        _ => "UNSUPPORTED",
+    };
+    format!("{{\"errors\":[{{\"code\":\"{code}\",\"message\":{detail:?}}}]}}\n")
 }
 
 #[cfg(test)]
@@ -195,40 +153,7 @@ mod tests {
 
     use super::*;
     use crate::key::object_key;
-    use crate::site::Sites;
-
-    fn read(entries: &[&str]) -> Result<Vec<String>, Wrong> {
-        let entries: Vec<String> = entries.iter().map(|entry| (*entry).to_owned()).collect();
-        let registries = read_registries(&entries)?;
-        Ok(registries.iter().map(|(name, origin)| format!("{name} {origin}")).collect())
-    }
-
-    #[test]
-    fn registries_have_names_and_addresses() {
-        let named = ["docker.io", "GHCR.io", "own.test:5000", "test=http://127.0.0.1:5001"];
-        let expected = [
-            "docker.io https://registry-1.docker.io",
-            "ghcr.io https://ghcr.io",
-            "own.test:5000 https://own.test:5000",
-            "test http://127.0.0.1:5001",
-        ];
-        assert_eq!(read(&named).unwrap(), expected);
-        for wrong in [
-            "",
-            "https://ghcr.io",
-            "a=b",
-            "a b",
-            "x=ftp://y",
-            "=http://y",
-            "a/b",
-            "169.254.169.254",
-            "a/",
-        ] {
-            assert_eq!(read(&[wrong]).unwrap_err().0, wrong);
-        }
-        assert!(read(&["ghcr.io", "ghcr.io=http://other.test"]).is_err(), "twice");
-        assert!(read(&["a.test"; REGISTRIES_MAX + 1]).is_err());
-    }
+    use crate::site::{OriginUrl, Sites};
 
     fn site(more: &str) -> Arc<Site> {
         let text = format!(
@@ -269,6 +194,18 @@ mod tests {
         let key = |target| object_key(&[1; 32], &site.clone().at(target), "edge", target);
         assert_ne!(key("/v2/?ns=docker.io"), key("/v2/?ns=own.test:5000"));
         assert_ne!(key("/v2/?ns=docker.io"), key("/v2/"));
+    }
+
+    #[test]
+    fn a_wildcard_is_one_label_in_metrics() {
+        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://o.test\"\n\
+                    registries = [\"*.acr.test\"]";
+        let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
+        let there = site.clone().at("/v2/?ns=Team.acr.test");
+        assert_eq!((&*there.origin(), there.label()), ("https://team.acr.test", "a/*.acr.test"));
+        assert_eq!(crate::upstream::keep_route(&there, "/b"), "/b?ns=team.acr.test");
+        assert_eq!(site.labels().collect::<Vec<_>>(), ["a", "a/*.acr.test"]);
+        assert!(site.lacks_registry("/v2/?ns=*.acr.test"));
     }
 
     #[test]

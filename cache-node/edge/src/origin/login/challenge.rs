@@ -103,7 +103,7 @@ impl Realm {
         let is_same_service = server.scheme == to.origin.scheme && port(&server) == port(to.origin);
         let is_own = host_of(to.origin.authority.as_str()) == host
             && (is_same_service || to.site.credentials.secret.is_empty());
-        if !is_own && !to.site.credentials.token_hosts.contains(&host) {
+        if !is_own && !to.site.credentials.allows_token_host(to.origin, &host) {
             return Err(format!(
                 "the registry's tokens are issued by {server}; if that is right, add {host:?} to \
                  credentials.token_hosts"
@@ -194,6 +194,25 @@ mod tests {
         let url = "https://registry.docker.test/t?a=b&service=x%26scope%3Dy&\
                    scope=repository:library/alpine:pull";
         assert_eq!(locate(greedy, ""), Ok(url.to_owned()));
+    }
+
+    #[test]
+    fn anonymous_tokens_of_docker_hub_need_no_setting() {
+        let line = "Bearer realm=\"https://auth.docker.io/token\"";
+        let Some(Challenge::Bearer(realm)) = challenge(&[line]) else { panic!("{line}") };
+        for (host, secret, expected) in [
+            ("registry-1.docker.io", "", true),
+            ("registry-1.docker.io", "account", false),
+            ("other.test", "", false),
+        ] {
+            let text = format!(
+                "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://{host}\"\naccess = \"origin\"\n\
+                 credentials = {{ scheme = \"registry\", secret = \"{secret}\" }}"
+            );
+            let site = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap();
+            let to = Destination { site: &site, origin: site.origins().next().unwrap() };
+            assert_eq!(realm.locate(to, "app").is_ok(), expected, "{host} {secret}");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@
 //! | file | purpose |
 //! |---|---|
 //! | `secret` | reads the secrets that sites name |
+//! | `pull_secret` | PURE: secrets in the format of `.dockerconfigjson` |
 //! | `s3` | PURE: signatures for object stores |
 //! | `challenge` | PURE: what a registry wants |
 //! | `tokens` | a registry's tokens |
@@ -14,6 +15,7 @@
 
 mod challenge;
 mod echo;
+mod pull_secret;
 mod s3;
 mod secret;
 mod tokens;

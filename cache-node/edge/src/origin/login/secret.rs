@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use shoal_base::input::{self, InputError};
 
 use super::challenge::port;
+use super::pull_secret::PullSecret;
 use super::s3::AccessKey;
 use crate::clock;
 use crate::generations::Generations;
@@ -49,6 +50,14 @@ impl Login {
     }
 }
 
+/// What the file of a secret contains.
+#[derive(Clone)]
+enum Content {
+    One(Login),
+    /// A login for each registry.
+    ByRegistry(Arc<PullSecret>),
+}
+
 /// An entry of a file `NAME.hosts`: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.
 #[derive(Clone)]
 struct Recipient {
@@ -82,7 +91,8 @@ impl Recipient {
 }
 
 /// A secret, and the only servers that may get it, if its owner has limited them.
-type Kept = (Login, Option<Arc<[Recipient]>>);
+type Kept = (Content, Recipients);
+type Recipients = Option<Arc<[Recipient]>>;
 type Known = Generations<(Scheme, String), (u64, Result<Kept, String>), SECRETS_MAX>;
 
 /// The secrets in the node's directory.
@@ -106,9 +116,25 @@ impl SecretFolder {
         if secret.is_empty() {
             return Ok(Login::Registry(None));
         }
-        let kept = self.kept(*scheme, secret).await?;
-        site.origins().try_for_each(|origin| check_listed(&kept, secret, origin))?;
-        Ok(kept.0)
+        let (content, recipients) = self.kept(*scheme, secret).await?;
+        site.origins().try_for_each(|origin| check_listed(&recipients, secret, origin))?;
+        match content {
+            Content::One(_) if site.credentials.is_for_wildcard && recipients.is_none() => {
+                Err(format!(
+                    "secret {secret:?} is for a wildcard, so clients could send it to any matching \
+                     host; list its hosts in the file {secret}{HOSTS}, or use a .dockerconfigjson"
+                ))
+            }
+            Content::One(login) => Ok(login),
+            Content::ByRegistry(entries) => match (entries.find(site), scheme) {
+                (Some(user), Scheme::Registry) => Ok(Login::Registry(Some(user))),
+                (Some(user), _) => Ok(Login::Fixed(user)),
+                (None, _) => Err(format!(
+                    "secret {secret:?} has no user and password for {}; add them to its \"auths\"",
+                    site.authority()
+                )),
+            },
+        }
     }
 
     /// Checks that the owner of the site's secret allows `server` to receive it.
@@ -124,7 +150,7 @@ impl SecretFolder {
         if secret.is_empty() {
             return Ok(());
         }
-        check_listed(&self.kept(*scheme, secret).await?, secret, server)
+        check_listed(&self.kept(*scheme, secret).await?.1, secret, server)
     }
 
     async fn kept(&self, scheme: Scheme, secret: &str) -> Result<Kept, String> {
@@ -157,7 +183,7 @@ impl SecretFolder {
     }
 }
 
-fn check_listed((_, recipients): &Kept, secret: &str, server: &OriginUrl) -> Result<(), String> {
+fn check_listed(recipients: &Recipients, secret: &str, server: &OriginUrl) -> Result<(), String> {
     if recipients.as_ref().is_none_or(|all| all.iter().any(|one| one.matches(server))) {
         return Ok(());
     }
@@ -168,7 +194,17 @@ fn check_listed((_, recipients): &Kept, secret: &str, server: &OriginUrl) -> Res
 }
 
 fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
-    let login = read_login(path, scheme)?;
+    let file = SecretFile::read(path).map_err(|error| error.reason())?;
+    let is_json = file.bytes().trim_ascii().starts_with(b"{");
+    let content = match is_json && matches!(scheme, Scheme::Basic | Scheme::Registry) {
+        true => Content::ByRegistry(Arc::new(PullSecret::parse(file.bytes())?)),
+        false => Content::One(parse_login(&file, scheme)?),
+    };
+    Ok((content, read_recipients(path)?))
+}
+
+/// Reads the file `NAME.hosts` beside a secret, if there is one.
+fn read_recipients(path: &Path) -> Result<Recipients, String> {
     let mut name = path.as_os_str().to_owned();
     name.push(HOSTS);
     let list = match input::read_text(Path::new(&name), HOSTS_BYTES_MAX) {
@@ -177,7 +213,7 @@ fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
         Err(InputError::Unreadable(error))
             if error.kind() == ErrorKind::NotFound && !Path::new(&name).is_symlink() =>
         {
-            return Ok((login, None));
+            return Ok(None);
         }
         Err(error) => return Err(format!("its file {HOSTS}: {error}")),
     };
@@ -190,12 +226,11 @@ fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
             )
         })
     });
-    Ok((login, Some(recipients.collect::<Result<_, _>>()?)))
+    Ok(Some(recipients.collect::<Result<_, _>>()?))
 }
 
 /// Parses a secret; errors say what is wrong, and never quote it.
-fn read_login(path: &Path, scheme: Scheme) -> Result<Login, String> {
-    let file = SecretFile::read(path).map_err(|error| error.reason())?;
+fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
     let word = || file.word().map_err(|error| error.reason());
     let value = |text: String| {
         let value = HeaderValue::from_str(&text);
@@ -239,7 +274,7 @@ mod tests {
         let path = folder.path().join("hub");
         let read = |scheme, text: &str| {
             fs::write(&path, text).unwrap();
-            read_login(&path, scheme)
+            parse_login(&SecretFile::read(&path).unwrap(), scheme)
         };
         let fixed = |text: &str| Ok(Login::Fixed(text.parse().unwrap()));
         let aladdin = fixed("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ==");

@@ -1,0 +1,350 @@
+//! The preset `registry` with registries that behave like the public ones, and with the clients of a
+//! mirror. All cases share one cluster.
+
+use std::fs;
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
+use std::thread;
+use std::time::Duration;
+
+use data_encoding::{BASE64, HEXLOWER};
+use serde_json::{Value, json};
+
+use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, run, turn, until};
+use crate::redirects::set;
+
+const DEADLINE: Duration = Duration::from_secs(20);
+const CONFIG: &[u8] = br#"{"architecture":"amd64","os":"linux","rootfs":{"type":"layers"}}"#;
+const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
+/// Longer than what a node finishes without readers.
+static LAYER: LazyLock<Vec<u8>> =
+    LazyLock::new(|| (0..6_000_000).map(|at| (at / 7) as u8).collect());
+
+fn digest(bytes: &[u8]) -> String {
+    format!(
+        "sha256:{}",
+        HEXLOWER.encode(ring::digest::digest(&ring::digest::SHA256, bytes).as_ref())
+    )
+}
+
+fn header<'a>(asked: &'a Asked, name: &str) -> &'a str {
+    let mut lines = asked.head.lines().filter_map(|line| line.split_once(": "));
+    lines.find(|(own, _)| *own == name).map_or("", |(_, value)| value)
+}
+
+/// Answers like a file server, which honours `HEAD` and ranges.
+fn answer(
+    (asked, out): (&Asked, &mut TcpStream),
+    status: u16,
+    lines: &str,
+    body: &[u8],
+) -> io::Result<Then> {
+    let (status, range, body) = match asked.range.filter(|_| status == 200) {
+        Some((first, last)) => {
+            let last = last.min(body.len() - 1);
+            (
+                206,
+                format!("content-range: bytes {first}-{last}/{}\r\n", body.len()),
+                &body[first..=last],
+            )
+        }
+        None => (status, String::new(), body),
+    };
+    write!(out, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{range}{lines}\r\n", body.len())?;
+    out.write_all(if asked.head.starts_with("head ") { b"" } else { body })?;
+    Ok(Then::Keep)
+}
+
+/// How often all of a target was downloaded.
+fn downloads(host: &Scripted, target: &str) -> usize {
+    let is_whole = |asked: &&Asked| asked.head.starts_with("get ") && asked.range.is_none();
+    host.asked_for(target).iter().filter(is_whole).count()
+}
+
+fn manifest(registry: &str) -> Vec<u8> {
+    let kind = "application/vnd.oci.image.config.v1+json";
+    let config = json!({ "mediaType": kind, "digest": digest(CONFIG), "size": CONFIG.len() });
+    let document = json!({
+        "schemaVersion": 2, "mediaType": MANIFEST_TYPE, "config": config, "layers": [],
+        "annotations": { "registry": registry },
+    });
+    document.to_string().into_bytes()
+}
+
+/// A registry that wants its own token for everything. With a `user`, only that user gets one.
+fn start_registry(name: &'static str, user: Option<&'static str>) -> Scripted {
+    Scripted::start(move |asked, out| {
+        let (to, sent) = ((asked, out), header(asked, "authorization"));
+        let login = user.map(|user| format!("basic {}", BASE64.encode(user.as_bytes())));
+        if asked.target.starts_with("/token") {
+            let is_allowed = login.is_none_or(|login| login.eq_ignore_ascii_case(sent));
+            let token = json!({ "token": if is_allowed { name } else { "stranger" } });
+            return answer(to, 200, "", token.to_string().as_bytes());
+        }
+        if !sent.starts_with(&format!("bearer {name}")) {
+            let realm = format!("realm=\"http://{}/token\"", header(asked, "host"));
+            return answer(to, 401, &format!("www-authenticate: Bearer {realm}\r\n"), b"");
+        }
+        let (body, tag) = (manifest(name), digest(&manifest(name)));
+        match asked.target.rsplit('/').next().unwrap() {
+            "list" => {
+                let link = "link: </v2/app/tags/list?last=1>; rel=\"next\"\r\n";
+                answer(to, 200, link, br#"{"tags":["1"]}"#)
+            }
+            "list?last=1" => answer(to, 200, "", json!({ "tags": [name] }).to_string().as_bytes()),
+            _ if asked.target.contains("/blobs/") => answer(to, 200, "", CONFIG),
+            _ => {
+                let kind = format!("content-type: {MANIFEST_TYPE}\r\n");
+                let lines = format!("{kind}etag: \"{tag}\"\r\ndocker-content-digest: {tag}\r\n");
+                answer(to, 200, &lines, &body)
+            }
+        }
+    })
+}
+
+struct Bench<'a> {
+    cluster: &'a Cluster,
+    folder: &'a Path,
+}
+
+impl Bench<'_> {
+    /// Adds a site with the preset, none of whose public hosts remain.
+    fn add(&self, host: &str, origin: &Scripted, keys: &Value) {
+        let mut site = json!({
+            "name": host, "hosts": [host], "preset": "registry", "origin": origin.url(),
+            "registries": [format!("own.test={}", origin.url())], "follow": ["cdn.test"],
+        });
+        site.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
+        let folder = self.folder.join(host);
+        fs::create_dir(&folder).unwrap();
+        set(self.cluster, &folder, &site);
+    }
+
+    fn get(&self, (node, host): (usize, &str), target: &str, token: &str) -> Reply {
+        let bearer = format!("Bearer {token}");
+        let headers = [("authorization", bearer.as_str())];
+        let mut client = Client::for_host(self.cluster.edge_url(node), host);
+        client.request("GET", target, &headers[..usize::from(!token.is_empty())]).unwrap()
+    }
+}
+
+#[test]
+fn a_mirror_works_with_real_registries_and_clients() {
+    let _turn = turn();
+    let folder = tempfile::tempdir().unwrap();
+    let (folder, unused) = (folder.path(), start_registry("unused", None));
+    let setup = Setup::new(&folder.join("cluster"), unused.url()).members(1, 2);
+    let setup = setup.variable("SHOAL_SECRETS_DIR", folder.to_str().unwrap());
+    let bench = Bench { cluster: &setup.flags(&["--host", "a.test"]).start(), folder };
+    thread::scope(|scope| {
+        scope.spawn(|| a_copy_serves_its_client_after_a_cancelled_pull(&bench));
+        layers_leave_each_kind_of_registry_once(&bench);
+        warm_pulls_cost_no_manifest_get(&bench);
+        accounts_are_used_for_their_registries(&bench);
+        skopeo_pulls_through_a_prefix(&bench);
+        errors_are_json_and_bypasses_are_reported(&bench);
+    });
+}
+
+fn layers_leave_each_kind_of_registry_once(bench: &Bench<'_>) {
+    let layer = |name: &str| name.repeat(50_000).into_bytes();
+    let store = Scripted::start(move |asked, out| answer((asked, out), 200, "", &layer("ecr")));
+    let signed = format!("location: {}/signed\r\n", store.url().replace("127.0.0.1", "localhost"));
+    let registry = Scripted::start(move |asked, out| {
+        let (to, is_head) = ((asked, out), asked.head.starts_with("head "));
+        match asked.target.split('/').nth(2).unwrap() {
+            "harbor" => {
+                answer(to, 200, &format!("set-cookie: sid={}\r\n", asked.before), &layer("harbor"))
+            }
+            "google" => answer(to, 302, "location: /downloads/file\r\n", b""),
+            "file" => answer(to, 200, "cache-control: private, max-age=0\r\n", &layer("google")),
+            "ecr" if is_head => answer(to, 401, "", b""),
+            "ecr" => answer(to, 307, &signed, b""),
+            _ if is_head || asked.range.is_some() => answer(to, 200, "", &layer("breaks")),
+            _ => {
+                let whole = layer("breaks");
+                write!(to.1, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", whole.len())?;
+                to.1.write_all(&whole[..1_000]).map(|()| Then::Close)
+            }
+        }
+    });
+    bench.add("layers", &registry, &json!({ "follow": ["localhost"] }));
+    let path = |name: &str| format!("/v2/{name}/blobs/{}", digest(&layer(name)));
+    for (name, host, source) in [
+        ("harbor", &registry, path("harbor")),
+        ("google", &registry, "/downloads/file".to_owned()),
+        ("ecr", &store, "/signed".to_owned()),
+        ("breaks", &registry, path("breaks")),
+    ] {
+        let mut cookies = Vec::new();
+        for (node, token) in [(0, "ann"), (0, "bob"), (1, "eve")] {
+            let reply = bench.get((node, "layers"), &format!("{}?ns=own.test", path(name)), token);
+            assert!(reply.body == layer(name), "{name}: {:?}", reply.head);
+            let cookie = reply.head.header("set-cookie").to_owned();
+            assert!(cookie.is_empty() || !cookies.contains(&cookie), "{cookie} is shared");
+            cookies.push(cookie);
+        }
+        assert_eq!(downloads(host, &source), 1, "{name}");
+    }
+}
+
+fn warm_pulls_cost_no_manifest_get(bench: &Bench<'_>) {
+    let registry = start_registry("hub", None);
+    bench.add("warm", &registry, &json!({}));
+    for reference in ["1".to_owned(), digest(&manifest("hub"))] {
+        let path = format!("/v2/app/manifests/{reference}");
+        for (pull, node) in [0, 0, 1, 1].into_iter().enumerate() {
+            let reply =
+                bench.get((node, "warm"), &format!("{path}?ns=own.test"), &format!("hub{pull}"));
+            assert_eq!(reply.body, manifest("hub"));
+        }
+        let asked = registry.asked_for(&path);
+        assert_eq!(asked.iter().filter(|it| it.head.starts_with("get ")).count(), 1, "{path}");
+    }
+}
+
+fn accounts_are_used_for_their_registries(bench: &Bench<'_>) {
+    let [own, team] =
+        [("own", "me:1"), ("team", "us:2")].map(|(name, user)| start_registry(name, Some(user)));
+    let other = start_registry("other", Some("me:1"));
+    let pull_secret = json!({ "auths": { "a.team.test": { "username": "us", "password": "2" } } });
+    fs::write(bench.folder.join(".dockerconfigjson"), pull_secret.to_string()).unwrap();
+    fs::write(bench.folder.join("account"), "me:1").unwrap();
+    let registries = [
+        ("own.test", &own),
+        ("*.team.test", &team),
+        ("other.test", &other),
+        ("*.any.test", &other),
+    ];
+    let keys = json!({
+        "registries": registries.map(|(name, registry)| format!("{name}={}", registry.url())),
+        "access": "shared",
+        "credentials": {
+            "scheme": "registry", "secret": "account", "everyone_may_read": true,
+            "registries": { "*.team.test": ".dockerconfigjson", "*.any.test": "account" },
+        },
+    });
+    bench.add("accounts", &own, &keys);
+    for (target, status) in [
+        ("/v2/app/manifests/1?ns=own.test", 200),
+        ("/v2/own.test/app/manifests/1", 200),
+        ("/v2/app/manifests/1?ns=a.team.test", 200),
+        ("/v2/app/manifests/1?ns=b.team.test", 502),
+        ("/v2/app/manifests/1?ns=other.test", 401),
+        ("/v2/other.test/app/manifests/1", 401),
+        ("/v2/app/manifests/1?ns=a.any.test", 502),
+    ] {
+        assert_eq!(bench.get((0, "accounts"), target, "").head.status, status, "{target}");
+    }
+    let asked = own.asked_for("/v2/app/manifests/1");
+    let is_counted = |it: &&Asked| it.head.starts_with("get ") && it.head.contains("bearer own");
+    assert_eq!(asked.iter().filter(is_counted).count(), 1, "a stored tag is validated by HEAD");
+}
+
+fn skopeo_pulls_through_a_prefix(bench: &Bench<'_>) {
+    let [default, second] = ["default", "second"].map(|name| start_registry(name, None));
+    let keys = json!({ "registries": [format!("second.test={}", second.url())] });
+    bench.add("127.0.0.1", &default, &keys);
+    let mirror = format!("{}/second.test", bench.cluster.edge_url(0).trim_start_matches("http://"));
+    // After a failure of the mirror, skopeo goes to the registry: a closed port.
+    let settings = bench.folder.join("registries.conf");
+    let tables = "[[registry]]\nlocation = \"127.0.0.1:1\"\n[[registry.mirror]]\ninsecure = true";
+    fs::write(&settings, format!("{tables}\nlocation = {mirror:?}\n")).unwrap();
+    let skopeo = |words: &[&str]| {
+        let mut command = Command::new("skopeo");
+        command.env("HOME", bench.folder).arg("--insecure-policy").arg("--registries-conf");
+        let done = run(command.arg(&settings).args(words));
+        assert_eq!(done.code, Some(0), "{}", done.errors);
+        done.output
+    };
+    let image = bench.folder.join("image");
+    skopeo(&["copy", "docker://127.0.0.1:1/app:1", &format!("dir:{}", image.display())]);
+    assert_eq!(fs::read(image.join("manifest.json")).unwrap(), manifest("second"));
+    let tags = skopeo(&["list-tags", "--tls-verify=false", &format!("docker://{mirror}/app")]);
+    assert_eq!(serde_json::from_str::<Value>(&tags).unwrap()["Tags"], json!(["1", "second"]));
+    let blob = format!("/v2/app/blobs/{}", digest(CONFIG));
+    for target in ["/v2/app/manifests/1", "/v2/app/tags/list?last=1", &blob] {
+        let asked = second.asked_for(target);
+        assert!(asked.iter().all(|it| !it.head.contains("bearer default")), "{asked:?}");
+        assert!(default.asked_for(target).is_empty(), "{target}");
+    }
+    let reply = bench.get((0, "127.0.0.1"), &format!("{blob}?ns=second.test"), "second");
+    assert_eq!((&*reply.body, downloads(&second, &blob)), (CONFIG, 1), "containerd shares it");
+}
+
+fn errors_are_json_and_bypasses_are_reported(bench: &Bench<'_>) {
+    let store = Scripted::start(|asked, out| answer((asked, out), 404, "", b"<Error/>"));
+    let missing = format!("location: {}/x\r\n", store.url().replace("127.0.0.1", "localhost"));
+    let registry =
+        Scripted::start(move |asked, out| match asked.target.split('/').nth(2).unwrap() {
+            "unlisted" => {
+                answer((asked, out), 307, "location: https://store.test/x?sig=Sesame\r\n", b"")
+            }
+            "missing" => answer((asked, out), 307, &missing, b""),
+            _ => Ok(Then::Close),
+        });
+    bench.add("errors", &registry, &json!({ "follow": ["localhost"] }));
+    let get = |name: &str, ns: &str| {
+        bench.get((0, "errors"), &format!("/v2/{name}/blobs/{}?ns={ns}", digest(b"")), "ann")
+    };
+    for _ in 0..2 {
+        assert_eq!(get("unlisted", "own.test").head.status, 307);
+    }
+    assert_eq!(bench.cluster.metric("node-0", "shoal_site_unfollowed_redirects_total"), 2.0);
+    let log = until("the host is logged", DEADLINE, || {
+        let log = fs::read_to_string(bench.cluster.data_dir().join("logs/node-0.log")).unwrap();
+        log.contains("add \"store.test\" to the site's `follow`").then_some(log)
+    });
+    assert!(log.matches("bypass the cache").count() == 1 && !log.contains("Sesame"), "{log}");
+    for (name, ns, status, code) in [
+        ("app", "unknown.test", 404, "NAME_UNKNOWN"),
+        ("missing", "own.test", 404, "BLOB_UNKNOWN"),
+        ("down", "own.test", 502, "UNAVAILABLE"),
+    ] {
+        let Reply { head, body } = get(name, ns);
+        assert_eq!((head.status, head.header("content-type")), (status, "application/json"));
+        assert_eq!(serde_json::from_slice::<Value>(&body).unwrap()["errors"][0]["code"], code);
+    }
+}
+
+/// A body of unknown length is copied from its start, so the test need not wait for a slow one.
+fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &Bench<'_>) {
+    let is_cancelled = Arc::new(AtomicBool::new(false));
+    let has_left = Arc::clone(&is_cancelled);
+    let registry = Scripted::start(move |asked, out| {
+        if asked.head.starts_with("head ") {
+            let lines = format!("docker-content-digest: {}\r\n", digest(&LAYER));
+            return answer((asked, out), 200, &lines, &LAYER);
+        }
+        write!(out, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n")?;
+        for (number, piece) in LAYER.chunks(20_000).enumerate() {
+            if number == 220 {
+                until("the client leaves", DEADLINE, || {
+                    has_left.load(Ordering::Relaxed).then_some(())
+                });
+            }
+            // The node notices that its client has left when it sends more.
+            thread::sleep(Duration::from_millis(if number >= 220 { 10 } else { 0 }));
+            out.write_all(&[format!("{:x}\r\n", piece.len()).as_bytes(), piece, b"\r\n"].concat())?;
+        }
+        out.write_all(b"0\r\n\r\n").map(|()| Then::Keep)
+    });
+    bench.add("cancelled", &registry, &json!({}));
+    let path = format!("/v2/app/blobs/{}", digest(&LAYER));
+    let (target, mut received) = (format!("{path}?ns=own.test"), 0);
+    let mut first = Client::for_host(bench.cluster.edge_url(0), "cancelled");
+    let cancelled = first.stream("GET", &target, &[], &mut |piece| {
+        received += piece.len();
+        if received < 4_300_000 { Ok(()) } else { Err(io::Error::other("cancelled")) }
+    });
+    assert!(cancelled.is_err());
+    is_cancelled.store(true, Ordering::Relaxed);
+    // No event shows that the fill has paused.
+    thread::sleep(Duration::from_millis(700));
+    assert!(bench.get((1, "cancelled"), &target, "").body == *LAYER);
+    assert_eq!(downloads(&registry, &path), 1);
+}
