@@ -55,6 +55,7 @@ if ! wants run; then
     need haproxy haproxy
     need openssl openssl
     need skopeo skopeo
+    need tinyproxy tinyproxy-bin
     need groff groff-base
     need zstd zstd
     # The status page is tested in a real browser. Ubuntu has it as a snap only.

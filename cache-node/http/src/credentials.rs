@@ -305,7 +305,7 @@ pub(super) fn read_credentials(
 
 /// A name that leads to no other directory, and to none of the hidden files that Kubernetes keeps
 /// beside mounted secrets.
-fn is_plain_name(name: &str) -> bool {
+pub(super) fn is_plain_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     (1..=SECRET_NAME_BYTES_MAX).contains(&name.len())
         && (!name.starts_with('.') || name == PULL_SECRET)

@@ -61,7 +61,7 @@ pub(super) struct Range {
 
 impl Range {
     /// Parses `10.0.0.0/8`, `fd00::/8`, or a single address.
-    fn read(text: &str) -> Option<Self> {
+    pub(super) fn read(text: &str) -> Option<Self> {
         let (address, bits) = match text.split_once('/') {
             Some((address, bits)) => (address, Some(bits)),
             None => (text, None),

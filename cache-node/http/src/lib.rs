@@ -11,6 +11,7 @@
 //! | [`blank`] | removes members of JSON documents while they stream |
 //! | [`budget`] | limits for requests to origins, and pauses after `Retry-After` |
 //! | [`address`] | the addresses that an origin may have |
+//! | [`egress`] | which proxy a request to an origin goes through |
 //! | `amounts` | times and sizes in settings, with or without a unit |
 //! | [`key`] | cache keys |
 //! | [`target`] | normalises paths and queries |
@@ -66,6 +67,7 @@ pub mod date;
 pub mod digest;
 pub mod directives;
 pub mod doors;
+pub mod egress;
 pub mod explain;
 pub mod follow;
 pub mod forwarded;

@@ -33,12 +33,14 @@ mod futile;
 mod origins;
 mod registries;
 mod sites;
+mod tls;
 
 pub use super::address::OriginUrl;
 pub use config::{HostHeader, SiteConfig};
 pub use futile::find_futile;
 pub use origins::{Balance, BufferConfig};
 pub use sites::{Sites, host_of};
+pub use tls::OriginTls;
 
 use faults::Faults;
 use registries::{MirroredRegistry, SelectedRegistry};
@@ -107,6 +109,8 @@ pub struct Site {
     pub links: LinkHosts,
     /// The site's own credentials for its origin.
     pub credentials: Credentials,
+    /// The TLS settings for the host that this is for.
+    pub tls: OriginTls,
 }
 
 impl Deref for Site {
@@ -193,6 +197,7 @@ impl Site {
             request_headers: HeaderEdits::default(),
             forwarded: ForwardedRules::default(),
             credentials: Credentials::default(),
+            tls: self.tls.for_other_hosts(),
             ..self.clone()
         }
     }
@@ -337,6 +342,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     faults.take("health", choices::check_health(&config.health));
     faults.take("budget", config.budget.check());
     config.buffer.check(faults);
+    config.origin_tls.check(faults);
     let edits = choices::read_edits;
     let request_headers = faults.take("request_headers", edits(&config.request_headers));
     let response_headers = faults.take("response_headers", edits(&config.response_headers));
@@ -384,6 +390,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
         follow,
         links,
         credentials,
+        tls: config.origin_tls.clone(),
     };
     Some(site.with_registries(registries).with_digests())
 }

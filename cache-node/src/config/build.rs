@@ -23,7 +23,7 @@ use crate::edge::{AccessAddresses, AccessFormat};
 use crate::input;
 use crate::membership::ConfiguredRole;
 use crate::policy::site::SiteConfig;
-use crate::secrets::{SecretFile, display_path};
+use crate::secrets::{SecretFile, display_path, variable};
 use crate::store::{BUDGET_BYTES_MIN, OBJECTS_MAX, OBJECTS_MIN};
 use crate::supernode::selection::Wanted;
 use crate::telemetry::OtlpConfig;
@@ -47,6 +47,7 @@ impl Taker<'_> {
         let cluster = self.cluster(role);
         let admin = self.admin(tokens);
         let (edge, store) = (self.edge(), self.store());
+        let egress = self.egress(&variable);
         let log = LogConfig {
             format: self.value(
                 "log.format",
@@ -67,7 +68,7 @@ impl Taker<'_> {
         }
         let cluster = cluster?;
         let secret = cluster.secret.clone().filter(|_| caches);
-        let cache = secret.map(|secret| CacheConfig { secret, edge, store, sites });
+        let cache = secret.map(|secret| CacheConfig { secret, edge, egress, store, sites });
         Some(Config { node, cluster, admin, cache, log, otlp, warnings: Vec::new() })
     }
 

@@ -110,6 +110,11 @@ keys! {
     /// Client addresses in the access log; truncated: only their networks
     "edge.access_log_addresses", "access-log-addresses", "SHOAL_ACCESS_LOG_ADDRESSES",
         "none|truncated|full", "truncated";
+    /// Proxy for requests to origins: http://[USER:PASSWORD@]HOST:PORT; environment, for HTTPS_PROXY,
+    /// HTTP_PROXY and NO_PROXY; or off [default: off]
+    "egress.proxy", "egress-proxy", "SHOAL_EGRESS_PROXY", "URL", "";
+    /// Domains, addresses and address ranges that are reached without the proxy
+    "egress.no_proxy", "egress-no-proxy", "SHOAL_EGRESS_NO_PROXY", "HOST,..", "";
     /// Address for /livez, /readyz, /metrics, /status and control calls
     "admin.listen", "admin-listen", "SHOAL_ADMIN_LISTEN", "IP:PORT", "0.0.0.0:9400";
     /// Certificate chain of the admin listener, PEM; with it, the listener serves only HTTPS

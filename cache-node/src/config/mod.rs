@@ -7,6 +7,7 @@
 pub mod assignment;
 mod build;
 pub mod definition;
+mod egress;
 mod file;
 pub mod keys;
 pub(crate) mod machine;
@@ -35,7 +36,9 @@ use crate::admin::Trust;
 use crate::admin::tokens::Tokens;
 use crate::edge::{AccessAddresses, AccessFormat, EdgeTls};
 use crate::membership::ConfiguredRole;
+use crate::policy::egress::Egress;
 use crate::policy::site::SiteConfig;
+use crate::secrets;
 use crate::supernode::selection::Wanted;
 use crate::telemetry::OtlpConfig;
 use crate::tls::{Security, ServedTls};
@@ -145,6 +148,8 @@ pub struct CacheConfig {
     pub secret: ClusterSecret,
     /// The front.
     pub edge: EdgeConfig,
+    /// How origins are reached.
+    pub egress: Egress,
     /// The store.
     pub store: StoreConfig,
     /// The sites of the file, in its order; the index may know others.
@@ -259,6 +264,9 @@ impl Config {
         let config = taker.config(sites, tokens).filter(|_| problems.is_empty());
         let mut config = config.ok_or(ConfigErrors(problems))?;
         config.warnings = machine::warnings(&config);
+        if config.cache.is_some() {
+            config.warnings.extend(egress::warn_of_unused(&settings, &secrets::variable));
+        }
         Ok(config)
     }
 

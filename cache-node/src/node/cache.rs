@@ -171,6 +171,7 @@ impl Node {
             .in_zone(config.node.zone.clone())
             .with_lanes(lanes);
         let origin = OriginClient::new(counted.origin.clone(), groups.flights.clone())?
+            .with_egress(cache.egress.clone())
             .with_secrets(config.node.secrets_dir.clone())
             .with_budgets(directory.clone(), groups.flights.clone());
         let health = origin.clone().check_health(sites.current());

@@ -34,6 +34,7 @@ mod mirrors;
 mod model_hub;
 mod nginx;
 mod nginx_over_tls;
+mod origin_tls;
 mod origins;
 mod page;
 mod privacy;

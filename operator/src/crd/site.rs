@@ -220,6 +220,11 @@ pub struct CacheSiteSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::common::table")]
     pub credentials: Option<Map<String, Value>>,
+    /// A CA, a server name and a client certificate for connections to the origin, as in `ca: NAME`.
+    /// Certificates and keys are files on every node, like secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "super::common::table")]
+    pub origin_tls: Option<Map<String, Value>>,
     /// Settings for some paths; the first matching rule applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "super::common::tables")]

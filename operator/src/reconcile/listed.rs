@@ -162,12 +162,13 @@ impl<'a> SiteList<'a> {
                  spec.allowedSites has to allow that"
             )));
         }
-        // The site could send the cluster's credentials to any origin.
-        let lent = own != space && site.spec.credentials.is_some();
+        // The site could send the cluster's credentials and client certificates to any origin.
+        let lent =
+            own != space && (site.spec.credentials.is_some() || site.spec.origin_tls.is_some());
         Ok(lent.then(|| {
             format!(
-                "credentials are the cluster's, and only for sites in its namespace {space}: \
-                 remove them"
+                "credentials and originTls use the cluster's secrets, which are only for sites in \
+                 its namespace {space}: remove them"
             )
         }))
     }

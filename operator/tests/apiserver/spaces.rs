@@ -72,6 +72,12 @@ async fn sites_of_other_namespaces_are_served_if_the_cluster_allows_them() {
     sites.patch("docs", &PatchParams::default(), &Patch::Merge(none)).await.unwrap();
     told(&stage, "Served").await;
 
+    for (tls, reason) in [(json!({ "client_cert": "a" }), "NotAllowed"), (json!(null), "Served")] {
+        let patch = Patch::Merge(json!({ "spec": { "originTls": tls } }));
+        sites.patch("docs", &PatchParams::default(), &patch).await.unwrap();
+        told(&stage, reason).await;
+    }
+
     the_older_site_has_the_host(&stage).await;
     presets_bring_their_hosts(&stage).await;
     stage.change(json!({ "allowedSites": null })).await;

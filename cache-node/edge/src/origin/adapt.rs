@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::header::{ETAG, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
+use http::header::{
+    ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
+};
 use http::{Method, StatusCode};
 
 use super::{Answered, OriginClient, OriginRequest, OriginResponse, Result};
@@ -79,7 +81,9 @@ impl OriginClient {
         request: OriginRequest,
     ) -> Result<Option<OriginResponse>> {
         let mut head = OriginRequest { method: Method::HEAD, ..request.copy() };
-        hop::conditional().for_each(|name| drop(head.headers.remove(name)));
+        for name in [IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_RANGE, RANGE] {
+            head.headers.remove(name);
+        }
         let mut response = self.send(site, head).await?;
         let is_current = response.status == StatusCode::OK
             && conditional::is_not_modified(&request.headers, &response.headers);

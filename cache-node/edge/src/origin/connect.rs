@@ -1,11 +1,12 @@
-//! Opens connections to origins: TCP by name, and TLS.
+//! Opens connections to origins: TCP by name or through a proxy, and TLS.
 //!
 //! As RFC 8305 ("Happy Eyeballs") has it, addresses of both families take turns, the next one is tried a
 //! moment after the one before, and the first that opens wins. The system resolves both families in one
 //! call, in the order of RFC 6724.
 //!
 //! Invariants: certificates are always verified; how many addresses are tried is bounded; an address that
-//! no origin may have is not connected to, whatever name led there. The caller limits the time.
+//! no origin may have is not connected to, whatever name led there, unless a proxy resolves that name.
+//! The caller limits the time.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,17 +19,19 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use http::Uri;
 use http::uri::Scheme;
-use hyper_rustls::ConfigBuilderExt;
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::client::WantsClientCert;
+use rustls::{ClientConfig, ConfigBuilder, RootCertStore};
 use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
+use super::proxy;
 use super::tracked::Tracked;
 use crate::clock;
 use crate::policy::address::may_be_origin;
+use crate::policy::egress::{Egress, Proxy};
 use crate::policy::raw::Mark;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
@@ -45,24 +48,28 @@ pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[error("TLS towards origins cannot be set up: {0}")]
 pub struct OriginSetupError(#[from] rustls::Error);
 
-/// TLS that trusts `roots`, or the system's root certificates. To have none is no fault by itself:
-/// origins may all be plain HTTP.
-pub(super) fn tls(roots: Option<RootCertStore>) -> Result<ClientConfig, OriginSetupError> {
+/// The system's root certificates. To have none is no fault by itself: origins may all be plain HTTP.
+pub(super) fn load_system_roots() -> RootCertStore {
+    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+    roots.add_parsable_certificates(found.certs);
+    if roots.is_empty() {
+        tracing::warn!(
+            errors = ?found.errors,
+            "no root certificates: origins at https:// will be refused; install ca-certificates or \
+             set SSL_CERT_FILE"
+        );
+    }
+    roots
+}
+
+/// Begins a TLS configuration that trusts `roots`.
+pub(super) fn trusting(
+    roots: Arc<RootCertStore>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, OriginSetupError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
         ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let trusting = match roots {
-        Some(roots) => builder.with_root_certificates(roots),
-        None => builder.clone().with_native_roots().unwrap_or_else(|error| {
-            tracing::warn!(
-                %error,
-                "no root certificates: origins at https:// will be refused; install \
-                 ca-certificates or set SSL_CERT_FILE"
-            );
-            builder.with_root_certificates(RootCertStore::empty())
-        }),
-    };
-    Ok(trusting.with_no_client_auth())
+    Ok(builder.with_root_certificates(roots))
 }
 
 /// Spawns the tasks of connections.
@@ -79,14 +86,42 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Connect
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     tls: Arc<ClientConfig>,
+    /// Replaces the host in TLS.
+    server_name: Option<ServerName<'static>>,
+    egress: Arc<Egress>,
     mark: Option<Mark>,
 }
 
 impl Connector {
-    /// Offers these protocols by ALPN.
-    pub(super) fn new(mut tls: ClientConfig, alpn: &[&[u8]]) -> Self {
+    /// Connects directly.
+    pub(super) fn new(tls: ClientConfig) -> Self {
+        Self { tls: Arc::new(tls), server_name: None, egress: Arc::default(), mark: None }
+    }
+
+    /// The same, offering these protocols by ALPN.
+    pub(super) fn offering(&self, alpn: &[&[u8]]) -> Self {
+        let mut tls = ClientConfig::clone(&self.tls);
         tls.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        Self { tls: Arc::new(tls), mark: None }
+        Self { tls: Arc::new(tls), ..self.clone() }
+    }
+
+    /// The same, with other TLS settings.
+    pub(super) fn with_tls(
+        &self,
+        tls: ClientConfig,
+        server_name: Option<ServerName<'static>>,
+    ) -> Self {
+        Self { tls: Arc::new(tls), server_name, ..self.clone() }
+    }
+
+    /// The same, through the proxies of `egress`.
+    pub(super) fn through(&self, egress: Egress) -> Self {
+        Self { egress: Arc::new(egress), ..self.clone() }
+    }
+
+    /// The proxy that receives the requests for `uri` themselves, without a tunnel.
+    pub(super) fn find_plain_proxy(&self, uri: &Uri) -> Option<&Proxy> {
+        self.egress.find_proxy(uri).filter(|_| uri.scheme() != Some(&Scheme::HTTPS))
     }
 
     /// The same, for requests whose targets are hidden by `mark`.
@@ -99,15 +134,26 @@ impl Connector {
         let host = uri.host().unwrap_or("").trim_start_matches('[').trim_end_matches(']');
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
-        let (tcp, round_trip) = dial(host, port).await?;
+        let proxy = self.egress.find_proxy(uri);
+        let (mut tcp, round_trip) = match proxy {
+            None => dial(host, port).await?,
+            Some(proxy) => dial_proxy(proxy, host).await?,
+        };
+        if let Some(proxy) = proxy.filter(|_| is_https) {
+            let authority = format!("{}:{port}", uri.host().unwrap_or(""));
+            proxy::open_tunnel(&mut tcp, proxy, &authority).await?;
+        }
         let socket = if is_https {
-            let name = ServerName::try_from(host.to_owned())?;
+            let by_host = || ServerName::try_from(host.to_owned());
+            let name = self.server_name.clone().map_or_else(by_host, Ok)?;
             let tls = TlsConnector::from(Arc::clone(&self.tls)).connect(name, tcp).await?;
             Socket::Right(Box::new(tls.into()))
         } else {
             Socket::Left(tcp)
         };
-        Ok(Tracked::new(socket, round_trip, self.mark.clone()))
+        let mut tracked = Tracked::new(socket, round_trip, self.mark.clone());
+        tracked.ends_at_proxy = proxy.is_some() && !is_https;
+        Ok(tracked)
     }
 }
 
@@ -133,6 +179,17 @@ type Open = (TcpStream, Duration);
 async fn dial(host: &str, port: u16) -> io::Result<Open> {
     let found = tokio::net::lookup_host((host, port)).await?;
     race(take_turns(found.filter(|address| may_be_origin(address.ip())).collect())).await
+}
+
+/// Connects to the proxy for `host`.
+async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Open> {
+    if host.parse().is_ok_and(|address| !may_be_origin(address)) {
+        return Err(io::Error::other("no origin may have this address"));
+    }
+    let authority = &proxy.url.authority;
+    let opened =
+        dial(authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80));
+    opened.await.map_err(|error| io::Error::other(format!("the proxy {}: {error}", proxy.url)))
 }
 
 /// PURE. The first addresses, the families in turns, beginning with that of the first one (RFC 8305

@@ -38,7 +38,7 @@ impl OriginClient {
             }
             let (to, next_body) = (Destination { site, origin }, next_body.flatten());
             // Created before anything is awaited: a request with a body is not `Sync`.
-            let mut head = head::head(self.http1.mark(), to, &request, next_body.as_ref())?;
+            let mut head = head::head(&self.mark, to, &request, next_body.as_ref())?;
             let mut span = step::begin(to, &request);
             if let Some(span) = &span {
                 span.trace().write(head.headers_mut());

@@ -155,7 +155,7 @@ impl OriginClient {
     async fn ask_for_health(&self, to: Destination<'_>, target: String) {
         let client_authority = to.origin.authority.to_string();
         let request = OriginRequest { target, client_authority, ..OriginRequest::default() };
-        let Ok(head) = head::head(self.http1.mark(), to, &request, None) else { return };
+        let Ok(head) = head::head(&self.mark, to, &request, None) else { return };
         let answer = self.attempt(Reuse::Fresh, to.site, head, SendBody::new(None)).await;
         let now = clock::monotonic();
         match answer {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use http::{Request, Response};
+use http::header::PROXY_AUTHORIZATION;
+use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
@@ -18,8 +19,7 @@ use super::body::{Received, SendBody};
 use super::connect::{Connections, Connector};
 use super::failure::{Failure, patience, wait};
 use super::tracked::Facts;
-use super::{IDLE_MS, OriginClient};
-use crate::clock;
+use super::{IDLE_MS, OriginClient, proxy};
 use crate::policy::raw::Mark;
 use crate::policy::site::Site;
 use crate::tasks::Tasks;
@@ -39,9 +39,8 @@ pub(super) struct Http1 {
     pooled: Pool,
     /// Each request on a connection of its own.
     fresh: Pool,
-    /// For targets that `mark` hides.
+    /// For hidden targets.
     raw: Pool,
-    mark: Mark,
 }
 
 /// Which connections a request may take.
@@ -52,7 +51,7 @@ pub(super) enum Reuse {
 }
 
 impl Http1 {
-    pub(super) fn new(connector: Connector, tasks: Tasks) -> Self {
+    pub(super) fn new(connector: Connector, mark: &Mark, tasks: Tasks) -> Self {
         let mut builder = Client::builder(Connections(tasks));
         builder
             .pool_timer(TokioTimer::new())
@@ -62,39 +61,37 @@ impl Http1 {
             .http1_ignore_invalid_headers_in_responses(true)
             .http1_max_buf_size(HEAD_BYTES_MAX)
             .http1_max_headers(RESPONSE_HEADERS_MAX);
-        let mark = Mark::draw(clock::random);
-        let revealing = connector.revealing(&mark);
+        let revealing = connector.revealing(mark);
         let pooled = builder.build(connector);
         let raw = builder.build(revealing.clone());
         let fresh = builder.pool_max_idle_per_host(0).build(revealing);
-        Self { pooled, fresh, raw, mark }
-    }
-
-    /// Hides targets that the parser of URIs refuses, until they are written.
-    pub(super) fn mark(&self) -> &Mark {
-        &self.mark
-    }
-
-    /// Whether a request's target is hidden: only HTTP/1.1 can send it.
-    pub(super) fn hides(&self, head: &Request<()>) -> bool {
-        self.mark.find(head.uri().path().as_bytes()) == Some(0)
+        Self { pooled, fresh, raw }
     }
 }
 
 impl OriginClient {
+    /// Whether a request's target is hidden: only HTTP/1.1 can send it.
+    pub(super) fn hides(&self, head: &Request<()>) -> bool {
+        self.mark.find(head.uri().path().as_bytes()) == Some(0)
+    }
+
     /// Sends a request once, and waits for the response head.
     pub(super) async fn attempt(
         &self,
         reuse: Reuse,
         site: &Site,
-        head: Request<()>,
+        mut head: Request<()>,
         body: SendBody,
     ) -> Result<Response<Incoming>, Failure> {
+        let pools = self.select_pools(site, head.uri()).await?;
+        let proxy = pools.connector.find_plain_proxy(head.uri());
+        let login = proxy.and_then(proxy::authorization);
+        head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
         self.metrics.of(site.label()).asked();
         let client = match reuse {
-            Reuse::Pooled if self.http1.hides(&head) => &self.http1.raw,
-            Reuse::Pooled => &self.http1.pooled,
-            Reuse::Fresh => &self.http1.fresh,
+            Reuse::Pooled if self.hides(&head) => &pools.http1.raw,
+            Reuse::Pooled => &pools.http1.pooled,
+            Reuse::Fresh => &pools.http1.fresh,
         };
         let progress = body.progress.clone();
         let mut request = head.map(|()| body);
@@ -119,6 +116,11 @@ impl OriginClient {
         }
         let facts = extras.remove::<Arc<Facts>>().unwrap_or_default();
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
+        if let (Some(proxy), Ok(response)) = (proxy, &answered)
+            && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+        {
+            return Err(Failure::Connection(proxy::refusal(proxy, 407).into()));
+        }
         answered.map_err(|error| {
             if facts.bad_framing.load(Ordering::Relaxed) {
                 Failure::Framing

@@ -16,6 +16,8 @@
 //! | `http1` | requests over HTTP/1.1, the default |
 //! | `http2` | requests over HTTP/2, for sites that want it |
 //! | `connect` | opens connections: TCP to addresses that an origin may have, and TLS |
+//! | `pools` | the connections for each set of TLS settings |
+//! | `proxy` | tunnels through an egress proxy |
 //! | `tracked` | a connection, and what is known of it |
 //! | `targets` | targets that the parser of URIs refuses |
 //! | `head` | a request's head as it is sent |
@@ -49,6 +51,8 @@ mod http1;
 mod http2;
 mod interim;
 mod login;
+mod pools;
+mod proxy;
 mod replay;
 mod response;
 mod slots;
@@ -71,9 +75,11 @@ pub(crate) use head::append_member;
 pub use interim::{Interim, Interims};
 pub use upgrade::{Duplex, Switched};
 
+use crate::clock;
 use crate::metrics::OriginMetrics;
 use crate::policy::follow::ContentSource;
 use crate::policy::links;
+use crate::policy::raw::Mark;
 use crate::policy::site::{OriginUrl, Site};
 use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
@@ -83,9 +89,9 @@ use bypass::Bypasses;
 use connect::Connector;
 use failure::Failure;
 use health::Health;
-use http1::{Http1, Reuse};
-use http2::Http2;
+use http1::Reuse;
 use login::Logins;
+use pools::{Pools, SitePools};
 use slots::Slots;
 
 /// An idle connection's life, in milliseconds: less than the 5 s after which common servers close.
@@ -221,8 +227,11 @@ impl Destination<'_> {
 /// The client of all origins. Clones share connections.
 #[derive(Clone)]
 pub struct OriginClient {
-    http1: Http1,
-    http2: Http2,
+    pools: Arc<Pools>,
+    site_pools: Arc<SitePools>,
+    roots: Arc<rustls::RootCertStore>,
+    /// Hides targets that the parser of URIs refuses, until they are written.
+    mark: Mark,
     metrics: OriginMetrics,
     slots: Arc<Slots>,
     budgets: Option<Arc<Budgets>>,
@@ -249,11 +258,14 @@ impl OriginClient {
         tasks: Tasks,
         roots: Option<rustls::RootCertStore>,
     ) -> Result<Self, OriginSetupError> {
-        let tls = connect::tls(roots)?;
-        let both = Connector::new(tls.clone(), &[b"h2", b"http/1.1"]);
+        let roots = Arc::new(roots.unwrap_or_else(connect::load_system_roots));
+        let tls = connect::trusting(Arc::clone(&roots))?.with_no_client_auth();
+        let mark = Mark::draw(clock::random);
         Ok(Self {
-            http1: Http1::new(Connector::new(tls, &[b"http/1.1"]), tasks.clone()),
-            http2: Http2::new(both, tasks.clone()),
+            pools: Pools::new(Connector::new(tls), &mark, &tasks),
+            site_pools: Arc::default(),
+            roots,
+            mark,
             tasks,
             metrics,
             slots: Arc::default(),
@@ -313,8 +325,9 @@ impl OriginClient {
             self.metrics.of(site.label()).count_response(response.status().as_u16());
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
-        if site.http2 && origin.scheme == Scheme::HTTPS && !self.http1.hides(&head) {
-            let sent = self.http2.send(site, head, body).await;
+        if site.http2 && origin.scheme == Scheme::HTTPS && !self.hides(&head) {
+            let pools = self.select_pools(site, head.uri()).await.map_err(fail)?;
+            let sent = pools.http2.send(site, head, body).await;
             if !matches!(sent, Ok(http2::Sent::WantsHttp1(..))) {
                 self.metrics.of(site.label()).asked();
             }

@@ -102,6 +102,8 @@ impl Facts {
 pub(super) struct Tracked {
     socket: Socket,
     pub(super) facts: Arc<Facts>,
+    /// Requests are sent to a proxy, so they need absolute URLs.
+    pub(super) ends_at_proxy: bool,
     heads: HeadWatch,
     targets: Revealer,
     /// Runs at the end of the stream, while a reset may follow.
@@ -116,6 +118,7 @@ impl Tracked {
         Self {
             socket,
             facts: Arc::new(Facts { round_trip, is_http2, ..Facts::default() }),
+            ends_at_proxy: false,
             heads: HeadWatch::default(),
             targets: Revealer::new(mark),
             reset_wait: Silence::new(wait),
@@ -140,7 +143,7 @@ impl Tracked {
 
 impl Connection for Tracked {
     fn connected(&self) -> Connected {
-        Connected::new().extra(Arc::clone(&self.facts))
+        Connected::new().proxy(self.ends_at_proxy).extra(Arc::clone(&self.facts))
     }
 }
 

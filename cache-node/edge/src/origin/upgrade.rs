@@ -53,7 +53,7 @@ impl OriginClient {
         let origin = origins.next().ok_or_else(|| timeout(site))?;
         let there = Destination { site, origin: &origin };
         let malformed = |reason: &str| there.malformed(reason.to_owned());
-        let mut head = head::head(self.http1.mark(), there, &request, None)?;
+        let mut head = head::head(&self.mark, there, &request, None)?;
         let headers = head.headers_mut();
         headers.remove(TE);
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::limits::OBJECT_BYTES_MAX;
 
 use super::origins::{self, Balance, BufferConfig};
+use super::tls::OriginTls;
 use crate::amounts;
 use crate::budget::BudgetConfig;
 use crate::choices::{HeadersConfig, HealthConfig, KeyConfig, PathConfig, SetCookie, TtlConfig};
@@ -54,6 +55,9 @@ pub struct SiteConfig {
     /// Whether to use HTTP/2 with origins that offer it; HTTP/1.1 by default.
     #[serde(default)]
     pub http2: bool,
+    /// A CA, a server name and a client certificate for connections to the origin.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    pub origin_tls: OriginTls,
     /// Timeout for a connection to the origin, in milliseconds.
     #[serde(default = "number::<3_000>", deserialize_with = "amounts::millis")]
     pub connect_timeout_ms: u64,

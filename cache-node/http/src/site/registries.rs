@@ -107,7 +107,10 @@ impl Site {
         let between_bytes_timeout = self.between_bytes_timeout.min(SILENCE_MAX);
         let is_own = self.is_own_origin(&origin);
         let credentials = self.credentials.of_registry((name, &listed.pattern), is_own);
-        let there = self.elsewhere(origin);
+        let mut there = self.elsewhere(origin);
+        if is_own {
+            there.tls.clone_from(&self.tls);
+        }
         let site =
             Self { elsewhere: false, registry, key, between_bytes_timeout, credentials, ..there };
         Some(Arc::new(site.with_digests()))

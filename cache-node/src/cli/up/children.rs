@@ -26,7 +26,13 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 const TAIL_BYTES_MAX: usize = 4096;
 const TAIL_LINES_MAX: usize = 20;
 /// Variables that children do inherit.
-const INHERITED: [&str; 3] = ["SHOAL_LOG_LEVEL", "SHOAL_LOG_FORMAT", "SHOAL_SECRETS_DIR"];
+const INHERITED: [&str; 5] = [
+    "SHOAL_LOG_LEVEL",
+    "SHOAL_LOG_FORMAT",
+    "SHOAL_SECRETS_DIR",
+    "SHOAL_EGRESS_PROXY",
+    "SHOAL_EGRESS_NO_PROXY",
+];
 /// Makes a child stop when its standard input ends.
 const EXIT_WITH_PARENT: &str = "--exit-with-parent";
 /// The demo origin's name in messages and of its log.

@@ -33,6 +33,10 @@ const SHAREABLE_QUIRKS: [Quirk; 12] = [
     Quirk::Immutable,
 ];
 
+/// Further behaviours that do not prevent sharing a registry's content by its digest.
+const LAYER_QUIRKS: [Quirk; 4] =
+    [Quirk::PrivateTarget, Quirk::SetsCookie, Quirk::RefusesHead, Quirk::BareRedirect];
+
 /// A successful `GET` of content that the site must share.
 struct SharedRead<'a> {
     client: &'a ClientExchange,
@@ -45,8 +49,16 @@ struct SharedRead<'a> {
 pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -> bool {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let resource = &world.scenario.resources[index];
+    // A registry's layers are shared wherever it keeps them, and whatever it adds for one client.
+    let is_layer = world.scenario.kind == UpstreamKind::Registry
+        && site.origin_authorises()
+        && resource.names_its_digest();
+    let is_shareable = |quirk: &Quirk| {
+        SHAREABLE_QUIRKS.contains(quirk) || (is_layer && LAYER_QUIRKS.contains(quirk))
+    };
     let delivered = match resource.delivery {
         Delivery::Direct => true,
+        Delivery::Relative | Delivery::Absolute => is_layer,
         Delivery::Store => site.follows(world, MockHost::Store),
         _ => false,
     };
@@ -91,14 +103,14 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
         && !world.scenario.readers[resource.group].contains(&User::Anonymous);
     delivered
         && !hides_challenge
-        && !passed_twin
+        && (is_layer || !passed_twin)
         && !forwarded_range
         && !restarts
         && !world.scenario.has_unusable_secret()
         && matches!(resource.validator, Validator::Strong | Validator::Counter)
         && (2..PARTS_FROM_BYTES).contains(&resource.length)
         && resource.digest_from.is_none()
-        && resource.quirks.iter().all(|quirk| SHAREABLE_QUIRKS.contains(quirk))
+        && resource.quirks.iter().all(is_shareable)
         && events.purges.iter().all(|purge| purge.sent > until)
         && causes.all(is_harmless)
         && clients.all(|client| client.request.method != "POST")

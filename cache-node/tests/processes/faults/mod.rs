@@ -5,6 +5,7 @@
 //! tests themselves, which takes root. Without it those tests are skipped.
 
 mod disks;
+mod egress;
 mod kills;
 mod lab;
 mod load;

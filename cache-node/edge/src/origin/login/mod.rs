@@ -20,7 +20,7 @@ mod s3;
 mod secret;
 mod tokens;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, DATE};
@@ -38,8 +38,8 @@ use crate::policy::rights::credentials::without;
 use crate::policy::site::Site;
 use challenge::Challenge;
 use echo::SentSecret;
-pub(super) use secret::Login;
 use secret::SecretFolder;
+pub(super) use secret::{Login, check_hosts_file};
 use tokens::RegistryTokens;
 
 /// Object stores refuse signatures that are 15 minutes old; a response takes a while.
@@ -61,8 +61,13 @@ pub(super) struct Logins {
 }
 
 impl Logins {
+    /// The directory with the node's secrets.
+    pub(super) fn folder(&self) -> Option<&Path> {
+        self.secrets.folder.as_deref()
+    }
+
     /// Logs why a site's credentials do not work, once in a while.
-    fn report(&self, site: &Site, reason: &str) {
+    pub(super) fn report(&self, site: &Site, reason: &str) {
         let now_ms = clock::unix_ms();
         let mut reported = self.reported.lock();
         let problem = (site.name().to_owned(), reason.to_owned());

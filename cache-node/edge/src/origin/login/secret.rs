@@ -98,7 +98,7 @@ type Known = Generations<(Scheme, String), (u64, Result<Kept, String>), SECRETS_
 /// The secrets in the node's directory.
 #[derive(Default)]
 pub(super) struct SecretFolder {
-    folder: Option<PathBuf>,
+    pub(super) folder: Option<PathBuf>,
     known: Mutex<Known>,
 }
 
@@ -181,6 +181,15 @@ impl SecretFolder {
         self.known.lock().insert(key, (now_ms, kept.clone()));
         kept
     }
+}
+
+/// Checks that the file `NAME.hosts` beside a secret, if there is one, lists the server. Blocks.
+pub(in crate::origin) fn check_hosts_file(
+    folder: &Path,
+    secret: &str,
+    server: &OriginUrl,
+) -> Result<(), String> {
+    check_listed(&read_recipients(&folder.join(secret))?, secret, server)
 }
 
 fn check_listed(recipients: &Recipients, secret: &str, server: &OriginUrl) -> Result<(), String> {

@@ -1,0 +1,148 @@
+//! Selects the connection pools for a request: the common ones, or those for a site's `origin_tls`.
+//!
+//! Invariants: a connection is reused only with the TLS settings that opened it. Changed files are used
+//! within [`READ_EVERY`]. Unusable files are an error, never a connection without them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::Uri;
+use http::uri::Scheme;
+use parking_lot::Mutex;
+use rustls_pki_types::ServerName;
+
+use super::OriginClient;
+use super::connect::{self, Connector};
+use super::failure::Failure;
+use super::http1::Http1;
+use super::http2::Http2;
+use super::login::check_hosts_file;
+use crate::clock;
+use crate::generations::Generations;
+use crate::policy::egress::Egress;
+use crate::policy::raw::Mark;
+use crate::policy::site::{OriginTls, OriginUrl, Site};
+use crate::secrets::SecretFile;
+use crate::tasks::{self, Tasks};
+
+/// Time for which the files of a site are not read again.
+const READ_EVERY: Duration = Duration::from_secs(1);
+/// Most pairs of settings and origin in one of two generations.
+const POOLS_MAX: usize = 1_024;
+
+/// Connections that are opened in the same way.
+pub(super) struct Pools {
+    pub(super) connector: Connector,
+    pub(super) http1: Http1,
+    pub(super) http2: Http2,
+}
+
+impl Pools {
+    pub(super) fn new(connector: Connector, mark: &Mark, tasks: &Tasks) -> Arc<Self> {
+        let http1 = Http1::new(connector.offering(&[b"http/1.1"]), mark, tasks.clone());
+        let http2 = Http2::new(connector.offering(&[b"h2", b"http/1.1"]), tasks.clone());
+        Arc::new(Self { connector, http1, http2 })
+    }
+}
+
+/// The content of the files that a site's settings name.
+#[derive(Clone, PartialEq, Eq)]
+struct TlsContent {
+    ca: Option<SecretFile>,
+    /// The certificate chain and its key.
+    client: Option<(SecretFile, SecretFile)>,
+}
+
+/// When the files were read, and the result.
+type Loaded = (Instant, Result<(TlsContent, Arc<Pools>), String>);
+
+/// The pools of sites with TLS settings of their own.
+#[derive(Default)]
+pub(super) struct SitePools(Mutex<Generations<(OriginTls, String), Loaded, POOLS_MAX>>);
+
+impl OriginClient {
+    /// Reaches origins through the proxies of `egress`.
+    #[must_use]
+    pub fn with_egress(self, egress: Egress) -> Self {
+        let connector = self.pools.connector.through(egress);
+        Self { pools: Pools::new(connector, &self.mark, &self.tasks), ..self }
+    }
+
+    /// The pools for a request of `site` to `uri`.
+    pub(super) async fn select_pools(&self, site: &Site, uri: &Uri) -> Result<Arc<Pools>, Failure> {
+        let has_own = site.tls != OriginTls::default() && uri.scheme() == Some(&Scheme::HTTPS);
+        let Some(authority) = uri.authority().filter(|_| has_own) else {
+            return Ok(Arc::clone(&self.pools));
+        };
+        let origin = OriginUrl { scheme: Scheme::HTTPS, authority: authority.clone() };
+        let tls =
+            if site.is_own_origin(&origin) { site.tls.clone() } else { site.tls.for_other_hosts() };
+        // Boxed, so that other requests need no room for it.
+        Box::pin(self.load_pools(tls, origin)).await.map_err(|reason| {
+            self.logins.report(site, &reason);
+            Failure::Connection(reason.into())
+        })
+    }
+
+    async fn load_pools(&self, tls: OriginTls, origin: OriginUrl) -> Result<Arc<Pools>, String> {
+        let key = (tls.clone(), origin.to_string());
+        let known = self.site_pools.0.lock().get(&key).cloned();
+        let before = match known {
+            Some((at, loaded)) if clock::since(at) < READ_EVERY => return loaded.map(|it| it.1),
+            known => known.and_then(|(_, loaded)| loaded.ok()),
+        };
+        let folder = self.logins.folder().map(Path::to_owned);
+        let read = tasks::blocking("secrets", move || read_files(folder.as_deref(), &tls, &origin));
+        let content = read.await.map_err(|lost| lost.to_string())?;
+        let loaded = content.and_then(|content| match before {
+            Some(before) if before.0 == content => Ok(before),
+            _ => self.build_pools(&key.0, &content).map(|pools| (content, pools)),
+        });
+        let loaded = loaded.map_err(|reason| format!("origin_tls cannot be used: {reason}"));
+        self.site_pools.0.lock().insert(key, (clock::monotonic(), loaded.clone()));
+        loaded.map(|(_, pools)| pools)
+    }
+
+    fn build_pools(&self, tls: &OriginTls, content: &TlsContent) -> Result<Arc<Pools>, String> {
+        let certificates =
+            |file: &SecretFile| file.certificates().map_err(|error| error.to_string());
+        let mut roots = rustls::RootCertStore::clone(&self.roots);
+        for ca in content.ca.iter().map(certificates).next().transpose()?.unwrap_or_default() {
+            roots.add(ca).map_err(|_| "ca has an invalid certificate; write the file again")?;
+        }
+        let builder = connect::trusting(Arc::new(roots)).map_err(|error| error.to_string())?;
+        let config = match &content.client {
+            None => builder.with_no_client_auth(),
+            Some((chain, key)) => {
+                let key = key.private_key().map_err(|error| error.to_string())?;
+                let config = builder.with_client_auth_cert(certificates(chain)?, key);
+                config.map_err(|_| "the key is not that of client_cert; name a matching pair")?
+            }
+        };
+        let name = tls.server_name.clone().map(ServerName::try_from).transpose();
+        let name = name.map_err(|_| "server_name is invalid; write a host name")?;
+        let connector = self.pools.connector.with_tls(config, name);
+        Ok(Pools::new(connector, &self.mark, &self.tasks))
+    }
+}
+
+fn read_files(
+    folder: Option<&Path>,
+    tls: &OriginTls,
+    origin: &OriginUrl,
+) -> Result<TlsContent, String> {
+    let folder =
+        || folder.ok_or("this node has no node.secrets_dir; set it to the files' directory");
+    let read = |name: &String| {
+        let file = SecretFile::read(&folder()?.join(name));
+        file.map_err(|error| format!("{name:?} in node.secrets_dir: {}", error.reason()))
+    };
+    let mut content = TlsContent { ca: tls.ca.as_ref().map(read).transpose()?, client: None };
+    if let Some(chain) = &tls.client_cert {
+        let key = tls.client_key.as_ref().unwrap_or(chain);
+        check_hosts_file(folder()?, key, origin)?;
+        content.client = Some((read(chain)?, read(key)?));
+    }
+    Ok(content)
+}
