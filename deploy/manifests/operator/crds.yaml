@@ -4013,6 +4013,12 @@ spec:
                     origin is http:// or https:// with host and port, without user, path and query,
                     as in https://origin.example.com
                   rule: self.matches('^https?://[^/?#@]+/?$')
+              originTls:
+                description: |-
+                  A CA, a server name and a client certificate for connections to the origin, as in `ca: NAME`.
+                  Certificates and keys are files on every node, like secrets.
+                type: object
+                x-kubernetes-preserve-unknown-fields: true
               parts:
                 description: Which large objects of a site are stored in parts.
                 enum:

@@ -7,6 +7,7 @@
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
@@ -18,6 +19,9 @@ use super::pour::Poured;
 use super::types::{BodyError, BodyStream, FetchError, FetchRequest, OriginResponse, Result};
 use crate::policy::resume::{self, Attempts, Continues};
 use crate::transfer::Live;
+
+/// How long a broken body waits for a reader. It may break before its first client has begun to read.
+const FIRST_READER_WAIT: Duration = Duration::from_millis(500);
 
 /// A range of a representation, and how the origin is asked for it.
 #[derive(Clone)]
@@ -119,8 +123,7 @@ impl Continued {
             Ok(piece) => return Ok(self.received(piece)),
             Err(error) => error,
         };
-        let is_read = |live: &Weak<Live>| live.upgrade().is_some_and(|live| live.readers() > 0);
-        while !self.rest.range.is_empty() && self.live.as_ref().is_none_or(is_read) {
+        while !self.rest.range.is_empty() && is_read(self.live.as_ref()).await {
             let progressed = std::mem::take(&mut self.progressed);
             let Some(pause) = self.attempts.next(progressed) else { break };
             tracing::info!(%broken, at = self.rest.range.start, "requesting the rest of a body");
@@ -148,6 +151,13 @@ impl Continued {
         self.rest.range.start += piece.as_ref().map_or(0, Bytes::len) as u64;
         piece
     }
+}
+
+/// Whether a body is worth continuing: it is for no growing object, or that has a reader now or soon.
+async fn is_read(live: Option<&Weak<Live>>) -> bool {
+    let Some(live) = live else { return true };
+    let Some(live) = live.upgrade() else { return false };
+    tokio::time::timeout(FIRST_READER_WAIT, live.wait_for_readers(true)).await.is_ok()
 }
 
 impl Job {
