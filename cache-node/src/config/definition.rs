@@ -213,6 +213,7 @@ mod tests {
         definition["ttl"] = ttl.clone();
         definition["balance"] = json!("round-robin");
         definition["buffer"] = json!({ "request_bytes": 0 });
+        definition["origin_tls"] = json!({ "ca": "a" });
         definition["health"] = json!({ "path": "/" });
         definition["budget"] = json!({ "concurrent_requests": 1 });
         definition["path"] = json!([

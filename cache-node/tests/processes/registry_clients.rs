@@ -247,7 +247,9 @@ fn accounts_are_used_for_their_registries(bench: &Bench<'_>) {
 
 fn skopeo_pulls_through_a_prefix(bench: &Bench<'_>) {
     let [default, second] = ["default", "second"].map(|name| start_registry(name, None));
-    let keys = json!({ "registries": [format!("second.test={}", second.url())] });
+    // skopeo needs a host that resolves, and the first site has all names of loopback.
+    let keys =
+        json!({ "name": "default", "registries": [format!("second.test={}", second.url())] });
     bench.add("127.0.0.1", &default, &keys);
     let mirror = format!("{}/second.test", bench.cluster.edge_url(0).trim_start_matches("http://"));
     // After a failure of the mirror, skopeo goes to the registry: a closed port.
