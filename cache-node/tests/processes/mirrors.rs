@@ -33,14 +33,14 @@ fn answer(asked: &Asked, out: &mut TcpStream, whole: &[u8]) -> std::io::Result<T
     if is("/silent/") || (is("/dead/") && asked.range.is_some()) {
         thread::sleep(FOR_EVER);
     }
-    let (first, status) = match asked.range {
-        Some((first, _)) => {
-            let range = format!("Content-Range: bytes {first}-{}/{LENGTH}", LENGTH - 1);
-            (first, format!("206 Partial Content\r\n{range}"))
+    let (body, status) = match asked.range {
+        Some((first, last)) => {
+            let last = last.min(LENGTH - 1);
+            let range = format!("Content-Range: bytes {first}-{last}/{LENGTH}");
+            (&whole[first..=last], format!("206 Partial Content\r\n{range}"))
         }
-        None => (0, "200 OK".to_owned()),
+        None => (whole, "200 OK".to_owned()),
     };
-    let body = &whole[first..];
     write!(
         out,
         "HTTP/1.1 {status}\r\nCache-Control: max-age=600\r\nETag: \"1\"\r\nContent-Length: {}\r\n\r\n",
