@@ -23,6 +23,7 @@ use super::freshness::{Times, explicit_lifetime_ms};
 use super::hash::add_part;
 use super::hop::{self, conditional};
 use super::invalidate::{relative, split_reference};
+use super::redirect::members;
 use super::rules::{Lifetimes, Rules};
 use super::site::{OriginUrl, Site};
 use super::{links, target, upstream};
@@ -49,6 +50,9 @@ const OF_THE_PLACE: [HeaderName; 8] = [
     STRICT_TRANSPORT_SECURITY,
     WWW_AUTHENTICATE,
 ];
+
+/// The relations of links between the pages of a listing.
+const PAGE_RELATIONS: [&str; 5] = ["first", "last", "next", "prev", "previous"];
 
 /// Beginnings of the names of headers by which a redirect identifies the content.
 const IDENTITY: [&str; 6] =
@@ -275,6 +279,35 @@ pub fn joined(
     }
     headers.extend(stricter.map(|limit| (CACHE_CONTROL, limit)));
     headers
+}
+
+/// The links to other pages of a listing in the final `answer` from `place`, if that is the site's own
+/// origin. Without them, clients take the first page for the whole listing.
+pub fn page_links(place: &Place, answer: &HeaderMap) -> Vec<String> {
+    let resolve = |link: &[u8]| {
+        let (url, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
+        let lower = parameters.to_ascii_lowercase();
+        let relations = lower.split(';').find_map(|part| part.trim().strip_prefix("rel="))?;
+        let is_page = relations.split(['"', ' ']).any(|name| PAGE_RELATIONS.contains(&name));
+        // The client would resolve it against the URL that it has requested.
+        let url = match split_reference(url) {
+            (None, None, path) => relative(path, &place.target),
+            _ => url.to_owned(),
+        };
+        is_page.then(|| format!("<{url}>{parameters}"))
+    };
+    let lines = answer.get_all(LINK).iter().filter(|_| place.elsewhere.is_none());
+    lines.flat_map(|line| members(line.as_bytes())).filter_map(resolve).collect()
+}
+
+/// Adds links to a response, in one line with those that it has.
+pub fn add_links(headers: &mut HeaderMap, links: &[String]) {
+    if !links.is_empty() {
+        let own = headers.get_all(LINK).iter().map(HeaderValue::as_bytes);
+        let all: Vec<_> = links.iter().map(String::as_bytes).chain(own).collect();
+        let line = all.join(&b", "[..]);
+        hop::set(headers, LINK, line);
+    }
 }
 
 /// The `Cache-Control` of the client's response where the last host limits its use more strictly than the

@@ -197,3 +197,18 @@ fn the_stricter_of_both_limits_holds() {
         assert_eq!(joined, of(expected), "{status} {redirect:?} {answer:?}");
     }
 }
+
+#[test]
+fn links_to_other_pages_survive_redirects_within_the_origin() {
+    let links = "<https://hub.test/t?c=2,3>; rel=\"next\", <?c=0>; rel=\"first prev\", \
+                 </x?sig=secret>; rel=self, <4>; REL=last, nonsense";
+    let answer = headers(&[("link", links)]);
+    let place = Place { elsewhere: None, target: "/new/t?c=1".to_owned() };
+    let mut joined = headers(&[("link", "</a>; rel=a")]);
+    add_links(&mut joined, &page_links(&place, &answer));
+    let expected = "<https://hub.test/t?c=2,3>; rel=\"next\", </new/t?c=0>; rel=\"first prev\", \
+                    </new/4>; REL=last, </a>; rel=a";
+    assert_eq!(joined, headers(&[("link", expected)]));
+    let elsewhere = Some(parse_origin("https://cdn.test").unwrap());
+    assert!(page_links(&Place { elsewhere, ..place }, &answer).is_empty());
+}

@@ -105,12 +105,15 @@ impl OriginClient {
             let reason = format!("its redirect to {origin} is answered with {}", response.status);
             return Ok(Err(misled(reason)));
         }
+        let mut pages = Vec::new();
         if !redirects.is_empty() {
+            pages = follow::page_links(&place, &response.headers);
             response.source = ContentSource::new(site, &place, linked.as_ref(), &response.headers);
         }
         for (status, redirect) in redirects.iter().rev() {
             response.headers = follow::joined((*status, redirect), &response.headers, &site.rules);
         }
+        follow::add_links(&mut response.headers, &pages);
         Ok(Ok(response))
     }
 
