@@ -58,8 +58,13 @@ pub fn stated(head: &impl HeaderLookup) -> Vec<Sha256> {
     // The others are about the content without its encoding.
     let plain = |name| text(name).filter(|_| !is_encoded(head));
     let registrys = plain("docker-content-digest").and_then(read_prefixed);
-    let hubs = plain("x-linked-etag").and_then(|tag| read_hex(tag.trim_matches('"')));
-    [listed, registrys, hubs].into_iter().flatten().collect()
+    [listed, registrys, linked(head)].into_iter().flatten().collect()
+}
+
+/// The SHA-256 that `X-Linked-Etag` names for a body without a content coding.
+pub(crate) fn linked(head: &impl HeaderLookup) -> Option<Sha256> {
+    let tag = head.value("x-linked-etag").filter(|_| !is_encoded(head))?;
+    read_hex(std::str::from_utf8(tag).ok()?.trim_matches('"'))
 }
 
 /// Whether a response has a content coding.

@@ -113,6 +113,12 @@ impl HeaderLookup for ObjectHead {
     }
 }
 
+impl HeaderLookup for Vec<Header> {
+    fn value(&self, name: &str) -> Option<&[u8]> {
+        self.iter().find(|header| header.name == name).map(|header| &header.value[..])
+    }
+}
+
 /// Selects a client's headers for a request that bypasses the cache.
 pub fn pass_headers(client: &HeaderMap) -> HeaderMap {
     let mut headers = client.clone();

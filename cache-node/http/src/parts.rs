@@ -6,6 +6,9 @@
 //! cluster, holders, copies, purges and eviction. The *outline* contains the status and headers of
 //! the whole response, and a mark with its length.
 //!
+//! A signed range cannot be widened to whole parts. Its first and last bytes are stored as *cut* parts,
+//! whose keys also contain their range.
+//!
 //! Invariants: without a strong validator nothing is stored in parts. A response to a range request
 //! is used only if it matches the request exactly. The mark is never accepted from an origin.
 
@@ -59,6 +62,8 @@ pub struct Part {
     pub tag: Bytes,
     /// `Last-Modified` of the whole response.
     pub modified: Option<Bytes>,
+    /// The bytes of the whole body that the part is cut to.
+    pub cut: Option<Range<u64>>,
 }
 
 impl Part {
@@ -70,14 +75,21 @@ impl Part {
         if modified.as_ref().is_some_and(|modified| modified.len() > TAG_BYTES_MAX) {
             return None;
         }
-        let part = Self { number, total, tag, modified };
+        let part = Self { number, total, tag, modified, cut: None };
         (part.range().start < total && total <= OBJECT_BYTES_MAX).then_some(part)
     }
 
     /// The bytes of the whole body that the part contains.
     pub fn range(&self) -> Range<u64> {
         let start = u64::from(self.number) * PART_BYTES;
-        start..(start + PART_BYTES).min(self.total)
+        self.cut.clone().unwrap_or(start..(start + PART_BYTES).min(self.total))
+    }
+
+    /// The part with only those of its bytes that lie in `wanted`; `None` if that is all or nothing.
+    pub fn cut_to(&self, wanted: &Range<u64>) -> Option<Self> {
+        let all = self.range();
+        let cut = all.start.max(wanted.start)..all.end.min(wanted.end);
+        (!cut.is_empty() && cut != all).then(|| Self { cut: Some(cut), ..self.clone() })
     }
 
     /// The key of the part; `whole` is the key of the URL or variant.
@@ -87,6 +99,9 @@ impl Part {
         hasher.update(&self.total.to_le_bytes()).update(&u64::from(self.number).to_le_bytes());
         add_part(&mut hasher, &self.tag);
         add_part(&mut hasher, self.modified.as_deref().unwrap_or_default());
+        if let Some(cut) = &self.cut {
+            hasher.update(&cut.start.to_le_bytes()).update(&cut.end.to_le_bytes());
+        }
         to_key(&hasher)
     }
 
@@ -210,6 +225,19 @@ pub fn within(range: &Range<u64>, total: u64) -> Range<u32> {
     first..end.max(first)
 }
 
+/// How many bytes precede `wanted` in a response that may contain more; `None` unless it contains all
+/// of `wanted`, of the version `whole`.
+pub fn offset_in(answer: ResponseHead<'_>, whole: &ObjectHead, wanted: &Range<u64>) -> Option<u64> {
+    let total = whole.length?;
+    let sent = match answer.0 {
+        StatusCode::PARTIAL_CONTENT => received(answer.1, answer.2)?.0,
+        _ => 0..total,
+    };
+    let is_same = resume::continues(whole, &sent, answer) != Continues::No;
+    let offset = wanted.start.checked_sub(sent.start)?;
+    (is_same && wanted.end.min(total) <= sent.end).then_some(offset)
+}
+
 /// The headers of a response for the bytes `range`, derived from a response with more bytes.
 pub fn headers_of(response: &HeaderMap, range: &Range<u64>, total: u64) -> HeaderMap {
     let mut headers = whole_headers(response);
@@ -234,10 +262,12 @@ pub fn brings(
     head: ObjectHead,
 ) -> bool {
     let one = |name| answer.1.get_all(name).iter().count() <= 1;
-    one(ETAG)
-        && one(LAST_MODIFIED)
-        && one(CONTENT_RANGE)
-        && resume::continues(&part.whole(head), range, answer) == Continues::AtOffset
+    let is_range = match resume::continues(&part.whole(head), range, answer) {
+        Continues::AtOffset => true,
+        Continues::FromStart => *range == (0..part.total),
+        Continues::No => false,
+    };
+    one(ETAG) && one(LAST_MODIFIED) && one(CONTENT_RANGE) && is_range
 }
 
 /// Whether a response has a validator that allows storing it in parts.
@@ -396,6 +426,37 @@ mod tests {
         assert!(!of(StatusCode::OK, right, "\"1\""));
         assert!(!of(StatusCode::PARTIAL_CONTENT, "bytes 0-1048575/9437184", "\"1\""));
         assert!(!of(StatusCode::PARTIAL_CONTENT, "bytes 1048576-2097151/9437185", "\"1\""));
+    }
+
+    #[test]
+    fn a_cut_part_has_a_key_for_its_range() {
+        let part = Part::of(&head("\"1\"", Some(2 * MIB - 5)), 1).unwrap();
+        assert_eq!(part.cut_to(&(7..MIB + 9)).unwrap().range(), MIB..MIB + 9);
+        for all_or_nothing in [0..MIB, MIB..2 * MIB - 5, 0..u64::MAX] {
+            assert_eq!(part.cut_to(&all_or_nothing), None, "{all_or_nothing:?}");
+        }
+        let cuts = [0..MIB + 9, 0..MIB + 8, MIB + 1..MIB + 9].map(|it| part.cut_to(&it).unwrap());
+        let key = |part: &Part| part.key(&[7; 32], &ObjectKey::new([9; 32]));
+        let keys: std::collections::HashSet<_> = cuts.iter().chain([&part]).map(key).collect();
+        assert_eq!(keys.len(), 4);
+    }
+
+    #[test]
+    fn a_range_is_found_only_in_a_response_of_its_version_that_contains_it() {
+        let whole = head("\"1\"", Some(100));
+        for (status, tag, wanted, expected) in [
+            (206, "\"1\"", 15..20, Some(5)),
+            (206, "\"1\"", 9..20, None),
+            (206, "\"1\"", 15..21, None),
+            (206, "\"2\"", 15..20, None),
+            (200, "\"1\"", 15..u64::MAX, Some(15)),
+            (403, "\"1\"", 15..20, None),
+        ] {
+            let length = Some(if status == 206 { 10 } else { 100 });
+            let headers = answer("bytes 10-19/100", tag);
+            let answer = (StatusCode::from_u16(status).unwrap(), &headers, length);
+            assert_eq!(offset_in(answer, &whole, &wanted), expected, "{status} {tag} {wanted:?}");
+        }
     }
 
     proptest::proptest! {

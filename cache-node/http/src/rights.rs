@@ -24,7 +24,7 @@ mod permission;
 mod probe;
 
 pub use claim::{Claim, Right, ScopeClaim};
-pub use permission::{Basis, Decision, Permission, Version, may_serve};
+pub use permission::{Basis, ContentPlace, Decision, Permission, Version, may_serve};
 pub use probe::{Probe, ProbeResult, shared_basis, validator};
 
 /// Who decides which clients may read what is stored.

@@ -12,6 +12,7 @@
 mod admin_tls;
 mod asking;
 mod bad_origins;
+mod buckets;
 mod budget;
 mod certificates;
 mod common;
@@ -26,6 +27,7 @@ mod failures;
 mod faults;
 mod fronts;
 mod guide;
+mod hub_revisions;
 mod indexes;
 mod limits;
 mod logins;

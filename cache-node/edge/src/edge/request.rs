@@ -268,7 +268,7 @@ async fn look_up<R: ReadPath>(
     // An origin that authorises each client may judge it by its address.
     let is_shared = !site.asks_origin();
     let headers = site.forwarded.headers(hop::fill_headers(own), own, request.front(), is_shared);
-    let is_signed = !is_shared && site.identity.is_signed(&request.target);
+    let is_signed = !is_shared && policy.is_signed;
     let mut ranges = own.get_all(RANGE).iter();
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
     let authority = request.authority.clone();

@@ -54,7 +54,7 @@ impl Fetcher {
             let policy = upstream::classify(&site, &target, &HeaderMap::new());
             let mut request = FetchRequest::new((site, policy.into()), copy.key, target, authority);
             if let Some(SourcePart { number, total, tag, modified }) = part {
-                let part = Arc::new(Part { number, total, tag, modified });
+                let part = Arc::new(Part { number, total, tag, modified, cut: None });
                 request.extent = Extent::Part { part, reads: None };
             }
             let mut job = Job::new(&self.inner, request.in_background(), flight);
@@ -172,7 +172,9 @@ impl Job {
     }
 
     fn copy_request(&self, object: Option<ObjectId>) -> CopyRequest {
-        let part = self.request.part().map(|part| SourcePart {
+        // A cut part has no description on the wire, so the other node must not ask the origin for it.
+        let is_cut = self.request.part().is_some_and(|part| part.cut.is_some());
+        let part = self.request.part().filter(|_| !is_cut).map(|part| SourcePart {
             number: part.number,
             total: part.total,
             tag: part.tag.clone(),
@@ -181,7 +183,7 @@ impl Job {
         let source = Source {
             site: self.request.site.name().to_owned(),
             authority: self.request.client_authority.clone(),
-            target: self.request.target.clone(),
+            target: if is_cut { String::new() } else { self.request.target.clone() },
             part,
             // It matters for making a key, and the key is given.
             secure: false,

@@ -100,13 +100,13 @@ impl Found {
         self.is_stale() || serve::answers_others(self.head(), waited, clock::unix_ms())
     }
 
-    /// Whether this node has the ranges, as far as the object has come.
-    pub(super) fn has_chunks(&self, ranges: &[Range<u64>]) -> bool {
-        let Object::Stored(object) = &self.object else { return true };
+    /// The chunks of these ranges that a stored object lacks on this node.
+    pub(super) fn missing_chunks(&self, ranges: &[Range<u64>]) -> Vec<u32> {
+        let Object::Stored(object) = &self.object else { return Vec::new() };
         let size = u64::from(object.manifest().head().chunk_size);
-        let mut chunks =
-            ranges.iter().flat_map(|range| range.start / size..range.end.div_ceil(size));
-        chunks.all(|chunk| u32::try_from(chunk).is_ok_and(|chunk| object.has_chunk(chunk)))
+        let chunks = ranges.iter().flat_map(|range| range.start / size..range.end.div_ceil(size));
+        let chunks = chunks.filter_map(|chunk| u32::try_from(chunk).ok());
+        chunks.filter(|chunk| !object.has_chunk(*chunk)).collect()
     }
 
     /// The object if it is stored.

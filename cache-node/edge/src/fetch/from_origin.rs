@@ -34,7 +34,7 @@ impl Job {
     /// Fetches the object from its origin, or the rest of it, under a lease if the key's home gave one.
     pub(super) async fn fill(&mut self, lease: Option<Lease>) -> Step {
         self.lease = lease;
-        if self.request.only_cluster && self.answer().is_none() {
+        if self.request.signed_range.is_some() && self.answer().is_none() {
             return self.leave_unfilled().await;
         }
         self.entry.begin(lease.map(|lease| lease.id));
@@ -100,12 +100,7 @@ impl Job {
         if let Some(part) = self.request.part().cloned() {
             return self.fill_part(answer, &part).await;
         }
-        // Some origins refuse a `Range`, which the client has not sent, with 400.
-        let of_part = [
-            StatusCode::PARTIAL_CONTENT,
-            StatusCode::BAD_REQUEST,
-            StatusCode::RANGE_NOT_SATISFIABLE,
-        ];
+        let of_part = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
         if let Some(asked) = self.requested.take().filter(|_| of_part.contains(&status)) {
             return self.fill_first(answer, asked).await;
         }
@@ -184,7 +179,7 @@ impl Job {
             headers: self.stored(hop::to_stored(headers)),
             length,
             chunk_size: chunk_size_for(length),
-            freshness: freshness(headers, times, &self.request.site.rules.of_status(status)),
+            freshness: freshness(headers, times, &self.request.rules_for(status)),
             fence_position,
             labels: self.labels(headers),
         }

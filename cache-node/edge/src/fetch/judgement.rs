@@ -18,8 +18,8 @@ use crate::origin::OriginError;
 use crate::policy::conditional::allows_not_modified;
 use crate::policy::freshness::Times;
 use crate::policy::resume::{ResponseHead, is_transient};
-use crate::policy::rights::Version;
-use crate::policy::rules::Rules;
+use crate::policy::rights::{ContentPlace, Version};
+use crate::policy::rules::{Lifetimes, Rules};
 use crate::policy::storable::{
     NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, storable,
 };
@@ -29,6 +29,11 @@ impl OriginResponse {
     /// Status, headers and length.
     pub(super) fn head(&self) -> ResponseHead<'_> {
         (self.status, &self.headers, self.length)
+    }
+
+    /// The place of the content, as the response to `request`.
+    fn place(&self, request: &FetchRequest) -> Option<ContentPlace> {
+        self.source.place(&request.policy, &self.headers)
     }
 }
 
@@ -89,7 +94,16 @@ impl FetchRequest {
 
     /// The site's rules for a stored object.
     pub(super) fn rules_of(&self, head: &ObjectHead) -> Cow<'_, Rules> {
-        self.site.rules.of_status(StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK))
+        self.rules_for(StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK))
+    }
+
+    /// The rules for an object with this status. Content under its digest never changes.
+    pub(super) fn rules_for(&self, status: StatusCode) -> Cow<'_, Rules> {
+        let mut rules = self.site.rules.of_status(status);
+        if matches!(self.place, Some(ContentPlace::Digest(_))) {
+            rules.to_mut().lifetimes = Lifetimes::Immutable;
+        }
+        rules
     }
 
     /// Whether a response to this request may be stored.
@@ -111,7 +125,7 @@ impl FetchRequest {
     fn is_at_place(&self, response: &OriginResponse) -> bool {
         let is_content =
             response.status.is_success() || response.status == StatusCode::NOT_MODIFIED;
-        !self.site.asks_origin() || !is_content || response.source.place(&self.policy) == self.place
+        !self.site.asks_origin() || !is_content || response.place(self) == self.place
     }
 
     /// Whether a response with these headers can name the bytes of this request.
@@ -245,13 +259,13 @@ impl Inner {
     }
 
     /// Finds where a prefetch is redirected to, if that belongs to its key.
-    pub(super) async fn find_place(&self, request: &FetchRequest) -> Result<Option<[u8; 32]>> {
+    pub(super) async fn find_place(&self, request: &FetchRequest) -> Result<Option<ContentPlace>> {
         if !request.site.asks_origin() || !follow::is_on(&request.site) {
             return Ok(None);
         }
         let sender = (Method::GET, request.fills_as_site());
         let response = self.send(sender, request, parts::question(&(0..1))).await?;
-        Ok(response.source.place(&request.policy))
+        Ok(response.place(request))
     }
 
     /// Sends a fill's request like [`Inner::send_fill`], and judges the response.

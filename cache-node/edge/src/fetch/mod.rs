@@ -28,6 +28,7 @@
 //! | `outline` | what is kept of the response to a range |
 //! | `stretch` | one response of the origin that brings many parts |
 //! | `signed_range` | ranges that only their clients can request |
+//! | `cuts` | the ends of such ranges, which fill no whole part |
 //! | `parts` | responses that are put together out of parts |
 //! | **responses** | |
 //! | `found` | what answers a request |
@@ -42,6 +43,7 @@
 mod authorization;
 mod body;
 mod copies;
+mod cuts;
 mod failure;
 mod flight;
 mod found;

@@ -15,6 +15,7 @@ use shoal_proto::{ChunkHash, ObjectHead};
 use tokio::sync::watch;
 
 use super::Fetcher;
+use super::cuts::store_cuts;
 use super::flight::Outcome;
 use super::found::Found;
 use super::job::{Job, Step};
@@ -22,12 +23,13 @@ use super::judgement::OriginAnswer;
 use super::parts::Assembly;
 use super::recent::Use;
 use super::rest::Rest;
-use super::stretch::Stretch;
+use super::stretch::{PartSource, Stretch};
 use super::types::{BodyStream, Extent, FetchError, FetchRequest, OriginResponse, Reads};
 use crate::metrics::Tier;
 use crate::policy::choices::SetCookie;
 use crate::policy::parts::{self, InParts, PARTS_FROM_BYTES, Part};
 use crate::policy::resume;
+use crate::policy::upstream::Conditions;
 use crate::store::StoredObject;
 
 /// Parts after a missing one that are looked up before a range of them is requested from the origin.
@@ -46,6 +48,7 @@ impl Job {
         let range = range.as_ref();
         self.requested = match site.parts {
             _ if matches!(extent, Extent::Whole) => None,
+            _ if self.request.policy.conditions == Conditions::Slice => None,
             InParts::Off => None,
             _ if range.is_some_and(|range| !range.as_bytes().contains(&b',')) => {
                 let mut own = conditions.clone();
@@ -244,7 +247,9 @@ impl Job {
         };
         let facts = answer.facts(StatusCode::OK, &headers, Some(total));
         let head = self.head(facts, answer.position);
-        let kept_whole = total < PARTS_FROM_BYTES
+        // The rest of an object cannot be fetched with the signature of a range.
+        let can_complete = self.request.signed_range.is_none() || range == (0..total);
+        let kept_whole = (total < PARTS_FROM_BYTES && can_complete)
             || self.request.site.parts == InParts::Off
             || self.request.has_digest(&headers);
         if !kept_whole && parts::has_strong_tag(&headers) {
@@ -322,8 +327,13 @@ pub(super) async fn store_parts(rest: Rest, answer: OriginAnswer) -> OriginRespo
     let (headers, trailers) = (headers.clone(), answer.response.trailers.clone());
     let source = answer.response.source;
     let has_parts = !parts::within(&rest.range, rest.whole.length.unwrap_or(0)).is_empty();
+    let cuts = rest.request.signed_range.is_some().then(|| PartSource::new(&answer));
     let body = if has_parts { cut(&rest, answer).await } else { answer.response.body };
-    OriginResponse { status, headers, length, body: rest.unbroken(body, None), trailers, source }
+    let mut body = rest.clone().unbroken(body, None);
+    if let Some(cuts) = cuts {
+        body = store_cuts(rest, cuts, body);
+    }
+    OriginResponse { status, headers, length, body, trailers, source }
 }
 
 /// Cuts a response, whose body is the range `rest`, into parts; returns the same bytes for its client.

@@ -96,7 +96,7 @@ impl Fetcher {
         if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
             let numbers = parts::covering(first);
             whole.at.send_replace(numbers.start);
-            let part = whole.find_part(numbers.start, whole.reads(numbers.end)).await?;
+            let (_, part) = whole.find_part(numbers.start, first, whole.reads(numbers.end)).await?;
             if lookup == Lookup::Hit {
                 (tier, lookup) = (part.tier, part.lookup);
             }
@@ -120,15 +120,43 @@ impl Assembly {
         (!together).then(|| Reads { whole: self.request.key, end, at: self.at.subscribe() })
     }
 
-    /// A part, stored or growing.
-    pub(super) async fn find_part(&self, number: u32, reads: Option<Reads>) -> Result<Found> {
+    /// Whether the part with this number is stored here, whole or cut to `wanted`.
+    pub(super) fn has_part(&self, number: u32, wanted: &Range<u64>) -> bool {
+        Part::of(&self.head, number).is_some_and(|part| {
+            self.is_here(&part) || part.cut_to(wanted).is_some_and(|cut| self.is_here(&cut))
+        })
+    }
+
+    fn is_here(&self, part: &Part) -> bool {
+        let inner = &self.fetcher.inner;
+        inner.has_part(&part.key(&inner.secret, &self.request.key))
+    }
+
+    /// The part with this number, stored or growing. For a signed range it may be cut to `wanted`.
+    pub(super) async fn find_part(
+        &self,
+        number: u32,
+        wanted: &Range<u64>,
+        reads: Option<Reads>,
+    ) -> Result<(Part, Found)> {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let part = Part::of(&self.head, number).ok_or_else(other)?;
+        if self.request.signed_range.is_some()
+            && let Some(cut) = part.cut_to(wanted).filter(|_| !self.is_here(&part))
+            && let Ok(found) = self.find_exactly(cut, None).await
+        {
+            return Ok(found);
+        }
+        self.find_exactly(part, reads).await
+    }
+
+    async fn find_exactly(&self, part: Part, reads: Option<Reads>) -> Result<(Part, Found)> {
+        let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let length = part.range().end - part.range().start;
-        let mut request = self.request.for_part(&self.fetcher.inner, part, reads);
+        let mut request = self.request.for_part(&self.fetcher.inner, part.clone(), reads);
         match self.fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await? {
             // Nothing else is ever stored under a part's key.
-            Answer::Object(found) if found.head().length == Some(length) => Ok(found),
+            Answer::Object(found) if found.head().length == Some(length) => Ok((part, found)),
             Answer::Object(_) | Answer::Origin(_) => Err(other()),
         }
     }
@@ -168,9 +196,7 @@ impl Assembly {
         reads: Option<Reads>,
         range: Range<u64>,
     ) -> Result<BodyStream, BodyError> {
-        let found = self.find_part(number, reads).await.map_err(BodyError::new)?;
-        let missing = || BodyError::new("a part of the object is missing");
-        let part = Part::of(&self.head, number).ok_or_else(missing)?;
+        let (part, found) = self.find_part(number, &range, reads).await.map_err(BodyError::new)?;
         let bytes = part.range();
         let within = |at: u64| at.clamp(bytes.start, bytes.end) - bytes.start;
         let request = self.request.for_part(&self.fetcher.inner, part, None);
@@ -197,7 +223,7 @@ impl Assembly {
             async move {
                 // The reader handles errors when it reaches the part.
                 if read.strong_count() > 0
-                    && let Ok(found) = whole.find_part(number, None).await
+                    && let Ok((_, found)) = whole.find_part(number, &(0..u64::MAX), None).await
                 {
                     drop(found.wait_until_stored().await);
                 }

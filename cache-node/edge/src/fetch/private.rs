@@ -19,8 +19,8 @@ use super::found::Answer;
 use super::types::{FetchError, FetchRequest, Fetched, FetchedObject, Result};
 use crate::origin::OriginError;
 use crate::policy::choices::SetCookie;
-use crate::policy::key::redirected_key;
-use crate::policy::rights::{Basis, Decision, may_serve};
+use crate::policy::key::{object_key, redirected_key};
+use crate::policy::rights::{Basis, ContentPlace, Decision, may_serve};
 use crate::policy::serve;
 
 /// How often one request reads: with a remembered permission, with a new one, and past an outdated
@@ -62,9 +62,16 @@ impl FetchRequest {
         })
     }
 
-    /// The same request for the content at the place that a redirect has led to.
-    pub(super) fn at_place(&self, secret: &[u8; 32], place: Option<[u8; 32]>) -> Self {
-        let key = place.map_or(self.key, |place| redirected_key(secret, &self.key, &place));
+    /// The same request for the content at a place.
+    pub(super) fn at_place(&self, secret: &[u8; 32], place: Option<ContentPlace>) -> Self {
+        let key = match (place, &self.policy.digest_group) {
+            (Some(ContentPlace::Redirect(target)), _) => redirected_key(secret, &self.key, &target),
+            (Some(ContentPlace::Digest(digest)), Some(group)) => {
+                let group = object_key(secret, &self.site, &self.client_authority, &group.prefix);
+                redirected_key(secret, &group, &digest)
+            }
+            _ => self.key,
+        };
         Self { key, place, ..self.clone() }
     }
 }

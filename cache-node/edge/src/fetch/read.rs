@@ -253,7 +253,7 @@ impl Fetcher {
 impl Job {
     /// Runs the flight to its end.
     pub(super) async fn run(mut self) {
-        if self.request.only_cluster && self.answer().is_none() {
+        if self.request.signed_range.is_some() && self.answer().is_none() {
             self.flight.only_looks();
         }
         self.try_sources().await;

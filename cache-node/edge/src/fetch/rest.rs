@@ -17,6 +17,7 @@ use super::Inner;
 use super::job::{Job, Step};
 use super::pour::Poured;
 use super::types::{BodyError, BodyStream, FetchError, FetchRequest, OriginResponse, Result};
+use crate::policy::follow::ContentSource;
 use crate::policy::resume::{self, Attempts, Continues};
 use crate::transfer::Live;
 
@@ -53,7 +54,10 @@ impl Rest {
         whole: ObjectHead,
         range: Range<u64>,
     ) -> Self {
-        Self { inner: Arc::clone(inner), request: request.clone(), whole, range }
+        // The request for a copy has a key, but no place.
+        let place = request.place.or_else(|| ContentSource::Linked.place(&request.policy, &whole));
+        let request = FetchRequest { place, ..request.clone() };
+        Self { inner: Arc::clone(inner), request, whole, range }
     }
 
     /// The body of the range, continued wherever it breaks; a body for a growing object only while that
@@ -62,7 +66,7 @@ impl Rest {
         let Some(length) = self.whole.length else { return body };
         let is_named =
             resume::strong_tag(&self.whole).is_some() || self.request.policy.digest.is_some();
-        if !is_named || self.request.only_cluster {
+        if !is_named || self.is_part_of_signed_range() {
             return body;
         }
         self.range.end = self.range.end.min(length);
@@ -74,10 +78,18 @@ impl Rest {
         }))
     }
 
+    /// A signed range is requested again as a whole, and not once for each of its parts.
+    fn is_part_of_signed_range(&self) -> bool {
+        self.request.signed_range.is_some() && self.request.part().is_some()
+    }
+
     /// Requests the range from the origin, and finds out whether the answer is of the same version.
     pub(super) async fn request(&self) -> Result<(Continues, OriginResponse)> {
-        if self.request.only_cluster {
+        if self.is_part_of_signed_range() {
             return Err(FetchError::OtherVersion { origin: self.request.site.origin() });
+        }
+        if let Some(conditions) = &self.request.signed_range {
+            return self.repeat_signed_range(conditions).await;
         }
         let mut headers = resume::headers(&self.whole, &self.range);
         if headers.is_empty() && self.request.policy.digest.is_some() {
@@ -109,6 +121,7 @@ impl Rest {
                     format!("the origin answers {}", response.status)
                 }
                 Ok(answered) => return Ok(answered),
+                Err(error @ FetchError::OtherVersion { .. }) => return Err(error.to_string()),
                 Err(error) => error.to_string(),
             };
             let Some(pause) = attempts.next(false) else { return Err(failed) };

@@ -1,10 +1,10 @@
-//! Ranges that clients have signed, as they do for S3. The origin accepts a signature only for the very
-//! range that it covers, so that no other request can be made with it.
+//! Ranges that only their clients can request. An S3 client signs its range and conditions, and the origin
+//! accepts the signature for no others. A slice, which the URL names, cannot be requested by a range either.
 //!
 //! Each of these requests goes to the origin, with the entity-tag of what the cluster has in an
 //! `If-None-Match` that no signature covers. A `304` says that this client may read that version, and the
-//! cluster sends the range. Any other response is the client's own; the parts that it contains are stored
-//! while it passes.
+//! cluster sends the range. Any other response is the client's own, and is stored while it passes. If a
+//! body breaks off, the client's request is sent again, and the bytes that the client has are skipped.
 //!
 //! Invariants: without an answer of the origin to this very request nothing is sent; a signature is sent
 //! with its own range only.
@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use futures::{StreamExt, stream};
 use http::header::{ETAG, IF_NONE_MATCH};
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
+use shoal_proto::ObjectHead;
 
 use super::Fetcher;
 use super::flight::{Outcome, landed};
@@ -25,27 +26,46 @@ use super::judgement::OriginAnswer;
 use super::outline::store_parts;
 use super::parts::{Assembly, PARTS_AHEAD};
 use super::rest::Rest;
-use super::types::{FetchRequest, Fetched, Lookup, Result};
+use super::types::{
+    BodyError, BodyStream, FetchError, FetchRequest, Fetched, FetchedObject, Lookup,
+    OriginResponse, Result,
+};
 use crate::clock;
-use crate::policy::parts::{self, InParts, PARTS_FROM_BYTES};
-use crate::policy::resume::strong_tag;
+use crate::policy::parts::{self, InParts};
+use crate::policy::resume::{Continues, is_transient, strong_tag};
 use crate::policy::rights::validator;
 use crate::policy::upstream::Conditions;
 
-/// Most parts of a range that the cluster sends. All of them must be there before the origin is asked to
-/// confirm them: with the range's signature, no other request could bring a missing one.
+/// Most parts of a range that are looked up on other nodes before the origin is asked to confirm them.
+/// If a later one is missing, the whole range leaves the origin again.
 const PARTS_CHECKED_MAX: usize = 64;
 /// How often the outline that another request stores is waited for.
 const OUTLINES_MAX: u32 = 3;
 
 impl FetchRequest {
-    /// Whether the request is for a range that its signature covers, and may have another condition.
+    /// Whether `If-None-Match` is all that may be added to the request.
     pub(super) fn is_signed_range(&self) -> bool {
-        self.method == Method::GET
-            && self.range.is_some()
-            && self.has_signed_conditions()
-            && self.policy.conditions == Conditions::Signed
-            && !self.conditions.contains_key(IF_NONE_MATCH)
+        let is_bound = match self.policy.conditions {
+            Conditions::Signed => self.has_signed_conditions(),
+            Conditions::Slice => true,
+            Conditions::Free | Conditions::Fixed => false,
+        };
+        is_bound && self.method == Method::GET && !self.conditions.contains_key(IF_NONE_MATCH)
+    }
+
+    /// Whether a response is a slice that is stored as a whole object, with the status `200`.
+    fn is_slice(&self, response: &OriginResponse) -> bool {
+        self.policy.conditions == Conditions::Slice
+            && response.status == StatusCode::PARTIAL_CONTENT
+            && parts::received(&response.headers, response.length).is_some()
+            && !self.has_digest(&response.headers)
+    }
+
+    /// Passes a response to the client with the status that the origin sent.
+    fn pass(&self, response: OriginResponse) -> Fetched {
+        let status = self.policy.client_status(response.status.as_u16(), &response.headers);
+        let status = StatusCode::from_u16(status).unwrap_or(response.status);
+        Fetched::Pass(OriginResponse { status, ..response })
     }
 }
 
@@ -54,40 +74,66 @@ impl Fetcher {
     ///
     /// # Errors
     /// When the origin gives no usable answer.
-    pub(super) async fn get_signed_range(&self, request: FetchRequest) -> Result<Fetched> {
-        let request = FetchRequest { only_cluster: true, ..request };
-        let known = self.find_in_cluster(&request).await;
+    pub(super) async fn get_signed_range(&self, mut request: FetchRequest) -> Result<Fetched> {
+        request.signed_range = Some(Arc::new(request.conditions.clone()));
+        let url = request.key;
+        let mut known = self.find_in_cluster(&request).await;
+        if let Some(other) = known.take_if(|found| !self.inner.selects(found.head(), &request))
+            && let Some(variant) = self.inner.variant(&url, other.head(), &request)
+        {
+            request.key = variant;
+            known = self.find_in_cluster(&request).await;
+        }
+        let known = known.filter(|found| self.inner.is_usable(found.head(), &request));
         if let Some(known) = &known
             && let Some(tag) = validator(&request.policy, &request.target, known.head())
             && self.has_range(known, &request).await
         {
             let mut conditions = request.conditions.clone();
             conditions.insert(IF_NONE_MATCH, tag);
-            let sent = clock::monotonic();
-            let answer =
-                self.inner.fetch_own_answer(Method::GET, &request, conditions.clone()).await?;
+            let answer = self.fetch_signed_answer(&request, conditions).await?;
             if answer.response.status != StatusCode::NOT_MODIFIED {
                 return self.store_signed_range(&request, None, answer).await;
             }
-            self.inner.record_permission(&request, (&conditions, sent), &answer.response);
-            let confirmed = known.clone().confirmed(None);
-            if !confirmed.is_outline() {
-                return Ok(Fetched::Object(confirmed.with_body(&self.inner, request, false)));
-            }
-            if let Ok(fetched) = self.combine(&confirmed, &request).await {
-                return Ok(fetched);
+            if !request.policy.is_rewritten(known.head(), &answer.response.headers) {
+                let confirmed = known.clone().confirmed(None);
+                if !confirmed.is_outline() {
+                    return Ok(self.send_whole(confirmed, &request));
+                }
+                if let Ok(fetched) = self.combine(&confirmed, &request).await {
+                    return Ok(fetched);
+                }
             }
         }
-        let own = request.conditions.clone();
-        let answer = self.inner.fetch_own_answer(Method::GET, &request, own).await?;
+        let answer = self.fetch_signed_answer(&request, request.conditions.clone()).await?;
         self.store_signed_range(&request, known, answer).await
+    }
+
+    /// Sends the client's request with these conditions. The answer becomes the client's permission.
+    async fn fetch_signed_answer(
+        &self,
+        request: &FetchRequest,
+        conditions: HeaderMap,
+    ) -> Result<OriginAnswer> {
+        let sent = clock::monotonic();
+        let mut answer =
+            self.inner.fetch_own_answer(Method::GET, request, conditions.clone()).await?;
+        let is_slice = request.is_slice(&answer.response);
+        if is_slice {
+            let response = OriginResponse { status: StatusCode::OK, ..answer.response };
+            answer = request.judge(response, answer.times, answer.position);
+        }
+        if is_slice || answer.response.status == StatusCode::NOT_MODIFIED {
+            self.inner.record_permission(request, (&conditions, sent), &answer.response);
+        }
+        Ok(answer)
     }
 
     /// What the cluster has under the request's key, whether the client may read it or not.
     async fn find_in_cluster(&self, request: &FetchRequest) -> Option<Found> {
-        let usable = |found: &Found| self.inner.is_usable(found.head(), request);
+        let is_kept = |found: &Found| !self.inner.directory.fenced(found.head());
         let stored = self.inner.store.get(&request.key).await;
-        let stored = stored.map(|stored| Found::stored(stored, Lookup::Hit)).filter(usable);
+        let stored = stored.map(|stored| Found::stored(stored, Lookup::Hit)).filter(is_kept);
         if stored.is_some() || self.inner.directory.is_tierless().await {
             return stored;
         }
@@ -97,7 +143,7 @@ impl Fetcher {
             Job::new(&self.inner, request.clone().for_nobody(), flight).spawn("signed-range");
         }
         match landed(&mut outcome).await {
-            Outcome::Found(found) => Some(found).filter(usable),
+            Outcome::Found(found) => Some(found),
             _ => None,
         }
     }
@@ -106,36 +152,64 @@ impl Fetcher {
     async fn has_range(&self, known: &Found, request: &FetchRequest) -> bool {
         if !known.is_outline() {
             let wanted = request.ranges(known.head().length.unwrap_or(0));
-            return known.has_chunks(&wanted) && request.is_within_reach(known.growing()).await;
+            return self.has_chunks(known, &wanted).await
+                && request.is_within_reach(known.growing()).await;
         }
         let whole = Assembly::new(self, request, Arc::new(parts::whole(known.head())));
         let wanted = request.ranges(whole.head.length.unwrap_or(0));
-        let numbers: Vec<_> =
-            wanted.iter().flat_map(parts::covering).take(PARTS_CHECKED_MAX + 1).collect();
-        if numbers.len() > PARTS_CHECKED_MAX {
-            return false;
+        let mut missing = Vec::new();
+        for range in &wanted {
+            let mut numbers =
+                parts::covering(range).filter(|number| !whole.has_part(*number, range));
+            // A download that was cancelled lacks its last part.
+            let last = numbers.next_back();
+            let checked = last.into_iter().chain(numbers.take(PARTS_CHECKED_MAX));
+            missing.extend(checked.map(|number| (number, range.clone())));
         }
-        let found = stream::iter(numbers.clone()).map(|number| whole.find_part(number, None));
-        let found = found.buffered(PARTS_AHEAD).take_while(|found| ready(found.is_ok()));
-        !numbers.is_empty() && found.count().await == numbers.len()
+        let whole = &whole;
+        let found = stream::iter(missing).map(|(number, range)| async move {
+            whole.find_part(number, &range, None).await.is_ok()
+        });
+        !wanted.is_empty() && found.buffered(PARTS_AHEAD).all(ready).await
     }
 
-    /// Sends the origin's response to its client, and stores the parts that it contains.
+    /// Whether this node or others have the chunks of these ranges.
+    async fn has_chunks(&self, known: &Found, wanted: &[Range<u64>]) -> bool {
+        let missing = known.missing_chunks(wanted);
+        let Some(stored) = known.clone().into_stored().filter(|_| !missing.is_empty()) else {
+            return true;
+        };
+        let holders = self.inner.directory.holders(&known.head().key, &stored.object_id()).await;
+        missing.iter().all(|chunk| holders.iter().any(|holder| holder.has(*chunk)))
+    }
+
+    /// Sends an object that is not kept in parts. Bytes that the cluster loses meanwhile come from the
+    /// origin.
+    fn send_whole(&self, found: Found, request: &FetchRequest) -> Fetched {
+        let object = found.with_body(&self.inner, request.clone(), false);
+        let (head, tier, lookup) = (Arc::clone(&object.head), object.tier, object.lookup);
+        let all = Rest::new(&self.inner, request, ObjectHead::clone(&head), 0..u64::MAX);
+        Fetched::Object(FetchedObject::new(head, tier, lookup, move |range| {
+            let rest = Rest { range: range.clone().unwrap_or(0..u64::MAX), ..all.clone() };
+            rest.unbroken(object.body(range), None)
+        }))
+    }
+
+    /// Sends the origin's response to its client, and stores the object or the parts that it contains.
     async fn store_signed_range(
         &self,
         request: &FetchRequest,
         mut known: Option<Found>,
         answer: OriginAnswer,
     ) -> Result<Fetched> {
-        let Some((range, total)) = storable_range(request, &answer) else {
-            return Ok(Fetched::Pass(answer.response));
-        };
-        let tag = answer.response.headers.get(ETAG).cloned();
-        let same = |known: &Found| {
-            parts::total(known.head()) == Some(total) && strong_tag(known.head()) == tag
-        };
+        let in_parts = storable_range(request, &answer);
+        if in_parts.is_none() && !is_storable_whole(request, &answer) {
+            return Ok(request.pass(answer.response));
+        }
         for _ in 0..OUTLINES_MAX {
-            if let Some(outline) = known.take().filter(same) {
+            if let (Some(outline), Some((range, total))) = (known.take(), in_parts.clone())
+                && is_outline_of(request, outline.head(), (&answer.response.headers, total))
+            {
                 let rest = Rest::new(&self.inner, request, parts::whole(outline.head()), range);
                 return Ok(Fetched::Pass(store_parts(rest, answer).await));
             }
@@ -143,7 +217,10 @@ impl Fetcher {
             if let Some(flight) = flight {
                 let job = Job::new(&self.inner, request.clone(), flight);
                 return match job.store(answer, &mut outcome).await {
-                    (_, Some(response)) => Ok(Fetched::Pass(response)),
+                    (_, Some(response)) => Ok(request.pass(response)),
+                    (Outcome::Found(found), None) if !found.is_outline() => {
+                        Ok(self.send_whole(found, request))
+                    }
                     _ => self.pass_request(request).await.map(Fetched::Pass),
                 };
             }
@@ -151,20 +228,86 @@ impl Fetcher {
                 known = Some(found);
             }
         }
-        Ok(Fetched::Pass(answer.response))
+        Ok(request.pass(answer.response))
     }
 }
 
-/// The range that a response contains, and the length of the whole, if parts of it can be stored.
-fn storable_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Range<u64>, u64)> {
+impl Rest {
+    /// Sends the client's request with its `conditions` again, and keeps only this range of the body.
+    pub(super) async fn repeat_signed_range(
+        &self,
+        conditions: &HeaderMap,
+    ) -> Result<(Continues, OriginResponse)> {
+        let mut response =
+            self.inner.send_own(Method::GET, &self.request, conditions.clone()).await?;
+        if self.request.is_slice(&response) {
+            response.status = StatusCode::OK;
+        }
+        match parts::offset_in(response.head(), &self.whole, &self.range) {
+            Some(offset) => {
+                let end = self.range.end.min(self.whole.length.unwrap_or(0));
+                let body = window(response.body, offset, end.saturating_sub(self.range.start));
+                Ok((Continues::AtOffset, OriginResponse { body, ..response }))
+            }
+            None if is_transient(response.status) => Ok((Continues::No, response)),
+            None => Err(FetchError::OtherVersion { origin: self.request.site.origin() }),
+        }
+    }
+}
+
+/// The `length` bytes of a body that follow its first `skip` bytes.
+fn window(body: BodyStream, skip: u64, length: u64) -> BodyStream {
+    Box::pin(stream::try_unfold((body, skip, length), |(mut body, mut skip, left)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        loop {
+            let early = || Err(BodyError::new("the response ended early"));
+            let piece = body.next().await.unwrap_or_else(early)?;
+            let size = piece.len() as u64;
+            if skip < size {
+                let end = size.min(skip.saturating_add(left));
+                let piece = piece.slice(skip as usize..end as usize);
+                return Ok(Some((piece, (body, 0, left - (end - skip)))));
+            }
+            skip -= size;
+        }
+    }))
+}
+
+/// Whether `stored` is the outline of the object to which a response with these headers belongs.
+fn is_outline_of(
+    request: &FetchRequest,
+    stored: &ObjectHead,
+    (headers, total): (&HeaderMap, u64),
+) -> bool {
+    parts::total(stored) == Some(total)
+        && strong_tag(stored).as_ref() == headers.get(ETAG)
+        && !request.policy.is_rewritten(stored, headers)
+}
+
+/// The range that a `206` contains, and the length of the whole, if that object may be stored.
+fn received_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Range<u64>, u64)> {
     let (status, headers, length) = answer.response.head();
     let (range, total) = parts::received(headers, length)?;
-    let is_stored = request.ranges(total) == [range.clone()]
-        && status == StatusCode::PARTIAL_CONTENT
-        && total >= PARTS_FROM_BYTES
-        && request.site.parts != InParts::Off
-        && parts::has_strong_tag(headers)
-        && !request.has_digest(headers)
+    let is_stored = status == StatusCode::PARTIAL_CONTENT
+        && request.range.is_some()
+        && request.ranges(total) == [range.clone()]
         && answer.headers_of_whole(request, Some(total)).is_some();
     is_stored.then_some((range, total))
+}
+
+/// Like [`received_range`], if the range can be stored in parts.
+fn storable_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Range<u64>, u64)> {
+    let headers = &answer.response.headers;
+    let has_parts = request.site.parts != InParts::Off
+        && parts::has_strong_tag(headers)
+        && !request.has_digest(headers);
+    received_range(request, answer).filter(|_| has_parts)
+}
+
+/// Whether a response contains a whole object that may be stored.
+fn is_storable_whole(request: &FetchRequest, answer: &OriginAnswer) -> bool {
+    answer.storable.is_ok()
+        || received_range(request, answer).is_some_and(|(range, total)| range == (0..total))
 }

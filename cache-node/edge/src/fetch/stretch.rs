@@ -40,7 +40,7 @@ const UNWRITTEN_PARTS: usize = 4;
 /// Pieces of one part that wait to be read.
 const PIECES_MAX: usize = 1024;
 /// How long the tier may take to grant the leases of reserved parts before their bytes are shown.
-const GRANT: Duration = Duration::from_millis(250);
+pub(super) const GRANT: Duration = Duration::from_millis(250);
 /// How often a stretch checks for readers while nobody needs its next part.
 const CHECK: Duration = Duration::from_millis(50);
 /// Checks without a reader before a stretch ends.
@@ -49,13 +49,48 @@ const IDLE_CHECKS: u32 = 40;
 /// Where the bytes of a part go.
 type Feed = mpsc::Sender<Piece>;
 
+/// What the fill of a part needs of the response that contains it.
+pub(super) struct PartSource {
+    headers: HeaderMap,
+    times: Times,
+    position: u64,
+}
+
+impl PartSource {
+    pub(super) fn new(answer: &OriginAnswer) -> Self {
+        let OriginAnswer { response, times, position, .. } = answer;
+        Self { headers: response.headers.clone(), times: *times, position: *position }
+    }
+
+    /// Starts the fill of a part of `rest.whole` with this body, like [`Inner::start_part`].
+    pub(super) fn start_part(
+        &self,
+        rest: &Rest,
+        part: Part,
+        body: BodyStream,
+    ) -> Option<watch::Receiver<Outcome>> {
+        let (range, total) = (part.range(), part.total);
+        rest.inner.start_part(rest.request.for_part(&rest.inner, part, None), || {
+            let response = OriginResponse {
+                status: StatusCode::PARTIAL_CONTENT,
+                headers: parts::headers_of(&self.headers, &range, total),
+                length: Some(range.end - range.start),
+                body,
+                trailers: Trailers::default(),
+                source: Default::default(),
+            };
+            // The response was judged as a whole.
+            let (times, position, storable) = (self.times, self.position, Err(NotStorable::Status));
+            OriginAnswer { response, times, position, storable, used: None }
+        })
+    }
+}
+
 /// A response that is being cut into parts.
 pub(super) struct Stretch {
     /// The bytes that have yet to be handed on, and the request for the whole, under the whole's key.
     rest: Rest,
-    headers: HeaderMap,
-    times: Times,
-    position: u64,
+    source: PartSource,
     body: BodyStream,
     /// The parts that lie completely within the response.
     parts: Range<u32>,
@@ -76,14 +111,11 @@ impl Stretch {
     /// Cuts the body of `answer`, which is the range `rest`, for a client that reads as far as `reads`
     /// says.
     pub(super) fn new(rest: Rest, answer: OriginAnswer, reads: watch::Receiver<u32>) -> Self {
-        let OriginAnswer { response, times, position, .. } = answer;
         Self {
+            source: PartSource::new(&answer),
             parts: parts::within(&rest.range, rest.whole.length.unwrap_or(0)),
-            body: rest.clone().unbroken(response.body, None),
+            body: rest.clone().unbroken(answer.response.body, None),
             rest,
-            headers: response.headers,
-            times,
-            position,
             reads,
             borders: VecDeque::new(),
             received: Bytes::new(),
@@ -211,33 +243,17 @@ impl Stretch {
     /// Begins the fill of a part whose bytes are still to come; `None` when it is under way already.
     /// The flight of a part that is stored ends at once, and the part's bytes are skipped.
     fn expect(&self, number: u32) -> Option<(Feed, watch::Receiver<Outcome>)> {
-        let Rest { inner, request, whole, .. } = &self.rest;
-        let part = Part::of(whole, number)?;
-        let (range, total) = (part.range(), part.total);
-        let length = range.end - range.start;
-        let (feed, body) = feed(length);
-        let outcome = inner.start_part(request.for_part(inner, part, None), || {
-            let response = OriginResponse {
-                status: StatusCode::PARTIAL_CONTENT,
-                headers: parts::headers_of(&self.headers, &range, total),
-                length: Some(length),
-                body,
-                trailers: Trailers::default(),
-                source: Default::default(),
-            };
-            // The response was judged as a whole.
-            let (times, position, storable) = (self.times, self.position, Err(NotStorable::Status));
-            OriginAnswer { response, times, position, storable, used: None }
-        })?;
-        Some((feed, outcome))
+        let part = Part::of(&self.rest.whole, number)?;
+        let (feed, body) = feed(part.range().end - part.range().start);
+        Some((feed, self.source.start_part(&self.rest, part, body)?))
     }
 
     /// Whether the next parts are all stored or filled elsewhere, so that the response is of no use. For a
-    /// range that a signature covers, these must be all parts: nothing else could bring the others.
+    /// range that a signature covers, these must be all parts: only the whole range could be requested again.
     fn is_elsewhere(&self) -> bool {
         let elsewhere = |feed: &Option<Feed>| feed.as_ref().is_none_or(Feed::is_closed);
         let left = self.rest.range.start / PART_BYTES..u64::from(self.parts.end);
-        let enough = match self.rest.request.only_cluster {
+        let enough = match self.rest.request.signed_range.is_some() {
             true => self.borders.is_empty() && self.reserved.len() as u64 >= left.end - left.start,
             false => self.reserved.len() == RESERVED_PARTS,
         };

@@ -22,6 +22,7 @@ pub use crate::origin::{
 };
 use crate::policy::directives::RequestDirectives;
 use crate::policy::parts::Part;
+use crate::policy::rights::ContentPlace;
 use crate::policy::site::Site;
 use crate::policy::upstream::{Conditions, RequestPolicy};
 use crate::policy::vary;
@@ -60,17 +61,17 @@ pub struct FetchRequest {
     pub avoid: Option<ManifestId>,
     /// Where the origin's informational responses go, if the client can receive them.
     pub interims: Option<Interims>,
-    /// Path and query with the client's signature or token, if the query has one: for the origin alone.
+    /// Path and query as the client sent them, if it has signed them or added a token: for the origin alone.
     pub signed: Option<String>,
     /// The client's right, if the origin authorises each client.
     pub(crate) authorization: Option<Arc<Authorization>>,
-    /// The target of the redirect that the key stands for, as a hash. Only content from there is stored
-    /// under the key.
-    pub(crate) place: Option<[u8; 32]>,
+    /// The place that the key stands for. Only content from there is stored under the key.
+    pub(crate) place: Option<ContentPlace>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
-    /// What is missing in the cluster is not requested from the origin.
-    pub(crate) only_cluster: bool,
+    /// The client's range and conditions, if the origin accepts no others. What is missing in the cluster
+    /// cannot be filled then.
+    pub(crate) signed_range: Option<Arc<HeaderMap>>,
     /// Its priority while it waits for the site's budget.
     pub(crate) priority: PrioritySource,
 }
@@ -119,7 +120,7 @@ impl FetchRequest {
             authorization: None,
             place: None,
             is_probe: false,
-            only_cluster: false,
+            signed_range: None,
             priority: PrioritySource::default(),
         }
     }
@@ -155,7 +156,7 @@ impl FetchRequest {
         let is_covered = match self.policy.conditions {
             Conditions::Free => false,
             // Requests for parts have none of the client's conditions.
-            Conditions::Signed => !self.conditions.is_empty(),
+            Conditions::Signed | Conditions::Slice => !self.conditions.is_empty(),
             Conditions::Fixed => true,
         };
         is_covered && !self.fills_as_site()

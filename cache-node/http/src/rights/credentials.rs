@@ -110,6 +110,9 @@ fn is_listed(list: &[&str], name: &str) -> bool {
     })
 }
 
+/// Some of AWS's SDKs add this parameter to every download, and stores ignore it.
+const OPERATION_NAME: &str = "x-id=GetObject";
+
 /// A site's additions to the known credentials and harmless names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityRules {
@@ -185,7 +188,8 @@ impl IdentityRules {
             let is_credential = is_listed(&PARAMETERS, &name)
                 || (signed && is_listed(&BESIDE_SIGNATURE, &name))
                 || self.credential_parameters.contains(&name);
-            match (is_credential, self.harmless_parameters.contains(&name)) {
+            let is_harmless = pair == OPERATION_NAME || self.harmless_parameters.contains(&name);
+            match (is_credential, is_harmless) {
                 (true, _) => (pair, Parameter::Credential),
                 (false, true) => (pair, Parameter::Harmless),
                 (false, false) => (pair, Parameter::Unknown),

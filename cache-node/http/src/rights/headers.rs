@@ -11,8 +11,8 @@ use crate::upstream::{self, Conditions, RequestPolicy};
 use crate::{hop, parts, vary};
 
 /// Headers about the stored bytes and their age. An answer about one byte cannot replace them.
-const ABOUT_BYTES: &str = "accept-ranges age content-digest content-encoding content-md5 date digest \
-                           repr-digest vary x-goog-hash";
+const ABOUT_BYTES: &str = "accept-ranges age content-digest content-encoding content-md5 \
+                           content-range date digest repr-digest vary x-goog-hash";
 /// Headers that describe the content, and how browsers must treat it.
 const ABOUT_CONTENT: &str = "cache-control content-language content-security-policy content-type \
                              cross-origin-embedder-policy cross-origin-opener-policy \
@@ -59,28 +59,27 @@ pub fn is_stored(site: &Site, name: &str) -> bool {
 
 /// Removes what is about the site's own account from a response to its credentials.
 pub fn keep_stored(site: &Site, headers: &mut HeaderMap) {
-    hop::retain(headers, |name| {
-        is_stored(site, name.as_str()) || name == "content-range" || site.rules.tags.contains(name)
-    });
+    hop::retain(headers, |name| is_stored(site, name.as_str()) || site.rules.tags.contains(name));
 }
 
 /// Whether the client needs headers that a `304` would not bring.
 pub(super) fn needs_own_headers(policy: &RequestPolicy, stored: &ObjectHead) -> bool {
+    let has_metadata = !policy.write_headers.is_empty();
     !has_fixed_metadata(policy)
-        && NEEDED_PER_CLIENT.iter().any(|name| stored.header(name).is_some())
+        && (has_metadata || NEEDED_PER_CLIENT.iter().any(|name| stored.header(name).is_some()))
 }
 
 /// Whether the request goes to an object store, where an object has the same headers for all readers. A
-/// signed range could not be made cheap by anything but a `304`.
+/// signed range or a slice could not be made cheap by anything but a `304`.
 fn has_fixed_metadata(policy: &RequestPolicy) -> bool {
     policy.conditions == Conditions::Signed
+        || (policy.conditions == Conditions::Slice && !policy.write_headers.is_empty())
 }
 
 /// Splits the headers of a client's own answer: those that are remembered with its permission, and
 /// those that only this request gets.
 pub(super) fn split(answer: &HeaderMap, is_complete: bool) -> (Vec<Header>, Vec<Header>) {
     let is_taken = |header: &Header| match header.name.as_str() {
-        "content-range" => false,
         // Some servers send their default type with a `304`.
         "content-type" => is_complete,
         name => audience(name) != Audience::Stored,

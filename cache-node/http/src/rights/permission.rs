@@ -104,21 +104,34 @@ pub enum Decision {
     OtherBytes,
 }
 
-/// Decides whether a client with this permission may get the `stored` response. `place` is the target of
-/// the redirect under whose key it was found.
+/// What identifies private content in its cache key, if the requested URL alone does not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ContentPlace {
+    /// The hash of the URL that a redirect led to.
+    Redirect([u8; 32]),
+    /// The digest that the origin named. The content is stored once for the request's `digest_group`.
+    Digest(Sha256),
+}
+
+/// Decides whether a client with this permission may get the `stored` response. `place` is the place
+/// under whose key it was found.
 pub fn may_serve(
     policy: &RequestPolicy,
     (permission, basis): (&Permission, Basis),
-    (stored, place): (&ObjectHead, Option<[u8; 32]>),
+    (stored, place): (&ObjectHead, Option<ContentPlace>),
 ) -> Decision {
     let version = Version::new(stored, parts::total(stored).or(stored.length));
     let is_named = stored.status == StatusCode::OK
         && permission.place(policy) == place
-        && permission.names(policy, &version);
+        && permission.names(policy, &version)
+        // Content with a digest in its URL is never replaced.
+        && (policy.digest.is_some() || !policy.is_rewritten(stored, &permission.headers));
+    // Content under its digest never expires, but the URL may stand for another digest by now.
+    let may_have_moved = matches!(place, Some(ContentPlace::Digest(_)))
+        && !policy.digest_group.as_ref().is_some_and(|group| group.is_immutable);
+    let needs_probe = may_have_moved || is_confirmed_per_use(&stored.freshness);
     match basis {
-        Basis::Remembered if !is_named || is_confirmed_per_use(&stored.freshness) => {
-            Decision::Probe
-        }
+        Basis::Remembered if !is_named || needs_probe => Decision::Probe,
         _ if is_named => Decision::Serve,
         _ => Decision::OtherBytes,
     }
@@ -163,7 +176,8 @@ impl Permission {
             return by_length || ((same_digest == Some(true) || by_tag) && is_vouched);
         }
         // Content behind a redirect is stored under the key of its place.
-        let is_vouched = is_vouched || self.place(policy).is_some();
+        let is_vouched =
+            is_vouched || matches!(self.place(policy), Some(ContentPlace::Redirect(_)));
         same_digest.or(same_tag) == Some(true) && is_vouched
     }
 
@@ -213,9 +227,9 @@ impl Permission {
         }
     }
 
-    /// The hash of the URL that the client was redirected to, if only that URL identifies the content.
-    pub fn place(&self, policy: &RequestPolicy) -> Option<[u8; 32]> {
-        self.source.place(policy)
+    /// The place of the content that the client was shown.
+    pub fn place(&self, policy: &RequestPolicy) -> Option<ContentPlace> {
+        self.source.place(policy, &self.headers)
     }
 
     /// Whether the answer proves a right to the whole scope. A login page states no digest.
@@ -247,6 +261,7 @@ impl Permission {
     ) -> ObjectHead {
         let own = [self.headers.clone(), once].concat();
         ObjectHead {
+            status: policy.client_status(stored.status, stored),
             headers: headers::combine(policy, &stored.headers, own, self.is_complete),
             ..stored.clone()
         }
@@ -254,11 +269,14 @@ impl Permission {
 }
 
 impl ContentSource {
-    /// The hash of the URL that a redirect led to, if only that URL identifies the content.
-    pub fn place(self, policy: &RequestPolicy) -> Option<[u8; 32]> {
+    /// The place of content from this source with the headers `head`.
+    pub fn place(self, policy: &RequestPolicy, head: &impl HeaderLookup) -> Option<ContentPlace> {
         match self {
-            Self::Redirected(place) if policy.digest.is_none() => Some(place),
-            _ => None,
+            _ if policy.digest.is_some() => None,
+            Self::Redirected(place) => Some(ContentPlace::Redirect(place)),
+            Self::Requested | Self::Linked => {
+                policy.digest_group.as_ref().and(digest::linked(head)).map(ContentPlace::Digest)
+            }
         }
     }
 }

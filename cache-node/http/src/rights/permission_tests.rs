@@ -53,7 +53,7 @@ fn only_the_same_strong_tag_opens_a_response() {
         assert_eq!(found, expected, "{status} {lines} {length:?} {source:?}");
     }
     let bobs = permission(200, TAG, Some(10), Redirected([1; 32]));
-    for place in [None, Some([2; 32])] {
+    for place in [None, Some(ContentPlace::Redirect([2; 32]))] {
         assert_eq!(
             may_serve(&policy, (&bobs, Basis::Current), (&stored, place)),
             Decision::OtherBytes
@@ -90,6 +90,30 @@ fn a_blob_is_opened_by_its_digest_or_its_length() {
             (&ten_bytes(&[("etag", "\"1\"")]), None),
         );
         assert_eq!(found == Decision::Serve, opens, "{status} {lines} {length:?} {source:?}");
+    }
+}
+
+#[test]
+fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
+    let tag = format!("\"{}\"", "ab".repeat(32));
+    let stored = ten_bytes(&[("etag", &tag), ("x-linked-etag", &tag)]);
+    let named = format!("etag: {tag} | x-linked-etag: {tag}");
+    let (page, other) = (format!("{named} | content-type: text/html"), named.replace("ab", "cd"));
+    for (lines, length, source, is_immutable, basis, expected) in [
+        (&named, Some(10), Linked, true, Basis::Remembered, Decision::Serve),
+        (&named, Some(10), Linked, false, Basis::Remembered, Decision::Probe),
+        (&named, Some(10), Linked, false, Basis::Current, Decision::Serve),
+        (&named, None, Linked, true, Basis::Current, Decision::OtherBytes),
+        (&page, Some(10), Linked, true, Basis::Current, Decision::OtherBytes),
+        (&other, Some(10), Linked, true, Basis::Current, Decision::OtherBytes),
+        (&named, Some(10), Redirected([1; 32]), true, Basis::Current, Decision::OtherBytes),
+    ] {
+        let group = crate::upstream::DigestGroup { prefix: "/a/".to_owned(), is_immutable };
+        let policy = RequestPolicy { digest_group: Some(group), ..Default::default() };
+        let permission = permission(200, lines, length, source);
+        let place = Some(ContentPlace::Digest([0xab; 32]));
+        let found = may_serve(&policy, (&permission, basis), (&stored, place));
+        assert_eq!(found, expected, "{lines} {length:?} {source:?} {is_immutable} {basis:?}");
     }
 }
 

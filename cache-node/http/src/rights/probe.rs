@@ -79,7 +79,9 @@ impl Probe {
             method: own,
             conditions: headers,
         };
-        if *method == Method::HEAD || policy.conditions == Conditions::Fixed {
+        if *method == Method::HEAD
+            || matches!(policy.conditions, Conditions::Fixed | Conditions::Slice)
+        {
             return vec![probe(method.clone(), conditions.clone())];
         }
         // This keeps `Content-Length: 0`, which some signatures cover.

@@ -15,7 +15,10 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
-use super::{AdaptedRequest, Adapter, Resource, Upstream, plain_segments, split_query};
+use super::{
+    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, Resource, Upstream, plain_segments,
+    split_query,
+};
 use crate::digest::Digest;
 use crate::directives::ResponseDirectives;
 use crate::redirect::members;
@@ -71,6 +74,15 @@ impl Upstream for ModelHub {
     /// Users choose the paths of files, so a digest in a path means nothing.
     fn digest(&self, _: &str) -> Option<Digest> {
         None
+    }
+
+    /// The hub names the SHA-256 of a large file, which many revisions of a repository have in common.
+    fn refine(&self, site: &Site, target: &str, policy: &mut RequestPolicy) {
+        let path = split_query(target).0;
+        let shares = site.digests && site.asks_origin() && plain_segments(path).is_some();
+        policy.digest_group = split_file(path).filter(|_| shares).map(|(repository, revision)| {
+            DigestGroup { prefix: format!("/{repository}/"), is_immutable: is_commit(revision) }
+        });
     }
 
     fn describes_content(&self, name: &str) -> bool {
@@ -167,12 +179,18 @@ fn is_document(path: &str, headers: &HeaderMap) -> bool {
 
 /// For how many seconds the file at a path stays the same; `None` if the path names no file.
 fn lifetime_s(path: &str) -> Option<u32> {
+    split_file(path).map(|(_, revision)| if is_commit(revision) { COMMIT_S } else { BRANCH_S })
+}
+
+/// The repository and the revision in the path of a file.
+fn split_file(path: &str) -> Option<(&str, &str)> {
     // The first segment belongs to the name of the repository, whatever it is.
-    let (_, rest) = path.get(1..)?.split_once("/resolve/")?;
-    let (revision, _) = rest.split_once('/')?;
-    let is_commit =
-        revision.len() == COMMIT_DIGITS && revision.bytes().all(|byte| byte.is_ascii_hexdigit());
-    Some(if is_commit { COMMIT_S } else { BRANCH_S })
+    let (repository, rest) = path.get(1..)?.split_once("/resolve/")?;
+    Some((repository, rest.split_once('/')?.0))
+}
+
+fn is_commit(revision: &str) -> bool {
+    revision.len() == COMMIT_DIGITS && revision.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Whether a target requests a token for Xet.

@@ -9,6 +9,7 @@
 //! | `s3` | object stores with the API of S3 |
 //! | `registry` | container registries |
 //! | `routes` | how the clients of a mirror select a registry |
+//! | `cargo` | the configuration of a sparse index, on any kind of server |
 //! | `web` | everything else, git-lfs included |
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another kind
@@ -22,9 +23,11 @@ use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
 use super::digest::{Digest, Sha256};
+use super::hop::HeaderLookup;
 use super::site::Site;
 use super::target;
 
+mod cargo;
 mod hub;
 pub(crate) mod registry;
 pub(crate) mod routes;
@@ -68,6 +71,11 @@ trait Upstream: Sync {
 
     /// Whether a response header of this kind of upstream describes the content, not the client.
     fn describes_content(&self, name: &str) -> bool;
+
+    /// See [`RequestPolicy::write_headers`].
+    fn write_headers(&self) -> &'static [&'static str] {
+        &[]
+    }
 
     /// Whether `Link` headers lead to the next page of a listing.
     fn pages_by_link(&self) -> bool {
@@ -149,8 +157,20 @@ pub enum Conditions {
     Free,
     /// The client's signature covers those that it sent. Others may be added.
     Signed,
+    /// The URL names a slice of an object, which the upstream sends with `206`. Conditions may be added,
+    /// but no range.
+    Slice,
     /// Only the unchanged request is valid.
     Fixed,
+}
+
+/// URLs that share all content for which their responses name the same digest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DigestGroup {
+    /// The path that the URLs have in common.
+    pub prefix: String,
+    /// Whether the requested URL always stands for the same digest.
+    pub is_immutable: bool,
 }
 
 /// How the edge and the read path treat one request.
@@ -162,6 +182,11 @@ pub struct RequestPolicy {
     pub digest: Option<Sha256>,
     /// The digest that replaces the URL in the cache key.
     pub shared_digest: Option<Digest>,
+    /// The URLs with which content is shared if the response names its digest.
+    pub digest_group: Option<DigestGroup>,
+    /// The response headers that change when an object is written again. With the same bytes it keeps its
+    /// entity-tag, but may have other metadata.
+    pub write_headers: &'static [&'static str],
     /// Whether bodies are verified against the digests in their headers.
     pub verifies_headers: bool,
     /// How the origin is asked for the client's right.
@@ -191,6 +216,8 @@ impl Default for RequestPolicy {
             resource: Resource::Content,
             digest: None,
             shared_digest: None,
+            digest_group: None,
+            write_headers: &[],
             verifies_headers: false,
             probe: ProbeMethod::Range,
             scope: None,
@@ -217,6 +244,19 @@ impl RequestPolicy {
         }
     }
 
+    /// Whether `answer` shows that the object was written again since `stored` was fetched.
+    pub fn is_rewritten(&self, stored: &impl HeaderLookup, answer: &impl HeaderLookup) -> bool {
+        let differs = |name: &&str| Some(stored.value(name)? != answer.value(name)?);
+        self.write_headers.iter().any(|name| differs(name) == Some(true))
+    }
+
+    /// The status with which a client gets a response. A slice is stored as a whole object, with `200`.
+    pub fn client_status(&self, status: u16, head: &impl HeaderLookup) -> u16 {
+        let is_slice =
+            self.conditions == Conditions::Slice && head.value("content-range").is_some();
+        if is_slice && status == 200 { 206 } else { status }
+    }
+
     /// Whether a success turns out to be a listing, although its URL looked like that of content.
     pub fn is_hidden_listing(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         self.tags_all_content && status.is_success() && s3::is_api_document(headers)
@@ -236,14 +276,16 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         digest,
         verifies_headers: site.digests,
         is_signed: s3::is_signed(headers) || site.identity.is_signed(target),
-        conditions: match s3::names_part(&normal) && site.asks_origin() {
-            true => Conditions::Fixed,
-            false => s3::signed_conditions(headers),
+        conditions: s3::conditions(&normal, headers),
+        // Stores stand behind sites of all kinds.
+        write_headers: match s3::is_signed(headers) {
+            true => s3::ObjectStore.write_headers(),
+            false => upstream.write_headers(),
         },
         range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),
-        adapter: upstream.adapter(),
+        adapter: upstream.adapter().or_else(|| cargo::adapter(site, &normal)),
         ..RequestPolicy::default()
     };
     // The rights of a signed request end at its URL, whatever the path looks like.

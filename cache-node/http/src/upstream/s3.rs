@@ -5,7 +5,7 @@
 //! unchanged.
 
 use http::HeaderMap;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, RANGE};
 use percent_encoding::percent_decode_str;
 
 use super::registry::Registry;
@@ -30,6 +30,9 @@ const OBJECT_HEADERS: &str = "x-amz-expiration x-amz-meta- x-amz-mp-parts-count 
                               x-amz-website-redirect-location x-goog-generation x-goog-meta \
                               x-goog-storage-class x-goog-stored-content- x-ms-blob-type x-ms-meta- \
                               x-ms-version-id";
+/// The response headers that name one write of an object.
+const WRITE_HEADERS: [&str; 4] =
+    ["last-modified", "x-amz-version-id", "x-goog-generation", "x-ms-version-id"];
 /// How `Authorization` begins in the signature schemes of object stores.
 const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
 
@@ -70,6 +73,10 @@ impl Upstream for ObjectStore {
     fn describes_content(&self, name: &str) -> bool {
         OBJECT_HEADERS.split(' ').any(|start| name.starts_with(start))
     }
+
+    fn write_headers(&self) -> &'static [&'static str] {
+        &WRITE_HEADERS
+    }
 }
 
 /// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is part
@@ -98,14 +105,20 @@ pub(super) fn is_signed(headers: &HeaderMap) -> bool {
     SCHEMES.iter().any(|scheme| authorization(headers).starts_with(scheme))
 }
 
-/// Whether a target names one part of a multipart upload. Stores refuse a range of it.
-pub(super) fn names_part(target: &str) -> bool {
-    split_query(target).1.any(|name| name == "partNumber")
+/// Which conditions and ranges may be sent for a request. Stores refuse a range together with
+/// `partNumber`, which names one part of a multipart upload.
+pub(super) fn conditions(target: &str, headers: &HeaderMap) -> Conditions {
+    let signed = signed_conditions(headers);
+    match split_query(target).1.any(|name| name == "partNumber") {
+        false => signed,
+        true if signed == Conditions::Fixed || headers.contains_key(RANGE) => Conditions::Fixed,
+        true => Conditions::Slice,
+    }
 }
 
 /// What the client's signature covers of `Range` and the conditions. `SignedHeaders` of AWS and Google
 /// name them. Azure's `SharedKey` always covers all of them.
-pub(super) fn signed_conditions(headers: &HeaderMap) -> Conditions {
+fn signed_conditions(headers: &HeaderMap) -> Conditions {
     let value = authorization(headers);
     if value.starts_with("SharedKey ") {
         return Conditions::Fixed;

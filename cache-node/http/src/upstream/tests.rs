@@ -113,3 +113,54 @@ fn listings_settings_and_tokens_are_not_content() {
     assert!(is_listing("content-type: application/xml"));
     assert!(!is_listing("content-type: application/xml | etag: \"1\""));
 }
+
+#[test]
+fn the_revisions_of_one_repository_share_by_digest() {
+    let commit = format!("/datasets/org/a/resolve/{}/b/c.bin", &HEX[..40]);
+    for (settings, target, expected) in [
+        (HUB, "/org/a/resolve/main/b.bin?download=true", Some(("/org/a/", false))),
+        (HUB, &commit, Some(("/datasets/org/a/", true))),
+        (HUB, "/org/a/resolve/main/../../../b/resolve/main/b.bin", None),
+        (HUB, "/api/models/org/a", None),
+        ("model_hub = true\ndigests = true", &commit, None),
+        ("model_hub = true\naccess = \"origin\"", &commit, None),
+        (STORE, &commit, None),
+    ] {
+        let group = classify(&site(settings), target, &HeaderMap::new()).digest_group;
+        let found = group.as_ref().map(|group| (group.prefix.as_str(), group.is_immutable));
+        assert_eq!(found, expected, "{settings} {target}");
+    }
+}
+
+#[test]
+fn a_part_of_an_upload_never_gets_a_range() {
+    for (settings, lines, expected) in [
+        (STORE, "", Conditions::Slice),
+        ("", "if-match: \"1\"", Conditions::Slice),
+        (STORE, "range: bytes=0-1", Conditions::Fixed),
+        (STORE, "authorization: SharedKey a:b", Conditions::Fixed),
+    ] {
+        let policy = classify(&site(settings), "/b/k?partNumber=2", &headers(lines));
+        assert_eq!(policy.conditions, expected, "{settings} {lines}");
+    }
+}
+
+#[test]
+fn only_the_configuration_of_an_index_is_declared_as_json() {
+    const INDEX: &str = "links = [\"files.test\"]";
+    for (settings, target, status, is_document) in [
+        (INDEX, "/config.json", 200, true),
+        (INDEX, "/index/config.json?a", 304, true),
+        (INDEX, "/config.json", 404, false),
+        (INDEX, "/se/rd/serde", 200, false),
+        (INDEX, "/.shoal/https/files.test/config.json", 200, false),
+        ("", "/config.json", 200, false),
+    ] {
+        let (site, mut head) = (site(settings), headers("content-type: application/octet-stream"));
+        if let Some(adapter) = classify(&site, target, &HeaderMap::new()).adapter {
+            let request = AdaptedRequest { site: &site, target, is_anonymous: true };
+            adapter.adapt(request, StatusCode::from_u16(status).unwrap(), &mut head);
+        }
+        assert_eq!(head["content-type"] == "application/json", is_document, "{target} {status}");
+    }
+}

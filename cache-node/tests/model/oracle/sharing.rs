@@ -11,7 +11,7 @@ use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
-    Carrier, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
+    Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
     Validator,
 };
 
@@ -159,11 +159,7 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
         clients.iter().filter(|it| it.sent <= client.done && client.sent <= it.done).count() == 1
     };
     for client in clients.iter().filter(|it| is_alone(it) && it.response.status < 400) {
-        let signed_range = client.request.headers.has("range")
-            && history.world.scenario.carrier == Carrier::Signature;
-        let Some(second) = find_shared_read(history, client).filter(|_| !signed_range) else {
-            continue;
-        };
+        let Some(second) = find_shared_read(history, client) else { continue };
         let earlier = clients.iter().rev().filter(|it| {
             it.done < client.sent
                 && it.visit.resource == client.visit.resource

@@ -1,0 +1,92 @@
+//! A model hub whose revisions have the same weights, and whose repositories have old names.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use serde_json::json;
+use sha2::{Digest, Sha256};
+
+use crate::common::{Asked, Scripted, Then, generate_bytes, share_cluster};
+
+const LENGTH: usize = 600_000;
+
+fn send(asked: &Asked, out: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<Then> {
+    write!(out, "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n", body.len())?;
+    if !asked.head.starts_with("head ") {
+        out.write_all(body)?;
+    }
+    Ok(Then::Keep)
+}
+
+#[test]
+fn weights_leave_the_store_once_for_all_revisions() {
+    let cluster = share_cluster(2);
+    let (downloads, main) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(1)));
+    let counted = Arc::clone(&downloads);
+    let store = Scripted::start(move |asked, out| {
+        let Ok(seed) = asked.target[1..].parse() else {
+            return send(asked, out, "200 OK\r\nContent-Type: text/html", b"log in");
+        };
+        counted.fetch_add(usize::from(asked.head.starts_with("get ")), Relaxed);
+        send(asked, out, "200 OK\r\nETag: \"store\"", &generate_bytes(seed, LENGTH))
+    });
+    let (store_url, branch) = (store.url().replace("127.0.0.1", "localhost"), Arc::clone(&main));
+    let hub = Scripted::start(move |asked, out| {
+        if asked.head.contains("bearer eve") {
+            return send(asked, out, "403 Forbidden", b"gated");
+        }
+        let seed = if asked.target.contains("/main/") { branch.load(Relaxed) as u8 } else { 1 };
+        let sha256 = format!("{:x}", Sha256::digest(generate_bytes(seed, LENGTH)));
+        let is_stranger = asked.head.contains("bearer stranger");
+        let file = if is_stranger { "login".to_owned() } else { seed.to_string() };
+        let head = format!(
+            "302 Found\r\nLocation: {store_url}/{file}\r\nX-Linked-Size: {LENGTH}\r\n\
+             X-Linked-Etag: \"{sha256}\"\r\nX-Repo-Commit: {}",
+            asked.target.split('/').nth(4).unwrap()
+        );
+        send(asked, out, &head, b"")
+    });
+    let settings = json!({ "preset": "huggingface", "follow": ["localhost"] });
+    let site = cluster.add_site_with(hub.url(), settings);
+    let get = |node: usize, client: &str, (model, revision): (&str, &str)| {
+        let (token, target) =
+            (format!("Bearer {client}"), format!("/org/{model}/resolve/{revision}/w"));
+        site.edge(node).request("GET", &target, &[("authorization", token.as_str())])
+    };
+    let (first, second, weights) = ("a".repeat(40), "b".repeat(40), generate_bytes(1, LENGTH));
+    for (node, revision) in [(0, "main"), (0, first.as_str()), (1, second.as_str()), (1, "main")] {
+        let reply = get(node, "ann", ("model", revision)).unwrap();
+        assert!(reply.body == weights, "node {node}, {revision}");
+        assert_eq!(reply.head.header("x-repo-commit"), revision);
+        assert_eq!(get(node, "eve", ("model", revision)).unwrap().head.status, 403);
+    }
+    assert_eq!(downloads.load(Relaxed), 1);
+
+    let before = hub.requests();
+    assert!(get(0, "ann", ("model", &first)).unwrap().body == weights);
+    assert_eq!(hub.requests(), before, "the permission for a commit is remembered");
+    main.store(2, Relaxed);
+    assert!(get(0, "ann", ("model", "main")).unwrap().body == generate_bytes(2, LENGTH));
+    assert!(get(0, "ann", ("other", &first)).unwrap().body == weights);
+    assert_eq!(downloads.load(Relaxed), 3, "new weights, and another repository");
+    let login = get(0, "stranger", ("model", &first));
+    assert!(!login.is_ok_and(|reply| reply.body == weights), "the digest alone opens nothing");
+}
+
+#[test]
+fn a_listing_under_an_old_name_has_its_next_page() {
+    let cluster = share_cluster(2);
+    let hub = Scripted::start(|asked, out| {
+        let head = match asked.target.contains("/old/") {
+            true => "307 Moved\r\nLocation: /api/models/org/new/tree/main",
+            false => "200 OK\r\nETag: W/\"1\"\r\nLink: <?cursor=2>; rel=\"next\"",
+        };
+        send(asked, out, head, b"[]")
+    });
+    let site = cluster.add_site_with(hub.url(), json!({ "preset": "huggingface" }));
+    let reply = site.edge(0).get("/api/models/old/tree/main").unwrap();
+    let next = "</api/models/org/new/tree/main?cursor=2>; rel=\"next\"";
+    assert_eq!((reply.head.status, reply.head.header("link")), (200, next));
+}
