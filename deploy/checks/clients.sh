@@ -10,9 +10,9 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # What Python has: the clients of buckets and of model hubs.
-python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0)
-# A server for buckets, from conda-forge where PATH has none.
-bucket_server=minio-server=2025.01.20.14.49.07
+python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
+# A server and clients for buckets, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
+bucket_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0)
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/clients
 quick=
@@ -41,16 +41,20 @@ if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
         give_up "pip could not install ${python_tools[*]}"
     printf '%s\n' "${python_tools[*]}" >"$venv/complete"
 fi
-if [ -z "$quick" ] && ! command -v minio >/dev/null && [ ! -x "$cache/$bucket_server/bin/minio" ]; then
-    command -v micromamba >/dev/null ||
-        give_up "minio is missing: install it, or micromamba, which this script installs it with"
-    micromamba create --yes --quiet --prefix "$cache/$bucket_server" --channel conda-forge \
-        "$bucket_server" >/dev/null
-fi
+for tool in "${bucket_tools[@]}"; do
+    program=${tool%%:*} package=${tool#*:}
+    PATH="$PATH:$cache/$package/bin"
+    if [ -z "$quick" ] && ! command -v "$program" >/dev/null; then
+        command -v micromamba >/dev/null ||
+            give_up "$program is missing: install it, or micromamba, which this script installs it with"
+        micromamba create --yes --quiet --prefix "$cache/$package" --channel conda-forge \
+            "$package" >/dev/null
+    fi
+done
 
 folder=${CLIENTS:-${CARGO_TARGET_DIR:-target}/clients}
 rm -rf "$folder"
 mkdir -p "$folder"
-export PATH="$venv/bin:$PATH:$cache/$bucket_server/bin:/usr/sbin:/sbin"
+export PATH="$venv/bin:$PATH:/usr/sbin:/sbin"
 exec env PYTHONDONTWRITEBYTECODE=1 PYTHONPATH=deploy/checks/live \
     python3 deploy/checks/clients/main.py --folder "$folder" "$@"

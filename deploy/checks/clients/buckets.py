@@ -1,8 +1,11 @@
-"""Rows of buckets: MinIO, with the aws CLI, boto3, and URLs signed for curl."""
+"""Rows of buckets: MinIO, with the aws CLI, boto3, pyarrow, rclone, s5cmd, and URLs signed for curl."""
 
+import io
 import os
 
 import boto3
+import pyarrow
+import pyarrow.parquet
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
@@ -44,8 +47,8 @@ def connect(url, proxy=None):
                                       proxies={"http": proxy} if proxy else None))
 
 
-def bucket(bench):
-    """Starts a server with a bucket; returns the URL for clients, and the contents by key."""
+def start_server(bench):
+    """Starts a server with an empty bucket; returns the URL for clients, and a direct client."""
     folder, address = bench.new_folder("bucket"), f"127.0.0.1:{free_port()}"
     bench.start(["minio", "server", "--quiet", "--address", address, "--console-address",
                  f"127.0.0.1:{free_port()}", folder / "data"], folder / "log", cwd=folder,
@@ -53,13 +56,19 @@ def bucket(bench):
                      "MINIO_ROOT_PASSWORD": SECRET_KEY, "MINIO_UPDATE": "off"})
     url = f"http://{address}"
     eventually("a bucket", lambda: fetch(f"{url}/minio/health/live", 2)[0] == 200, every=0.05)
-    contents = {"models/large.bin": bench.content(LARGE_BYTES),
-                "models/small one+two.bin": bench.content(SMALL_BYTES)}
     server = connect(url)
     server.create_bucket(Bucket="bucket")
+    return bench.proxy(url), server
+
+
+def bucket(bench):
+    """Starts a server with two objects; returns the URL for clients, and the contents by key."""
+    origin, server = start_server(bench)
+    contents = {"models/large.bin": bench.content(LARGE_BYTES),
+                "models/small one+two.bin": bench.content(SMALL_BYTES)}
     for key, data in contents.items():
         server.put_object(Bucket="bucket", Key=key, Body=data)
-    return bench.proxy(url), contents
+    return origin, contents
 
 
 def signed(site):
@@ -99,8 +108,75 @@ def presigned(bench):
     return Case(origin, client, originals(*contents.values()), FLAGS)
 
 
+# Reads the footer and one column of a table, by signed ranges at any offset.
+READ_COLUMN = """
+import pathlib, sys, pyarrow.fs, pyarrow.parquet
+store = pyarrow.fs.S3FileSystem(endpoint_override=sys.argv[1], proxy_options=sys.argv[2])
+table = pyarrow.parquet.read_table("bucket/table.parquet", columns=["b"], filesystem=store)
+pathlib.Path("column").write_bytes(b"".join(table["b"].to_pylist()))
+"""
+
+
+def parquet(bench):
+    origin, server = start_server(bench)
+    columns = {name: [bench.content(1000) for _ in range(4000)] for name in "abc"}
+    file = io.BytesIO()
+    pyarrow.parquet.write_table(pyarrow.table(columns), file, row_group_size=1500)
+    server.put_object(Bucket="bucket", Key="table.parquet", Body=file.getvalue())
+
+    def client(edge, home):
+        run(home, "python3", "-c", READ_COLUMN, STORE, edge, **LOGIN)
+    return Case(origin, client, originals(b"".join(columns["b"])), FLAGS)
+
+
+def rclone(bench):
+    origin, contents = bucket(bench)
+
+    def client(edge, home):
+        run(home, "rclone", "copy", "--s3-provider=Minio", f"--s3-endpoint={STORE}",
+            f"--s3-access-key-id={KEY_ID}", f"--s3-secret-access-key={SECRET_KEY}",
+            "--multi-thread-cutoff=1M", "--multi-thread-chunk-size=3000k", ":s3:bucket/models",
+            home / "got", HTTP_PROXY=edge, **LOGIN)
+    return Case(origin, client, originals(*contents.values()), FLAGS)
+
+
+def s5cmd(bench):
+    origin, contents = bucket(bench)
+
+    def client(edge, home):
+        run(home, "s5cmd", "--endpoint-url", STORE, "cp", "s3://bucket/models/*", f"{home}/got/",
+            HTTP_PROXY=edge, AWS_REGION=REGION, **LOGIN)
+    return Case(origin, client, originals(*contents.values()), FLAGS)
+
+
+def upload_parts(bench):
+    origin, server = start_server(bench)
+    key = {"Bucket": "bucket", "Key": "parts.bin"}
+    contents = [bench.content(length) for length in (6_000_000, SMALL_BYTES)]
+    upload = {**key, "UploadId": server.create_multipart_upload(**key)["UploadId"]}
+    parts = [{"PartNumber": number,
+              "ETag": server.upload_part(PartNumber=number, Body=data, **upload)["ETag"]}
+             for number, data in enumerate(contents, 1)]
+    server.complete_multipart_upload(MultipartUpload={"Parts": parts}, **upload)
+
+    def client(edge, home):
+        for number in range(1, len(contents) + 1):
+            try:
+                part = connect(STORE, edge).get_object(PartNumber=number, **key)
+                (home / str(number)).write_bytes(part["Body"].read())
+            except (BotoCoreError, ClientError) as error:
+                raise Trouble(f"boto3 failed: {error}") from None
+            if part.get("PartsCount") != len(contents) or "ContentRange" not in part:
+                raise Trouble(f"part {number} lacks its range or the number of parts")
+    return Case(origin, client, originals(*contents), FLAGS)
+
+
 ROWS = {"s3": ("aws s3 cp, signed", signed(without_key)),
         "s3-boto3": ("boto3, signed", library(without_key)),
+        "s3-parquet": ("pyarrow, a column of Parquet", parquet),
+        "s3-rclone": ("rclone copy", rclone),
+        "s3-s5cmd": ("s5cmd cp", s5cmd),
+        "s3-parts": ("boto3, by partNumber", upload_parts),
         "s3-key": ("aws s3 cp, site has a key", signed(with_key)),
         "s3-boto3-key": ("boto3, site has a key", library(with_key)),
         "s3-presigned": ("curl, presigned URLs", presigned)}
