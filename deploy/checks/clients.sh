@@ -2,6 +2,7 @@
 # Real clients read from real servers through a cluster, cold by node 0 and with empty caches of their
 # own by node 1: clients.sh [--quick] [--json] [ROW...]. Prints what each row cost its origin, and fails
 # when node 1 cost more than 1 % of the content, a file differs, or somebody without rights got a byte.
+# A third run has the upstream stopped, and must still get public content.
 #
 #   CLIENTS  the folder that is left to look at: logs of clients, servers and members
 #
@@ -11,8 +12,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 # What Python has: the clients of buckets and of model hubs.
 python_tools=(awscli==1.46.3 boto3==1.45.7 huggingface_hub==2.8.0 pyarrow==26.0.1)
-# A server and clients for buckets, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
-bucket_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0)
+# A server for buckets, and clients, as PROGRAM:PACKAGE. They come from conda-forge where PATH has none.
+conda_tools=(minio:minio-server=2025.01.20.14.49.07 rclone:rclone=1.73.3 s5cmd:s5cmd=2.3.0
+    helm:kubernetes-helm=4.2.0 pnpm:pnpm=10.33.0 uv:uv=0.12.21)
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/clients
 quick=
@@ -41,7 +43,7 @@ if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
         give_up "pip could not install ${python_tools[*]}"
     printf '%s\n' "${python_tools[*]}" >"$venv/complete"
 fi
-for tool in "${bucket_tools[@]}"; do
+for tool in "${conda_tools[@]}"; do
     program=${tool%%:*} package=${tool#*:}
     PATH="$PATH:$cache/$package/bin"
     if [ -z "$quick" ] && ! command -v "$program" >/dev/null; then

@@ -59,6 +59,12 @@ pub struct TtlConfig {
     /// Lifetime of successes and redirects, whatever the origin states.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
     pub forced_s: Option<u64>,
+    /// Shortest lifetime of responses to requests without credentials, 404 and 410 included.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
+    pub min_s: Option<u64>,
+    /// Longest lifetime that the origin can state, except with `immutable`.
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
+    pub max_s: Option<u64>,
     /// Lifetimes by status, such as `404` or `5xx`, if the origin states none.
     #[serde(deserialize_with = "amounts::seconds")]
     pub negative_s: BTreeMap<String, u64>,
@@ -74,6 +80,22 @@ pub struct TtlConfig {
     /// After how many milliseconds without an answer a request gets the copy that `stale-if-error` allows.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::millis")]
     pub stale_after_ms: Option<u64>,
+}
+
+impl TtlConfig {
+    /// The settings of a path rule, completed by those of its site that decide about outages.
+    pub(super) fn with_stale_settings(self, site: &Self) -> Self {
+        Self {
+            min_s: self.min_s.or(site.min_s),
+            stale_while_revalidate_s: self
+                .stale_while_revalidate_s
+                .or(site.stale_while_revalidate_s),
+            stale_if_error_s: self.stale_if_error_s.or(site.stale_if_error_s),
+            stale_despite_s_maxage: self.stale_despite_s_maxage || site.stale_despite_s_maxage,
+            stale_after_ms: self.stale_after_ms.or(site.stale_after_ms),
+            ..self
+        }
+    }
 }
 
 /// How a response with `Set-Cookie` is handled.

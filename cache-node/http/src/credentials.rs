@@ -17,7 +17,7 @@ use super::choices::Wrong;
 use super::hosts::HostList;
 use super::rights::Access;
 use super::rights::credentials::without;
-use super::site::OriginUrl;
+use super::site::{OriginUrl, SiteConfig};
 use super::upstream::Resource;
 use super::upstream::routes::DOCKER_HUB;
 use paths::AllowedPaths;
@@ -113,6 +113,8 @@ pub struct Credentials {
     /// The names of secrets for registries that clients select.
     registries: BTreeMap<String, String>,
     paths: AllowedPaths,
+    /// These only find out whether content is public, so a refusal is no fault.
+    pub is_guest: bool,
     /// Clients need no right of their own.
     is_open: bool,
 }
@@ -167,6 +169,12 @@ impl Credentials {
     pub fn allows_token_host(&self, origin: &OriginUrl, host: &str) -> bool {
         let is_docker_hubs = origin.to_string() == DOCKER_HUB.1 && host == DOCKER_HUB_TOKEN_HOST;
         self.token_hosts.contains(host) || (is_docker_hubs && self.is_anonymous())
+    }
+
+    /// A registry's tokens for anybody, from the token servers that the site names.
+    pub fn of_guest(site: &SiteConfig) -> Self {
+        let token_hosts = HostList::read(&site.credentials.token_hosts).unwrap_or_default();
+        Self { scheme: Scheme::Registry, token_hosts, is_guest: true, ..Self::default() }
     }
 
     /// Whether these are a registry's tokens for anybody.
@@ -299,6 +307,7 @@ pub(super) fn read_credentials(
         is_for_wildcard: false,
         registries: config.registries.iter().map(lower_name).collect(),
         paths: AllowedPaths::read(&config.paths)?,
+        is_guest: false,
         is_open: access == Access::Shared,
     })
 }

@@ -25,6 +25,8 @@ pub struct ResponseDirectives {
     pub must_revalidate: bool,
     /// `must-understand`.
     pub must_understand: bool,
+    /// `immutable` (RFC 8246).
+    pub immutable: bool,
     /// `public`, `s-maxage` or `must-revalidate`: RFC 9111 section 3.5.
     pub allows_authorized: bool,
     /// `s-maxage`; 0 when malformed or contradictory.
@@ -97,6 +99,7 @@ impl ResponseDirectives {
             b"no-cache" => self.no_cache = true,
             b"private" => self.private = true,
             b"must-understand" => self.must_understand = true,
+            b"immutable" => self.immutable |= is_plain,
             b"proxy-revalidate" => self.must_revalidate = true,
             b"must-revalidate" => {
                 self.must_revalidate = true;

@@ -29,6 +29,7 @@
 //! | [`directives`] | parses `Cache-Control` and targeted fields |
 //! | [`surrogate`] | parses `Surrogate-Control` |
 //! | [`freshness`] | lifetime and age |
+//! | [`bounds`] | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
 //! | `hash` | keyed hashes of several parts |
 //! | [`explain`] | explains where a lifetime comes from |
 //! | [`storable`] | decides which responses may be stored |
@@ -58,6 +59,7 @@
 pub mod address;
 mod amounts;
 pub mod blank;
+pub mod bounds;
 pub mod budget;
 pub mod choices;
 mod codings;

@@ -13,12 +13,14 @@ use std::sync::Arc;
 
 use http::header::{
     ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, LAST_MODIFIED, LOCATION,
+    RANGE,
 };
 use http::uri::{Authority, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::address::parse_origin;
 use super::choices::Wrong;
+use super::credentials;
 use super::forwarded::Front;
 use super::hash::add_part;
 use super::hop::{self, HeaderLookup};
@@ -26,6 +28,7 @@ use super::hosts::HostList;
 use super::invalidate::without_own_port;
 use super::site::{OriginUrl, Site};
 use super::target;
+use super::upstream::packages;
 
 /// The path of links to other hosts, which scheme, host and the host's path follow.
 const PREFIX: &str = "/.shoal/";
@@ -95,6 +98,11 @@ impl LinkHosts {
 pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str>)> {
     if site.links.is_empty() || site.is_elsewhere() {
         return None;
+    }
+    if let Some((name, rest)) = packages::checksum_database(site, target) {
+        let origin = parse_origin(&format!("{}://{name}", site.scheme())).ok()?;
+        let is_listed = site.links.contains(&origin.scheme, &origin.authority);
+        return is_listed.then_some((origin, rest.into()));
     }
     let path = target.split('?').next()?;
     let end = path.match_indices('/').nth(SLASHES - 1).map_or(path.len(), |(at, _)| at);
@@ -171,11 +179,33 @@ pub(super) fn lead<'a>(
     listed.then(|| (format!("{start}{PREFIX}{scheme}/{host}"), path))
 }
 
+/// Whether the site rewrites links in documents.
+pub fn rewrites_documents(site: &Site) -> bool {
+    !site.links.is_empty() || packages::unquoted_type(site).is_some()
+}
+
+/// Whether a site that rewrites links requests gzip, which the node decodes on arrival. Otherwise it
+/// requests no encoding.
+pub fn requests_gzip(site: &Site, method: &Method, target: &str, headers: &HeaderMap) -> bool {
+    // Some servers declare an archive's own compression as its encoding.
+    let is_archive =
+        || [".gz", ".tgz", ".crate"].iter().any(|end| target::normal_path(target).ends_with(end));
+    // Permissions and digests name the bytes as they are sent, and a quoted secret must stay visible.
+    let needs_own_bytes =
+        site.asks_origin() || site.digests || site.credentials.scheme != credentials::Scheme::None;
+    rewrites_documents(site)
+        && method == Method::GET
+        && !site.is_elsewhere()
+        && !needs_own_bytes
+        && !headers.contains_key(RANGE)
+        && !is_archive()
+}
+
 /// Whether links in a response's body are rewritten: in whole HTML and JSON documents that are not
-/// compressed.
+/// compressed, and in Helm's index.
 pub fn is_document(site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
     let header = |name: &HeaderName| head.value(name.as_str());
-    if site.links.is_empty() || !(200..300).contains(&status) || status == 206 {
+    if !rewrites_documents(site) || !(200..300).contains(&status) || status == 206 {
         return false;
     }
     if header(&CONTENT_ENCODING).is_some_and(|coding| !coding.eq_ignore_ascii_case(b"identity")) {
@@ -186,6 +216,7 @@ pub fn is_document(site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
     let derived = named.ends_with(b"+json") || named.ends_with(b"+html");
     matches!(&*named, b"text/html" | b"application/json")
         || named.starts_with(b"application/") && derived
+        || packages::unquoted_type(site).is_some_and(|kind| kind.as_bytes() == named)
 }
 
 /// Adapts a document's headers to its rewritten links. Its tag becomes another one, which changes
@@ -211,7 +242,7 @@ pub fn adapt(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
     headers.remove(LAST_MODIFIED);
 }
 
-/// Rewrites the links of one document, piece by piece. A link stands between quotes.
+/// Rewrites the links of one document, piece by piece. A link follows a quote, or in YAML a space.
 #[derive(Debug)]
 pub struct Rewriter {
     site: Arc<Site>,
@@ -244,9 +275,9 @@ impl Rewriter {
     fn write(&mut self, complete: usize) -> Vec<u8> {
         let front = Front { address: None, secure: self.secure, authority: &self.authority };
         let mut written = Vec::with_capacity(complete + START_BYTES_MAX);
-        let mut from = 0;
+        let (mut from, is_unquoted) = (0, packages::unquoted_type(&self.site).is_some());
         while from < complete {
-            let is_quote = |byte: &u8| matches!(byte, b'"' | b'\'');
+            let is_quote = |byte: &u8| matches!(byte, b'"' | b'\'') || is_unquoted && *byte == b' ';
             let Some(quote) = self.held[from..complete].iter().position(is_quote) else { break };
             let link = from + quote + 1;
             written.extend_from_slice(&self.held[from..link]);

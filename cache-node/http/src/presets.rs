@@ -2,9 +2,13 @@
 //! where the user has left them out, and what to set on clients.
 //!
 //! Invariant: a preset contains nothing that a user could not write, and replaces nothing that the
-//! user has written. A table, such as `ttl`, counts as one key.
+//! user has written. The tables in [`MERGED_TABLES`] are filled in key by key; any other counts as one key.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
+
+/// The tables in which a user sets single keys, and the preset fills in the others.
+pub const MERGED_TABLES: [&str; 2] = ["rights", "ttl"];
 
 /// A kind of upstream.
 #[derive(Debug)]
@@ -39,26 +43,37 @@ impl Preset {
         })
     }
 
-    /// The public upstream that users of the preset usually mean.
-    pub fn origin(&self) -> String {
+    /// The public upstream that users of the preset usually mean, if there is one.
+    pub fn origin(&self) -> Option<String> {
         let keys: toml::Table = toml::from_str(self.keys).unwrap_or_default();
-        keys.get("origin").and_then(toml::Value::as_str).unwrap_or_default().to_owned()
+        keys.get("origin").and_then(toml::Value::as_str).map(str::to_owned)
     }
 
-    /// What to set on clients that reach the cache at `url`.
-    pub fn client(&self, url: &str) -> String {
-        self.client.replace("{url}", url.trim_end_matches('/'))
+    /// The keys that earlier releases filled in, one table per version of the preset.
+    pub fn earlier(&self) -> Vec<toml::Table> {
+        let all = toml::from_str::<BTreeMap<String, _>>(include_str!("presets-earlier.toml"));
+        all.unwrap_or_default().remove(self.name).unwrap_or_default()
+    }
+
+    /// What to set on clients that reach `origin` through the cache at `url`.
+    pub fn client(&self, url: &str, origin: &str) -> String {
+        self.client
+            .replace("{url}", url.trim_end_matches('/'))
+            .replace("{host}", origin_host(origin))
     }
 }
 
 /// The hosts of a site that names none: the site's own name, and the host of its origin, which
 /// clients name that use the cache as a proxy.
 pub fn usual_hosts(name: &str, origin: &str) -> Vec<String> {
-    let host = origin.split_once("://").map_or(origin, |(_, rest)| rest);
-    let host = super::site::host_of(host.split('/').next().unwrap_or(host));
-    let mut hosts = vec![name.to_ascii_lowercase(), host.to_ascii_lowercase()];
+    let mut hosts = vec![name.to_ascii_lowercase(), origin_host(origin).to_ascii_lowercase()];
     hosts.dedup();
     hosts
+}
+
+fn origin_host(origin: &str) -> &str {
+    let host = origin.split_once("://").map_or(origin, |(_, rest)| rest);
+    super::site::host_of(host.split('/').next().unwrap_or(host))
 }
 
 #[cfg(test)]
@@ -67,19 +82,20 @@ mod tests {
     use super::*;
 
     fn read(preset: &Preset) -> SiteConfig {
-        let hosts = "name = \"a\"\nhosts = [\"a\"]\n";
-        toml::from_str(&format!("{hosts}{}", preset.keys)).unwrap()
+        let own = format!("name = \"a\"\nhosts = [\"a\"]\npreset = {:?}\n", preset.name);
+        let origin = if preset.origin().is_none() { "origin = \"http://o.test\"\n" } else { "" };
+        toml::from_str(&format!("{own}{origin}{}", preset.keys)).unwrap()
     }
 
     #[test]
     fn every_preset_is_a_valid_site() {
-        assert!(PRESETS.len() == 9 && PRESETS.is_sorted_by_key(|preset| preset.name));
+        assert!(PRESETS.len() == 12 && PRESETS.is_sorted_by_key(|preset| preset.name));
         for preset in &*PRESETS {
             let site = read(preset);
             assert!(site.origin.starts_with("http"), "{}", preset.name);
             assert_eq!(find_futile(&site), [], "{}", preset.name);
             Sites::new(vec![site]).unwrap();
-            let client = preset.client("http://cache:8080/");
+            let client = preset.client("http://cache:8080/", "http://o.test:81");
             assert!(client.contains("http://cache:8080"), "{client}");
             assert!(!client.contains("{url}") && !client.contains("8080//"), "{client}");
         }
@@ -104,6 +120,10 @@ mod tests {
             ("go", "/golang.org/x/text/@v/v0.3.0.mod", "/golang.org/x/text/@v/master.info"),
             ("maven", "/maven2/a/b/1.0/b-1.0.jar", "/maven2/a/b/maven-metadata.xml"),
             ("maven", "/maven2/a/b/1.0/b-1.0.pom", "/maven2/a/b/1.0-SNAPSHOT/b-1.0-SNAPSHOT.jar"),
+            ("maven", "/maven2/a/b/1.0/b-1.0.aar.sha1", "/maven2/a/b/maven-metadata.xml.sha1"),
+            ("conda", "/main/noarch/a-1.0-0.conda", "/main/noarch/repodata.json.zst"),
+            ("dnf", "/os/Packages/a-1.0-1.noarch.rpm", "/os/repodata/repomd.xml"),
+            ("helm", "/charts/a-1.0.0.tgz", "/index.yaml"),
             ("npm", "/@types/node/-/node-20.0.0.tgz", "/@types%2fnode"),
             ("registry", "/v2/library/a/blobs/sha256:ab", "/v2/library/a/manifests/latest"),
             ("registry", "/v2/library/a/manifests/sha256:ab", "/v2/library/a/tags/list"),
@@ -112,7 +132,21 @@ mod tests {
             let sites = Sites::new(vec![read(Preset::find(preset).unwrap())]).unwrap();
             let lifetime = |path| sites.get("a").unwrap().at(path).rules.default_ttl_s;
             assert_eq!((lifetime(file), lifetime(index)), (Some(31_536_000), None), "{preset}");
+            let ttl = |path| sites.get("a").unwrap().at(path).ttl.clone();
+            assert_eq!((ttl(file).max_s, ttl(index).max_s), (None, Some(10)), "{preset}");
+            for ttl in [ttl(file), ttl(index)] {
+                assert_eq!(
+                    (ttl.stale_if_error_s, ttl.stale_after_ms),
+                    (Some(604_800), Some(2_000))
+                );
+            }
         }
+    }
+
+    #[test]
+    fn apt_sends_only_the_sites_repository_to_the_cache() {
+        let line = Preset::find("apt").unwrap().client("http://cache", "http://o.test:81");
+        assert!(line.contains("Proxy::o.test \"http://cache/\""), "{line}");
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `claim` | whom and what a remembered permission covers |
 //! | `probe` | the client's own request, made cheap, and what its status means |
 //! | `permission` | the bytes that an answer names, and the decision |
+//! | [`public`] | what the origin has shown to everybody, for outages |
 //! | [`headers`] | which headers of private content reach which client |
 
 use schemars::JsonSchema;
@@ -22,6 +23,7 @@ pub mod credentials;
 pub mod headers;
 mod permission;
 mod probe;
+pub mod public;
 
 pub use claim::{Claim, Right, ScopeClaim};
 pub use permission::{Basis, ContentPlace, Decision, Permission, Version, may_serve};
@@ -56,7 +58,9 @@ pub enum Unreachable {
     /// An error, once the origin's decision has expired.
     #[default]
     Refuse,
-    /// What it was allowed to read before.
+    /// What the origin has shown to clients without credentials.
+    Public,
+    /// Also what the client itself was allowed to read before.
     Allow,
 }
 
@@ -67,8 +71,8 @@ pub struct RightsConfig {
     /// How long a permission is remembered, in seconds.
     #[serde(deserialize_with = "amounts::seconds")]
     pub remember_s: u64,
-    /// What clients get whose permission has expired while the origin is unreachable: `refuse` or
-    /// `allow`.
+    /// What clients get whose permission has expired while the origin is unreachable: `refuse`,
+    /// `public` or `allow`.
     pub unreachable: Unreachable,
     /// Request headers that say who the client is, although they usually do not.
     #[serde(skip_serializing_if = "Vec::is_empty")]

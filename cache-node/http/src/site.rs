@@ -280,6 +280,8 @@ fn check_numbers(config: &SiteConfig, faults: &mut Faults) {
         ("max_object_bytes", Some(config.max_object_bytes), 1..=OBJECT_BYTES_MAX, BYTES),
         ("ttl", ttl.default_s, 0..=TTL_S_MAX, TTL),
         ("ttl", ttl.forced_s, 0..=TTL_S_MAX, TTL),
+        ("ttl", ttl.min_s, 0..=TTL_S_MAX, TTL),
+        ("ttl", ttl.max_s, 0..=TTL_S_MAX, TTL),
         ("ttl", ttl.stale_while_revalidate_s, 0..=TTL_S_MAX, TTL),
         ("ttl", ttl.stale_if_error_s, 0..=TTL_S_MAX, TTL),
         (
@@ -411,6 +413,10 @@ fn path_rules(config: &SiteConfig, faults: &mut Faults) -> Vec<(Paths, Site)> {
             }
         };
         let PathConfig { bypass, ttl, key, .. } = rule.clone();
+        let ttl = match config.preset {
+            Some(_) => ttl.map(|ttl| ttl.with_stale_settings(&config.ttl)),
+            None => ttl,
+        };
         let there = SiteConfig {
             path: Vec::new(),
             bypass: bypass.unwrap_or(config.bypass),

@@ -209,6 +209,7 @@ mod tests {
         definition["preset"] = json!("pypi");
         let ttl = json!({
             "default_s": 1, "forced_s": 1, "stale_while_revalidate_s": 1, "stale_if_error_s": 1,
+            "min_s": 1, "max_s": 1,
         });
         definition["ttl"] = ttl.clone();
         definition["balance"] = json!("round-robin");

@@ -8,9 +8,10 @@ use serde_json::{Map, Value};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
+use super::assignment;
 use super::definition::{self, Fault};
 use super::file::ListTable;
-use crate::policy::presets::{Preset, usual_hosts};
+use crate::policy::presets::{MERGED_TABLES, Preset, usual_hosts};
 
 /// Where a table's entries stand that are not in the file: behind everything.
 const NOWHERE: Range<usize> = usize::MAX - 1..usize::MAX - 1;
@@ -22,8 +23,17 @@ const NOWHERE: Range<usize> = usize::MAX - 1..usize::MAX - 1;
 pub fn fill(keys: &mut Map<String, Value>) -> Result<(), Fault> {
     let Some(name) = keys.get("preset").and_then(Value::as_str) else { return Ok(()) };
     let preset = Preset::find(name).map_err(|remedy| Fault::new("preset", name, remedy))?;
-    for (key, value) in toml::from_str::<Map<String, Value>>(preset.keys).unwrap_or_default() {
-        keys.entry(key).or_insert(value);
+    let merges = !is_complete(|key| keys.contains_key(key));
+    for (key, value) in read_keys(preset) {
+        match (keys.get_mut(&key), value) {
+            (None, value) => drop(keys.insert(key, value)),
+            (Some(Value::Object(own)), Value::Object(usual)) if merges && is_merged(&key) => {
+                for (key, value) in usual {
+                    own.entry(key).or_insert(value);
+                }
+            }
+            _ => {}
+        }
     }
     let text = |key: &str| keys.get(key).and_then(Value::as_str).unwrap_or_default();
     let hosts = usual_hosts(text("name"), text("origin"));
@@ -46,10 +56,17 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, Fault)
     let wrong = |remedy| (named.span().start, Fault::new("preset", name, remedy));
     let preset = Preset::find(name).map_err(wrong)?;
     let parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
+    let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {
-        if !entries.contains_key(key.get_ref().as_ref()) {
-            let (key, value) = (key.into_inner(), value.into_inner());
-            entries.insert(Spanned::new(NOWHERE, key), Spanned::new(NOWHERE, value));
+        let (key, value) = (key.into_inner(), value.into_inner());
+        match (entries.get_mut(key.as_ref()).map(Spanned::get_mut), value) {
+            (None, value) => insert_missing(entries, key, value),
+            (Some(DeValue::Table(own)), DeValue::Table(usual)) if merges && is_merged(&key) => {
+                for (key, value) in usual {
+                    insert_missing(own, key.into_inner(), value.into_inner());
+                }
+            }
+            _ => {}
         }
     }
     if !entries.contains_key("hosts") {
@@ -62,9 +79,78 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, Fault)
     Ok(())
 }
 
+fn insert_missing<'a>(table: &mut DeTable<'a>, key: Cow<'a, str>, value: DeValue<'a>) {
+    if !table.contains_key(key.as_ref()) {
+        table.insert(Spanned::new(NOWHERE, key), Spanned::new(NOWHERE, value));
+    }
+}
+
+fn read_keys(preset: &Preset) -> Map<String, Value> {
+    toml::from_str(preset.keys).unwrap_or_default()
+}
+
+fn is_merged(key: &str) -> bool {
+    MERGED_TABLES.contains(&key)
+}
+
+/// Whether a site is written out as the cluster prints it. Its tables then stay as they are, so that
+/// changing one key of an existing site does not bring in what its preset has gained since.
+fn is_complete(has_key: impl Fn(&str) -> bool) -> bool {
+    ["health", "key", "path", "rights", "targeted", "ttl"].into_iter().all(has_key)
+}
+
+/// A key whose value is not what the site's preset fills in today.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    /// The key, such as `path` or `ttl.max_s`.
+    pub key: String,
+    /// The site's value; `Null` if it has none.
+    pub current: Value,
+    /// The preset's value.
+    pub preset: Value,
+    /// The user has set the value: it is neither the default nor that of an earlier release's preset.
+    pub is_own: bool,
+}
+
+/// Compares all keys of a site with its preset, except for the origin.
+pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<Difference> {
+    let named = keys.get("preset").and_then(Value::as_str);
+    let Some(preset) = named.and_then(|name| Preset::find(name).ok()) else { return Vec::new() };
+    // With all defaults, as the cluster prints them.
+    let expand = |keys: Map<String, Value>| {
+        let mut site = definition::least(name);
+        keys.into_iter().for_each(|(key, value)| site[key] = value);
+        let site = serde_json::from_value(site).map(|site| definition::whole(&site));
+        Value::Object(site.unwrap_or_default())
+    };
+    let earlier = preset.earlier().into_iter().filter_map(|keys| serde_json::to_value(keys).ok());
+    let earlier = earlier.filter_map(|keys| keys.as_object().cloned());
+    let mut unchosen: Vec<Value> = earlier.map(expand).collect();
+    if unchosen.is_empty() {
+        unchosen.push(expand(Map::new()));
+    }
+    let (site, today) = (Value::Object(keys.clone()), expand(read_keys(preset)));
+    let paths = read_keys(preset).into_iter().flat_map(|(key, value)| match value {
+        Value::Object(table) if is_merged(&key) => {
+            table.keys().map(|inner| format!("{key}.{inner}")).collect()
+        }
+        _ => vec![key],
+    });
+    let differences = paths.filter(|key| key != "origin").filter_map(|key| {
+        let at = |keys: &Value| key.split('.').fold(keys, |keys, part| &keys[part]).clone();
+        let (current, preset) = (at(&site), at(&today));
+        let is_own = unchosen.iter().all(|keys| at(keys) != current);
+        (current != preset).then_some(Difference { key, current, preset, is_own })
+    });
+    differences.collect()
+}
+
 /// Of all keys of a site those that the user has set, as far as can be told: they differ from the
 /// defaults, and from what the site's preset fills in. So a site can get another preset.
 pub fn own(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
+    for outdated in compare(name, &keys).into_iter().filter(|difference| !difference.is_own) {
+        assignment::insert(&mut keys, &outdated.key, outdated.preset);
+    }
     let mut usual = definition::least(name);
     if let (Some(preset), Value::Object(usual)) = (keys.remove("preset"), &mut usual) {
         // Hosts and origin are known to be the preset's only if they are what it fills in.
@@ -74,7 +160,7 @@ pub fn own(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
     let site = definition::read(name, &usual);
     let mut usual = site.map(|site| definition::whole(&site)).unwrap_or_default();
     if let Some(Ok(preset)) = usual.get("preset").and_then(Value::as_str).map(Preset::find) {
-        usual.insert("origin".to_owned(), preset.origin().into());
+        usual.insert("origin".to_owned(), preset.origin().unwrap_or_default().into());
     }
     keys.retain(|key, value| usual.get(key) != Some(value));
     keys
@@ -105,6 +191,39 @@ mod tests {
         for (key, value) in own.as_object().unwrap() {
             assert_eq!(site[key], *value, "{key}");
         }
+    }
+
+    #[test]
+    fn a_users_lifetime_does_not_cancel_the_presets_stale_settings() {
+        let site = read(json!({ "preset": "go", "ttl": { "max_s": 60 } }));
+        assert_eq!(
+            (&site["ttl"]["max_s"], &site["ttl"]["stale_if_error_s"]),
+            (&json!(60), &json!(604_800))
+        );
+        let mut printed = site;
+        printed["ttl"] = json!({});
+        assert_eq!(read(printed.into())["ttl"].get("max_s"), None);
+    }
+
+    #[test]
+    fn a_preset_without_a_usual_upstream_needs_an_origin() {
+        let faults = definition::read("index", &json!({ "preset": "helm" })).unwrap_err();
+        assert_eq!((&*faults[0].field, &*faults[0].value), ("origin", "missing"));
+    }
+
+    #[test]
+    fn what_an_earlier_preset_filled_in_is_not_the_users_own() {
+        let mut old = json!(Preset::find("go").unwrap().earlier()[0]);
+        (old["preset"], old["hosts"]) = (json!("go"), json!(["a"]));
+        old["ttl"] = json!({ "stale_if_error_s": 60 });
+        let old = definition::read_kept("index", old.to_string().as_bytes()).unwrap();
+        let found = compare("index", &definition::whole(&old));
+        let own: Vec<_> = found.iter().filter(|it| it.is_own).map(|it| it.key.as_str()).collect();
+        assert_eq!(own, ["ttl.stale_if_error_s"]);
+        for key in ["follow", "path", "set_cookie", "ttl.max_s"] {
+            assert!(found.iter().any(|it| it.key == key), "{key}");
+        }
+        assert_eq!(compare("index", &read(json!({ "preset": "registry" }))), []);
     }
 
     #[test]

@@ -38,6 +38,7 @@ mod nginx;
 mod nginx_over_tls;
 mod origin_tls;
 mod origins;
+mod outages;
 mod page;
 mod privacy;
 mod private_content;

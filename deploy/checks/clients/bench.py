@@ -59,6 +59,8 @@ class Case:
     check: Callable[[list], None] = lambda nodes: None
     # The client must not take longer, in seconds.
     seconds_max: float | None = None
+    # The content is public, so the client must also get it while the upstream is stopped.
+    public: bool = False
 
 
 class Origin:
@@ -141,6 +143,10 @@ class Bench:
     def new_home(self):
         self.homes += 1
         return self.new_folder(f"home-{self.homes}")
+
+    def stop_origins(self):
+        for origin in self.origins:
+            origin.process.end()
 
     def end(self):
         self.lab.end()

@@ -121,7 +121,7 @@ FLAGS = ("--preset", "huggingface", "--site", f'follow=["{ELSEWHERE}"]')
 
 def public(bench):
     origin, wanted, _ = hub(bench)
-    return Case(origin, download, wanted, FLAGS)
+    return Case(origin, download, wanted, FLAGS, public=True)
 
 
 def private(bench):

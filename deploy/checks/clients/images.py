@@ -120,7 +120,8 @@ def write_containerd(home, socket):
 def anonymous(client):
     def prepare(bench):
         url, parts = registry(bench)
-        return Case(bench.proxy(url), client or containerd(bench), originals(*parts), flags())
+        return Case(bench.proxy(url), client or containerd(bench), originals(*parts), flags(),
+                    public=True)
     return prepare
 
 
@@ -130,7 +131,7 @@ def mirror(bench):
     origin = bench.proxy(url)
     name = origin.removeprefix("http://")
     return Case(origin, containerd(bench, mirrored=name), originals(*parts),
-                flags(f'registries=["{name}={origin}"]'))
+                flags(f'registries=["{name}={origin}"]'), public=True)
 
 
 class Silent(http.server.BaseHTTPRequestHandler):
@@ -194,7 +195,7 @@ def redirecting(client):
     def prepare(bench):
         url, parts = registry(bench, lambda data: bench.files(data, ELSEWHERE, SIGNED))
         return Case(bench.proxy(url, rules=RESIGNED), client or containerd(bench),
-                    originals(*parts), flags(f'follow=["{ELSEWHERE}"]'))
+                    originals(*parts), flags(f'follow=["{ELSEWHERE}"]'), public=True)
     return prepare
 
 

@@ -16,6 +16,8 @@ from lab import Cluster, Trouble
 
 # Of the content's bytes may leave the origin for node 1.
 SHARE_MAX = 0.01
+# After this time, the presets have to validate indexes and tags.
+EXPIRY_S = 10.5
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights")
 ROWS = {**images.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS, **access.ROWS}
@@ -49,6 +51,27 @@ def measure(case, bench, result):
     if share > SHARE_MAX:
         raise Trouble(f"node 1 cost the origin {share:.0%} of the bytes")
     case.check(cluster.nodes)
+    if not case.seconds_max:
+        run_without_upstream(case, bench, cluster.nodes[-1], result)
+
+
+def run_without_upstream(case, bench, node, result):
+    """The third run. Private content may still be served under a remembered permission."""
+    bench.stop_origins()
+    if case.public:
+        time.sleep(EXPIRY_S)
+    home = bench.new_home()
+    began = time.monotonic()
+    try:
+        case.client(node.edge, home)
+        if case.originals.keys() - arrived(home):
+            raise Trouble("files differ or are missing")
+        result["stopped"] = f"{time.monotonic() - began:.1f} s"
+    except Trouble as trouble:
+        if case.public:
+            raise Trouble(f"with the upstream stopped: {trouble}") from None
+        result["stopped"] = "closed"
+    forget(home)
 
 
 def judge(name, folder):
@@ -75,7 +98,8 @@ def line(result):
     if verdict == "ok" and "slowest_s" in result:
         verdict = f"ok, {result['slowest_s']} s at most for the client"
     return (f"{result['row']:<20} {result['client']:<34} {result.get('content', 0):>10,} "
-            f"{cost('node_0')} {cost('node_1')}  {result['seconds']:>5} s  {verdict}")
+            f"{cost('node_0')} {cost('node_1')} {result.get('stopped', ''):>8}  "
+            f"{result['seconds']:>5} s  {verdict}")
 
 
 def main():
@@ -90,9 +114,9 @@ def main():
     if unknown:
         parser.error(f"no row is called {unknown[0]}: use some of {', '.join(ROWS)}")
     if not given.json:
-        print("Requests to the origin, and bytes from it, for a client of each node:")
+        print("Requests to the origin, and bytes from it, for a client of each node; then the upstream is stopped:")
         print(f"{'row':<20} {'client':<34} {'content':>10} {'node 0':>16} {'node 1':>16} "
-              f"{'time':>7}  verdict")
+              f"{'stopped':>8} {'time':>8}  verdict")
     failed = 0
     for name in given.rows or (QUICK if given.quick else ROWS):
         result = judge(name, given.folder)

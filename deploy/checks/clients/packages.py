@@ -1,6 +1,8 @@
 """Rows of package managers. Their repositories are files, made here and served by nginx."""
 
+import base64
 import gzip
+import hashlib
 import io
 import json
 import tarfile
@@ -8,9 +10,13 @@ import threading
 import zipfile
 
 from bench import ELSEWHERE, Case, digest, originals, run
+from lab import Trouble
 
 # Of the random file in each package.
 PACKAGE_BYTES = 2_000_000
+# The public registry's CDN sets a cookie on every response, and compresses documents.
+NPM_CDN = ('add_header Set-Cookie "visitor=$request_id"; add_header Cache-Control "public, max-age=300"; '
+           "gzip on; gzip_proxied any; gzip_types application/json; ")
 
 
 def archive(files):
@@ -39,7 +45,7 @@ def put(folder, path, data):
     file.write_bytes(data if isinstance(data, bytes) else data.encode())
 
 
-def pip(bench):
+def python_index(bench):
     """As PyPI: the index on one host, the files on another."""
     info = "sample-1.0.dist-info"
     wheel = zipped({
@@ -53,32 +59,68 @@ def pip(bench):
     put(index, "simple/sample/index.html", "<!DOCTYPE html><html><body>"
         f'<a href="{files}/packages/sample-1.0-py3-none-any.whl#sha256={digest(wheel)}">'
         "sample-1.0-py3-none-any.whl</a></body></html>")
+    return bench.files(index), wheel, preset("pypi", files.removeprefix("http://"))
+
+
+def pip(bench):
+    origin, wheel, flags = python_index(bench)
 
     def client(edge, home):
         run(home, "pip", "download", "--no-cache-dir", "--no-deps", "--disable-pip-version-check",
             "--index-url", f"{edge}/simple/", "--dest", home / "got", "sample")
-    return Case(bench.files(index), client, originals(wheel), preset("pypi", files.removeprefix("http://")))
+    return public(origin, client, originals(wheel), flags)
 
 
-def npm(bench):
+def uv(bench):
+    origin, wheel, flags = python_index(bench)
+
+    def client(edge, home):
+        put(home, "app/pyproject.toml", '[project]\nname = "app"\nversion = "1"\ndependencies = ["sample"]\n')
+        run(home, "uv", "sync", "--no-python-downloads", "--default-index", f"{edge}/simple/", cwd=home / "app")
+        check_lock_file(home / "app/uv.lock", edge, has_address=True)
+    with zipfile.ZipFile(io.BytesIO(wheel)) as unpacked:
+        return public(origin, client, originals(unpacked.read("sample/data.bin")), flags)
+
+
+def npm_registry(bench):
     """As npmjs.org: a document that names the tarball by the registry's own address."""
     package = archive({
         "package/package.json": json.dumps({"name": "sample", "version": "1.0.0"}).encode(),
         "package/data.bin": bench.content(PACKAGE_BYTES)})
     folder = bench.new_folder("registry")
     registry = bench.files(folder, rules="location = /sample { alias " + str(folder) +
-                           "/sample.json; default_type application/json; }")
+                           "/sample.json; default_type application/json; } " + NPM_CDN)
     put(folder, "sample/-/sample-1.0.0.tgz", package)
     put(folder, "sample.json", json.dumps({
         "name": "sample", "dist-tags": {"latest": "1.0.0"}, "versions": {"1.0.0": {
             "name": "sample", "version": "1.0.0",
-            "dist": {"tarball": f"{registry}/sample/-/sample-1.0.0.tgz"}}}}))
+            "dist": {"integrity": "sha512-" + base64.b64encode(hashlib.sha512(package).digest()).decode(),
+                     "tarball": f"{registry}/sample/-/sample-1.0.0.tgz"}}}}))
+    return registry, package
+
+
+def pnpm(bench):
+    registry, package = npm_registry(bench)
+
+    def client(edge, home):
+        put(home, "app/package.json", "{}")
+        put(home, "app/.npmrc", f"registry={edge}/\nupdate-notifier=false\n")
+        run(home, "pnpm", "add", "--ignore-workspace", "--store-dir", home / "store", "sample", cwd=home / "app")
+        check_lock_file(home / "app/pnpm-lock.yaml", edge, has_address=False)
+    with tarfile.open(fileobj=io.BytesIO(package)) as unpacked:
+        data = unpacked.extractfile("package/data.bin")
+        return public(registry, client, originals(data.read() if data else b""), preset("npm", "127.0.0.1"))
+
+
+def npm(bench):
+    registry, package = npm_registry(bench)
 
     def client(edge, home):
         put(home, "app/package.json", "{}")
         run(home, "npm", "install", "--registry", edge, "--cache", home / "cache", "--no-audit",
             "--no-fund", "--ignore-scripts", "--no-update-notifier", "sample", cwd=home / "app")
-    return Case(registry, client, originals(package), preset("npm", "127.0.0.1"))
+        check_lock_file(home / "app/package-lock.json", edge, has_address=True)
+    return public(registry, client, originals(package), preset("npm", "127.0.0.1"))
 
 
 def cargo(bench):
@@ -101,7 +143,8 @@ def cargo(bench):
         put(home, "app/.cargo/config.toml", '[source.crates-io]\nreplace-with = "near"\n'
             f'[source.near]\nregistry = "sparse+{edge}/"\n')
         run(home, "cargo", "fetch", cwd=home / "app")
-    return Case(bench.files(index), client, originals(crate), preset("cargo", files.removeprefix("http://")))
+        check_lock_file(home / "app/Cargo.lock", edge, has_address=False)
+    return public(bench.files(index), client, originals(crate), preset("cargo", files.removeprefix("http://")))
 
 
 def go(bench):
@@ -118,7 +161,7 @@ def go(bench):
     def client(edge, home):
         run(home, "go", "mod", "download", f"{module}@v1.0.0", GOPROXY=edge, GOSUMDB="off",
             GOTOOLCHAIN="local", GOFLAGS="-modcacherw", GOPATH=home / "go")
-    return Case(bench.files(folder), client, originals(packed), preset("go"))
+    return public(bench.files(folder), client, originals(packed), preset("go"))
 
 
 def apt(bench):
@@ -173,7 +216,32 @@ def apt(bench):
     wanted = [folder / "Packages", folder / "pool/sample_1.0_all.deb"]
     # Debian's own servers say so of indexes.
     origin = bench.files(folder, rules='add_header Cache-Control "public, max-age=120";')
-    return Case(origin, client, originals(*wanted), preset("apt"))
+    return public(origin, client, originals(*wanted), preset("apt"))
+
+
+def helm(bench):
+    """A chart repository whose index names its own address, without quotes."""
+    chart = archive({"sample/Chart.yaml": b"apiVersion: v2\nname: sample\nversion: 1.0.0\n",
+                     "sample/data.bin": bench.content(PACKAGE_BYTES)})
+    folder = bench.new_folder("charts")
+    origin = bench.files(folder)
+    put(folder, "sample-1.0.0.tgz", chart)
+    run(bench.new_home(), "helm", "repo", "index", "--url", origin, folder)
+
+    def client(edge, home):
+        run(home, "helm", "repo", "add", "near", edge)
+        run(home, "helm", "pull", "near/sample")
+    return public(origin, client, originals(chart), preset("helm"))
+
+
+def check_lock_file(file, edge, has_address):
+    """The manual says which lock files contain the cache's address."""
+    if (edge in file.read_text()) != has_address:
+        raise Trouble(f"{file.name} {'lacks' if has_address else 'has'} the cache's address")
+
+
+def public(origin, client, wanted, flags):
+    return Case(origin, client, wanted, flags, public=True)
 
 
 def preset(name, *links):
@@ -183,4 +251,5 @@ def preset(name, *links):
 
 ROWS = {"pip": ("pip, files on another host", pip), "npm": ("npm", npm),
         "cargo": ("cargo, crates on another host", cargo), "go": ("go", go),
-        "apt": ("apt, 4 at once", apt)}
+        "apt": ("apt, 4 at once", apt), "uv": ("uv sync", uv), "pnpm": ("pnpm", pnpm),
+        "helm": ("helm pull", helm)}

@@ -31,7 +31,7 @@ pub(super) fn wanted_hosts(site: &CacheSite) -> Vec<String> {
         return hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
     }
     let preset = site.spec.preset.as_deref().and_then(|name| Preset::find(name).ok());
-    let origin = site.spec.origin.clone().or(preset.map(Preset::origin));
+    let origin = site.spec.origin.clone().or(preset.and_then(Preset::origin));
     usual_hosts(&listed::name_of(site), &origin.unwrap_or_default())
 }
 

@@ -75,7 +75,8 @@ impl Authorization {
         this
     }
 
-    fn hold(&self, permission: Option<Arc<Permission>>, basis: Basis) {
+    /// Replaces the latest permission.
+    pub(super) fn hold(&self, permission: Option<Arc<Permission>>, basis: Basis) {
         *self.grant.lock() =
             permission.map(|permission| Grant { permission, basis, once: Vec::new() });
     }
@@ -189,22 +190,29 @@ impl Inner {
             )) => true,
             _ => false,
         };
-        if is_outage && request.site.rights.unreachable == Unreachable::Allow {
-            let claim = (&authorization.claim, &*request.policy);
-            let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
-            if let Some(earlier) = earlier.filter(|earlier| earlier.names_any(&request.policy)) {
-                tracing::debug!(
-                    site = request.site.name(),
-                    "using a permission from before an outage"
-                );
-                authorization.hold(Some(earlier), Basis::Outage);
-                return Ok(None);
-            }
+        if is_outage && let Some(earlier) = self.find_earlier_permission(request, authorization) {
+            tracing::debug!(site = request.site.name(), "using a permission from before an outage");
+            authorization.hold(Some(earlier), Basis::Outage);
+            return Ok(None);
         }
         match outcome {
             ProbeOutcome::Failed(error) => Err(error),
             _ => Ok(response),
         }
+    }
+
+    /// The client's permission from before an outage, if the site lets that count.
+    pub(super) fn find_earlier_permission(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> Option<Arc<Permission>> {
+        if request.site.rights.unreachable != Unreachable::Allow {
+            return None;
+        }
+        let claim = (&authorization.claim, &*request.policy);
+        let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
+        earlier.filter(|earlier| earlier.names_any(&request.policy))
     }
 
     /// Sends the probes. Also returns the last response if it answers the client's request.

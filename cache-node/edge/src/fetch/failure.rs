@@ -4,9 +4,10 @@
 //! never removes or replaces a stored copy. An error that may be stored is kept beside that copy, under a
 //! key of its own. Stale copies are served only within `stale-if-error`.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::StatusCode;
+use parking_lot::Mutex;
 use shoal_proto::ObjectHead;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
@@ -18,10 +19,52 @@ use super::types::{FetchError, FetchRequest, Lookup, Result, StaleReason};
 use super::{Fetcher, Inner};
 use crate::clock;
 use crate::directory::Verdict;
+use crate::generations::Generations;
 use crate::origin::OriginError;
 use crate::policy::key::error_key;
 use crate::policy::resume::is_transient;
 use crate::policy::serve::{OriginTrouble, may_serve_stale_on_error};
+use crate::policy::site::Site;
+
+/// How long a request that has a stale copy waits for an origin that has stopped answering.
+const PATIENCE_WHILE_SLOW: Duration = Duration::from_millis(100);
+/// How long an origin counts as slow, unless it answers. Longer than the edge's shortened limit for
+/// mirrors, which would otherwise end requests before they get their stale copy.
+const SLOW_PERIOD: Duration = Duration::from_secs(35);
+/// Most slow origins in one of two generations.
+const SLOW_ORIGINS_MAX: usize = 1_024;
+
+/// The origins that have kept a request waiting for `ttl.stale_after_ms`, and have not answered since.
+/// A build sends many requests in a row, and must not wait that long for each.
+#[derive(Default)]
+pub(super) struct SlowOrigins(Mutex<Generations<String, Instant, SLOW_ORIGINS_MAX>>);
+
+impl SlowOrigins {
+    /// How long a request waits before it gets a stale copy; `None` if the site sets no limit.
+    pub(super) fn patience(&self, site: &Site) -> Option<Duration> {
+        let limit = Duration::from_millis(site.ttl.stale_after_ms?);
+        let since = self.0.lock().get(&origin_name(site)).copied();
+        let is_slow = since.is_some_and(|at| clock::since(at) < SLOW_PERIOD);
+        Some(if is_slow { limit.min(PATIENCE_WHILE_SLOW) } else { limit })
+    }
+
+    /// Notes that a request has waited in vain.
+    pub(super) fn note(&self, site: &Site) {
+        self.0.lock().insert(origin_name(site), clock::monotonic());
+    }
+
+    /// Notes that the origin has answered.
+    pub(super) fn clear(&self, site: &Site, status: StatusCode) {
+        if site.ttl.stale_after_ms.is_some() && !is_transient(status) {
+            self.0.lock().remove(&origin_name(site));
+        }
+    }
+}
+
+/// The registries under one wildcard share a label.
+fn origin_name(site: &Site) -> String {
+    format!("{} {}", site.label(), site.origin())
+}
 
 fn is_failure(head: &ObjectHead) -> bool {
     StatusCode::from_u16(head.status).is_ok_and(is_transient)
@@ -72,13 +115,16 @@ impl Fetcher {
     /// Returns a stale copy once the flight, which has run for `waited`, has kept the request waiting
     /// for the site's `ttl.stale_after_ms`. Never returns if there is no such setting or copy.
     pub(super) async fn wait_for_stale(&self, request: &FetchRequest, waited: Duration) -> Found {
-        if let Some(limit) = request.site.ttl.stale_after_ms.map(Duration::from_millis) {
+        if let Some(limit) = self.inner.slow_origins.patience(&request.site) {
             tokio::time::sleep(limit.saturating_sub(waited)).await;
             // Without a session, this node may have missed a purge.
             if self.inner.directory.session_holds()
                 && let Some(stale) =
                     self.inner.find_fallback(request, StaleReason::OriginSlow).await
             {
+                if waited < limit {
+                    self.inner.slow_origins.note(&request.site);
+                }
                 return stale;
             }
         }

@@ -35,6 +35,8 @@ pub(super) enum Outcome {
     Personal,
     /// The flight ended without an answer: start another.
     Again,
+    /// A stale object of another node is in the store now: look there again.
+    Kept,
     /// No response.
     Failed(FetchError),
 }

@@ -74,7 +74,8 @@ impl Job {
                 Err(step) => return step,
             };
         }
-        self.hidden = self.is_gift() && !manifest.head().freshness.is_fresh(clock::unix_ms());
+        self.hidden = (self.is_gift() || self.takes_stale)
+            && !manifest.head().freshness.is_fresh(clock::unix_ms());
         if let Some(stale) = self.stale.as_ref().filter(|it| it.object_id() == holders.object) {
             let tier = stale.tier();
             let Some(_admission) = self.inner.admit(manifest.head(), self.vouched).await else {
@@ -85,7 +86,7 @@ impl Job {
             self.turn = None;
             return Step::Landed;
         }
-        if body.is_none() && self.live.is_none() && self.wants_some_of(&manifest) {
+        if body.is_none() && self.live.is_none() && !self.hidden && self.wants_some_of(&manifest) {
             match self.store_without_chunks(manifest.clone()).await {
                 Ok(step) => return step,
                 Err(error) => tracing::debug!(%error, "all of an object is pulled"),
@@ -191,15 +192,22 @@ impl Job {
             // The origin is asked later whether it is current.
             return !directory.fenced(head);
         }
-        (self.is_gift() || head.freshness.is_fresh(now_ms))
+        let has_wanted_age = match self.takes_stale {
+            true => self.is_wanted_stale(head, now_ms),
+            false => self.is_gift() || head.freshness.is_fresh(now_ms),
+        };
+        has_wanted_age
             && directory.verdict(head) == Verdict::Clear
             && directory.fences(|fences| fences.admits(&head.into(), self.vouched))
     }
 
-    /// Answers the requests that wait, unless the object is hidden: then they start another flight.
+    /// Answers the requests that wait, unless the object is hidden: then they look in the store again.
     fn show_stored(&self, stored: Arc<StoredObject>, tier: Tier, lookup: Lookup) {
+        if self.hidden {
+            self.flight.land();
+        }
         self.flight.set(match self.hidden {
-            true => Outcome::Again,
+            true => Outcome::Kept,
             false => Outcome::Found(Found::fetched_from(tier, stored, lookup)),
         });
     }

@@ -70,6 +70,10 @@ pub(super) struct Job {
     pub(super) hidden: bool,
     /// A client has begun to read an object that this flight followed without one.
     pub(super) gained_reader: bool,
+    /// The flight begins by looking for a stale copy on other nodes.
+    pub(super) seeks_stale: bool,
+    /// It is pulling that copy.
+    pub(super) takes_stale: bool,
     pub(super) known: Known,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(super) tierless: bool,
@@ -110,6 +114,8 @@ impl Job {
             live: None,
             hidden: false,
             gained_reader: false,
+            seeks_stale: false,
+            takes_stale: false,
             known: Known::default(),
             tierless: false,
             answer: Mutex::default(),

@@ -200,6 +200,7 @@ impl Inner {
         };
         // In a box: the steps to an origin and those before them would fill a thread's stack together.
         let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        self.slow_origins.clear(&request.site, response.status);
         if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
             let reason = "304 answers a request without a condition".to_owned();
             return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());

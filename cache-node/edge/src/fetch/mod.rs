@@ -10,9 +10,12 @@
 //! | `private` | reads under a permission, and releases only what that names |
 //! | `authorization` | obtains a client's permission from the origin |
 //! | `permissions` | the permissions that this node remembers |
+//! | `outage` | keeps public content available while the origin cannot authorise |
+//! | `records` | what the origin has shown to everybody, for all nodes |
 //! | **sources** | each takes a flight one step further |
 //! | `from_store` | what is stored here, variants and stale answers included |
 //! | `from_peers` | whole objects on other nodes, and fills that run there |
+//! | `stale_copies` | stale objects on other nodes, for validations and outages |
 //! | `from_origin` | the origin |
 //! | `copies` | copies on other nodes: requested, taken, given away |
 //! | **the origin's answers** | |
@@ -54,6 +57,7 @@ mod individual;
 mod job;
 mod judgement;
 mod missing;
+mod outage;
 mod outline;
 mod parts;
 mod permissions;
@@ -64,8 +68,10 @@ mod private;
 mod purges;
 mod read;
 mod recent;
+mod records;
 mod rest;
 mod signed_range;
+mod stale_copies;
 mod stretch;
 mod types;
 mod validate;
@@ -99,10 +105,12 @@ use crate::store::Store;
 use crate::tasks::Tasks;
 use crate::transfer::{Fills, Gatherer, Peers};
 use authorization::SharedProbe;
+use failure::SlowOrigins;
 use flight::Flights;
 use permissions::Permissions;
 use purges::Gate;
 use recent::Recent;
+use records::Recorder;
 
 /// Requests for copies that wait.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -145,6 +153,8 @@ struct Inner {
     permissions: Permissions,
     /// Let one request at a time ask the origin for a permission.
     probes: Locks<Right, SharedProbe>,
+    recorder: Recorder,
+    slow_origins: SlowOrigins,
     tasks: Tasks,
     gate: Gate,
 }
@@ -169,6 +179,8 @@ impl Fetcher {
             pages: Locks::default(),
             permissions: Permissions::default(),
             probes: Locks::default(),
+            recorder: Recorder::default(),
+            slow_origins: SlowOrigins::default(),
             tasks,
             gate: Gate::default(),
         };

@@ -20,7 +20,7 @@ use super::types::{FetchError, FetchRequest, Fetched, FetchedObject, Result};
 use crate::origin::OriginError;
 use crate::policy::choices::SetCookie;
 use crate::policy::key::{object_key, redirected_key};
-use crate::policy::rights::{Basis, ContentPlace, Decision, may_serve};
+use crate::policy::rights::{Basis, ContentPlace, Decision, Permission, may_serve};
 use crate::policy::serve;
 
 /// How often one request reads: with a remembered permission, with a new one, and past an outdated
@@ -81,8 +81,11 @@ impl Fetcher {
     ///
     /// # Errors
     /// As [`Fetcher::get`].
-    pub(super) async fn get_private(&self, mut request: FetchRequest) -> Result<Fetched> {
-        let authorization = Arc::new(Authorization::new(&self.inner, &request));
+    pub(super) async fn get_private(
+        &self,
+        mut request: FetchRequest,
+        authorization: Arc<Authorization>,
+    ) -> Result<Fetched> {
         request.authorization = Some(Arc::clone(&authorization));
         let fetched = if serve::wants_origin(&request.client) {
             Ok(None)
@@ -141,6 +144,19 @@ impl Fetcher {
                 Fetched::Object(found.with_body(&self.inner, request.clone(), true)),
             ),
         })
+    }
+
+    /// Reads once under a permission that the origin gave to an earlier request.
+    pub(super) async fn read_with_earlier_permission(
+        &self,
+        request: &FetchRequest,
+        permission: Arc<Permission>,
+    ) -> Option<Fetched> {
+        let authorization = Arc::new(Authorization::new(&self.inner, request));
+        authorization.hold(Some(permission), Basis::Outage);
+        let grant = authorization.grant()?;
+        let request = FetchRequest { authorization: Some(authorization), ..request.clone() };
+        self.read_permitted(&request, &grant, None).await.ok()?.ok()
     }
 
     /// Reads once under a permission.

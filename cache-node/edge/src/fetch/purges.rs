@@ -220,7 +220,7 @@ impl Fetcher {
     }
 
     /// Whether any node has the object or is fetching it.
-    async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
+    pub(super) async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
         self.inner.store.holding(&key).is_some()
             || self.inner.directory.is_known(key, site.name()).await
     }

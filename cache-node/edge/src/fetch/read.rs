@@ -70,7 +70,7 @@ impl Fetcher {
         let has_body = request.method == Method::GET;
         let fetched = match site.asks_origin() {
             // Boxed: these steps and the others would fill a thread's stack together.
-            true => Box::pin(self.get_private(request)).await?,
+            true => Box::pin(self.get_authorized(request)).await?,
             false => self.read(request).await?,
         };
         Ok(match fetched {
@@ -137,7 +137,7 @@ impl Fetcher {
         request: &mut FetchRequest,
         attempts: &mut Range<u32>,
     ) -> Result<Answer> {
-        let (url, mut has_waited) = (request.key, false);
+        let (url, mut has_waited, mut joined) = (request.key, false, None);
         let mut state = match serve::wants_origin(&request.client) {
             true => State::Pass,
             false => State::LookUp,
@@ -159,7 +159,10 @@ impl Fetcher {
                     Local::Nothing if self.inner.is_unshared(request) => State::Validate(None),
                     Local::Nothing => State::Join,
                 },
-                State::Join => self.join(request).await?,
+                State::Join => {
+                    let is_first = joined.replace(request.key) != Some(request.key);
+                    self.join(request, is_first && request.wants_stale_copies()).await?
+                }
                 // After an error or one user's answer, the next response may be for everybody.
                 State::Unshared if !std::mem::replace(&mut has_waited, true) => State::LookUp,
                 State::Unshared => State::Validate(None),
@@ -187,12 +190,14 @@ impl Fetcher {
         }
     }
 
-    /// Joins the key's flight, or starts it, and waits for its outcome.
-    async fn join(&self, request: &FetchRequest) -> Result<State> {
+    /// Joins the key's flight, or starts it, and waits for its outcome. With `seeks_stale`, stale copies
+    /// on other nodes count.
+    async fn join(&self, request: &FetchRequest, seeks_stale: bool) -> Result<State> {
         let (flights, trusts) = (&self.inner.flights, self.inner.directory.session_holds());
         if request.method == Method::HEAD
             && !flights.has(&request.key)
             && self.inner.store.get(&request.key).await.is_none()
+            && !(seeks_stale && self.inner.find_holders(&request.site, request.key).await.is_some())
         {
             return Ok(State::Pass);
         }
@@ -201,6 +206,7 @@ impl Fetcher {
         let mut own = flight.map(|flight| {
             let mut job = Job::new(&self.inner, request.clone(), flight);
             *job.answer() = request.take_answer();
+            job.seeks_stale = seeks_stale && job.answer().is_none();
             let response = job.begin_serving();
             job.spawn("flight");
             response
@@ -222,6 +228,7 @@ impl Fetcher {
         }
         Ok(match landed {
             Outcome::Pending | Outcome::Again => State::Join,
+            Outcome::Kept => State::LookUp,
             // A purge may have come since that flight began: nobody may have its object any more.
             past if self.inner.is_past(&past) => {
                 flights.abandon(&request.key, &outcome);
@@ -266,6 +273,9 @@ impl Job {
     /// Tries one source after the other until the flight has an outcome.
     async fn try_sources(&mut self) {
         if self.has_arrived_meanwhile().await {
+            return;
+        }
+        if self.seeks_stale && Box::pin(self.take_stale_copy()).await {
             return;
         }
         for attempt in 0..SOURCES_MAX {

@@ -9,15 +9,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::header::{
-    ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, RANGE,
+    CONTENT_TYPE, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
+    RANGE,
 };
-use http::{Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 
 use super::{Answered, OriginClient, OriginRequest, OriginResponse, Result};
 use crate::policy::blank::Blanker;
+use crate::policy::bounds::LifetimeBounds;
 use crate::policy::links::DIGESTS;
 use crate::policy::site::Site;
-use crate::policy::upstream::{AdaptedRequest, ProbeMethod, Resource};
+use crate::policy::upstream::{AdaptedRequest, ProbeMethod, Resource, packages};
 use crate::policy::{conditional, follow, hop};
 
 impl OriginClient {
@@ -39,6 +41,8 @@ impl OriginClient {
         });
         let must_be_content = is_as_site && !site.credentials.listings;
         let again = must_be_content.then(|| request.copy());
+        let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
+        let document_type = packages::document_type(site, &request.target);
         let mut response = self.exchange(site, request, follows).await?;
         if let Some(mut again) = again
             && policy.is_hidden_listing(response.status, &response.headers)
@@ -47,6 +51,14 @@ impl OriginClient {
             // The first response must return its part of the budget.
             drop(response);
             response = Box::pin(self.exchange(site, again, follows)).await?;
+        }
+        if follows {
+            bounds.apply(site, response.status, &mut response.headers);
+        }
+        if let Some(kind) =
+            document_type.filter(|_| matches!(response.status.as_u16(), 200 | 206 | 304))
+        {
+            hop::set(&mut response.headers, CONTENT_TYPE, kind);
         }
         let Some((adapter, target, is_anonymous)) = adapted else { return Ok(response) };
         let request = AdaptedRequest { site, target: &target, is_anonymous };
@@ -104,17 +116,21 @@ impl OriginRequest {
     }
 }
 
-/// Replaces these members of a JSON document by spaces, while it streams.
-fn without_members(
-    mut response: OriginResponse,
-    members: &'static [&'static str],
-) -> OriginResponse {
-    let headers = &mut response.headers;
+/// Removes what names the exact bytes of a body that is changed here.
+pub(super) fn mark_as_changed(headers: &mut HeaderMap) {
     DIGESTS.iter().for_each(|name| drop(headers.remove(name)));
     if let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/")) {
         let weak = [b"W/", tag.as_bytes()].concat();
         hop::set(headers, ETAG, weak);
     }
+}
+
+/// Replaces these members of a JSON document by spaces, while it streams.
+fn without_members(
+    mut response: OriginResponse,
+    members: &'static [&'static str],
+) -> OriginResponse {
+    mark_as_changed(&mut response.headers);
     let mut blanker = Blanker::new(members);
     let pieces = response.body.map(Some).chain(stream::iter([None]));
     let body = Box::pin(pieces.map(move |piece| match piece {

@@ -12,6 +12,7 @@ use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use super::{Answered, OriginClient, OriginError, OriginRequest, OriginResponse, Result, Trailers};
+use crate::policy::bounds::LifetimeBounds;
 use crate::policy::follow::{self, ContentSource, Leads, Place};
 use crate::policy::site::Site;
 use crate::policy::upstream::{describe_error, redirected_resource};
@@ -109,6 +110,8 @@ impl OriginClient {
         if !redirects.is_empty() {
             pages = follow::page_links(&place, &response.headers);
             response.source = ContentSource::new(site, &place, linked.as_ref(), &response.headers);
+            let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
+            bounds.apply_behind_redirect(site, &place, &mut response.headers);
         }
         for (status, redirect) in redirects.iter().rev() {
             response.headers = follow::joined((*status, redirect), &response.headers, &site.rules);

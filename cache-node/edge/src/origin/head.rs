@@ -11,14 +11,21 @@ use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use super::{Destination, OriginRequest, RequestBody, Result};
 use crate::policy::doors::takes_trailers;
 use crate::policy::raw::Mark;
-use crate::policy::site::HostHeader;
-use crate::policy::{hop, surrogate};
+use crate::policy::site::{HostHeader, Site};
+use crate::policy::{hop, links, surrogate};
 use crate::trace;
 
 /// Shoal's entry in `Via` (RFC 9110 section 7.6.3).
 const VIA_SHOAL: &str = "1.1 shoal";
 /// Which targeted control an origin may use.
 const SURROGATE_CAPABILITY: HeaderName = HeaderName::from_static("surrogate-capability");
+
+impl OriginRequest {
+    /// Whether this node requests gzip for itself, and decodes the response.
+    pub(super) fn requests_gzip(&self, site: &Site) -> bool {
+        links::requests_gzip(site, &self.method, &self.target, &self.headers)
+    }
+}
 
 /// The head of a request as it is sent; the connection adds only `Content-Length`.
 ///
@@ -45,9 +52,10 @@ pub(super) fn head(
     let mut headers = hop::pass_headers(&request.headers);
     site.forwarded.keep(&request.headers, &mut headers);
     site.request_headers.apply(&mut headers);
-    if !site.links.is_empty() {
-        // Links in compressed documents could not be rewritten.
-        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    if links::rewrites_documents(site) {
+        // Links are rewritten in decoded documents, and this node decodes only gzip.
+        let coding = if request.requests_gzip(site) { "gzip" } else { "identity" };
+        headers.insert(ACCEPT_ENCODING, HeaderValue::from_static(coding));
     }
     headers.insert(HOST, host.map_err(|error| unusable(error.into()))?);
     append_member(&mut headers, VIA, VIA_SHOAL);

@@ -26,6 +26,7 @@
 //! | `follow` | requests whose redirects are followed here |
 //! | `bypass` | reports redirects that are not followed |
 //! | `adapt` | applies a request's policy |
+//! | `gzip` | decodes documents whose links are rewritten |
 //! | `failure` | why there was no response |
 //! | `body` | bodies, and the trailers after them |
 //! | `upgrade` | connections that switch to another protocol |
@@ -45,6 +46,7 @@ mod failover;
 mod failure;
 mod follow;
 mod framing;
+mod gzip;
 mod head;
 mod health;
 mod http1;
@@ -297,7 +299,9 @@ impl OriginClient {
     }
 
     async fn send_to_site(&self, site: &Site, request: OriginRequest) -> Answered {
+        let decodes = request.requests_gzip(site);
         let sent = self.try_origins(site, request).await;
+        let sent = if decodes { sent.map(gzip::decode) } else { sent };
         match &sent {
             Ok(response) if response.status == StatusCode::NOT_MODIFIED => {
                 self.metrics.not_modified.inc();

@@ -99,6 +99,20 @@ const HARMLESS: [&str; 44] = [
     "x-request-id",
 ];
 
+/// The same for package managers, which describe themselves and their command.
+const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 10] = [
+    "cache-store",
+    "cargo-protocol",
+    "expires",
+    "npm-auth-type",
+    "npm-command",
+    "npm-in-ci",
+    "npm-scope",
+    "npm-session",
+    "pacote-",
+    "x-fetch-attempts",
+];
+
 /// Headers that belong to an identity, but that browsers and proxies also send for guests.
 const CONTEXT: [&str; 5] =
     ["forwarded", "origin", "referer", "x-forwarded-for", "x-requested-with"];
@@ -170,6 +184,7 @@ impl IdentityRules {
     /// Whether a header may say who the client is.
     fn is_identity(&self, name: &HeaderName) -> bool {
         let is_harmless = is_listed(&HARMLESS, name.as_str())
+            || is_listed(&HARMLESS_OF_PACKAGE_MANAGERS, name.as_str())
             || hop::conditional().any(|condition| name == condition)
             || self.harmless_headers.contains(name);
         !is_harmless || self.credential_headers.contains(name)

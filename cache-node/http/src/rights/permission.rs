@@ -247,6 +247,16 @@ impl Permission {
         is_content.then(|| Self { headers: headers.cloned().collect(), ..self.clone() })
     }
 
+    /// Where the answer came from.
+    pub fn source(&self) -> ContentSource {
+        self.source
+    }
+
+    /// The length of the whole body, if the answer had all headers of a response to `HEAD`.
+    pub fn described_length(&self) -> Option<u64> {
+        self.version.length.filter(|_| self.is_complete)
+    }
+
     /// The bytes of headers that remembering the permission takes.
     pub fn header_bytes(&self) -> usize {
         self.headers.iter().map(|header| header.name.len() + header.value.len()).sum()

@@ -10,6 +10,7 @@
 //! | `registry` | container registries |
 //! | `routes` | how the clients of a mirror select a registry |
 //! | `cargo` | the configuration of a sparse index, on any kind of server |
+//! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another kind
@@ -29,6 +30,7 @@ use super::target;
 
 mod cargo;
 mod hub;
+pub mod packages;
 pub(crate) mod registry;
 pub(crate) mod routes;
 mod s3;
@@ -89,6 +91,12 @@ trait Upstream: Sync {
 
     /// The JSON document for an error, if this kind's clients expect one.
     fn describe_error(&self, _site: &Site, _status: StatusCode, _detail: &str) -> Option<String> {
+        None
+    }
+
+    /// The headers of an empty success that stands in for the upstream during an outage, if clients only
+    /// test their connection by this target.
+    fn greeting(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
         None
     }
 
@@ -338,6 +346,11 @@ pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<Digest> {
 pub(crate) fn former_key_digest(site: &Site, target: &str) -> Option<Digest> {
     let path = site.digests.then(|| target::normal_path(target))?;
     registry::Registry.digest(&path)
+}
+
+/// The headers of an empty success that answers a client's test of its connection during an outage.
+pub fn greeting(site: &Site, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    select(site).greeting(&target::normal_path(target))
 }
 
 /// Whether the site's responses are changed before they are stored.

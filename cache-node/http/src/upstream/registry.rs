@@ -60,6 +60,10 @@ impl Upstream for Registry {
         matches!(name, "docker-content-digest" | "docker-distribution-api-version" | "oci-subject")
     }
 
+    fn greeting(&self, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+        (target == "/v2/").then_some(&[("docker-distribution-api-version", "registry/2.0")])
+    }
+
     fn pages_by_link(&self) -> bool {
         true
     }

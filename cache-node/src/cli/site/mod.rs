@@ -2,6 +2,7 @@
 //! change at once.
 
 mod text;
+mod upgrade;
 mod written;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -45,6 +46,8 @@ enum Action {
     },
     /// Lists all sites
     List(ControlArgs),
+    /// Brings sites up to date with their presets, after showing the difference
+    Upgrade(upgrade::Upgrade),
     /// Deletes a site and purges its cached objects
     Delete {
         /// The site
@@ -145,6 +148,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
                 let answer: Value = control.call(Method::GET, PATH, Value::Null).await?;
                 print_as(control.json, &answer, || text::list(&answer))
             }
+            Action::Upgrade(upgrade) => upgrade.run().await,
             Action::Delete { name, expect, yes, control } => {
                 if !yes {
                     let question = format!("Delete site {name:?}, and purge its cached objects?");
@@ -210,13 +214,24 @@ impl Set {
     }
 }
 
-/// Changes the site called `name`, if it has the expected revision, or several sites if `name` is empty.
+/// Makes a change like [`apply`], and prints the report.
 async fn change(
+    control: &ControlArgs,
+    method: Method,
+    site: (&str, Option<String>),
+    body: Value,
+) -> Result<(), Failure> {
+    let report = apply(control, method, site, body).await?;
+    print_as(control.json, &report, || text::changes(&report))
+}
+
+/// Changes the site called `name`, if it has the expected revision, or several sites if `name` is empty.
+async fn apply(
     control: &ControlArgs,
     method: Method,
     (name, expect): (&str, Option<String>),
     body: Value,
-) -> Result<(), Failure> {
+) -> Result<Report, Failure> {
     let is_deleted = method == Method::DELETE;
     let path = if name.is_empty() { PATH.to_owned() } else { format!("{PATH}/{name}") };
     let query = expect.map_or_else(String::new, |expect| format!("?expect={expect}"));
@@ -234,8 +249,7 @@ async fn change(
         applied_on,
         waiting_for: waiting_for.clone(),
     });
-    let report = Report { sites: sites.collect() };
-    print_as(control.json, &report, || text::changes(&report))
+    Ok(Report { sites: sites.collect() })
 }
 
 /// The definition of a site, from an answer.

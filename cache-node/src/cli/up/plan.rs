@@ -95,7 +95,11 @@ impl Plan {
         let preset = preset.map_err(|remedy| Failure::usage(format!("--preset: {remedy}")))?;
         let is_demo = args.origin.is_none() && preset.is_none();
         let demo_origin = is_demo.then(|| local(ORIGIN_OFFSET, 0));
-        let origin = args.origin.clone().or_else(|| preset.map(Preset::origin));
+        let origin = args.origin.clone().or_else(|| preset.and_then(Preset::origin));
+        if let (Some(Preset { name, .. }), None) = (preset, &origin) {
+            let remedy = "it has no usual upstream; give --origin";
+            return Err(Failure::usage(format!("--preset is {name:?}; {remedy}")));
+        }
         let origin = origin.unwrap_or_else(|| format!("http://{}", local(ORIGIN_OFFSET, 0)));
         Ok(Self {
             args: args.clone(),

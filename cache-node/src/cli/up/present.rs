@@ -116,7 +116,7 @@ impl Facts {
 fn client(plan: &Plan) -> Option<String> {
     let preset = Preset::find(plan.site.preset.as_deref()?).ok()?;
     let edge = plan.nodes.first()?.edge?;
-    Some(preset.client(&format!("http://{edge}")))
+    Some(preset.client(&format!("http://{edge}"), &plan.site.origin))
 }
 
 #[cfg(test)]

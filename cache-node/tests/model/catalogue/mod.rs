@@ -123,6 +123,11 @@ impl UpstreamBuilder<'_> {
             self.maybe_set(25, "rights.unreachable = \"allow\"");
             self.maybe_set(15, "rights.harmless_headers = [\"x-build\"]");
         }
+        if self.scenario.sets("preset") {
+            // No run lasts for the presets' own 10 s.
+            self.maybe_set(60, "ttl.min_s = 1");
+            self.maybe_set(60, "ttl.max_s = 1");
+        }
         let default_s = self.dice.pick(&["ttl.default_s = 1", "ttl.default_s = 600"]);
         self.maybe_set(25, default_s);
         self.maybe_set(10, "ttl.stale_if_error_s = 600");

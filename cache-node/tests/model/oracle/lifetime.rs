@@ -58,11 +58,15 @@ pub(super) fn find_reuse_limits(
     ending: &Ending,
 ) -> Option<ReuseLimits> {
     let (last, path) = (&ending.whole.response, request.path());
-    let chain = || ending.redirects.iter().chain([last]);
+    let ttl = site.ttl(path);
+    let is_anonymous = path.starts_with("/.shoal/") || strip_credentials(request) == *request;
+    let min = read_seconds(&ttl["min_s"]).filter(|_| is_anonymous);
+    // With `min_s`, the caching headers of a host behind a redirect do not count.
+    let skips_last = min.is_some() && !site.origin_authorises() && ending.is_elsewhere;
+    let chain = || ending.redirects.iter().chain([last].into_iter().filter(|_| !skips_last));
     let states = |names: &[&str]| {
         chain().any(|it| names.iter().any(|name| find_directive(it, name).is_some()))
     };
-    let ttl = site.ttl(path);
     // Linked hosts receive no credentials.
     let authorised = request.headers.has("authorization") && !path.starts_with("/.shoal/");
     let forced = read_seconds(&ttl["forced_s"]).filter(|_| last.status < 400);
@@ -99,12 +103,21 @@ pub(super) fn find_reuse_limits(
             fresh = fresh.max(BRANCH_LIFETIME);
         }
     }
-    if states(&["must-revalidate", "s-maxage", "no-cache"]) && forced.is_none() {
+    let min = min.filter(|_| matches!(last.status, 200 | 404 | 410));
+    if forced.is_none() && fresh != FOREVER {
+        let is_stated = stated.is_some() && !states(&["immutable"]);
+        let max = read_seconds(&ttl["max_s"]).filter(|_| is_stated);
+        fresh = fresh.min(max.unwrap_or(FOREVER)).max(min.unwrap_or_default());
+    }
+    let is_strict = states(&["must-revalidate", "no-cache"])
+        || (states(&["s-maxage"]) && ttl["stale_despite_s_maxage"] != true);
+    if is_strict && forced.is_none() && (min.is_none() || site.origin_authorises()) {
         return Some(ReuseLimits { fresh, answers_waiting, ..ReuseLimits::default() });
     }
     let stale = |directive, key: &str| {
         let stated = chain().filter_map(|it| directive_seconds(it, directive)).max();
-        stated.or(read_seconds(&ttl[key])).unwrap_or_default()
+        let own = read_seconds(&ttl[key]);
+        if min.is_some() { stated.max(own) } else { stated.or(own) }.unwrap_or_default()
     };
     Some(ReuseLimits {
         fresh,

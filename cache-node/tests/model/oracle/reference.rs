@@ -20,6 +20,8 @@ pub(super) struct Ending {
     pub(super) whole: HostAnswer,
     /// Its answer to the request as it is.
     pub(super) exact: WireResponse,
+    /// A redirect has led to another host.
+    pub(super) is_elsewhere: bool,
     /// The first request had the site's credentials.
     pub(super) as_site: bool,
 }
@@ -129,6 +131,7 @@ impl RedirectWalk<'_> {
             redirects: redirects.to_vec(),
             whole,
             exact,
+            is_elsewhere: host != self.first.0,
             as_site: self.as_site || world.is_from_site(request),
         };
         let (own_host, response) = (host == self.first.0, ending.whole.response.clone());
@@ -172,6 +175,7 @@ impl RedirectWalk<'_> {
     fn add_bad_gateway(&mut self) {
         let exact = WireResponse::new(502, "");
         self.endings.push(Ending {
+            is_elsewhere: false,
             redirects: Vec::new(),
             whole: exact.clone().into(),
             exact,

@@ -13,7 +13,7 @@ use super::reference::{
     Ending, find_requested_resource, forward_request, list_endings, route_request,
     strip_credentials,
 };
-use super::site::SiteRules;
+use super::site::{SiteRules, read_seconds};
 use crate::client::{FAILURE_HEADER, HUNG, site_target};
 use crate::history::{ClientExchange, HostExchange, PurgeCall, RunHistory};
 use crate::run::purged_prefix;
@@ -213,11 +213,30 @@ impl ResponseCase<'_> {
             })
         });
         direct
+            || self.was_public()
             || if self.site.origin_authorises() {
                 self.is_permitted() && (self.is_by_digest() || self.is_reusable())
             } else {
                 self.is_reusable()
             }
+    }
+
+    /// With `rights.unreachable = "public"`: whether the origin has shown this response to a client
+    /// without credentials, within `ttl.min_s` or before an outage.
+    fn was_public(&self) -> bool {
+        let (path, guest) = (self.request.path(), strip_credentials(&self.request));
+        let in_registry = self.site.is_registry() && repository_in(path).is_some();
+        if !self.site.keeps_public(path) || (guest != self.request && !in_registry) {
+            return false;
+        }
+        let recent = read_seconds(&self.site.ttl(path)["min_s"]).unwrap_or_default();
+        let window =
+            if self.had_outage() { FOREVER } else { recent.min(self.site.remembers_for()) };
+        let is_shown = |past: &PastState<'_>| {
+            let mut endings = self.own_endings(past.state, &guest).into_iter();
+            endings.any(|ending| ending.whole.edition.is_some() && !ending.whole.damaged)
+        };
+        self.past_states().iter().any(|past| self.is_within(past, window) && is_shown(past))
     }
 
     fn is_by_digest(&self) -> bool {

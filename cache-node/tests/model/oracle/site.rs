@@ -82,8 +82,23 @@ impl<'a> SiteRules<'a> {
         self.for_path(path, "bypass") == true
     }
 
-    pub(super) fn ttl(self, path: &str) -> &'a Value {
-        self.for_path(path, "ttl")
+    /// With a preset, a path rule keeps those of the site's stale settings that it does not set.
+    pub(super) fn ttl(self, path: &str) -> Value {
+        let mut ttl = self.for_path(path, "ttl").clone();
+        let stale = ["min_s", "stale_while_revalidate_s", "stale_if_error_s", "stale_after_ms"];
+        for key in stale.into_iter().chain(["stale_despite_s_maxage"]) {
+            if self.0["preset"].is_string() && ttl[key].is_null() {
+                ttl[key] = self.0["ttl"][key].clone();
+            }
+        }
+        ttl
+    }
+
+    /// Whether what the origin has shown to everybody stays available during an outage.
+    pub(super) fn keeps_public(self, path: &str) -> bool {
+        self.origin_authorises()
+            && self.0["rights"]["unreachable"] != "refuse"
+            && read_seconds(&self.ttl(path)["stale_if_error_s"]).is_some()
     }
 
     /// The target without the parameters that `key.ignore` lists.

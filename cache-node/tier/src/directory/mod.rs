@@ -272,19 +272,24 @@ impl Directory {
 
     /// Whether another node holds or fills the object, as the key's home knows. Takes no lease.
     pub async fn is_known(&self, key: ObjectKey, site: &str) -> bool {
+        self.look(key, site).await.is_some()
+    }
+
+    /// The other nodes that hold the object, fresh or not, or the one that fills it. Takes no lease.
+    pub async fn look(&self, key: ObjectKey, site: &str) -> Option<Acquired> {
         let known = Known::default();
         let request =
             v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &known) };
         let giver = (Giver::Tier, request.fence_position);
         let asked = self.call(&key, RPC_DEADLINE_MS, &request, Index::acquire).await;
         match asked.and_then(|reply| read_answer(reply, giver)) {
-            Ok(Acquired::Have { .. } | Acquired::Follow { .. }) => true,
+            Ok(known @ (Acquired::Have { .. } | Acquired::Follow { .. })) => Some(known),
             // An older super-node gives a lease all the same.
             Ok(Acquired::Fill(lease)) => {
                 self.release(key, Some(lease), 0).await;
-                false
+                None
             }
-            Ok(Acquired::Pass) | Err(_) => false,
+            Ok(Acquired::Pass) | Err(_) => None,
         }
     }
 

@@ -21,6 +21,7 @@ async fn index(files: String) -> String {
         let path = head.split(' ').nth(1).unwrap();
         let host = header(head, "host").unwrap();
         let coding = header(head, "accept-encoding").unwrap_or("-");
+        let coding = if matches!(coding, "gzip" | "identity") { "readable" } else { coding };
         let kept = if path.starts_with("/kept") { "max-age=60" } else { "no-store" };
         let lines = format!(
             "Cache-Control: {kept}\r\nContent-Type: application/json\r\nETag: \"1\"\r\n\
@@ -57,7 +58,7 @@ async fn links_in_documents_lead_back_to_the_cache() {
     let (rig, files) = rig().await;
     let document = format!(
         "{{\"file\":\"http://a.test:8080{}#sha256=ab\",\"own\":\"http://a.test:8080/o\",\
-         \"coding\":\"identity\"}}",
+         \"coding\":\"readable\"}}",
         led(&files)
     );
     for (method, path, hit) in [
@@ -66,7 +67,7 @@ async fn links_in_documents_lead_back_to_the_cache() {
         ("GET", "/passed", false),
         ("POST", "/passed", false),
     ] {
-        let answer = ask(&rig, method, path, "Accept-Encoding: gzip\r\nRange: bytes=0-1\r\n").await;
+        let answer = ask(&rig, method, path, "Accept-Encoding: br\r\nRange: bytes=0-1\r\n").await;
         assert_eq!((answer.status(), answer.body()), (200, &*document), "{method} {path}");
         assert_eq!(answer.cache_status().contains("hit"), hit, "{answer:?}");
         for name in ["content-length", "accept-ranges", "content-range"] {

@@ -68,6 +68,9 @@ impl Logins {
 
     /// Logs why a site's credentials do not work, once in a while.
     pub(super) fn report(&self, site: &Site, reason: &str) {
+        if site.credentials.is_guest {
+            return tracing::debug!(site = site.name(), reason, "a guest gets no token");
+        }
         let now_ms = clock::unix_ms();
         let mut reported = self.reported.lock();
         let problem = (site.name().to_owned(), reason.to_owned());
@@ -158,6 +161,10 @@ impl OriginClient {
             if let Some(token) = self.token(to, &target, user.as_ref(), Some(refused)).await {
                 again.headers_mut().insert(AUTHORIZATION, token);
                 return self.send_guarded(login, to, again, SendBody::new(None)).await;
+            }
+            // The challenge must not pass for a refusal of guests.
+            if to.site.credentials.is_guest && self.is_token_unavailable(to, &target).await {
+                return Err(to.unreachable("its token server has failed".to_owned()));
             }
         }
         if let Some(reason) = explain(login, to.site, (status, &answer.parts.headers)) {

@@ -19,6 +19,7 @@ use crate::clock;
 use crate::generations::Generations;
 use crate::origin::body::SendBody;
 use crate::origin::{Destination, OriginClient};
+use crate::policy::resume::is_transient;
 use crate::policy::target::normal_path;
 
 /// Longest answer of a token server, in bytes.
@@ -51,8 +52,28 @@ struct RegistryToken {
     user: Option<HeaderValue>,
     /// `None` after a refusal.
     value: Option<HeaderValue>,
+    /// The token server has failed, and so has refused nothing.
+    is_unavailable: bool,
     renew_ms: u64,
     expires_ms: u64,
+}
+
+/// Why there is no token.
+struct TokenError {
+    reason: String,
+    is_temporary: bool,
+}
+
+impl TokenError {
+    fn temporary(reason: impl ToString) -> Self {
+        Self { reason: reason.to_string(), is_temporary: true }
+    }
+}
+
+impl From<String> for TokenError {
+    fn from(reason: String) -> Self {
+        Self { reason, is_temporary: false }
+    }
 }
 
 /// The challenge of a response with 401, and the `Authorization` that it refused.
@@ -115,21 +136,24 @@ impl OriginClient {
         let answered = match &challenge {
             Challenge::Basic => user
                 .map(|user| (user.clone(), LIFETIME_S_MAX))
-                .ok_or("the registry wants a user and a password; name a secret".to_owned()),
+                .ok_or("the registry wants a user and a password; name a secret".to_owned().into()),
             Challenge::Bearer(realm) => {
                 // Boxed: a request within a request would need too much of a thread's stack.
                 let request = Box::pin(self.request_token(to, realm, target, user));
                 let waited = tokio::time::timeout(TOKEN_WAIT, request).await;
-                waited.unwrap_or_else(|_| Err("the token server does not answer".to_owned()))
+                waited.unwrap_or_else(|_| {
+                    Err(TokenError::temporary("the token server does not answer"))
+                })
             }
         };
         let now_ms = clock::unix_ms();
+        let is_unavailable = answered.as_ref().is_err_and(|error| error.is_temporary);
         let (value, renew_ms, expires_ms) = match answered {
             Ok((value, lifetime_s)) => {
                 let lifetime_ms = lifetime_s.min(LIFETIME_S_MAX) * 1_000;
                 (Some(value), now_ms + lifetime_ms / 4 * 3, now_ms + lifetime_ms)
             }
-            Err(reason) => {
+            Err(TokenError { reason, .. }) => {
                 self.logins.report(to.site, &reason);
                 let valid = held.take().filter(|token| {
                     now_ms < token.expires_ms && refused.is_none() && token.user.as_ref() == user
@@ -139,8 +163,21 @@ impl OriginClient {
             }
         };
         let user = user.cloned();
-        *held = Some(RegistryToken { challenge, user, value: value.clone(), renew_ms, expires_ms });
+        *held = Some(RegistryToken {
+            challenge,
+            user,
+            value: value.clone(),
+            is_unavailable,
+            renew_ms,
+            expires_ms,
+        });
         value
+    }
+
+    /// Whether the last request for this target's token met a temporary failure.
+    pub(super) async fn is_token_unavailable(&self, to: Destination<'_>, target: &str) -> bool {
+        let Some(entry) = self.logins.tokens.entry(to, target, false) else { return false };
+        entry.lock().await.as_ref().is_some_and(|token| token.is_unavailable)
     }
 
     /// Requests a token, and returns it with its lifetime in seconds.
@@ -150,7 +187,7 @@ impl OriginClient {
         realm: &Realm,
         target: &str,
         user: Option<&HeaderValue>,
-    ) -> Result<(HeaderValue, u64), String> {
+    ) -> Result<(HeaderValue, u64), TokenError> {
         let (server, target) = realm.locate(to, &repository(target))?;
         self.logins.secrets.check_recipient(to.site, &server).await?;
         let mut head = Request::get(format!("{server}{target}"))
@@ -161,22 +198,29 @@ impl OriginClient {
         head.headers_mut().extend(user.map(|user| (AUTHORIZATION, user.clone())));
         let there = Destination { origin: &server, ..to };
         let answered = self.send_to(there, head, SendBody::new(None)).await;
-        let answered = answered.map_err(|error| error.to_string())?;
+        let answered = answered.map_err(TokenError::temporary)?;
         let status = answered.parts.status;
+        if is_transient(status) {
+            return Err(TokenError::temporary(format!(
+                "the token server {server} answered {status}"
+            )));
+        }
         if status.is_redirection() {
             return Err(format!(
                 "the token server {server} redirects, and the password follows no redirect; make \
                  the registry name the final URL as its realm"
-            ));
+            )
+            .into());
         }
         if status != StatusCode::OK {
             return Err(format!(
                 "the token server {server} answered {status}; check user and password in the secret"
-            ));
+            )
+            .into());
         }
         let body = answered.read(ANSWER_BYTES_MAX).await;
         let token = body.and_then(|body| read_token(&body));
-        token.ok_or_else(|| format!("the token server {server} sent no token"))
+        token.ok_or_else(|| format!("the token server {server} sent no token").into())
     }
 }
 

@@ -1,0 +1,91 @@
+//! Takes a stale copy from other nodes before the origin is requested, at sites with
+//! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve it
+//! if the origin fails.
+//!
+//! Invariant: the copy answers no request here. The requests that wait look in the store again.
+
+use shoal_proto::wire::v1::IndexHead;
+use shoal_proto::{ObjectHead, ObjectKey};
+
+use super::Inner;
+use super::from_peers::Holders;
+use super::job::{Job, Step};
+use super::types::FetchRequest;
+use crate::clock;
+use crate::directory::Acquired;
+use crate::policy::serve::{OriginTrouble, may_serve_stale_on_error};
+use crate::policy::site::Site;
+
+/// Longest object that a client waits for although it may be outdated or only its head is needed.
+const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+fn is_for_outages(head: &ObjectHead, now_ms: u64) -> bool {
+    may_serve_stale_on_error(&head.freshness, OriginTrouble::Unreachable, now_ms)
+}
+
+impl FetchRequest {
+    /// Whether stale copies on other nodes are of use to this request.
+    pub(super) fn wants_stale_copies(&self) -> bool {
+        self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+            && self.part().is_none()
+            && self.avoid.is_none()
+            && self.signed_range.is_none()
+            && !(self.policy.digest.is_some() && self.site.asks_origin())
+    }
+}
+
+impl Inner {
+    /// The other nodes that hold a key's object, fresh or not, and the position up to which the index
+    /// has checked it.
+    pub(super) async fn find_holders(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+    ) -> Option<(IndexHead, Holders, u64)> {
+        if !self.directory.session_holds() {
+            return None;
+        }
+        let Acquired::Have { head, holders, fence_position } =
+            self.directory.look(key, site.name()).await?
+        else {
+            return None;
+        };
+        let holders = Holders::new(&head, holders)?;
+        (head.length <= COPY_BYTES_MAX).then_some((head, holders, fence_position))
+    }
+}
+
+impl Job {
+    /// Pulls the cluster's stale copy, if this node has none as good; true if that ends the flight.
+    pub(super) async fn take_stale_copy(&mut self) -> bool {
+        let Some((head, holders, vouched)) =
+            self.inner.find_holders(&self.request.site, self.key()).await
+        else {
+            return false;
+        };
+        let now_ms = clock::unix_ms();
+        let has_as_good = self.inner.store.get(&self.key()).await.is_some_and(|own| {
+            let own_head = own.manifest().head();
+            own_head.freshness.fresh_until_ms() >= head.fresh_until_ms
+                || (own.object_id() == holders.object && is_for_outages(own_head, now_ms))
+        });
+        if has_as_good || now_ms < head.fresh_until_ms {
+            return false;
+        }
+        (self.takes_stale, self.vouched) = (true, vouched);
+        let step = self.pull(holders).await;
+        (self.takes_stale, self.hidden, self.vouched) = (false, false, 0);
+        // These holders may have a fresh copy soon.
+        self.known.failed.clear();
+        matches!(step, Step::Landed)
+    }
+
+    /// Whether a holder's copy is the kind that [`Job::take_stale_copy`] is for. One that looks fresh
+    /// was made stale by a soft purge.
+    pub(super) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
+        let is_newer = self.stale.as_ref().is_none_or(|own| {
+            own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
+        });
+        is_newer && !head.freshness.is_fresh(now_ms) && is_for_outages(head, now_ms)
+    }
+}

@@ -1,0 +1,188 @@
+//! PURE. The record of what an origin has shown to a client without credentials. It stands in for the
+//! origin's permission during an outage.
+//!
+//! Invariants: a record has only headers that all readers may get, and the links of a document. Its key is a keyed hash that no
+//! URL has.
+
+use std::sync::Arc;
+
+use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, LINK, USER_AGENT, VARY};
+use http::{HeaderMap, StatusCode};
+use serde::{Deserialize, Serialize};
+use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
+use shoal_proto::{Header, ObjectKey};
+
+use super::{Permission, Right, Unreachable, headers};
+use crate::directives::ResponseDirectives;
+use crate::follow::ContentSource;
+use crate::hash::to_key;
+use crate::hop;
+use crate::site::Site;
+
+/// Longest record, in bytes: it travels with its manifest.
+pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
+/// A record that is confirmed is written again after this time at the latest, in milliseconds.
+const RENEWAL_MS_MAX: u64 = 3_600_000;
+
+/// For how long the site's records count during an outage, in milliseconds; `None` if it keeps none.
+pub fn outage_period_ms(site: &Site) -> Option<u64> {
+    let keeps = site.asks_origin() && site.rights.unreachable != Unreachable::Refuse;
+    site.ttl.stale_if_error_s.filter(|seconds| keeps && *seconds > 0).map(|seconds| seconds * 1_000)
+}
+
+/// For how long a record answers requests while the origin is up, in milliseconds.
+pub fn fresh_period_ms(site: &Site) -> u64 {
+    site.ttl.min_s.unwrap_or(0).min(site.rights.remember_s) * 1_000
+}
+
+/// After how long a confirmed record is written again, in milliseconds.
+pub fn renewal_period_ms(site: &Site) -> u64 {
+    (outage_period_ms(site).unwrap_or(0) / 10).min(RENEWAL_MS_MAX)
+}
+
+/// The key of the record for a right of anonymous clients.
+pub fn record_key(secret: &[u8; 32], right: &Right) -> ObjectKey {
+    to_key(blake3::Hasher::new_keyed(secret).update(b"shoal public v1").update(right))
+}
+
+/// The headers with which a client's request is repeated for nobody in particular.
+pub fn guest_headers(client: &HeaderMap) -> HeaderMap {
+    let mut headers = client.clone();
+    hop::retain(&mut headers, |name| name == ACCEPT || name == USER_AGENT);
+    headers
+}
+
+/// What everybody may read at a URL, or that everybody may read a scope.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(default)]
+pub struct PublicRecord {
+    /// When the request arrived that the origin answered, in Unix milliseconds.
+    pub at_ms: u64,
+    /// It counts only together with the record of its scope.
+    pub needs_scope: bool,
+    headers: Vec<(String, String)>,
+    length: Option<u64>,
+    is_linked: bool,
+    place: Option<[u8; 32]>,
+    /// The body of a document that cannot be stored, because it has no strong entity-tag.
+    document: Option<String>,
+}
+
+/// Whether the answer to an anonymous `GET` is a JSON document that its record may contain.
+pub fn is_recordable_document(site: &Site, answer: &HeaderMap) -> bool {
+    let directives = ResponseDirectives::of(answer, &site.rules);
+    // Anonymous requests have none of these headers, and the document is not encoded.
+    let is_same_for_all = |name: &[u8]| {
+        let known = ["accept-encoding", "authorization", "cookie", "origin"];
+        known.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+    };
+    answer.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"))
+        && !(directives.no_store || directives.private || answer.contains_key(CONTENT_ENCODING))
+        && hop::members(answer, &VARY).all(is_same_for_all)
+}
+
+impl PublicRecord {
+    /// Describes a whole response.
+    pub fn new(answer: &HeaderMap, length: Option<u64>, source: ContentSource) -> Self {
+        let shared = hop::to_stored(answer).into_iter().filter(headers::is_for_readers);
+        // A date of expiry changes with every answer.
+        let shared = shared.filter(|header| header.name != "expires");
+        let text = |value: &[u8]| String::from_utf8(value.to_vec()).ok();
+        let mut headers: Vec<_> =
+            shared.filter_map(|header| Some((header.name, text(&header.value)?))).collect();
+        headers.sort_by(|one, other| one.0.cmp(&other.0));
+        let place = if let ContentSource::Redirected(place) = source { Some(place) } else { None };
+        let is_linked = source == ContentSource::Linked;
+        Self { headers, length, is_linked, place, ..Self::default() }
+    }
+
+    /// Describes a document together with its body; `None` if that is not text.
+    pub fn with_document(answer: &HeaderMap, body: Vec<u8>) -> Option<Self> {
+        let mut record = Self::new(answer, Some(body.len() as u64), ContentSource::Requested);
+        // Without its links, the first page of a listing would pass for all of it.
+        for link in answer.get_all(LINK) {
+            record.headers.push((LINK.to_string(), link.to_str().ok()?.to_owned()));
+        }
+        Some(Self { document: Some(String::from_utf8(body).ok()?), ..record })
+    }
+
+    /// The headers and the body of the document, if the record contains one.
+    pub fn document(&self) -> Option<(Vec<Header>, &str)> {
+        let body = self.document.as_deref()?;
+        let header = |(name, value): &(String, String)| Header {
+            name: name.clone(),
+            value: value.clone().into(),
+        };
+        Some((self.headers.iter().map(header).collect(), body))
+    }
+
+    /// The record for a request that arrived at `at_ms`.
+    #[must_use]
+    pub fn dated(self, at_ms: u64, needs_scope: bool) -> Self {
+        Self { at_ms, needs_scope, ..self }
+    }
+
+    /// The permission that the record stands for.
+    pub fn permission(&self) -> Arc<Permission> {
+        let parse = |(name, value): &(String, String)| {
+            Some((name.parse::<http::HeaderName>().ok()?, value.parse().ok()?))
+        };
+        let headers: HeaderMap = self.headers.iter().filter_map(parse).collect();
+        let source = match self.place {
+            Some(place) => ContentSource::Redirected(place),
+            None if self.is_linked => ContentSource::Linked,
+            None => ContentSource::Requested,
+        };
+        let answer = (StatusCode::OK, &headers, self.length);
+        Arc::new(Permission::from_answer(answer, source, &HeaderMap::new()).0)
+    }
+
+    /// Whether the record is younger than `period_ms`.
+    pub fn is_within(&self, period_ms: u64, now_ms: u64) -> bool {
+        now_ms.saturating_sub(self.at_ms) < period_ms
+    }
+
+    /// Whether this record has to be written although the cluster has `known`.
+    pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
+        let is_same = *known == Self { at_ms: known.at_ms, ..self.clone() };
+        self.at_ms > known.at_ms && !(is_same && known.is_within(renewal_ms, self.at_ms))
+    }
+
+    /// The record as it is stored; `None` if it is too long.
+    pub fn encode(&self) -> Option<Vec<u8>> {
+        serde_json::to_vec(self).ok().filter(|bytes| bytes.len() <= RECORD_BYTES_MAX)
+    }
+
+    /// Reads a stored record.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::headers_tests::headers;
+
+    fn record(lines: &str, at_ms: u64) -> PublicRecord {
+        let source = ContentSource::Redirected([7; 32]);
+        PublicRecord { at_ms, ..PublicRecord::new(&headers(lines), Some(3), source) }
+    }
+
+    #[test]
+    fn a_record_keeps_only_what_describes_the_content() {
+        let own = record("etag: \"1\" | set-cookie: a=1 | x-account: ann | link: </ann>", 5);
+        assert_eq!(own, record("etag: \"1\"", 5));
+        assert_eq!(PublicRecord::decode(&own.encode().unwrap()), Some(own));
+        assert_eq!(record(&format!("etag: {}", "a".repeat(RECORD_BYTES_MAX)), 5).encode(), None);
+    }
+
+    #[test]
+    fn a_record_is_written_if_it_is_news_or_due() {
+        let known = record("etag: \"1\"", 100);
+        assert!(!record("etag: \"1\"", 109).replaces(&known, 10));
+        assert!(record("etag: \"1\"", 110).replaces(&known, 10));
+        assert!(record("etag: \"2\"", 101).replaces(&known, 10));
+        assert!(!record("etag: \"2\"", 99).replaces(&known, 10), "an older answer");
+    }
+}

@@ -1,0 +1,97 @@
+//! `shoal site upgrade`: gives sites what their presets have gained since the sites were created.
+//!
+//! Invariants: a value that the user has set stays. A site is written only if it still has the revision
+//! whose difference was shown.
+
+use std::fmt::Write;
+
+use clap::Args;
+use http::Method;
+use serde_json::{Map, Value};
+
+use super::{PATH, Report, apply, text, without_answered};
+use crate::cli::control::ControlArgs;
+use crate::cli::exit::Failure;
+use crate::cli::output::{confirm, print, print_as};
+use crate::config::assignment;
+use crate::config::presets::{Difference, compare};
+
+#[derive(Debug, Args)]
+pub(super) struct Upgrade {
+    /// The site [default: all sites with a preset]
+    name: Option<String>,
+    /// Only show the difference
+    #[arg(long, conflicts_with = "json")]
+    dry_run: bool,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    control: ControlArgs,
+}
+
+/// A site that differs from its preset in values that the user has not set.
+struct Outdated {
+    name: String,
+    revision: String,
+    keys: Map<String, Value>,
+    differences: Vec<Difference>,
+}
+
+impl Upgrade {
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let control = &self.control;
+        let path = self.name.as_ref().map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
+        let answer: Value = control.call(Method::GET, &path, Value::Null).await?;
+        let sites = answer["sites"].as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
+        let outdated: Vec<_> = sites.iter().filter_map(Outdated::find).collect();
+        let mut report = Report::default();
+        if outdated.is_empty() {
+            return print_as(control.json, &report, || "nothing to upgrade\n".to_owned());
+        }
+        if !control.json {
+            print(&outdated.iter().map(Outdated::describe).collect::<String>())?;
+        }
+        if self.dry_run {
+            return Ok(());
+        }
+        if !self.yes {
+            confirm("Make these changes?", "nothing was changed")?;
+        }
+        for Outdated { name, revision, mut keys, differences } in outdated {
+            for difference in differences.into_iter().filter(|it| !it.is_own) {
+                assignment::insert(&mut keys, &difference.key, difference.preset);
+            }
+            let changed = apply(control, Method::PUT, (&name, Some(revision)), keys.into()).await?;
+            report.sites.extend(changed.sites);
+        }
+        print_as(control.json, &report, || text::changes(&report))
+    }
+}
+
+impl Outdated {
+    fn find(site: &Value) -> Option<Self> {
+        let (name, revision) =
+            (site["name"].as_str()?.to_owned(), site["revision"].as_str()?.to_owned());
+        let keys = without_answered(site.as_object()?.clone());
+        let differences = compare(&name, &keys);
+        differences.iter().any(|it| !it.is_own).then_some(Self {
+            name,
+            revision,
+            keys,
+            differences,
+        })
+    }
+
+    fn describe(&self) -> String {
+        let mut text = format!("site {}:\n", self.name);
+        for Difference { key, current, preset, is_own } in &self.differences {
+            let _ = match current {
+                _ if *is_own => writeln!(text, "  {key} keeps your value; the preset has {preset}"),
+                Value::Null => writeln!(text, "+ {key} = {preset}"),
+                _ => writeln!(text, "- {key} = {current}\n+ {key} = {preset}"),
+            };
+        }
+        text
+    }
+}

@@ -1,0 +1,347 @@
+//! Presets whose upstream is down, throttles or hangs, and how soon they show what has changed.
+
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, turn, until};
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The status of an upstream that accepts requests and never answers.
+const HANGS: u16 = 0;
+/// The SHA-256 of `hello`.
+const DIGEST: &str = "sha256:2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
+/// `{"url":"http://127.0.0.2:9/a"}`, compressed by gzip.
+const GZIPPED: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xab\x56\x2a\x2d\xca\x51\xb2\
+    \x52\xca\x28\x29\x29\xb0\xd2\xd7\x37\x34\x32\xd7\x33\x00\x42\x23\x2b\
+    \x4b\xfd\x44\xa5\x5a\x00\x24\xe5\x70\x67\x1e\x00\x00\x00";
+
+type Answered = std::io::Result<Then>;
+
+fn answer(asked: &Asked, out: &mut TcpStream, status: u16, lines: &str, body: &[u8]) -> Answered {
+    write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
+    if !asked.head.starts_with("head ") && status != 304 {
+        out.write_all(body)?;
+    }
+    Ok(Then::Keep)
+}
+
+/// An upstream and its site. Indexes are fresh for 1 s instead of the presets' 10 s.
+struct Mirror<'a> {
+    cluster: &'a Cluster,
+    name: &'static str,
+    origin: Scripted,
+    status: Arc<AtomicU16>,
+}
+
+impl<'a> Mirror<'a> {
+    fn start(
+        cluster: &'a Cluster,
+        preset: &'static str,
+        more: Value,
+        script: impl Fn(&Asked, &mut TcpStream) -> Answered + Send + Sync + 'static,
+    ) -> Self {
+        let status = Arc::new(AtomicU16::new(200));
+        let own = Arc::clone(&status);
+        let origin = Scripted::start(move |asked, out| match own.load(Ordering::Relaxed) {
+            200 => script(asked, out),
+            HANGS => {
+                thread::sleep(DEADLINE * 2);
+                Ok(Then::Close)
+            }
+            failure => answer(asked, out, failure, "X-Why: load", b""),
+        });
+        let mut site = json!({
+            "preset": preset, "hosts": [preset], "origin": origin.url(), "follow": [], "links": [],
+            "registries": [], "ttl": { "min_s": 1, "max_s": 1 },
+        });
+        site.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        until("both nodes serve the site", DEADLINE, || {
+            let answer = cluster.call("node-0", ("PUT", &format!("/v1/sites/{preset}")), &site);
+            (answer["applied_on"] == 2).then_some(())
+        });
+        Self { cluster, name: preset, origin, status }
+    }
+
+    fn send(&self, node: usize, method: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
+        let mut client = Client::for_host(self.cluster.edge_url(node), self.name);
+        client.request(method, target, headers).unwrap()
+    }
+
+    fn get(&self, node: usize, target: &str) -> (u16, String) {
+        let reply = self.send(node, "GET", target, &[]);
+        (reply.head.status, String::from_utf8(reply.body).unwrap())
+    }
+
+    fn answer_with(&self, status: u16) {
+        self.status.store(status, Ordering::Relaxed);
+    }
+}
+
+/// Waits until what was fetched so far has expired.
+fn expire() {
+    thread::sleep(Duration::from_millis(1_100));
+}
+
+#[test]
+fn presets_outlast_their_upstreams() {
+    let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
+    let unused = Scripted::start(|asked, out| answer(asked, out, 404, "X-Why: unused", b""));
+    let setup = Setup::new(folder.path(), unused.url()).members(1, 2).flags(&["--host", "a.test"]);
+    let cluster = setup.start();
+    let cases = [
+        packages_stay_available_on_every_node,
+        a_release_is_seen_soon_and_users_keep_their_own_view,
+        public_images_stay_available_and_private_ones_closed,
+        a_public_model_stays_available_with_its_listing,
+        go_follows_large_modules_and_proxies_checksums,
+        documents_travel_compressed,
+        helms_links_lead_through_the_cache,
+    ];
+    thread::scope(|scope| {
+        for case in cases {
+            let cluster = &cluster;
+            scope.spawn(move || case(cluster));
+        }
+    });
+    an_older_site_is_upgraded(&cluster, unused.url());
+}
+
+fn packages_stay_available_on_every_node(cluster: &Cluster) {
+    let mirror = Mirror::start(cluster, "maven", json!({}), |asked, out| match &*asked.target {
+        "/missing.module" => answer(asked, out, 404, "X-Why: none", b"none"),
+        _ => answer(asked, out, 200, "Cache-Control: no-cache\r\nSet-Cookie: cdn=1", b"page"),
+    });
+    let targets = ["/a/maven-metadata.xml", "/a-1.jar", "/a-1.jar.sha1", "/missing.module"];
+    let answers = targets.map(|target| mirror.get(0, target));
+    assert_eq!(answers.each_ref().map(|(status, _)| *status), [200, 200, 200, 404]);
+    expire();
+    for failure in [503, 429, HANGS] {
+        mirror.answer_with(failure);
+        for node in [1, 0] {
+            assert_eq!(mirror.send(node, "HEAD", targets[1], &[]).head.status, 200, "{failure}");
+            assert_eq!(targets.map(|target| mirror.get(node, target)), answers, "{failure}");
+        }
+    }
+}
+
+fn a_release_is_seen_soon_and_users_keep_their_own_view(cluster: &Cluster) {
+    let mirror = Mirror::start(cluster, "pypi", json!({}), |asked, out| match &*asked.target {
+        "/simple/own/" if asked.head.contains("authorization") => {
+            answer(asked, out, 200, "ETag: \"own\"", b"private")
+        }
+        "/simple/own/" => answer(asked, out, 404, "X-Why: hidden", b""),
+        _ => {
+            let body = if asked.before == 0 { b"1.0" } else { b"2.0" };
+            answer(asked, out, 200, "Cache-Control: max-age=600", body)
+        }
+    });
+    assert_eq!(mirror.get(0, "/simple/a/").1, "1.0");
+    expire();
+    assert_eq!(mirror.get(1, "/simple/a/").1, "2.0");
+    for _ in 0..2 {
+        assert_eq!(mirror.get(0, "/simple/own/").0, 404);
+        let own = mirror.send(0, "GET", "/simple/own/", &[("authorization", "Basic ann")]);
+        assert_eq!(own.body, b"private");
+    }
+}
+
+/// A registry that wants a token for everything, and gives guests one for the repositories `open`
+/// and, until `is_closed`, `closing`.
+fn answer_as_registry(asked: &Asked, out: &mut TcpStream, is_closed: bool) -> Answered {
+    if asked.target.starts_with("/token") {
+        return answer(asked, out, 200, "X-For: guests", br#"{"token":"guest"}"#);
+    }
+    let is_open = asked.target.starts_with("/v2/open/")
+        || (asked.target.starts_with("/v2/closing/") && !is_closed);
+    let is_guest = asked.head.contains("bearer guest");
+    if !(asked.head.contains("bearer user") || (is_guest && is_open)) {
+        let realm = format!("http://{}/token", out.local_addr()?);
+        return answer(
+            asked,
+            out,
+            401,
+            &format!("WWW-Authenticate: Bearer realm=\"{realm}\""),
+            b"",
+        );
+    }
+    match asked.target.ends_with("/missing") {
+        true => answer(asked, out, 404, "X-Why: none", b""),
+        false => answer(asked, out, 200, &format!("Docker-Content-Digest: {DIGEST}"), b"hello"),
+    }
+}
+
+fn pull_image(mirror: &Mirror<'_>, node: usize, name: &str, headers: &[(&str, &str)]) -> [u16; 3] {
+    let steps =
+        [("HEAD", "manifests", "1"), ("GET", "manifests", DIGEST), ("GET", "blobs", DIGEST)];
+    steps.map(|(method, kind, reference)| {
+        let reply = mirror.send(node, method, &format!("/v2/{name}/{kind}/{reference}"), headers);
+        let is_right = reply.head.header("docker-content-digest") == DIGEST
+            && (method == "HEAD" || reply.body == b"hello");
+        if reply.head.status == 200 && !is_right { 0 } else { reply.head.status }
+    })
+}
+
+fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
+    let is_closed = Arc::new(AtomicBool::new(false));
+    let has_tokens = Arc::new(AtomicBool::new(true));
+    let (own, own_tokens) = (Arc::clone(&is_closed), Arc::clone(&has_tokens));
+    let mirror = Mirror::start(cluster, "registry", json!({}), move |asked, out| {
+        if !own_tokens.load(Ordering::Relaxed) && asked.target.starts_with("/token") {
+            return answer(asked, out, 503, "X-Why: load", b"");
+        }
+        answer_as_registry(asked, out, own.load(Ordering::Relaxed))
+    });
+    let pull =
+        |node, name: &str, headers: &[(&str, &str)]| pull_image(&mirror, node, name, headers);
+    let user = [("authorization", "Bearer user")];
+    for name in ["open", "closing", "private"] {
+        assert_eq!(pull(0, name, &user), [200; 3], "{name}");
+    }
+    assert_eq!(mirror.send(0, "HEAD", "/v2/open/manifests/missing", &user).head.status, 404);
+    mirror.answer_with(503);
+    for name in ["open", "closing"] {
+        until("the image is known to be public", DEADLINE, || {
+            mirror.answer_with(200);
+            pull(0, name, &user);
+            mirror.answer_with(503);
+            (pull(1, name, &[]) == [200; 3]).then_some(())
+        });
+    }
+    is_closed.store(true, Ordering::Relaxed);
+    expire();
+    until("a refusal closes the repository", DEADLINE, || {
+        mirror.answer_with(200);
+        assert_eq!(mirror.send(0, "HEAD", "/v2/closing/manifests/1", &[]).head.status, 401);
+        mirror.answer_with(503);
+        (pull(1, "closing", &[]) == [503; 3]).then_some(())
+    });
+    mirror.answer_with(200);
+    has_tokens.store(false, Ordering::Relaxed);
+    // This node has no token yet.
+    until("the image outlasts the token server", DEADLINE, || {
+        (pull(1, "open", &[]) == [200; 3]).then_some(())
+    });
+    for failure in [503, 429, HANGS] {
+        mirror.answer_with(failure);
+        for node in [0, 1] {
+            assert_eq!(mirror.get(node, "/v2/").0, 200, "{failure}");
+            assert_eq!(
+                pull(node, "open", &[("authorization", "Bearer new")]),
+                [200; 3],
+                "{failure}"
+            );
+            for name in ["closing", "private"].iter().filter(|_| failure != HANGS) {
+                assert_eq!(pull(node, name, &[]), [failure; 3], "{name}");
+            }
+        }
+    }
+}
+
+fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
+    const LISTING: &str =
+        "Content-Type: application/json\r\nETag: W/\"1\"\r\nLink: </2>; rel=\"next\"";
+    let mirror =
+        Mirror::start(cluster, "huggingface", json!({}), |asked, out| match &*asked.target {
+            path if path.contains("gated") && !asked.head.contains("authorization") => {
+                answer(asked, out, 401, "X-Error-Code: GatedRepo", b"")
+            }
+            path if path.starts_with("/api/") => answer(asked, out, 200, LISTING, b"[]"),
+            _ => answer(asked, out, 200, "ETag: \"1\"\r\nX-Repo-Commit: abc", b"weights"),
+        });
+    let download = |node: usize, name: &str, headers: &[(&str, &str)]| {
+        let file = format!("/a/{name}/resolve/main/file");
+        let listing = mirror.send(node, "GET", &format!("/api/models/a/{name}/tree/main"), headers);
+        [
+            listing.body == b"[]" && listing.head.header("link").contains("next"),
+            mirror.send(node, "HEAD", &file, headers).head.header("x-repo-commit") == "abc",
+            mirror.send(node, "GET", &file, headers).body == b"weights",
+        ]
+    };
+    assert_eq!(download(0, "gated", &[("authorization", "Bearer ann")]), [true; 3]);
+    assert_eq!(download(0, "open", &[]), [true; 3]);
+    mirror.answer_with(503);
+    expire();
+    until("the model is served", DEADLINE, || {
+        (download(1, "open", &[]) == [true; 3]).then_some(())
+    });
+    assert_eq!(download(0, "gated", &[]), [false; 3]);
+}
+
+fn go_follows_large_modules_and_proxies_checksums(cluster: &Cluster) {
+    let store = Scripted::start(|asked, out| {
+        answer(asked, out, 200, "Cache-Control: private, max-age=0", asked.target.as_bytes())
+    });
+    let name = store.url().replace("http://", "");
+    let location = format!("Location: {}/large", store.url());
+    let hosts = json!({ "follow": ["127.0.0.1"], "links": [name] });
+    let mirror = Mirror::start(cluster, "go", hosts, move |asked, out| {
+        answer(asked, out, if asked.target.ends_with(".zip") { 302 } else { 404 }, &location, b"")
+    });
+    for node in [0, 1, 0] {
+        assert_eq!(mirror.get(node, "/m/@v/v1.0.0.zip"), (200, "/large".to_owned()));
+    }
+    assert_eq!(store.asked_for("/large").len(), 1);
+    assert_eq!(mirror.get(0, &format!("/sumdb/{name}/supported")).0, 200);
+    assert_eq!(mirror.get(0, &format!("/sumdb/{name}/lookup/m@v1.0.0")).1, "/lookup/m@v1.0.0");
+    assert_eq!(mirror.get(0, "/sumdb/127.0.0.1:9/supported").0, 404, "the site does not name it");
+}
+
+fn documents_travel_compressed(cluster: &Cluster) {
+    let links = json!({ "links": ["127.0.0.2:9"] });
+    let mirror = Mirror::start(cluster, "npm", links, |asked, out| {
+        let lines = "Content-Type: application/json\r\nContent-Encoding: gzip\r\nETag: \"1\"";
+        let status = if asked.head.contains("if-none-match") { 304 } else { 200 };
+        answer(asked, out, status, lines, GZIPPED)
+    });
+    for node in [0, 1] {
+        assert_eq!(mirror.get(node, "/a").1, r#"{"url":"http://npm/.shoal/http/127.0.0.2~9/a"}"#);
+        expire();
+    }
+    let asked = mirror.origin.asked_for("/a");
+    assert!(asked[0].head.contains("accept-encoding: gzip"), "{}", asked[0].head);
+    assert!(
+        asked[1].head.contains("if-none-match"),
+        "the second node validates the first one's copy"
+    );
+}
+
+fn helms_links_lead_through_the_cache(cluster: &Cluster) {
+    let mirror = Mirror::start(cluster, "helm", json!({}), |asked, out| {
+        let index =
+            format!("urls:\n- http://{}/a-1.tgz\n- http://other.test/b\n", out.local_addr()?);
+        answer(asked, out, 200, "Content-Type: text/plain", index.as_bytes())
+    });
+    let expected = "urls:\n- http://helm/a-1.tgz\n- http://other.test/b\n";
+    assert_eq!(mirror.get(0, "/stable/index.yaml").1, expected);
+    assert_ne!(mirror.get(0, "/README").1, expected);
+}
+
+fn an_older_site_is_upgraded(cluster: &Cluster, origin: &str) {
+    let old = json!({
+        "preset": "apt", "hosts": ["old.test"], "origin": origin, "set_cookie": "pass", "key": {},
+        "health": {}, "rights": {}, "targeted": [], "path": [], "ttl": { "stale_if_error_s": 60 },
+    });
+    cluster.call("node-0", ("PUT", "/v1/sites/old"), &old);
+    let run = |arguments: &[&str]| {
+        let done = cluster.control("node-0", &[&["site"], arguments].concat());
+        assert_eq!(done.code, Some(0), "{}", done.errors);
+        done.output
+    };
+    let before = run(&["get", "old"]);
+    let shown = run(&["upgrade", "old", "--dry-run"]);
+    assert!(
+        shown.contains("+ ttl.max_s = 10") && shown.contains("path keeps your value"),
+        "{shown}"
+    );
+    assert_eq!(run(&["get", "old"]), before);
+    assert!(run(&["upgrade", "old", "--yes"]).starts_with(&shown));
+    let after = run(&["get", "old"]);
+    assert!(after.contains("max_s = 10") && after.contains("stale_if_error_s = 60\n"), "{after}");
+    assert_eq!(run(&["upgrade", "old"]), "nothing to upgrade\n");
+}
