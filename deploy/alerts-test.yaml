@@ -66,6 +66,7 @@ tests:
       - {alertname: ShoalErrors, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalSlowFirstByte, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalOriginFailing, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalOriginThrottling, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalAccessLinesLost, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalNoLeader, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalWithoutTier, eval_time: 8h, exp_alerts: []}
@@ -216,6 +217,22 @@ tests:
             exp_annotations:
               summary: 'The origins of site s fail'
               description: '10% of the requests to them fail.'
+  - name: ShoalOriginThrottling
+    interval: 1m
+    input_series:
+      - {series: 'shoal_site_origin_throttled_total{cluster="a", pod="n", site="s"}', values: '0+10x30'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", pod="n", site="s"}', values: '0+100x30'}
+      # A few clients that exceed their own quota are no alert.
+      - {series: 'shoal_site_origin_throttled_total{cluster="a", pod="n", site="t"}', values: '0+90x30'}
+      - {series: 'shoal_site_origin_requests_total{cluster="a", pod="n", site="t"}', values: '0+9000x30'}
+    alert_rule_test:
+      - alertname: ShoalOriginThrottling
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {cluster: a, site: s, severity: warning}
+            exp_annotations:
+              summary: 'The origins of site s limit its requests'
+              description: '10% of the requests to them get 429.'
   - name: ShoalAccessLinesLost
     interval: 1m
     input_series:

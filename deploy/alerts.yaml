@@ -65,6 +65,16 @@ groups:
         annotations:
           summary: The origins of site {{ $labels.site }} fail
           description: '{{ $value | humanizePercentage }} of the requests to them fail.'
+      - alert: ShoalOriginThrottling
+        expr: |
+          sum by (namespace, cluster, site) (rate(shoal_site_origin_throttled_total[5m]))
+            / (sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m])) > 0)
+            > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The origins of site {{ $labels.site }} limit its requests
+          description: '{{ $value | humanizePercentage }} of the requests to them get 429.'
       - alert: ShoalAccessLinesLost
         expr: sum by (namespace, cluster, pod) (rate(shoal_edge_access_lines_lost_total[5m])) > 0
         for: 5m

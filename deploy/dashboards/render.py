@@ -193,6 +193,21 @@ SITES_BOARD = ("shoal-sites", "Shoal: sites", "site", [
               "origin-error and origin-slow mean that the cache hides an origin's trouble.",
               stacked=True),
     ]),
+    ("Limits", [
+        graph("429 from origins by site", "reqps",
+              [(top(rate("shoal_site_origin_throttled_total", "site", SITE)), "{{site}}")],
+              "The ten sites with the most. A budget below the origin's limit avoids them.",
+              stacked=True),
+        graph("Waiting for budgets", "s", [
+            (quantile(0.5, "shoal_origin_budget_wait_seconds"), "p50"),
+            (quantile(0.99, "shoal_origin_budget_wait_seconds"), "p99")],
+            "How long requests waited before they were sent to an origin or refused, of all sites "
+            "that have a budget."),
+        graph("Refused by Shoal's limits", "reqps",
+              [(rate("shoal_origin_limited_total", "limit"), "{{limit}}")],
+              "Requests that were not sent to an origin, of all sites. Clients get a stale copy or "
+              "503.", stacked=True),
+    ]),
 ])
 
 NODES = ("shoal-nodes", "Shoal: nodes", "pod", [

@@ -179,6 +179,8 @@ metrics! {
         failures: IntCounter = counter("shoal_origin_failures_total");
         /// Responses with a status of 500 or more from origins.
         server_errors: IntCounter = counter("shoal_origin_server_errors_total");
+        /// Responses 429 Too Many Requests from origins.
+        throttled: IntCounter = counter("shoal_origin_throttled_total");
         /// Responses 304 Not Modified from origins.
         not_modified: IntCounter = counter("shoal_origin_not_modified_total");
         /// Fills started.
@@ -220,6 +222,9 @@ impl OriginMetrics {
         let class = StatusClass::from(status);
         if class == StatusClass::ServerError {
             self.server_errors.inc();
+        }
+        if status == 429 {
+            self.count(&self.throttled, 1, |site| &site.origin_throttled);
         }
         if let Some(site) = &self.site {
             site.origin_responses[class as usize].inc();

@@ -163,7 +163,7 @@ pub struct Figures {
     pub peer_bytes_out: Option<u64>,
     /// Responses to clients with a status of 500 or more.
     pub server_errors: Option<u64>,
-    /// Requests to origins that failed, or got a status of 500 or more.
+    /// Requests to origins that failed, or got 429 or a status of 500 or more.
     pub origin_errors: Option<u64>,
     /// Stale responses sent to clients.
     pub stale_responses: Option<u64>,

@@ -52,7 +52,9 @@ impl Counted {
             peer_bytes_in: Some(transfer.bytes_in.get()),
             peer_bytes_out: Some(transfer.bytes_out.get()),
             server_errors: Some(edge.server_errors.get()),
-            origin_errors: Some(origin.failures.get() + origin.server_errors.get()),
+            origin_errors: Some(
+                origin.failures.get() + origin.server_errors.get() + origin.throttled.get(),
+            ),
             stale_responses: Some(edge.stale_responses.get()),
             first_byte: Some(waits.iter().fold(Waits::default(), Waits::plus)),
         }

@@ -62,6 +62,24 @@ def overloaded_origin(stage):
 
 
 @contextlib.contextmanager
+def throttling_origin(stage):
+    """A site's origin answers 429 slowly, so that its small budget also refuses requests."""
+    demo, host = stage.demo, "throttled.example.com"
+    budget = {"concurrent_requests": 1, "wait_ms": 300}
+    site = {"hosts": [host], "origin": demo.origin, "budget": budget}
+    status, answer = demo.control(demo.nodes[0], "/v1/sites/throttled", site, method="PUT")
+    if status != 200:
+        raise Trouble(f"a site was refused: {answer}")
+
+    def request(_):
+        path = f"/o/100/throttled-{time.monotonic_ns()}?status=429&cc=no-store&delay-ms=500"
+        fetch(demo.nodes[0].edge + path, 30, {"Host": host})
+    with again_and_again(request, 0.1), again_and_again(request, 0.1):
+        yield
+    demo.control(demo.nodes[0], "/v1/sites/throttled", None, method="DELETE")
+
+
+@contextlib.contextmanager
 def slow_origin(stage):
     with contextlib.ExitStack() as all_at_once:
         for turn in range(4):
@@ -444,6 +462,7 @@ NODES = [
     (slow_origin, ["ShoalSlowFirstByte"], "an origin that takes 2.5 s for a head"),
     (dead_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin is killed"),
     (overloaded_origin, ["ShoalErrors", "ShoalOriginFailing"], "the origin answers 503"),
+    (throttling_origin, ["ShoalOriginThrottling"], "the origin answers 429"),
     (stuck_access_log, ["ShoalAccessLinesLost"], "an access log whose reader stands still"),
     (few_files, ["ShoalFileDescriptors"], f"{FEW_FILES} files allowed, idle connections"),
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),

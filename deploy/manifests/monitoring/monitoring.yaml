@@ -128,6 +128,18 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: ShoalOriginThrottling
+      annotations:
+        description: '{{ $value | humanizePercentage }} of the requests to them get
+          429.'
+        summary: The origins of site {{ $labels.site }} limit its requests
+      expr: |
+        sum by (namespace, cluster, site) (rate(shoal_site_origin_throttled_total[5m]))
+          / (sum by (namespace, cluster, site) (rate(shoal_site_origin_requests_total[5m])) > 0)
+          > 0.05
+      for: 5m
+      labels:
+        severity: warning
     - alert: ShoalAccessLinesLost
       annotations:
         description: '{{ $value | humanize }} lines a second are dropped.'
@@ -5309,6 +5321,184 @@ data:
        "gridPos": {
         "x": 12,
         "y": 42,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 15,
+       "type": "row",
+       "title": "Limits",
+       "collapsed": false,
+       "gridPos": {
+        "x": 0,
+        "y": 50,
+        "w": 24,
+        "h": 1
+       },
+       "panels": []
+      },
+      {
+       "id": 16,
+       "type": "timeseries",
+       "title": "429 from origins by site",
+       "description": "The ten sites with the most. A budget below the origin's limit avoids them.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "reqps",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 25,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "normal"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "topk(10, sum by (site) (rate(shoal_site_origin_throttled_total{namespace=~\"$namespace\", cluster=~\"$cluster\", site=~\"$site\"}[$__rate_interval])))",
+         "legendFormat": "{{site}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 51,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 17,
+       "type": "timeseries",
+       "title": "Waiting for budgets",
+       "description": "How long requests waited before they were sent to an origin or refused, of all sites that have a budget.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "s",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 5,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "none"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "histogram_quantile(0.5, sum by (le) (rate(shoal_origin_budget_wait_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
+         "legendFormat": "p50"
+        },
+        {
+         "refId": "B",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "histogram_quantile(0.99, sum by (le) (rate(shoal_origin_budget_wait_seconds_bucket{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval])))",
+         "legendFormat": "p99"
+        }
+       ],
+       "gridPos": {
+        "x": 12,
+        "y": 51,
+        "w": 12,
+        "h": 8
+       }
+      },
+      {
+       "id": 18,
+       "type": "timeseries",
+       "title": "Refused by Shoal's limits",
+       "description": "Requests that were not sent to an origin, of all sites. Clients get a stale copy or 503.",
+       "fieldConfig": {
+        "defaults": {
+         "unit": "reqps",
+         "custom": {
+          "lineWidth": 1,
+          "fillOpacity": 25,
+          "showPoints": "never",
+          "stacking": {
+           "mode": "normal"
+          }
+         },
+         "min": 0
+        },
+        "overrides": []
+       },
+       "options": {
+        "legend": {
+         "displayMode": "list",
+         "placement": "bottom"
+        },
+        "tooltip": {
+         "mode": "multi",
+         "sort": "desc"
+        }
+       },
+       "datasource": {
+        "type": "prometheus",
+        "uid": "${datasource}"
+       },
+       "targets": [
+        {
+         "refId": "A",
+         "datasource": {
+          "type": "prometheus",
+          "uid": "${datasource}"
+         },
+         "expr": "sum by (limit) (rate(shoal_origin_limited_total{namespace=~\"$namespace\", cluster=~\"$cluster\"}[$__rate_interval]))",
+         "legendFormat": "{{limit}}"
+        }
+       ],
+       "gridPos": {
+        "x": 0,
+        "y": 59,
         "w": 12,
         "h": 8
        }

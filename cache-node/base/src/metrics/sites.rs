@@ -32,6 +32,8 @@ pub struct SiteFigures {
     pub origin_failures: IntCounter,
     /// Redirects that sent a client past the cache.
     pub unfollowed_redirects: IntCounter,
+    /// Responses 429 from the site's origins.
+    pub origin_throttled: IntCounter,
 }
 
 metrics! {
@@ -57,6 +59,8 @@ metrics! {
         /// Redirects that sent a client past the cache, to a host that is not in the site's `follow`.
         unfollowed_redirects: IntCounterVec =
             counters("shoal_site_unfollowed_redirects_total", "site");
+        /// Responses 429 Too Many Requests from the site's origins.
+        origin_throttled: IntCounterVec = counters("shoal_site_origin_throttled_total", "site");
     } and {
         known: Arc<RwLock<HashMap<String, Arc<SiteFigures>>>>,
     }
@@ -107,6 +111,7 @@ impl SiteMetrics {
             origin_bytes: self.origin_bytes.with_label_values(&[site]),
             origin_failures: self.origin_failures.with_label_values(&[site]),
             unfollowed_redirects: self.unfollowed_redirects.with_label_values(&[site]),
+            origin_throttled: self.origin_throttled.with_label_values(&[site]),
         }
     }
 
@@ -125,7 +130,12 @@ impl SiteMetrics {
             let _ = self.response_bytes.remove_label_values(&[site, tier.name()]);
         }
         let _ = self.unfollowed_redirects.remove_label_values(&[site]);
-        for counters in [&self.origin_requests, &self.origin_bytes, &self.origin_failures] {
+        for counters in [
+            &self.origin_requests,
+            &self.origin_bytes,
+            &self.origin_failures,
+            &self.origin_throttled,
+        ] {
             let _ = counters.remove_label_values(&[site]);
         }
     }

@@ -36,7 +36,7 @@ function findErrors(report) {
     found.push(["bad", `Clients get 5xx responses: ${rate(mean("server_errors"))}/s in the last minute`]);
   }
   if (mean("origin_errors") > least) {
-    found.push(["warn", `Origins fail or return 5xx: ${rate(mean("origin_errors"))}/s in the last minute`]);
+    found.push(["warn", `Origins fail or return 429 or 5xx: ${rate(mean("origin_errors"))}/s in the last minute`]);
   }
   return found;
 }

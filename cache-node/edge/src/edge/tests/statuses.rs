@@ -28,7 +28,11 @@ async fn responses_from_origins_and_to_clients_are_counted_by_class() {
         "shoal_edge_server_errors_total 2",
         "shoal_origin_server_errors_total 2",
         "shoal_edge_errors_total 0",
+        "shoal_origin_throttled_total 0",
     ] {
         assert!(metrics.lines().any(|found| found == line), "{line} is not in:\n{metrics}");
     }
+    rig.get("/429", "").await;
+    let metrics = String::from_utf8(rig.metrics.text().unwrap()).unwrap();
+    assert!(metrics.contains("shoal_site_origin_throttled_total{site=\"a\"} 1\n"), "{metrics}");
 }
