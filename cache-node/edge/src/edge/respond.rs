@@ -134,7 +134,8 @@ impl Reply {
             FetchError::Closed => (StatusCode::SERVICE_UNAVAILABLE, "shutting down"),
         };
         let cache_status = format!("fwd={forwarded}; detail=\"{detail}\"");
-        let mut reply = Self::made_here(status, &cache_status, detail);
+        let text = format!("{detail}{}", explain_failure(error));
+        let mut reply = Self::made_here(status, &cache_status, &text);
         if let FetchError::Origin(OriginError::Limited { retry_after_s, .. }) = error {
             reply.response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*retry_after_s));
         }
@@ -164,6 +165,22 @@ impl Reply {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         insert(&mut headers, CACHE_STATUS, &format!("shoal; {cache_status}"));
         Self::new(status, headers, ClientBody::whole(text), Tier::Edge)
+    }
+}
+
+/// Further lines for the body of an error. Clients are not trusted, so these name no address and no
+/// cause.
+fn explain_failure(error: &FetchError) -> &'static str {
+    match error {
+        FetchError::Origin(
+            OriginError::Unreachable { .. }
+            | OriginError::Timeout { .. }
+            | OriginError::Malformed { .. },
+        ) => {
+            "\nThe cache is running, but got no valid response from this site's origin. \
+             The node's log has the origin's address and the cause."
+        }
+        _ => "",
     }
 }
 

@@ -21,7 +21,7 @@ async fn an_origin_that_cannot_be_had_is_said_so() {
         assert_eq!(answer.status(), status, "{detail}");
         assert_eq!(answer.cache_status(), format!("shoal; fwd=uri-miss; detail=\"{detail}\""));
         assert_eq!(answer.header("cache-control"), Some("no-store"));
-        assert!(answer.body().ends_with(&format!(": {detail}\n")), "{answer:?}");
+        assert!(answer.body().contains(&format!(": {detail}\nThe cache is running")), "{answer:?}");
         assert!(!answer.text.contains("127.0.0.1") && !answer.text.contains("secret"));
         let post = rig.ask("POST / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
         assert_eq!(post.status(), status);
