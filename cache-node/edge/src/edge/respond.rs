@@ -134,8 +134,7 @@ impl Reply {
             FetchError::Closed => (StatusCode::SERVICE_UNAVAILABLE, "shutting down"),
         };
         let cache_status = format!("fwd={forwarded}; detail=\"{detail}\"");
-        let text = format!("{detail}{}", explain_failure(error));
-        let mut reply = Self::made_here(status, &cache_status, &text);
+        let mut reply = Self::with_advice(status, &cache_status, detail, explain_failure(error));
         if let FetchError::Origin(OriginError::Limited { retry_after_s, .. }) = error {
             reply.response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*retry_after_s));
         }
@@ -143,7 +142,16 @@ impl Reply {
     }
 
     fn made_here(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
-        let text = format!("{status}: {detail}\n");
+        Self::with_advice(status, cache_status, detail, "")
+    }
+
+    fn with_advice(
+        status: StatusCode,
+        cache_status: &str,
+        detail: &'static str,
+        advice: &str,
+    ) -> Self {
+        let text = format!("{status}: {detail}{advice}\n");
         let mut reply = Self::document(status, "text/plain; charset=utf-8", text, cache_status);
         if status == StatusCode::METHOD_NOT_ALLOWED {
             let allowed = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
