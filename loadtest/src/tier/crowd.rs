@@ -71,12 +71,19 @@ struct Progress {
 pub struct Seen {
     /// Times from a node's hello until it had its lease and the whole view.
     pub begun: Latency,
-    /// Sessions that ended without the node's doing.
+    /// Sessions that ended without the node's doing, and attempts that failed.
     pub broken: u64,
-    /// The last reason for that, or for an attempt that failed.
+    /// The last reason.
     pub reason: Option<String>,
     /// How often a running node was without a lease.
     pub lapses: u64,
+}
+
+impl Seen {
+    fn count_failure(&mut self, status: &Status) {
+        self.broken += 1;
+        self.reason = Some(status.message().to_owned());
+    }
 }
 
 #[derive(Debug)]
@@ -314,11 +321,10 @@ impl Node {
                         tokio::time::sleep(RESTART).await;
                         continue;
                     };
-                    self.shared.seen.lock().broken += 1;
                     (status, true)
                 }
             };
-            self.shared.seen.lock().reason = Some(status.message().to_owned());
+            self.shared.seen.lock().count_failure(&status);
             if moves {
                 self.at.fetch_add(1, Relaxed);
                 self.disconnect_others();
@@ -440,4 +446,23 @@ async fn next(down: &mut Streaming<v1::SessionDown>) -> Result<Down, Status> {
     let message = down.message().await?;
     let ended = || Status::unavailable("the super-node ended the session");
     message.and_then(|message| message.event).ok_or_else(ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn attempts_that_fail_are_counted() {
+        // Nothing listens on the port of a socket that is only bound.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let super_nodes = vec![(socket.local_addr().unwrap().to_string(), "super-0".to_owned())];
+        let (cluster_id, seen) = ("test".to_owned(), Mutex::default());
+        let shared = Arc::new(Shared { super_nodes, cluster_id, clock: Clock::start(), seen });
+        let (nodes, ids) = (Vec::new(), Rng::new(1, ID_STREAM));
+        let mut crowd = Crowd { nodes, shared, authority: None, ids, group: Group::new() };
+        assert!(crowd.grow(1, None, Duration::from_secs(1)).await.is_err());
+        assert!(crowd.take_seen().broken > 0);
+    }
 }
