@@ -204,6 +204,21 @@ pub fn purged_keys(
     std::iter::once(current).chain(keys).filter(|key| seen.insert(*key)).collect()
 }
 
+/// The keys by which a member of any version may purge `target`, starting with its current one. The
+/// first builds of release 0.1 had no keys for private content.
+pub fn keys_of_all_versions(
+    secret: &[u8; 32],
+    site: &Site,
+    client_authority: &str,
+    target: &str,
+) -> Vec<ObjectKey> {
+    let mut keys = purged_keys(secret, site, client_authority, target);
+    if site.asks_origin() || upstream::former_key_digest(site, target).is_some() {
+        keys.push(spelled_key(secret, (SHARED, site), client_authority, target, None));
+    }
+    keys
+}
+
 /// The key under which release 0.1 may have stored `target`; `None` if that is the current key, or
 /// if purges do not cover it.
 pub fn earlier_key(
@@ -346,6 +361,9 @@ mod tests {
         assert_ne!(key("/x?v=1"), key("/x?v=2"));
         let open = site("a", "origin");
         assert_ne!(key("/x"), object_key(&SECRET, &open, "edge", "/x"));
+        let purged_by_first_builds = object_key(&SECRET, &open, "edge", "/x");
+        let keys = keys_of_all_versions(&SECRET, &asks, "edge", "/x");
+        assert_eq!(keys, [key("/x"), purged_by_first_builds]);
         assert_eq!(open.key.target("/x?token=1"), "/x?token=1");
     }
 

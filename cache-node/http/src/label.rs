@@ -48,14 +48,30 @@ pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged
     labels
 }
 
-/// Adds the label of its URL to a variant that has its own key.
-pub fn of_variant(mut labels: Labels, secret: &[u8; 32], site: &str, url: &ObjectKey) -> Labels {
-    if labels.hashes.len() >= LABELS_MAX {
-        // The last label always belongs to a tag.
-        labels.hashes.pop();
+/// Adds the labels by which purges match an object under other names than its own: `urls`, the keys
+/// of its URL that differ from the object's key, and the path as release 0.1 spelled it. Every
+/// version purges a URL by its key and by [`of_variants`] of that key.
+pub fn add_aliases(
+    mut labels: Labels,
+    secret: &[u8; 32],
+    site: &str,
+    (target, urls): (&str, &[ObjectKey]),
+) -> Labels {
+    let mut aliases: Vec<u64> = urls.iter().map(|url| of_variants(secret, site, url)).collect();
+    let path = plain_path(target);
+    let unencoded = target::unencoded(&path);
+    if unencoded != path {
+        let paths = prefixes(&unencoded).chain([unencoded.as_str()]);
+        let earlier = paths.map(|path| label(secret, PATH, site, path));
+        aliases.extend(earlier.filter(|label| !labels.hashes.contains(label)));
+    }
+    // The labels of the path come first, and are never displaced.
+    aliases.truncate(LABELS_MAX - PATH_LEVELS_MAX - 1);
+    if labels.hashes.len() + aliases.len() > LABELS_MAX {
+        labels.hashes.truncate(LABELS_MAX - aliases.len());
         labels.every_tag = true;
     }
-    labels.hashes.push(of_variants(secret, site, url));
+    labels.hashes.extend(aliases);
     labels
 }
 
@@ -239,7 +255,7 @@ mod tests {
     #[test]
     fn variants_are_found_by_their_url() {
         let (url, other) = (ObjectKey::new([1; 32]), ObjectKey::new([2; 32]));
-        let of = |labels| of_variant(labels, &SECRET, "docs", &url);
+        let of = |labels| add_aliases(labels, &SECRET, "docs", ("/a", &[url]));
         let found = of(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
         assert!(found.hashes.contains(&of_variants(&SECRET, "docs", &url)));
         assert!(!found.hashes.contains(&of_variants(&SECRET, "docs", &other)));

@@ -14,7 +14,7 @@ use super::{FetchParts, Fetcher, Hit, Inner};
 use crate::clock;
 use crate::directory::Verdict;
 use crate::policy::choices::SetCookie;
-use crate::policy::key::object_key;
+use crate::policy::key::keys_of_all_versions;
 use crate::policy::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
 use crate::policy::{hop, label, parts, rights, vary};
 use crate::store::StoredObject;
@@ -168,11 +168,9 @@ impl Job {
         let (secret, site) = (&self.inner.secret, &self.request.site);
         let target = &self.request.target;
         let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
-        let url = object_key(secret, site, &self.request.client_authority, target);
-        match url == self.key() {
-            true => labels,
-            false => label::of_variant(labels, secret, site.name(), &url),
-        }
+        let mut urls = keys_of_all_versions(secret, site, &self.request.client_authority, target);
+        urls.retain(|url| *url != self.key());
+        label::add_aliases(labels, secret, site.name(), (target, &urls))
     }
 
     /// Whether the flight's request selects the object: only then may the rest of it be requested from
