@@ -17,4 +17,4 @@ pub use shoal_edge::{edge, fetch, origin};
 pub use shoal_http as policy;
 pub use shoal_store as store;
 pub use shoal_swarm as transfer;
-pub use shoal_tier::{directory, fences, supernode};
+pub use shoal_tier::{directory, facts, fences, supernode};

@@ -10,6 +10,9 @@ use crate::wire::v1;
 pub enum ErrorKind {
     /// Repeat the call later or at another member.
     Retry,
+    /// The called member works, but has no capacity for the call now. Release 0.1 reads this as
+    /// [`ErrorKind::Retry`].
+    Busy,
     /// Call the member named in the error instead.
     Redirect,
     /// The request is invalid; repeating it does not help.
@@ -27,8 +30,9 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    const ALL: [(Self, &'static str, Code); 8] = [
+    const ALL: [(Self, &'static str, Code); 9] = [
         (Self::Retry, "retry", Code::Unavailable),
+        (Self::Busy, "busy", Code::Unavailable),
         (Self::Redirect, "redirect", Code::FailedPrecondition),
         (Self::Invalid, "invalid", Code::InvalidArgument),
         (Self::NotFound, "not-found", Code::NotFound),
@@ -129,6 +133,13 @@ mod tests {
             let sent = RpcError { kind, message: "why".into(), address: "10.0.0.1:7400".into() };
             assert_eq!(RpcError::from(Status::from(sent.clone())), sent);
         }
+    }
+
+    /// A member that does not know a kind's name uses the status code.
+    #[test]
+    fn earlier_releases_retry_a_busy_member() {
+        let status = Status::from(RpcError::new(ErrorKind::Busy, "why"));
+        assert_eq!(kind_of(status.code()), ErrorKind::Retry);
     }
 
     #[test]

@@ -184,7 +184,7 @@ impl From<RpcError> for ControlError {
                 let remedy = "look at the logs of the super-nodes";
                 (StatusCode::INTERNAL_SERVER_ERROR, "internal", remedy)
             }
-            ErrorKind::Retry | ErrorKind::Redirect | ErrorKind::Closed => {
+            ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed => {
                 let remedy = "try again; `shoal status` shows whether the tier has a leader";
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", remedy)
             }

@@ -40,6 +40,25 @@ fn name_all_crates(directives: &str) -> String {
     directives.split(',').map(name).collect::<Vec<_>>().join(",")
 }
 
+/// Turns the consensus library's lines off, unless the directives request details. It warns of every
+/// failed call, and logs errors during a normal stop. Shoal logs the changes of state itself.
+fn quiet_consensus(directives: &str) -> String {
+    let all = || directives.split(',').map(str::trim);
+    let is_library = |directive: &str| directive.starts_with("openraft");
+    let requests_details = |directive: &str| match is_library(directive) {
+        true => !["=warn", "=error", "=off"].iter().any(|level| directive.ends_with(level)),
+        false => ["debug", "trace"].contains(&directive),
+    };
+    if all().any(requests_details) {
+        return directives.to_owned();
+    }
+    all().filter(|it| !is_library(it)).chain(["openraft=off"]).collect::<Vec<_>>().join(",")
+}
+
+fn build_filter(level: &str) -> Option<EnvFilter> {
+    EnvFilter::try_new(quiet_consensus(&name_all_crates(level))).ok()
+}
+
 /// What is logged, to be changed while the process runs.
 pub(super) struct Level(reload::Handle<EnvFilter, Registry>);
 
@@ -47,14 +66,13 @@ impl Level {
     /// Logs at that level, or by those directives, from here on.
     pub(super) fn set(&self, level: &str) {
         // The configuration was checked; and the subscriber lives as long as the process.
-        let _ = EnvFilter::try_new(name_all_crates(level)).map(|filter| self.0.reload(filter));
+        let _ = build_filter(level).map(|filter| self.0.reload(filter));
     }
 }
 
 /// Starts logging; a second call, as in tests, changes nothing.
 pub(super) fn start(log: &LogConfig) -> Level {
-    let filter =
-        EnvFilter::try_new(name_all_crates(&log.level)).unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = build_filter(&log.level).unwrap_or_else(|| EnvFilter::new("info"));
     let (filter, level) = reload::Layer::new(filter);
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(io::stderr)
@@ -71,6 +89,16 @@ pub(super) fn start(log: &LogConfig) -> Level {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_consensus_library_logs_only_on_request() {
+        for usual in ["info", "info,openraft=warn"] {
+            assert_eq!(quiet_consensus(usual), "info,openraft=off");
+        }
+        for detailed in ["debug", "debug,openraft=warn", "info,openraft=info", "warn,openraft"] {
+            assert_eq!(quiet_consensus(detailed), detailed);
+        }
+    }
 
     #[test]
     fn directives_for_the_first_crate_apply_to_all_of_its_parts() {

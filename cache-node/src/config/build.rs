@@ -112,6 +112,7 @@ impl Taker<'_> {
     fn cluster(&mut self, role: Option<ConfiguredRole>) -> Option<ClusterConfig> {
         const ID_EXPECTED: &str = "1 to 64 letters, digits, '-', '_' or '.'";
         const REPLACE: &str = "cluster.replace_lost_tier";
+        const LOST: &str = "cluster.lost_tier";
         const SECRET: &str = "cluster.secret_file";
         let id = self.required("cluster.id", ID_EXPECTED, |text| text.parse().ok());
         let listen = self.listen("cluster.listen");
@@ -121,6 +122,13 @@ impl Taker<'_> {
             let what = "is true, cluster.bootstrap is false; expected both, since only a founder \
                         replaces a lost tier";
             self.fault(REPLACE, what);
+        }
+        let lost_tier = self.optional(LOST, "the number in the nodes' logs", count(1..=u64::MAX));
+        if lost_tier.is_some() && !replace_lost_tier {
+            self.fault(
+                LOST,
+                "is set, cluster.replace_lost_tier is false; expected both or neither",
+            );
         }
         let super_nodes = self.super_nodes(role, bootstrap);
         if bootstrap == Some(true) && role == Some(ConfiguredRole::Node) {
@@ -145,6 +153,7 @@ impl Taker<'_> {
             super_nodes,
             bootstrap: bootstrap?,
             replace_lost_tier,
+            lost_tier: lost_tier.unwrap_or_default(),
             selection,
             security: security?,
             copies,

@@ -63,6 +63,8 @@ keys! {
     /// super-node
     "cluster.replace_lost_tier", "replace-lost-tier", "SHOAL_REPLACE_LOST_TIER",
         "true|false", "false";
+    /// With replace_lost_tier, from the second loss on: the id of the lost tier, which the nodes log
+    "cluster.lost_tier", "lost-tier", "SHOAL_LOST_TIER", "ID", "";
     /// Number of voters selected from the auto nodes: 1, 3, 5 or 7; the same on all members
     "cluster.super_nodes_wanted", "super-nodes-wanted", "SHOAL_SUPER_NODES_WANTED", "COUNT", "3";
     /// How long a voter may be unreachable before a standby replaces it, 10s to 1h

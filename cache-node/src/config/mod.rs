@@ -92,6 +92,8 @@ pub struct ClusterConfig {
     pub bootstrap: bool,
     /// What this super-node founds replaces a tier that was lost as a whole.
     pub replace_lost_tier: bool,
+    /// The id of the lost tier, if that was itself a replacement; otherwise 0.
+    pub lost_tier: u64,
     /// How many voters the tier is to have, and how patient it is in choosing them.
     pub selection: Wanted,
     /// How members speak to one another; the files have been read.

@@ -202,9 +202,10 @@ impl Auto {
 
     /// A founder with an empty disk is an ordinary node if others already follow a tier.
     async fn stand_back(&self) {
-        let SuperConfig { bootstrap, cluster_id, replaces_lost, .. } = &self.config;
+        let SuperConfig { bootstrap, cluster_id, replaces_lost, lost_us, .. } = &self.config;
         let others = others(&self.config);
-        if *bootstrap && !may_found(cluster_id, &self.channels, (&others, *replaces_lost)).await {
+        let lost_us = replaces_lost.then_some(*lost_us);
+        if *bootstrap && !may_found(cluster_id, &self.channels, (&others, lost_us)).await {
             tracing::warn!("the cluster has a tier already: this node founds none");
             self.role.send_replace(Role::Node);
             self.line.wanted.send_replace(false);
@@ -246,7 +247,7 @@ impl Auto {
     async fn remove_lost_tier(&self) -> Result<bool, NodeError> {
         let dir = self.config.dir.clone();
         let remove = move || -> Result<bool, raft::RaftError> {
-            let Some(followed) = Followed::open(&dir, false)?.get() else { return Ok(false) };
+            let Some(followed) = Followed::open(&dir, None)?.get() else { return Ok(false) };
             let data = dir.join(RAFT_FOLDER);
             let is_replaced = raft::is_replaced(&data, followed)?;
             if is_replaced {

@@ -321,10 +321,11 @@ async fn follow_tier(
         seeds.push(running.info.cluster_address.clone());
     }
     // Sites come from a tier: a node that has sites has followed one.
-    let followed = Followed::open(&config.node.data_dir, here.revision > 0);
+    let followed = Followed::open(&config.node.data_dir, sites.stored_us().await);
     let following = DirectoryConfig {
         cluster: config.cluster.id.clone(),
         me: running.info.clone(),
+        instance: running.instance,
         seeds,
         fence_position: counted.store.mark().await?,
         role: auto.as_ref().map_or_else(|| watch::channel(Role::Node).1, |auto| auto.role()),

@@ -64,7 +64,6 @@ use crate::admin::{self, AdminHandle, AdminState, Control, Readiness, StatusDocu
 use crate::config::{CacheConfig, Config};
 use crate::current::Current;
 use crate::edge::Door;
-use crate::events;
 use crate::identity::{Claim, Identity, IdentityError};
 use crate::membership::ConfiguredRole;
 use crate::metrics::{
@@ -75,9 +74,10 @@ use crate::origin::OriginSetupError;
 use crate::rpc::{self, MemberRouter, Refusals, ServesLanes};
 use crate::signals::Signals;
 use crate::store::StoreError;
-use crate::supernode::{SuperConfig, SuperError, Timing};
+use crate::supernode::{self, SuperConfig, SuperError, Timing};
 use crate::tasks::Tasks;
 use crate::telemetry::{OtlpError, Telemetry};
+use crate::{events, facts};
 
 /// The version that is reported to other members: the crates', unless the build sets
 /// `SHOAL_VERSION`.
@@ -172,6 +172,8 @@ struct Running {
     config: Config,
     /// What other members know of this one.
     info: v1::NodeInfo,
+    /// Distinguishes this member from its clones.
+    instance: u64,
     /// The part of the status that does not change.
     base: StatusDocument,
     metrics: Metrics,
@@ -207,6 +209,7 @@ pub async fn run(
     let identity = Identity::open(&config.node.data_dir, claim)?;
     let running = Running::new(config, identity.node_id, tokens, signals)?;
     let Running { config, metrics, signals, .. } = &running;
+    running.check_not_cloned().await?;
     let admin = running.serve_admin(admin)?;
     let telemetry = running.export_spans()?;
     let machine = Tasks::new();
@@ -259,6 +262,8 @@ impl Running {
         let labels = [config.node.role.name(), VERSION, &config.node.zone];
         MemberMetrics::new(&metrics)?.info.with_label_values(&labels).set(1);
         let info = introduce(&config, id);
+        let instance = facts::compute_instance(&config.node.data_dir);
+        let instance = instance.map_err(IdentityError::Random)?;
         let base = StatusDocument {
             cluster_id: config.cluster.id.to_string(),
             name: info.name.clone(),
@@ -272,6 +277,7 @@ impl Running {
         Ok(Self {
             config,
             info,
+            instance,
             base,
             certificates: CertificateMetrics::new(&metrics)?,
             mode: ModeMetrics::new(&metrics)?,
@@ -327,7 +333,8 @@ impl Running {
     ) {
         let (security, refusals) = (&self.config.cluster.security, self.refusals.clone());
         let door = rpc::Door::new(listener, security, lanes, refusals);
-        let stopped = tasks.token();
+        let facts = facts::service(self.info.name.clone(), self.instance, sites::find_unreadable);
+        let (router, stopped) = (router.add_service(facts), tasks.token());
         tasks.spawn("cluster-listener", async move {
             if let Err(error) = rpc::serve_at(router, door, stopped, CALLS_GRACE).await {
                 tracing::error!(%error, "the cluster listener failed");
@@ -335,6 +342,17 @@ impl Running {
         });
         tasks.spawn_until_stopped("certificates", certificates::follow_member(self));
         tasks.spawn_until_stopped("refusals", certificates::explain(self, is_alone));
+    }
+
+    /// Checks that the data of a super-node is not a copy of a running one's.
+    async fn check_not_cloned(&self) -> Result<(), NodeError> {
+        let config = self.super_config();
+        if !supernode::raft::has_history(&config.dir.join("raft")) {
+            return Ok(());
+        }
+        let channels = rpc::Channels::new(self.config.cluster.security.clone());
+        let checked = supernode::check_not_cloned(&config, &channels, self.instance).await;
+        Ok(checked.map_err(|refusal| IdentityError::Mismatch(refusal.message))?)
     }
 
     /// The configuration of the super-node in this process.
@@ -346,6 +364,7 @@ impl Running {
             dir: self.config.node.data_dir.clone(),
             bootstrap: cluster.bootstrap,
             replaces_lost: cluster.replace_lost_tier,
+            lost_us: cluster.lost_tier,
             seeds: cluster.super_nodes.clone(),
             timing: Timing::default(),
             wanted: cluster.selection,

@@ -9,6 +9,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a failing test shows what the processes said")]
 
+mod accidents;
 mod admin_tls;
 mod asking;
 mod bad_origins;
@@ -33,6 +34,7 @@ mod limits;
 mod logins;
 mod membership;
 mod mirrors;
+mod mixed_versions;
 mod model_hub;
 mod nginx;
 mod nginx_over_tls;

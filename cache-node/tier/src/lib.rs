@@ -8,6 +8,9 @@
 //! | [`home`] | who has a key, and who fills it |
 //! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
 //! | [`fences`] | PURE: what purges match |
+//! | [`facts`] | what every member reports about its own process |
+//! | `support` | whether members of other versions can read a site |
+//! | `reminder` | PURE: when a lasting failure is logged |
 //!
 //! A super-node calls its own index by the same calls as everyone else: `supernode` and `directory`
 //! do not know each other.
@@ -18,9 +21,12 @@ mod arbitrary;
 mod authority;
 pub mod budget;
 pub mod directory;
+pub mod facts;
 pub mod fences;
 mod home;
+mod reminder;
 pub mod supernode;
+mod support;
 
 use std::time::Duration;
 

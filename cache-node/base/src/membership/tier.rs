@@ -5,6 +5,9 @@
 //! its time of founding in microseconds. That is beyond every position of the lost tier, which
 //! wrote far fewer than a million entries per second, so positions of these two tiers can be
 //! compared. Positions of any other two tiers cannot, and a node never switches between such tiers.
+//!
+//! A tier replaces an earlier replacement only if it names that one. Otherwise a setting that was
+//! left in a file would let a founder with an empty disk take the nodes from a working tier.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,6 +23,8 @@ pub struct TierId {
     pub generation: u64,
     /// The tier replaces one that was lost as a whole.
     pub replaces_lost: bool,
+    /// `founded_us` of the lost tier, if that was itself a replacement; otherwise 0.
+    pub lost_us: u64,
 }
 
 /// Why a node must not follow a tier, with the remedy.
@@ -38,6 +43,13 @@ pub enum Foreign {
          other, correct the clock, empty its data directory and start it again"
     )]
     Earlier,
+    /// The node's tier, founded at this time, is a replacement that this tier does not name.
+    #[error(
+        "cluster.replace_lost_tier was used before, for the tier that the node follows; remove the \
+         key, empty this super-node's data directory and start the other super-nodes. If all of them \
+         are lost again, empty it and start it with cluster.lost_tier = {0} as well"
+    )]
+    Replaced(u64),
     /// The node's tier was recovered without this super-node.
     #[error(
         "the node's tier was recovered without this super-node; empty this super-node's data \
@@ -71,20 +83,37 @@ impl TierId {
         if !self.replaces_lost {
             return Err(Foreign::Another);
         }
-        let is_later = self.founded_us > known.founded_us.max(fence_position);
-        if is_later { Ok(()) } else { Err(Foreign::Earlier) }
+        if self.founded_us <= known.founded_us.max(fence_position) {
+            return Err(Foreign::Earlier);
+        }
+        known.check_replaceable(self.lost_us)
+    }
+
+    /// Checks that a tier that names `lost_us` may replace this one. A node may have missed
+    /// replacements, so a later tier may be named.
+    ///
+    /// # Errors
+    /// When this tier is a replacement, and later than the named one.
+    pub fn check_replaceable(&self, lost_us: u64) -> Result<(), Foreign> {
+        let is_meant = !self.replaces_lost || self.founded_us <= lost_us;
+        if is_meant { Ok(()) } else { Err(Foreign::Replaced(self.founded_us)) }
     }
 }
 
 /// Marks a tier that replaces a lost one in its text form.
 const REPLACES_LOST: &str = "replaces-lost";
 
-/// The text form in files and headers: `FOUNDED_US GENERATION`, optionally with `replaces-lost`.
+/// The text form in files and headers: `FOUNDED_US GENERATION`, optionally with `replaces-lost`
+/// and `LOST_US`.
 impl fmt::Display for TierId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { founded_us, generation, replaces_lost } = self;
+        let Self { founded_us, generation, replaces_lost, lost_us } = self;
         write!(f, "{founded_us} {generation}")?;
-        if *replaces_lost { write!(f, " {REPLACES_LOST}") } else { Ok(()) }
+        match (replaces_lost, lost_us) {
+            (false, _) => Ok(()),
+            (true, 0) => write!(f, " {REPLACES_LOST}"),
+            (true, _) => write!(f, " {REPLACES_LOST} {lost_us}"),
+        }
     }
 }
 
@@ -96,21 +125,23 @@ impl FromStr for TierId {
         let mut words = text.split_whitespace();
         let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(strange);
         let (founded_us, generation) = (number()?, number()?);
-        Ok(Self { founded_us, generation, replaces_lost: words.next() == Some(REPLACES_LOST) })
+        let replaces_lost = words.next() == Some(REPLACES_LOST);
+        let lost_us = words.next().and_then(|word| word.parse().ok()).unwrap_or_default();
+        Ok(Self { founded_us, generation, replaces_lost, lost_us })
     }
 }
 
 impl From<v1::TierIdentity> for TierId {
     fn from(wire: v1::TierIdentity) -> Self {
-        let v1::TierIdentity { founded_us, generation, replaces_lost } = wire;
-        Self { founded_us, generation, replaces_lost }
+        let v1::TierIdentity { founded_us, generation, replaces_lost, lost_us } = wire;
+        Self { founded_us, generation, replaces_lost, lost_us }
     }
 }
 
 impl From<TierId> for v1::TierIdentity {
     fn from(tier: TierId) -> Self {
-        let TierId { founded_us, generation, replaces_lost } = tier;
-        Self { founded_us, generation, replaces_lost }
+        let TierId { founded_us, generation, replaces_lost, lost_us } = tier;
+        Self { founded_us, generation, replaces_lost, lost_us }
     }
 }
 
@@ -119,7 +150,7 @@ mod tests {
     use super::*;
 
     fn tier(founded_us: u64, replaces_lost: bool) -> TierId {
-        TierId { founded_us, generation: 0, replaces_lost }
+        TierId { founded_us, replaces_lost, ..TierId::default() }
     }
 
     #[test]
@@ -130,7 +161,10 @@ mod tests {
         assert_eq!(stray.admits(Some(&first), 90), Err(Foreign::Another));
         assert_eq!(next.admits(Some(&first), 90), Ok(()));
         assert_eq!(first.admits(Some(&next), 301), Err(Foreign::Another), "there is no way back");
-        let later = tier(400, true);
+        assert_eq!(tier(400, true).admits(Some(&next), 310), Err(Foreign::Replaced(300)));
+        let later = TierId { lost_us: 300, ..tier(400, true) };
+        let left_over = TierId { founded_us: 500, ..later };
+        assert_eq!(left_over.admits(Some(&later), 410), Err(Foreign::Replaced(400)));
         assert_eq!(later.admits(Some(&next), 310), Ok(()));
         assert_eq!(next.admits(Some(&later), 401), Err(Foreign::Earlier));
         assert_eq!(next.admits(Some(&first), 300), Err(Foreign::Earlier), "its clock was slow");
@@ -153,8 +187,8 @@ mod tests {
 
     #[test]
     fn a_name_survives_the_wire_and_the_disk() {
-        for replaces_lost in [false, true] {
-            let named = TierId { founded_us: 5, generation: 2, replaces_lost };
+        for (replaces_lost, lost_us) in [(false, 0), (true, 0), (true, 3)] {
+            let named = TierId { founded_us: 5, generation: 2, replaces_lost, lost_us };
             assert_eq!(TierId::from(v1::TierIdentity::from(named)), named);
             assert_eq!(named.to_string().parse(), Ok(named));
         }

@@ -36,6 +36,7 @@ async fn parts(dir: &Path, tasks: &Tasks) -> Parts {
     let alone = DirectoryConfig {
         cluster: "test".parse().unwrap(),
         me,
+        instance: 1,
         seeds: Vec::new(),
         fence_position: 0,
         role: watch::channel(Role::Node).1,

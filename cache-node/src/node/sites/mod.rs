@@ -24,6 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use shoal_proto::ErrorKind;
 use shoal_proto::wire::v1::{self, SiteSource};
 use tokio::sync::watch;
 
@@ -97,6 +98,14 @@ impl SiteKeeper {
         let keeper = Arc::clone(self);
         let revision = keeper.state.lock().table.revision;
         SitesHere { revision, take: Arc::new(move |table| keeper.take(table)) }
+    }
+
+    /// When a tier's sites were last written to disk, in Unix microseconds; `None` if never.
+    pub(super) async fn stored_us(&self) -> Option<u64> {
+        let modified = tokio::fs::metadata(&self.path).await.and_then(|file| file.modified());
+        let since = modified.ok().and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
+        let us = since.and_then(|since| u64::try_from(since.as_micros()).ok());
+        (self.state.lock().table.revision > 0).then(|| us.unwrap_or_default())
     }
 
     /// Counts requests per site from now on.
@@ -180,11 +189,22 @@ impl SiteKeeper {
                 true
             }
             Err(error) => {
+                let notice = Notice::Refused { sites: names, why: error.message.clone() };
+                if error.kind == ErrorKind::Invalid && self.state.lock().told.insert(notice.clone())
+                {
+                    notice.tell();
+                }
                 tracing::debug!(%error, "the index could not be told of the file's sites");
                 false
             }
         }
     }
+}
+
+/// Returns the paths of the settings that this version cannot read.
+pub(super) fn find_unreadable(site: &v1::SiteDefinition) -> Vec<String> {
+    let faults = definition::read_kept(&site.name, &site.definition).err().unwrap_or_default();
+    faults.into_iter().map(|fault| fault.field).collect()
 }
 
 fn seed(site: &SiteConfig) -> v1::SiteDefinition {

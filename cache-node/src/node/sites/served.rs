@@ -32,6 +32,8 @@ pub(super) enum Notice {
     Clashes { site: String, host: String },
     /// This version cannot read a site of the index.
     Unreadable { site: String, why: String },
+    /// The index does not accept the file's sites.
+    Refused { sites: String, why: String },
 }
 
 impl Notice {
@@ -54,6 +56,11 @@ impl Notice {
                 site,
                 host,
                 "a host of the file's site is another site's in the index: the file's is not served"
+            ),
+            Self::Refused { sites, why } => tracing::error!(
+                sites,
+                why,
+                "the index does not accept the file's sites yet: only this node serves them"
             ),
             Self::Unreadable { site, why } => tracing::error!(
                 site,

@@ -2,6 +2,7 @@
 //! belong to the log of this tier, or of one that it replaced.
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use shoal_proto::RpcError;
@@ -19,15 +20,17 @@ pub struct Followed {
     /// `None` if nothing outlives the process.
     path: Option<PathBuf>,
     known: RwLock<Option<TierId>>,
+    /// See [`Followed::unnamed_since_us`].
+    unnamed_since_us: AtomicU64,
 }
 
 impl Followed {
-    /// Reads the tier from `data_dir`. With `has_data`, a missing file means that the data is from
-    /// before tiers had names.
+    /// Reads the tier from `data_dir`. `sites_stored_us` is when the node last stored a tier's
+    /// sites, in Unix microseconds. If it has, a missing file means that the data names no tier.
     ///
     /// # Errors
     /// When the file cannot be read.
-    pub fn open(data_dir: &Path, has_data: bool) -> Result<Self, FileError> {
+    pub fn open(data_dir: &Path, sites_stored_us: Option<u64>) -> Result<Self, FileError> {
         let path = data_dir.join(FILE);
         let text = files::read_small(&path)?;
         let read = text.map(|text| {
@@ -36,8 +39,18 @@ impl Followed {
                 TierId::default()
             })
         });
-        let known = read.or(has_data.then(TierId::default));
-        Ok(Self { path: Some(path), known: RwLock::new(known) })
+        let known = read.or(sites_stored_us.map(|_| TierId::default()));
+        let unnamed_since_us = sites_stored_us.filter(|_| read.is_none()).map_or(0, |us| us.max(1));
+        Ok(Self {
+            path: Some(path),
+            known: known.into(),
+            unnamed_since_us: unnamed_since_us.into(),
+        })
+    }
+
+    /// While the data names no tier: when the node last stored a tier's sites. Otherwise 0.
+    pub(super) fn unnamed_since_us(&self) -> u64 {
+        self.unnamed_since_us.load(Ordering::Relaxed)
     }
 
     /// The tier that the node follows; `None` before its first session.
@@ -55,6 +68,7 @@ impl Followed {
             written.map_err(RpcError::retry)?.map_err(RpcError::retry)?;
         }
         *self.known.write() = Some(tier);
+        self.unnamed_since_us.store(0, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -66,10 +80,13 @@ mod tests {
     #[tokio::test]
     async fn the_tier_is_remembered_and_old_data_has_one_without_a_name() {
         let folder = tempfile::tempdir().unwrap();
-        let open = |has_data| Followed::open(folder.path(), has_data).unwrap().get();
-        assert_eq!((open(false), open(true)), (None, Some(TierId::default())));
-        let tier = TierId { founded_us: 7, generation: 1, replaces_lost: true };
-        Followed::open(folder.path(), false).unwrap().set(tier).await.unwrap();
-        assert_eq!(open(false), Some(tier));
+        let open = |stored_us| {
+            let followed = Followed::open(folder.path(), stored_us).unwrap();
+            (followed.get(), followed.unnamed_since_us())
+        };
+        assert_eq!((open(None), open(Some(5))), ((None, 0), (Some(TierId::default()), 5)));
+        let tier = TierId { founded_us: 7, generation: 1, replaces_lost: true, lost_us: 3 };
+        Followed::open(folder.path(), None).unwrap().set(tier).await.unwrap();
+        assert_eq!(open(Some(5)), (Some(tier), 0));
     }
 }

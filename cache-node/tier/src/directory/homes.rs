@@ -113,5 +113,8 @@ impl Directory {
 }
 
 pub(super) fn worth_another(error: &RpcError) -> bool {
-    matches!(error.kind, ErrorKind::Retry | ErrorKind::Redirect | ErrorKind::Closed)
+    matches!(
+        error.kind,
+        ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed
+    )
 }

@@ -93,6 +93,8 @@ pub struct Directory {
     inventories: watch::Sender<u64>,
     /// The revision of the sites that were last applied completely; 0 before the first.
     sites_revision: AtomicU64,
+    /// The id of the last session; 0 before the first.
+    last_session_id: AtomicU64,
     /// This node is about to leave.
     draining: watch::Sender<bool>,
     changes: mpsc::Sender<Change>,
@@ -144,6 +146,7 @@ impl Directory {
             refused: watch::Sender::default(),
             inventories: watch::Sender::new(1),
             sites_revision: local.sites.revision.into(),
+            last_session_id: AtomicU64::new(0),
             draining: watch::Sender::default(),
             changes,
             owed: Mutex::default(),

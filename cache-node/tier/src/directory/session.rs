@@ -22,6 +22,7 @@ use tonic::Streaming;
 use super::Directory;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Role};
+use crate::reminder::Reminder;
 use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
 use crate::{clock, ms};
 
@@ -43,9 +44,10 @@ const REFUSED_PAUSE_MS: u64 = 1_000;
 impl Directory {
     /// Keeps a session until the task ends.
     pub(super) async fn keep_session(self: Arc<Self>) {
-        let mut pause_ms = ROUND_PAUSE_MS;
+        let (mut pause_ms, mut reminder) = (ROUND_PAUSE_MS, Reminder::default());
         loop {
-            let mut is_refused = false;
+            let (mut is_refused, mut causes) = (false, Vec::new());
+            let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
                 match self.session(&address, &name, &mut pause_ms).await {
                     Err(error) if error.kind == ErrorKind::Denied => {
@@ -54,9 +56,19 @@ impl Directory {
                     }
                     Err(error) => {
                         tracing::debug!(address, %error, "no session with this super-node");
+                        causes.push(format!("{address}: {}", error.message));
                     }
                     Ok(()) => {}
                 }
+            }
+            if is_refused || last_session_id != self.last_session_id.load(Ordering::Relaxed) {
+                reminder.reset();
+            } else if reminder.note_failure(clock::monotonic()) {
+                tracing::warn!(
+                    causes = causes.join("; "),
+                    "no super-node is reachable; check that they run, cluster.super_nodes, and \
+                     firewalls"
+                );
             }
             tokio::time::sleep(ms(if is_refused { REFUSED_PAUSE_MS } else { pause_ms })).await;
             pause_ms = (2 * pause_ms).min(ROUND_PAUSE_MS_MAX);
@@ -96,6 +108,21 @@ impl Directory {
         all
     }
 
+    fn build_hello(&self, node: v1::NodeInfo) -> v1::Hello {
+        v1::Hello {
+            cluster_id: self.config.cluster.to_string(),
+            node: Some(node),
+            fence_position: self.fence_position(),
+            sites_revision: self.sites_revision.load(Ordering::Relaxed),
+            tier: self.config.followed.get().map(Into::into),
+            secret_fingerprint: self.config.secret.fingerprint.clone(),
+            members_position: Some(self.changes_known.lock().position()),
+            instance: self.config.instance,
+            last_session_id: self.last_session_id.load(Ordering::Relaxed),
+            unnamed_since_us: self.config.followed.unnamed_since_us(),
+        }
+    }
+
     /// Serves one session until it ends. Once it has begun, `pause_ms` is short again.
     async fn session(&self, address: &str, name: &str, pause_ms: &mut u64) -> Result<(), RpcError> {
         let channel = self.channels.to(address, name)?;
@@ -107,16 +134,8 @@ impl Directory {
             draining: *self.draining.borrow(),
             ..self.config.me.clone()
         };
-        let sites_revision = self.sites_revision.load(Ordering::Relaxed);
-        let hello = v1::Hello {
-            cluster_id: self.config.cluster.to_string(),
-            node: Some(node),
-            fence_position: self.fence_position(),
-            sites_revision,
-            tier: self.config.followed.get().map(Into::into),
-            secret_fingerprint: self.config.secret.fingerprint.clone(),
-            members_position: Some(self.changes_known.lock().position()),
-        };
+        let hello = self.build_hello(node);
+        let sites_revision = hello.sites_revision;
         let sent_at = clock::monotonic();
         send(&up, Up::Hello(hello)).await?;
         let outgoing = tokio_stream::wrappers::ReceiverStream::new(queue);
@@ -145,6 +164,7 @@ impl Directory {
         let is_forgotten = clock::since(*self.lease_until.read()) >= FORGOTTEN_AFTER;
         self.extend_lease(sent_at + lease);
         self.metrics.sessions.inc();
+        self.last_session_id.store(welcome.session_id, Ordering::Relaxed);
         *pause_ms = ROUND_PAUSE_MS;
         // If this node has other sites, it is ready once it has received the new ones.
         if welcome.sites_revision == sites_revision {
@@ -225,12 +245,15 @@ impl Directory {
     /// tier's log.
     async fn follow(&self, tier: TierId) -> Result<(), RpcError> {
         let known = self.config.followed.get();
-        if known == Some(tier) {
-            return Ok(());
+        // Only the super-node can judge data that names no tier, and it has.
+        if self.config.followed.unnamed_since_us() == 0 {
+            if known == Some(tier) {
+                return Ok(());
+            }
+            tier.admits(known.as_ref(), self.fence_position()).map_err(RpcError::denied)?;
         }
-        tier.admits(known.as_ref(), self.fence_position()).map_err(RpcError::denied)?;
         self.config.followed.set(tier).await?;
-        if known.is_some_and(|known| !known.is_same(&tier)) {
+        if tier.replaces_lost && known.is_some_and(|known| !known.is_same(&tier)) {
             tracing::warn!(%tier, "this node follows the tier that replaces the lost one");
             self.fences.write().begin_tier(tier.begins_at());
         }

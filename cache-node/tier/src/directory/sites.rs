@@ -7,7 +7,7 @@ use shoal_proto::{ObjectKey, RpcError};
 
 use super::Directory;
 use super::homes::{Deadline, Index};
-use crate::ms;
+use crate::{ms, support};
 
 impl Directory {
     /// All sites, read linearizably.
@@ -24,11 +24,14 @@ impl Directory {
     /// may have been made all the same.
     ///
     /// # Errors
-    /// When the tier could not commit it in time.
+    /// When the tier could not commit it in time, or a member cannot read a site.
     pub async fn change_sites(
         &self,
         change: v1::ChangeSites,
     ) -> Result<v1::ChangeSitesReply, RpcError> {
+        // The super-node checks this too, but it may be of an earlier version.
+        let (members, version) = (self.view().members, &self.config.me.version);
+        support::check_members(&self.channels, (&members, version), &change.put).await?;
         let request =
             v1::ChangeSitesRequest { node_id: self.config.me.node_id, change: Some(change) };
         let deadline = WRITE_DEADLINE_MS + u64::from(SITES_APPLY_MS) + RPC_DEADLINE_MS;

@@ -24,6 +24,8 @@ pub struct DirectoryConfig {
     pub cluster: ClusterId,
     /// This node, as it introduces itself.
     pub me: v1::NodeInfo,
+    /// Distinguishes this node from its clones, see [`crate::facts::compute_instance`].
+    pub instance: u64,
     /// Addresses of super-nodes.
     pub seeds: Vec<String>,
     /// No fence up to this position covers a stored object; see [`super::Directory::end_pass`].

@@ -40,18 +40,37 @@ fn find_against(sessions: &OpenSessions, stands: &v1::SecretInUse) -> Vec<u64> {
     against.map(|(id, _)| *id).collect()
 }
 
+/// What the index knows of a node's past in this tier.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct History {
+    /// The node had a session with this tier.
+    pub(super) is_member: bool,
+    /// The revision of the tier's sites.
+    pub(super) sites_revision: u64,
+}
+
+/// PURE. Whether data that names no tier belongs to `ours`. The first builds of release 0.1 joined
+/// any tier without recording which. The index forgets a member after ten minutes, so sites that
+/// the node stored after the tier's founding are evidence too.
+fn has_followed(ours: &TierId, history: History, hello: &v1::Hello) -> bool {
+    let has_our_sites =
+        hello.unnamed_since_us > ours.founded_us && hello.sites_revision <= history.sites_revision;
+    hello.unnamed_since_us > 0 && (history.is_member || has_our_sites)
+}
+
 /// Checks that a node's data belongs to this tier, or to one that this tier replaces.
 ///
 /// # Errors
 /// `Denied` when the node must not follow this tier.
 pub(super) fn check_tier(
     ours: Option<TierId>,
+    history: History,
     name: &str,
     hello: &v1::Hello,
 ) -> Result<(), RpcError> {
     // A super-node that is still joining has no index yet.
     let Some(ours) = ours else { return Ok(()) };
-    let known = hello.tier.map(TierId::from);
+    let known = hello.tier.map(TierId::from).filter(|_| !has_followed(&ours, history, hello));
     let admitted = ours.admits(known.as_ref(), hello.fence_position);
     admitted.map_err(|why| RpcError::denied(format!("{name} is refused: {why}")))
 }
@@ -143,6 +162,21 @@ mod tests {
     }
 
     #[test]
+    fn data_that_names_no_tier_needs_evidence_that_it_is_of_this_one() {
+        let ours = Some(TierId { founded_us: 100, ..TierId::default() });
+        let is_admitted = |is_member, unnamed_since_us, sites_revision| {
+            let tier = Some(TierId::default().into());
+            let hello = v1::Hello { tier, unnamed_since_us, sites_revision, ..Default::default() };
+            check_tier(ours, History { is_member, sites_revision: 9 }, "node-0", &hello).is_ok()
+        };
+        assert!(is_admitted(true, 50, 9), "its clock was slow");
+        assert!(is_admitted(false, 150, 9), "the index has forgotten it");
+        assert!(!is_admitted(false, 50, 9), "this tier was founded after the node's last session");
+        assert!(!is_admitted(false, 150, 10), "this tier never had its sites");
+        assert!(!is_admitted(true, 0, 9), "its data names the tier without a time of founding");
+    }
+
+    #[test]
     fn a_node_of_another_tier_is_refused_with_the_remedy() {
         let named = |founded_us| TierId { founded_us, ..TierId::default() };
         let hello = |founded_us| v1::Hello {
@@ -150,9 +184,12 @@ mod tests {
             fence_position: 7,
             ..Default::default()
         };
-        assert!(check_tier(Some(named(5)), "node-0", &hello(5)).is_ok());
-        assert!(check_tier(Some(named(5)), "node-0", &v1::Hello::default()).is_ok());
-        let refused = check_tier(Some(named(5)), "node-0", &hello(4)).unwrap_err();
+        assert!(check_tier(Some(named(5)), History::default(), "node-0", &hello(5)).is_ok());
+        assert!(
+            check_tier(Some(named(5)), History::default(), "node-0", &v1::Hello::default()).is_ok()
+        );
+        let refused =
+            check_tier(Some(named(5)), History::default(), "node-0", &hello(4)).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::Denied);
         assert!(refused.message.contains("cluster.replace_lost_tier"), "{refused:?}");
     }

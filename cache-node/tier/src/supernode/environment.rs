@@ -116,6 +116,9 @@ pub(super) trait Environment: Home {
         look: impl FnMut() -> Option<T> + Send,
     ) -> impl Future<Output = T> + Send;
 
+    /// Queries the process at a member's address; `None` if none answers.
+    fn identify(&self, member: &Member) -> impl Future<Output = Option<v1::IdentifyReply>> + Send;
+
     /// Asks another super-node to confirm a fence, see `purge::deliver`.
     ///
     /// # Errors

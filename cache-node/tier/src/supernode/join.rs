@@ -27,6 +27,7 @@ use super::raft::Ended;
 use super::{SuperNode, admission, checks};
 use crate::membership::Role;
 use crate::membership::tier::TierId;
+use crate::reminder::Reminder;
 use crate::rpc::{self, with_deadline};
 use crate::{clock, ms};
 
@@ -56,7 +57,7 @@ impl SuperNode {
         self.raft.stand();
         let mut introduced = clock::monotonic();
         let mut raft = self.raft.watch();
-        let mut pause_ms = PAUSE_MS_MIN;
+        let (mut pause_ms, mut reminder) = (PAUSE_MS_MIN, Reminder::default());
         loop {
             let state = raft.borrow_and_update().clone();
             let placed = state.voters.contains(&self.id()) || state.held_back.contains(&self.id());
@@ -64,6 +65,7 @@ impl SuperNode {
             // looks for this super-node at its old address.
             if placed && state.leader.is_some() && self.in_touch() {
                 pause_ms = PAUSE_MS_MIN;
+                reminder.reset();
                 if let Ok(Err(_)) = tokio::time::timeout(ms(PAUSE_MS_MAX), raft.changed()).await {
                     return;
                 }
@@ -73,13 +75,15 @@ impl SuperNode {
                 }
                 continue;
             }
-            let leaders = self.introduce(seeds).await;
+            let (leaders, causes) = self.introduce(seeds).await;
             introduced = clock::monotonic();
             if !placed
                 && !self.info.auto
                 && let Err(error) = self.request_admission(leaders).await
+                && reminder.note_failure(clock::monotonic())
             {
-                tracing::info!(%error, "not taken into the tier yet");
+                let unreachable = causes.join("; ");
+                tracing::warn!(%error, unreachable, "not taken into the tier yet");
             }
             tokio::time::sleep(ms(pause_ms)).await;
             pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
@@ -87,8 +91,8 @@ impl SuperNode {
     }
 
     /// Introduces this super-node to every known address. Returns the addresses of the super-nodes
-    /// that may be the leader, the most likely first.
-    async fn introduce(&self, seeds: &[String]) -> Vec<String> {
+    /// that may be the leader, the most likely first, and the addresses that failed, with the causes.
+    async fn introduce(&self, seeds: &[String]) -> (Vec<String>, Vec<String>) {
         let known = self.super_nodes().into_iter().filter(|member| member.id != self.id());
         let mut addresses: BTreeSet<String> = known.map(|member| member.cluster_address).collect();
         addresses.extend(self.raft.addresses());
@@ -96,10 +100,13 @@ impl SuperNode {
         addresses.remove(&self.info.cluster_address);
         let asked = addresses.iter().map(|address| async move {
             let log = |error: &RpcError| tracing::debug!(address, %error, "no super-node answers");
-            self.introduce_to(address).await.inspect_err(log).ok()
+            let reply = self.introduce_to(address).await.inspect_err(log);
+            reply.map_err(|error| format!("{address}: {}", error.message))
         });
+        let replies = join_all(asked).await;
+        let causes = replies.iter().filter_map(|reply| reply.as_ref().err().cloned()).collect();
         let (mut candidates, mut secrets) = (BTreeMap::new(), Vec::new());
-        for reply in join_all(asked).await.into_iter().flatten() {
+        for reply in replies.into_iter().flatten() {
             secrets.extend(reply.secret);
             for info in reply.super_nodes.into_iter().chain(reply.node) {
                 let leads = info.node_id == reply.leader_node_id;
@@ -108,7 +115,7 @@ impl SuperNode {
         }
         admission::settle(self, secrets);
         candidates.retain(|(_, id), _| *id != self.info.node_id);
-        candidates.into_values().collect()
+        (candidates.into_values().collect(), causes)
     }
 
     /// Introduces this super-node at `address`, and learns which super-node answers there.
@@ -246,7 +253,8 @@ fn follows_another(me: u64, ours: &TierId, reply: &v1::WhoisReply) -> bool {
     let theirs = reply.tier.map(TierId::from).unwrap_or_default();
     // If both are alone, the later one is given up.
     let is_later = reply.tier_node_ids.len() > 1 || ours.founded_us > theirs.founded_us;
-    is_theirs && !ours.replaces_lost && !ours.is_same(&theirs) && is_later
+    let replaces_theirs = ours.replaces_lost && theirs.check_replaceable(ours.lost_us).is_ok();
+    is_theirs && !replaces_theirs && !ours.is_same(&theirs) && is_later
 }
 
 #[cfg(test)]
@@ -279,5 +287,9 @@ mod tests {
         assert!(!follows_another(1, &ours(), &answer(2, &[2], 110)), "the other one is later");
         let replaces = TierId { replaces_lost: true, ..ours() };
         assert!(!follows_another(1, &replaces, &answer(2, &[2, 3], 90)));
+        let tier = Some(TierId { founded_us: 90, ..replaces }.into());
+        let replacement = v1::WhoisReply { tier, ..answer(2, &[2, 3], 90) };
+        assert!(follows_another(1, &replaces, &replacement), "the key was left in the file");
+        assert!(!follows_another(1, &TierId { lost_us: 90, ..replaces }, &replacement));
     }
 }

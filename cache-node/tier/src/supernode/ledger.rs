@@ -28,6 +28,8 @@ const OWED_MAX: usize = 64;
 pub(super) struct Opened {
     pub(super) session_id: u64,
     pub(super) node: NodeId,
+    /// Distinguishes the member from its clones.
+    pub(super) instance: u64,
     /// It is a super-node, which manages its own membership.
     pub(super) keeps_itself: bool,
     /// The newest fence that it knows.
@@ -45,6 +47,7 @@ enum Stage {
 #[derive(Clone, Debug)]
 struct Session {
     node: NodeId,
+    instance: u64,
     keeps_itself: bool,
     stage: Stage,
     /// The newest acknowledged fence, and the newest that was sent.
@@ -61,13 +64,13 @@ struct Session {
     settled: bool,
 }
 
-/// Whether a member can still serve what a fence covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Whether a member can still serve what a fence covers. Of its instances, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Debt {
+    Expired,
     Acked,
     /// It can until this time, when its lease expires.
     Owes(u64),
-    Expired,
 }
 
 /// All sessions with this super-node. Times are monotonic milliseconds.
@@ -102,6 +105,7 @@ impl Ledger {
         }
         let session = Session {
             node: opened.node,
+            instance: opened.instance,
             keeps_itself: opened.keeps_itself,
             stage: Stage::Open,
             acked: opened.fence_position,
@@ -218,11 +222,11 @@ impl Ledger {
     }
 
     /// Returns for each member whether it can still serve what the fence covers. An acknowledgement
-    /// on one session counts for the member.
+    /// on one session counts for all sessions of that instance, but not for a clone.
     pub(super) fn debts(&self, now_ms: u64, position: u64) -> BTreeMap<NodeId, Debt> {
-        let mut members: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
+        let mut instances: BTreeMap<(NodeId, u64), (u64, u64)> = BTreeMap::new();
         for session in self.sessions.values().filter(|session| session.trusted_until_ms > 0) {
-            let (acked, until) = members.entry(session.node).or_default();
+            let (acked, until) = instances.entry((session.node, session.instance)).or_default();
             *acked = session.acked.max(*acked);
             *until = session.trusted_until_ms.max(*until);
         }
@@ -231,7 +235,12 @@ impl Ledger {
             () if now_ms < until => Debt::Owes(until),
             () => Debt::Expired,
         };
-        members.into_iter().map(|(node, facts)| (node, debt(facts))).collect()
+        let mut members = BTreeMap::new();
+        for ((node, _), facts) in instances {
+            let greatest = members.entry(node).or_insert(Debt::Expired);
+            *greatest = debt(facts).max(*greatest);
+        }
+        members
     }
 
     /// When the last member's lease expires, including leases from an earlier process.

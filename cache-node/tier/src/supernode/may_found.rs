@@ -9,6 +9,7 @@ use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::{ClusterId, RpcError};
 
+use crate::membership::tier::{Foreign, TierId};
 use crate::rpc::{Channels, with_deadline};
 use crate::{as_ms, clock, ms};
 
@@ -47,18 +48,18 @@ pub(super) fn decide(answers: &[Answer], waited_ms: u64, replaces_lost: bool) ->
     if is_waiting && !replaces_lost { Step::AskAgain } else { Step::Found }
 }
 
-/// Asks the members at `addresses` until it is certain whether a tier may be founded.
+/// Asks the members at `addresses` until it is certain whether a tier may be founded. `lost_us` is
+/// set if the new tier replaces a lost one, as in [`TierId::lost_us`].
 pub async fn may_found(
     cluster_id: &ClusterId,
     channels: &Channels,
-    (addresses, replaces_lost): (&[String], bool),
+    (addresses, lost_us): (&[String], Option<u64>),
 ) -> bool {
     let begun = clock::monotonic();
     let mut is_first = true;
     loop {
-        let asked =
-            addresses.iter().map(|to| query_member(cluster_id, channels, to, replaces_lost));
-        match decide(&join_all(asked).await, as_ms(clock::since(begun)), replaces_lost) {
+        let asked = addresses.iter().map(|to| query_member(cluster_id, channels, to, lost_us));
+        match decide(&join_all(asked).await, as_ms(clock::since(begun)), lost_us.is_some()) {
             Step::Found => return true,
             Step::Join => return false,
             Step::AskAgain => {}
@@ -75,7 +76,7 @@ async fn query_member(
     cluster_id: &ClusterId,
     channels: &Channels,
     address: &str,
-    replaces_lost: bool,
+    lost_us: Option<u64>,
 ) -> Answer {
     let asked = async {
         let mut client = IndexClient::new(channels.to(address, "")?);
@@ -92,12 +93,18 @@ async fn query_member(
         }
         // The member may be a node with `role = "auto"` that is not a super-node now.
         Err(_) => match followed.await {
-            // If a lost tier is replaced, this is the tier that the nodes followed.
-            Ok(reply) => reply.tier.is_some() && !replaces_lost,
+            Ok(reply) => reply.tier.is_some_and(|tier| !is_lost(tier.into(), lost_us)),
             Err(RpcError { .. }) => return Answer::Silent,
         },
     };
     if knows { Answer::Tier } else { Answer::Nothing }
+}
+
+/// Whether the tier that a node follows is the one to be replaced.
+fn is_lost(followed: TierId, lost_us: Option<u64>) -> bool {
+    let Some(lost_us) = lost_us else { return false };
+    let log = |error: &Foreign| tracing::warn!(%error, "the nodes' tier is not replaced");
+    followed.check_replaceable(lost_us).inspect_err(log).is_ok()
 }
 
 #[cfg(test)]

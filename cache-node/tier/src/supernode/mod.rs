@@ -10,6 +10,7 @@
 //! | `index` | the replicated state machine |
 //! | `batch` | commands gathered into entries of the log |
 //! | `session`, `line`, `admission` | sessions with members, and whose session is refused |
+//! | `clones` | refuses a second process under the name of a running member |
 //! | `turns` | lets only a few sessions begin at a time |
 //! | `ledger` | PURE: sessions, what their members acknowledged, until when they trust |
 //! | `lookup` | finds holders, publishes objects |
@@ -40,6 +41,7 @@ mod budgets;
 mod changes;
 mod checks;
 mod clearing;
+mod clones;
 mod environment;
 pub mod index;
 mod join;
@@ -93,6 +95,7 @@ use crate::rpc::Channels;
 use crate::tasks::Tasks;
 use crate::{clock, ms};
 
+pub use self::clones::check_not_cloned;
 pub use self::may_found::may_found;
 pub use self::node::SuperNode;
 pub use self::selecting::{LastChange, Selected};
@@ -115,6 +118,8 @@ pub struct SuperConfig {
     pub bootstrap: bool,
     /// The new tier replaces one that was lost completely.
     pub replaces_lost: bool,
+    /// The lost tier's time of founding, if it was itself a replacement; otherwise 0.
+    pub lost_us: u64,
     /// Addresses of other super-nodes.
     pub seeds: Vec<String>,
     /// The tier's times.
@@ -201,12 +206,14 @@ impl SuperNode {
         tasks: Tasks,
         metrics: IndexMetrics,
     ) -> Result<Arc<Self>, SuperError> {
-        let SuperConfig { cluster_id, me, dir, replaces_lost, seeds, timing, wanted, .. } = config;
+        let SuperConfig {
+            cluster_id, me, dir, replaces_lost, lost_us, seeds, timing, wanted, ..
+        } = config;
         let info = checks::member(Some(me))?;
         // With data there was an earlier process, and members may still trust it.
         let lived = tokio::fs::try_exists(dir.join("raft")).await.unwrap_or(true);
         let others = seeds.iter().filter(|seed| **seed != info.cluster_address);
-        let asked = (&*others.cloned().collect::<Vec<_>>(), replaces_lost);
+        let asked = (&*others.cloned().collect::<Vec<_>>(), replaces_lost.then_some(lost_us));
         // Without history it may have been about to join: it asks again, or it would found a second tier.
         let bootstrap = config.bootstrap
             && (raft::has_history(&dir.join("raft"))
@@ -216,7 +223,8 @@ impl SuperNode {
         }
         let (started, life) = (clock::monotonic(), clock::random_u64()?);
         let (cluster, me, stands) = (cluster_id.clone(), info.clone(), !lived);
-        let raft = RaftConfig { cluster_id: cluster, me, dir, bootstrap, replaces_lost, stands };
+        let raft =
+            RaftConfig { cluster_id: cluster, me, dir, bootstrap, replaces_lost, lost_us, stands };
         let (raft, index) =
             Raft::start(raft, channels.clone(), tasks.clone(), metrics.clone()).await?;
         let former_until_ms = timing.former_until_ms(lived, bootstrap && replaces_lost);

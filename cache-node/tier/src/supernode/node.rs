@@ -34,7 +34,7 @@ use crate::metrics::IndexMetrics;
 use crate::refusals::Refusals;
 use crate::rpc::{self, Channel, Channels, with_deadline};
 use crate::tasks::{self, Tasks};
-use crate::{as_ms, clock, gauge, ms};
+use crate::{as_ms, clock, facts, gauge, ms};
 
 /// Between two looks at who has acknowledged, if no acknowledgement arrives, in milliseconds.
 const LOOK_EVERY_MS: u64 = 50;
@@ -354,6 +354,11 @@ impl Environment for SuperNode {
             // Expired leases and acknowledged welcomes are not announced.
             let _ = tokio::time::timeout(ms(LOOK_EVERY_MS), acks.changed()).await;
         }
+    }
+
+    async fn identify(&self, member: &Member) -> Option<v1::IdentifyReply> {
+        // The connection is not kept: there may be thousands of members.
+        facts::identify(&Channels::new(self.channels.security().clone()), member).await
     }
 
     async fn ask_confirmed(

@@ -17,9 +17,9 @@ use super::environment::Environment;
 use super::ledger::{Ledger, Opened};
 use super::line::{self, Line, Outbox};
 use super::turns::{SILENT_TURN_MS, Turn};
-use super::{SuperNode, admission, checks};
+use super::{SuperNode, admission, checks, clones};
 use crate::membership::{ClusterView, Role};
-use crate::{clock, gauge, ms, rpc};
+use crate::{clock, gauge, ms, rpc, support};
 
 /// How long the tier may take to agree that a member drains, in milliseconds. The next heartbeat
 /// tries again.
@@ -33,8 +33,6 @@ const SESSIONS_PER_MS: u64 = 20;
 const VIEWS_AT_ONCE_MAX: usize = 1_000;
 /// Most messages that wait to be sent on one session.
 pub(super) const DOWN_QUEUE_MAX: usize = 16;
-/// The answer to a member whose turn does not come.
-const BUSY: &str = "too many members begin a session with this super-node: try again";
 
 type Messages = mpsc::Sender<Result<v1::SessionDown, Status>>;
 
@@ -144,7 +142,9 @@ pub(super) async fn run(
         match refused && node.refused.first(error.message.clone(), ()) {
             true => tracing::warn!(%error, "a member is refused"),
             false if refused => tracing::debug!(%error, "a member is refused again"),
-            false if error.message == BUSY => tracing::debug!("a member's turn did not come"),
+            false if error.kind == ErrorKind::Busy => {
+                tracing::debug!("a member's turn did not come")
+            }
             false => tracing::info!(%error, "session ended"),
         }
         // A caller that is gone, or does not listen, needs no reason.
@@ -172,15 +172,28 @@ async fn greet(
     checks::cluster(&node.cluster_id, &hello.cluster_id)?;
     let info = checks::member(hello.node.clone())?;
     rpc::check_caller(node.channels.security(), caller, &info.name)?;
-    admission::check_tier(node.raft.tier(), &info.name, &hello)?;
     let id = NodeId(info.node_id);
+    let check_tier = || {
+        let is_member = node.index.member(id).is_some();
+        let history = admission::History { is_member, sites_revision: node.index.sites_revision() };
+        admission::check_tier(node.raft.tier(), history, &info.name, &hello)
+    };
+    // Data that names no tier is judged by the index, which may not be current yet.
+    if hello.unnamed_since_us == 0 {
+        check_tier()?;
+    }
     if node.index.member(id).is_some_and(|member| member.up && member.name != info.name) {
         return Err(refused(&info));
     }
     node.until_in_touch().await?;
+    // A super-node that had no tier a moment ago has one now.
+    check_tier()?;
+    support::check_joining(&info, &hello, || node.index.sites().sites)?;
+    clones::check_hello(node, &hello).await?;
     let opened = Opened {
         session_id: clock::random_u64().map_err(RpcError::bug)?,
         node: id,
+        instance: clones::read_instance(&hello),
         keeps_itself: info.role() == v1::Role::Super,
         fence_position: hello.fence_position,
     };
@@ -196,9 +209,11 @@ async fn wait_for_turn<'a>(
 ) -> Result<Option<Turn<'a>>, RpcError> {
     let knows_members = hello.members_position.is_some_and(|position| position > 0);
     let members = if knows_members { 0 } else { node.view.borrow().members.len() };
+    let busy =
+        || RpcError::new(ErrorKind::Busy, "too many members begin a session here: try again");
     let turn = match opened.keeps_itself {
         true => None,
-        false => Some(node.turns.take(members).await.ok_or_else(|| RpcError::retry(BUSY))?),
+        false => Some(node.turns.take(members).await.ok_or_else(busy)?),
     };
     node.until_in_touch().await?;
     if !node.ledger(|ledger| ledger.has_room()) {

@@ -18,8 +18,8 @@ use super::environment::Environment;
 use super::index::Record;
 use super::session::OpenSessions;
 use crate::membership::{Member, Role};
-use crate::ms;
 use crate::rpc::with_deadline;
+use crate::{ms, support};
 
 /// PURE. Returns how many members have applied the sites of `revision`, and which have not.
 fn count_applied(sessions: &OpenSessions, revision: u64) -> (u32, BTreeSet<NodeId>) {
@@ -47,13 +47,16 @@ impl SuperNode {
     /// limited time.
     ///
     /// # Errors
-    /// `Retry` when it could not be committed in time.
+    /// `Retry` when it could not be committed in time, `Invalid` when a member cannot read a site.
     pub async fn change_sites(
         &self,
         change: v1::ChangeSites,
     ) -> Result<v1::ChangeSitesReply, RpcError> {
         let mut revision = change.base;
         if !(change.put.is_empty() && change.drop.is_empty()) {
+            let members = self.index.members().0;
+            support::check_members(&self.channels, (&members, &self.info.version), &change.put)
+                .await?;
             let outcome = self.submit(Command::ChangeSites(change)).await?;
             self.raft.wait_applied(outcome.position, ms(WRITE_DEADLINE_MS)).await?;
             if outcome.reply.refused {

@@ -29,6 +29,7 @@ fn member(id: NodeId) -> Member {
 /// A home node whose own store holds `here` of [`KEY`].
 fn home(here: Option<ObjectId>) -> Directory {
     let config = DirectoryConfig {
+        instance: 1,
         cluster: "test".parse().unwrap(),
         me: (&member(ME)).into(),
         seeds: Vec::new(),

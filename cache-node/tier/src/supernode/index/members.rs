@@ -258,6 +258,11 @@ impl Members {
         self.records.get(&id)
     }
 
+    /// Returns the record of the member with this name.
+    pub(in crate::supernode) fn find_named(&self, name: &str) -> Option<&Record> {
+        self.records.get(self.names.get(name)?)
+    }
+
     /// All records by id.
     pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.into_iter().map(|(_, record)| record)

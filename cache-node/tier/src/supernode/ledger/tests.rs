@@ -9,7 +9,7 @@ fn ledger() -> Ledger {
 }
 
 fn open(ledger: &mut Ledger, now_ms: u64, session_id: u64, fence_position: u64) -> Vec<u64> {
-    let opened = Opened { session_id, node: A, keeps_itself: false, fence_position };
+    let opened = Opened { session_id, node: A, instance: 1, keeps_itself: false, fence_position };
     let superseded = ledger.open(now_ms, opened);
     ledger.welcomed(now_ms, session_id, fence_position);
     superseded
@@ -30,7 +30,10 @@ fn a_member_that_acknowledges_owes_nothing() {
 #[test]
 fn the_first_heartbeat_acknowledges_the_welcome() {
     let mut ledger = ledger();
-    ledger.open(0, Opened { session_id: 1, node: A, keeps_itself: false, fence_position: 3 });
+    ledger.open(
+        0,
+        Opened { session_id: 1, node: A, instance: 1, keeps_itself: false, fence_position: 3 },
+    );
     ledger.welcomed(0, 1, 8);
     assert_eq!(ledger.debts(1, 8)[&A], Debt::Owes(6_500));
     assert!(ledger.heard(500, 1, true));
@@ -112,9 +115,24 @@ fn a_member_that_is_back_supersedes_itself() {
 }
 
 #[test]
+fn a_clone_acknowledges_only_for_itself() {
+    let mut ledger = ledger();
+    open(&mut ledger, 0, 1, 0);
+    let clone =
+        Opened { session_id: 2, node: A, instance: 2, keeps_itself: false, fence_position: 4 };
+    ledger.open(2_000, clone);
+    ledger.welcomed(2_000, 2, 4);
+    assert_eq!(ledger.debts(2_001, 4)[&A], Debt::Owes(6_500));
+    assert_eq!(ledger.debts(6_500, 4)[&A], Debt::Acked);
+}
+
+#[test]
 fn super_nodes_look_after_themselves() {
     let mut ledger = ledger();
-    ledger.open(0, Opened { session_id: 1, node: A, keeps_itself: true, fence_position: 0 });
+    ledger.open(
+        0,
+        Opened { session_id: 1, node: A, instance: 1, keeps_itself: true, fence_position: 0 },
+    );
     ledger.closed(0, 1, false);
     assert!(ledger.lost(100_000).is_empty());
     ledger.sweep(100_000);

@@ -102,9 +102,9 @@ pub(super) struct Origin {
 pub(super) type Generation = Arc<Mutex<Origin>>;
 
 /// Creates a unique name for a tier that is founded now.
-pub(super) fn new_name(replaces_lost: bool) -> std::io::Result<TierId> {
+pub(super) fn new_name(replaces_lost: bool, lost_us: u64) -> std::io::Result<TierId> {
     let founded_us = clock::unix_ms() * 1_000 + clock::random_u64()? % 1_000;
-    Ok(TierId { founded_us, generation: 0, replaces_lost })
+    Ok(TierId { founded_us, generation: 0, replaces_lost, lost_us })
 }
 
 /// Adds the caller's generation and the expected super-node to every call. The address alone is not
@@ -188,7 +188,7 @@ fn name(folder: &Path) -> Result<Option<TierId>, RaftError> {
 /// When the name of the data's tier cannot be read.
 pub fn is_replaced(folder: &Path, followed: TierId) -> Result<bool, RaftError> {
     let ours = name(folder)?.unwrap_or_default();
-    Ok(folder.exists() && !followed.is_same(&ours) && followed.admits(Some(&ours), 0).is_ok())
+    Ok(folder.exists() && followed.replaces_lost && followed.founded_us > ours.founded_us)
 }
 
 /// Why the data in `folder` must not be used; `None` if it may.
@@ -385,7 +385,8 @@ mod tests {
     #[test]
     fn only_a_later_replacement_makes_data_obsolete() {
         let folder = tempfile::tempdir().unwrap();
-        let tier = |founded_us, replaces_lost| TierId { founded_us, generation: 0, replaces_lost };
+        let tier =
+            |founded_us, replaces_lost| TierId { founded_us, replaces_lost, ..TierId::default() };
         note(folder.path(), TIER_FILE, tier(200, true)).unwrap();
         let is_replaced_by = |followed| is_replaced(folder.path(), followed).unwrap();
         assert!(is_replaced_by(tier(300, true)));

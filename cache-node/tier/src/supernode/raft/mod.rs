@@ -124,6 +124,8 @@ pub struct RaftConfig {
     pub bootstrap: bool,
     /// The new tier replaces one that was lost completely.
     pub replaces_lost: bool,
+    /// The lost tier's time of founding, if it was itself a replacement; otherwise 0.
+    pub lost_us: u64,
     /// Calls others from the start, instead of from [`Raft::stand`] on.
     pub stands: bool,
 }
@@ -260,14 +262,15 @@ impl Raft {
         channels: Channels,
         (tasks, metrics): (Tasks, IndexMetrics),
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
-        let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, stands } = config;
+        let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, stands } =
+            config;
         let me = info.node_id;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
         let (opening, standing_tasks) = (metrics.clone(), tasks.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
-                found(&dir, (&founder, &identity), replaces_lost, &opening)?;
+                found(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
             }
             let standing = Standing::open(&dir, standing_tasks)?;
             let (state, log) = open(&dir, &identity, opening)?;
@@ -415,10 +418,10 @@ fn is_to_be_founded(dir: &Path, replaces_lost: bool) -> bool {
 fn found(
     dir: &Path,
     me: (&v1::NodeInfo, &v1::RaftIdentity),
-    replaces_lost: bool,
+    (replaces_lost, lost_us): (bool, u64),
     metrics: &IndexMetrics,
 ) -> Result<(), RaftError> {
-    let name = generation::new_name(replaces_lost)?;
+    let name = generation::new_name(replaces_lost, lost_us)?;
     if replaces_lost {
         disk::remove(dir)?;
         return founding::replace_lost(dir, me, name, metrics);

@@ -27,8 +27,9 @@ use super::RaftClient;
 use super::generation::{Generation, Stamp};
 use super::snapshot::SnapshotDir;
 use super::wire::{self, Config, Types, Vote, log_id_to, some_vote, vote_to};
-use crate::ms;
+use crate::reminder::Reminder;
 use crate::rpc::{Channels, MESSAGE_BYTES_MAX};
+use crate::{clock, ms};
 
 /// Deadline of an append with entries, in milliseconds. The library's deadline, three quarters of a
 /// heartbeat, is for heartbeats: if it applied to entries, they would be sent again while a slow
@@ -44,6 +45,8 @@ pub(super) struct Network {
     /// The last known addresses. They change with restarts, names and ids do not.
     known: Mutex<BTreeMap<NodeId, v1::RaftNode>>,
     stands: AtomicBool,
+    /// The super-nodes whose last call failed.
+    failing: Mutex<BTreeMap<u64, Reminder>>,
 }
 
 impl Network {
@@ -55,7 +58,27 @@ impl Network {
         generation: Generation,
         stands: bool,
     ) -> Self {
-        Self { me, channels, generation, known: Mutex::default(), stands: stands.into() }
+        let (known, failing) = Default::default();
+        Self { me, channels, generation, known, stands: stands.into(), failing }
+    }
+
+    /// Logs when a super-node stops and resumes answering. `failure` is the cause if a call failed.
+    fn note_call(&self, id: u64, node: &v1::RaftNode, failure: Option<&str>) {
+        let (mut failing, name) = (self.failing.lock(), &node.name);
+        let Some(cause) = failure else {
+            if failing.remove(&id).is_some_and(|mut reminder| reminder.reset()) {
+                tracing::info!(name, "a super-node answers again");
+            }
+            return;
+        };
+        if failing.len() >= MEMBERS_MAX {
+            failing.clear();
+        }
+        if failing.entry(id).or_default().note_failure(clock::monotonic()) {
+            let known = self.find(NodeId(id));
+            let address = &known.as_ref().unwrap_or(node).cluster_address;
+            tracing::warn!(name, address, cause, "a super-node does not answer");
+        }
     }
 
     /// Allows calls from now on.
@@ -270,10 +293,19 @@ impl RpcLink {
         let unreachable = |error: RpcError| Unreachable::from_string(&error).into();
         let client = self.network.client(NodeId(self.target), Some(&self.node));
         let mut client = client.map_err(unreachable)?;
-        match tokio::time::timeout(timeout, call(&mut client, request)).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(unreachable(status.into())),
+        let called = tokio::time::timeout(timeout, call(&mut client, request)).await;
+        let note = |failure: Option<&str>| self.network.note_call(self.target, &self.node, failure);
+        match called {
+            Ok(Ok(response)) => {
+                note(None);
+                Ok(response.into_inner())
+            }
+            Ok(Err(status)) => {
+                note(Some(status.message()));
+                Err(unreachable(status.into()))
+            }
             Err(_) => {
+                note(Some("no answer in time"));
                 let (id, target) = (self.network.me.0, self.target);
                 Err(Timeout { action, id, target, timeout }.into())
             }

@@ -67,7 +67,7 @@ impl Object {
 }
 
 /// What is on a node's disk.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     pub(super) objects: BTreeMap<u8, Object>,
     /// No fence up to this position covers a stored object.
@@ -92,6 +92,8 @@ pub(super) struct Soft {
     pub(super) lease_until_ms: u64,
     pub(super) view: ClusterView,
     changes: ViewChanges,
+    /// The id of its last session; 0 before the first.
+    pub(super) last_session_id: u64,
     /// Fill leases, with the fence position of each.
     pub(super) held: BTreeMap<ObjectKey, (LeaseId, u64)>,
     /// Keys for which a lease was requested and not yet received.
@@ -106,14 +108,17 @@ impl Soft {
         let changes = ViewChanges::default();
         let mut fences = FenceTable::after_pass(mark);
         fences.begin_tier(tier.map_or(0, |tier| tier.begins_at()));
-        Self { fences, lease_until_ms, view, changes, held, expected, flights }
+        Self { fences, lease_until_ms, view, changes, last_session_id: 0, held, expected, flights }
     }
 }
 
 /// A node over all its processes.
 pub(super) struct Cache {
     pub(super) world: Arc<World>,
+    /// The host, which is also its instance.
     pub(super) id: u64,
+    /// The member that its disk names. Only a clone's differs from `id`.
+    pub(super) member: u64,
     pub(super) clock: Clock,
     life: Mutex<Life>,
     soft: Mutex<Soft>,
@@ -124,7 +129,22 @@ impl Cache {
     pub(super) fn new(world: &Arc<World>, id: u64, clock: Clock) -> Arc<Self> {
         let world = Arc::clone(world);
         let (life, disk) = Default::default();
-        Arc::new(Self { world, id, clock, life, soft: Mutex::new(Soft::after(0, None)), disk })
+        let soft = Mutex::new(Soft::after(0, None));
+        Arc::new(Self { world, id, member: id, clock, life, soft, disk })
+    }
+
+    /// Copies this node with its disk to the host `id`.
+    pub(super) fn clone_to(&self, id: u64, clock: Clock) -> Arc<Self> {
+        let (world, member) = (Arc::clone(&self.world), self.member);
+        let (soft, disk) =
+            (Mutex::new(Soft::after(0, None)), self.disk(|disk| disk.clone()).into());
+        Arc::new(Self { world, id, member, clock, life: Mutex::default(), soft, disk })
+    }
+
+    /// This node as it introduces itself.
+    pub(super) fn introduce(&self) -> v1::NodeInfo {
+        let cluster_address = info(self.id, v1::Role::Node).cluster_address;
+        v1::NodeInfo { cluster_address, ..info(self.member, v1::Role::Node) }
     }
 
     /// Starts a process with the content of the disk.
@@ -195,7 +215,7 @@ impl Cache {
             // The configured addresses reach all running super-nodes.
             let seeds = self.world.super_nodes().into_iter().map(|node| node.id);
             all.extend(seeds.filter(|id| !all.contains(id)).collect::<Vec<_>>());
-            let first = (self.id % all.len().max(1) as u64) as usize;
+            let first = (self.member % all.len().max(1) as u64) as usize;
             all.rotate_left(first);
             for id in all {
                 self.session(id).await;
@@ -217,7 +237,9 @@ impl Cache {
         };
         let hello = v1::Hello {
             cluster_id: "sim".to_owned(),
-            node: Some(info(self.id, v1::Role::Node)),
+            node: Some(self.introduce()),
+            instance: self.id,
+            last_session_id: self.soft(|soft| soft.last_session_id),
             fence_position: self.fence_position(),
             sites_revision: self.sites_revision(),
             tier: self.disk(|disk| disk.tier).map(Into::into),
@@ -240,6 +262,7 @@ impl Cache {
         }
         self.take_fences(&welcome.fences.unwrap_or_default());
         self.extend(sent_ms, welcome.lease_ms);
+        self.soft(|soft| soft.last_session_id = welcome.session_id);
         self.world.note(format_args!("{} has a session with {to}", self.id));
         self.keep(&mut end, welcome.lease_ms).await;
     }

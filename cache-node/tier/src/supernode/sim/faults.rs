@@ -200,6 +200,9 @@ impl Faults {
             Fault::Lose { host } => self.lose(host),
             Fault::LoseTier { by, for_ms } => self.lose_tier(by, for_ms).await,
             Fault::EmptyFounder { by, late_ms } => self.empty_founder(by, late_ms).await,
+            Fault::Clone { host, isolated_ms, for_ms } => {
+                self.clone_node(host, isolated_ms, for_ms).await
+            }
             Fault::CutLeader { .. } | Fault::PauseLeader { .. } | Fault::CutOffLeader { .. } => {
                 false
             }

@@ -69,6 +69,10 @@ impl Cache {
         if let Some(found) = self.local(key) {
             return Some(found);
         }
+        // The fills of a clone are not simulated.
+        if self.member != self.id {
+            return None;
+        }
         // Without a lease, an older request's object may be purged.
         let (called, trusts) = (now_us(), self.lease_holds());
         for attempt in 0..ATTEMPTS_MAX {

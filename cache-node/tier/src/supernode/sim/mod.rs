@@ -13,6 +13,7 @@
 //! | `cache`, `filling` | a node: the design's rules for whoever caches, and nothing more |
 //! | `faults` | carries out a plan's faults |
 //! | `tiers` | a tier that is lost as a whole and replaced; a founder with an empty disk |
+//! | `clones` | a node that is cloned with its disk |
 //! | `sites` | who changes sites, and what nodes take in |
 //! | `clients` | who writes to the index, reads it, and purges |
 //! | `check` | Raft's invariants, at every step |
@@ -30,6 +31,7 @@
 mod cache;
 mod check;
 mod clients;
+mod clones;
 mod faults;
 mod filling;
 mod fills;

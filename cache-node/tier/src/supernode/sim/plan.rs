@@ -11,10 +11,12 @@ const FAULTS_FROM_MS: u64 = 3_000;
 /// The first id of a later super-node.
 const FRESH: u64 = 10;
 
-/// One in this many seeds loses its whole tier, and another one its founder's disk.
+/// One in this many seeds loses its whole tier, another one its founder's disk, and a third one has
+/// a clone.
 const TIERS_EVERY: u64 = 12;
 const LOST_TIER: u64 = 5;
 const EMPTY_FOUNDER: u64 = 11;
+const CLONE: u64 = 2;
 /// When that happens, in virtual milliseconds.
 const TIER_MS: (u64, u64) = (7_000, 12_000);
 
@@ -65,6 +67,8 @@ pub(super) enum Fault {
     /// All super-nodes lose their power, and the founder its disk. It returns at once as a new
     /// super-node, the others return later.
     EmptyFounder { by: u64, late_ms: u64 },
+    /// A clone of a node runs for a while. The original is isolated for the first `isolated_ms`.
+    Clone { host: u64, isolated_ms: u64, for_ms: u64 },
 }
 
 impl Fault {
@@ -92,6 +96,7 @@ impl Fault {
             Self::Replace { .. } => "replacement",
             Self::LoseTier { .. } => "lost tier",
             Self::EmptyFounder { .. } => "empty founder",
+            Self::Clone { .. } => "clone",
         }
     }
 }
@@ -157,6 +162,10 @@ impl Plan {
             EMPTY_FOUNDER => {
                 self.supers = 3;
                 Some((at_ms, Fault::EmptyFounder { by: FRESH, late_ms: rng.between((300, 8_000)) }))
+            }
+            CLONE => {
+                let isolated_ms = if rng.one_in(3) { 0 } else { rng.between((500, 5_000)) };
+                Some((at_ms, Fault::Clone { host: CACHES, isolated_ms, for_ms: 8_000 }))
             }
             _ => None,
         }

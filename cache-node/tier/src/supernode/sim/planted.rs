@@ -8,7 +8,7 @@
 //! purge waits for in nearly every history.
 
 /// All of them, each with the invariants that may catch it.
-pub(super) const ALL: [(Planted, &[&str]); 17] = [
+pub(super) const ALL: [(Planted, &[&str]); 19] = [
     (Planted::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         Planted::VoteNotSynced,
@@ -27,6 +27,8 @@ pub(super) const ALL: [(Planted, &[&str]); 17] = [
     (Planted::PurgeForgetsOne, &[PURGE]),
     (Planted::PurgeForgetsFormer, &[PURGE]),
     (Planted::PurgeWithoutOthers, &[PURGE]),
+    (Planted::CloneAcksForBoth, &[PURGE]),
+    (Planted::CloneAdmitted, &[super::clones::REFUSED]),
     (Planted::ShadowForgotten, &["one lease a key at a home", "at most one fill"]),
     (Planted::TrustWithoutLease, &[PURGE]),
     (Planted::AckWithoutFences, &[PURGE]),
@@ -66,6 +68,10 @@ pub(in crate::supernode) enum Planted {
     PurgeForgetsFormer,
     /// A purge does not ask the other super-nodes.
     PurgeWithoutOthers,
+    /// The acknowledgement of a fence by a clone also counts for its original.
+    CloneAcksForBoth,
+    /// A super-node admits a node whose name is in use.
+    CloneAdmitted,
     /// The second home forgets a lease that it was told of.
     ShadowForgotten,
     /// A node trusts what it has after its session lease has run out.

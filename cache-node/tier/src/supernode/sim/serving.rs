@@ -15,11 +15,11 @@ use super::super::environment::Environment;
 use super::super::index::{Holding, Index};
 use super::super::ledger::{Debt, Ledger, Opened};
 use super::super::line::{Line, Outbox, enlist, is_assigned};
-use super::super::lookup;
 use super::super::purge::{self, Absences};
 use super::super::raft::TierState;
 use super::super::raft::simulated::{RaftFacts, sleep_ms, within_ms};
 use super::super::timing::Timing;
+use super::super::{clones, lookup};
 use super::net::End;
 use super::node::SuperNode;
 use super::planted::Planted;
@@ -76,7 +76,15 @@ impl SuperNode {
         if !self.until_in_touch().await {
             return;
         }
+        if !self.world.is(Planted::CloneAdmitted)
+            && clones::check_hello(&*self, &hello).await.is_err()
+        {
+            self.world.note(format_args!("{} refuses a second {}", self.id, info.node_id));
+            return;
+        }
+        let is_confused = self.world.is(Planted::CloneAcksForBoth);
         let opened = Opened {
+            instance: if is_confused { 0 } else { clones::read_instance(&hello) },
             session_id: self.world.number(),
             node: NodeId(info.node_id),
             keeps_itself: false,
@@ -372,6 +380,14 @@ impl Environment for SuperNode {
                 None => sleep_ms(LOOK_EVERY_MS).await,
             }
         }
+    }
+
+    async fn identify(&self, member: &Member) -> Option<v1::IdentifyReply> {
+        let host = member.cluster_address.strip_prefix('n')?.split(':').next()?.parse().ok()?;
+        let identify = |cache: Arc<super::cache::Cache>| async move {
+            Some(v1::IdentifyReply { name: cache.introduce().name, instance: cache.id })
+        };
+        self.world.ask_cache((self.id, host), PROBE_DEADLINE_MS, identify).await
     }
 
     async fn ask_confirmed(

@@ -27,7 +27,7 @@ impl Faults {
         let tier = match from_zero {
             // Nobody can tell it from the lost one.
             true => TierId::default(),
-            false => TierId { founded_us: now_us(), generation: 0, replaces_lost: true },
+            false => TierId { founded_us: now_us(), replaces_lost: true, ..TierId::default() },
         };
         self.state.lock().tier = tier;
         self.world.check.refounded(by);

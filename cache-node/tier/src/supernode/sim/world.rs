@@ -204,6 +204,11 @@ impl World {
         self.caches.lock().insert(cache.id, cache);
     }
 
+    /// Removes a cache whose process has ended.
+    pub(super) fn remove_cache(&self, id: u64) {
+        self.caches.lock().remove(&id);
+    }
+
     /// Ends all processes.
     pub(super) fn end(&self) {
         for node in self.super_nodes() {

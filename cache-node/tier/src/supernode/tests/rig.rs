@@ -91,6 +91,7 @@ impl Rig {
             dir: directory.path().to_owned(),
             bootstrap: seeds.is_empty(),
             replaces_lost: self.replaces_lost,
+            lost_us: 0,
             seeds: seeds.iter().map(|seed| seed.info.cluster_address.clone()).collect(),
             timing: TIMING,
             wanted: Wanted::default(),

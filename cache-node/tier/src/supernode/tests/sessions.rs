@@ -60,8 +60,7 @@ async fn members_wait_for_their_turn_while_heartbeats_are_answered() {
     let answered = a.told.answered.load(Ordering::Relaxed);
     let b = || rig.member_at(info("b", 12, v1::Role::Node, "127.0.0.1:1"), &tier, 0);
     let refused = b().await.err().unwrap();
-    assert_eq!(refused.kind, ErrorKind::Retry);
-    assert!(refused.message.contains("too many members begin"), "{refused:?}");
+    assert_eq!(refused.kind, ErrorKind::Busy, "{refused:?}");
     assert!(tier.node.index.member(NodeId(12)).is_none(), "it has cost the log nothing");
     assert!(a.told.answered.load(Ordering::Relaxed) > answered);
 

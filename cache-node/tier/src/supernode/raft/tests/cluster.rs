@@ -78,6 +78,7 @@ impl Cluster {
             dir: directory.path().to_owned(),
             bootstrap,
             replaces_lost: false,
+            lost_us: 0,
             stands: true,
         };
         let metrics = IndexMetrics::new(&Metrics::new().unwrap()).unwrap();

@@ -1,0 +1,125 @@
+//! Refuses a second process that claims the name of a running member, as the clone of a server does.
+//!
+//! The process that answers at the address in the index keeps the name. If none answers, the newcomer
+//! is admitted, since the member may have moved. Purges do not depend on this decision: the ledger
+//! waits for every instance that has a lease.
+
+use futures::future::join_all;
+use shoal_proto::RpcError;
+use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::index_client::IndexClient;
+
+use super::environment::Environment;
+use super::index::Record;
+use super::{SuperConfig, checks};
+use crate::facts::{self, IDENTIFY_DEADLINE_MS};
+use crate::membership::Member;
+use crate::ms;
+use crate::rpc::{Channels, with_deadline};
+
+/// PURE. The instance that sent `hello`. Release 0.1 reports none, so its address is used.
+pub(super) fn read_instance(hello: &v1::Hello) -> u64 {
+    match (hello.instance, &hello.node) {
+        (0, Some(info)) => facts::hash_to_instance(&[info.cluster_address.as_bytes()]),
+        (instance, _) => instance,
+    }
+}
+
+/// PURE. Whether the member of `record` may be another process than the sender of `hello`. After the
+/// loss of a super-node thousands of nodes begin sessions, and none of them must cost a call.
+fn may_be_another(record: &Record, info: &v1::NodeInfo, hello: &v1::Hello) -> bool {
+    let has_moved = record.member.cluster_address != info.cluster_address;
+    let continues = record.session_id == hello.last_session_id;
+    has_moved || record.member.up && hello.instance != 0 && !continues
+}
+
+/// Checks that no other process runs under the name in `hello`.
+///
+/// # Errors
+/// `Denied` when one does.
+pub(super) async fn check_hello(env: &impl Environment, hello: &v1::Hello) -> Result<(), RpcError> {
+    let Some(info) = &hello.node else { return Ok(()) };
+    let record = env.index().members_now().find_named(&info.name).cloned();
+    let Some(record) = record.filter(|record| may_be_another(record, info, hello)) else {
+        return Ok(());
+    };
+    check_running(&record.member, env.identify(&record.member).await, hello.instance)
+}
+
+/// Checks that no other process runs under the name of a super-node that starts. This must precede
+/// consensus: two copies of one log would vote twice.
+///
+/// # Errors
+/// `Denied` when one does.
+pub async fn check_not_cloned(
+    config: &SuperConfig,
+    channels: &Channels,
+    instance: u64,
+) -> Result<(), RpcError> {
+    let me = &config.me;
+    let others = config.seeds.iter().filter(|seed| **seed != me.cluster_address);
+    let queries = others.map(|address| async move {
+        let mut client = IndexClient::new(channels.to(address, "").ok()?);
+        let whois = client.whois(v1::WhoisRequest::default());
+        let reply = with_deadline(ms(IDENTIFY_DEADLINE_MS), whois).await.ok()?;
+        checks::cluster(&config.cluster_id, &reply.cluster_id).ok()?;
+        let mut known = reply.node.into_iter().chain(reply.super_nodes);
+        let info = known.find(|it| it.name == me.name && it.cluster_address != me.cluster_address);
+        let member = Member::try_from(v1::Member { info, ..Default::default() }).ok()?;
+        check_running(&member, facts::identify(channels, &member).await, instance).err()
+    });
+    join_all(queries).await.into_iter().flatten().next().map_or(Ok(()), Err)
+}
+
+/// PURE. `running` is the process that answers at the address of `member`.
+fn check_running(
+    member: &Member,
+    running: Option<v1::IdentifyReply>,
+    instance: u64,
+) -> Result<(), RpcError> {
+    let Member { name, cluster_address, .. } = member;
+    if running.is_none_or(|running| running.name != *name || running.instance == instance) {
+        return Ok(());
+    }
+    Err(RpcError::denied(format!(
+        "{name} is refused: another process runs as {name} at {cluster_address}; if this server is \
+         a clone, empty its node.data_dir and give it its own node.name and certificate. To move \
+         {name} here, stop the other process"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_proto::NodeId;
+
+    use super::*;
+
+    fn member(address: &str, up: bool) -> Member {
+        Member { cluster_address: address.into(), up, ..Member::node(NodeId(1), "a") }
+    }
+
+    #[test]
+    fn only_a_member_that_does_not_continue_its_session_costs_a_call() {
+        let costs = |up, address, last_session_id| {
+            let known = member("here:1", up).into();
+            let record =
+                Record { member: known, session_id: 7, super_node: NodeId(9), position: 1 };
+            let hello = v1::Hello { instance: 5, last_session_id, ..Default::default() };
+            may_be_another(&record, &(&member(address, true)).into(), &hello)
+        };
+        assert!(!costs(true, "here:1", 7) && !costs(false, "here:1", 0));
+        assert!(costs(true, "here:1", 0), "a clone may advertise the original's address");
+        assert!(costs(true, "there:1", 0) && costs(false, "there:1", 0));
+    }
+
+    #[test]
+    fn only_another_instance_of_the_same_name_is_a_reason_to_refuse() {
+        let check = |name: &str, instance| {
+            let running = v1::IdentifyReply { name: name.into(), instance };
+            check_running(&member("here:1", true), Some(running), 5)
+        };
+        assert!(check("a", 6).unwrap_err().message.contains("runs as a at here:1"));
+        assert_eq!((check("a", 5), check("b", 6)), (Ok(()), Ok(())));
+        assert_eq!(check_running(&member("here:1", true), None, 5), Ok(()));
+    }
+}

@@ -1,0 +1,171 @@
+//! Keeps site settings from members that cannot read them. Such a member would answer the site's
+//! requests with 421, or by outdated rules.
+//!
+//! The index has the version of every member. One member of each other version reads the definitions
+//! before they are proposed, so a new setting needs no entry anywhere. Release 0.1 cannot be queried:
+//! `released` lists what it reads.
+
+mod released;
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, TryStreamExt};
+use shoal_proto::RpcError;
+use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::wire::v1;
+use shoal_proto::wire::v1::facts_client::FactsClient;
+use shoal_proto::wire::v1::home_client::HomeClient;
+use shoal_proto::wire::v1::index_client::IndexClient;
+use tonic::{Code, Response, Status};
+
+use self::released::Build;
+use crate::membership::Member;
+use crate::ms;
+use crate::rpc::{Channels, with_deadline};
+
+/// The versions of release 0.1 begin with this, unless a build sets its own.
+const RELEASED: &str = "0.1.";
+/// Most members of one version that are queried until one answers.
+const QUERIED_MAX: usize = 3;
+/// Most members of release 0.1 that are queried at a time.
+const AT_ONCE_MAX: usize = 32;
+/// Most members that a message names.
+const NAMED_MAX: usize = 5;
+
+/// Checks that all members that are up can read `sites`. The caller runs `version`, and can.
+///
+/// # Errors
+/// `Invalid` when a member cannot, `Retry` when that is unknown.
+pub(crate) async fn check_members(
+    channels: &Channels,
+    (members, version): (&[Member], &str),
+    sites: &[v1::SiteDefinition],
+) -> Result<(), RpcError> {
+    let mut by_version: BTreeMap<&str, Vec<Member>> = BTreeMap::new();
+    for member in members.iter().filter(|it| it.up && it.version != version && !sites.is_empty()) {
+        by_version.entry(&member.version).or_default().push(member.clone());
+    }
+    for (version, members) in by_version {
+        let reply = match version.starts_with(RELEASED) {
+            true => None,
+            false => query_any(channels, &members, sites).await?,
+        };
+        match reply.map(|reply| reply.unreadable.into_iter().next()) {
+            Some(Some(setting)) => return Err(refuse_setting(&setting, &members)),
+            Some(None) => {}
+            None => check_released(channels, members, sites).await?,
+        }
+    }
+    Ok(())
+}
+
+/// PURE. Checks that a node of release 0.1 can read the cluster's sites. It would report that it is
+/// ready even if it cannot.
+///
+/// # Errors
+/// `Denied` when it cannot.
+pub(crate) fn check_joining(
+    info: &v1::NodeInfo,
+    hello: &v1::Hello,
+    sites: impl FnOnce() -> Vec<v1::SiteDefinition>,
+) -> Result<(), RpcError> {
+    if hello.instance != 0 || !info.version.starts_with(RELEASED) {
+        return Ok(());
+    }
+    let build = if hello.secret_fingerprint.is_empty() { Build::First } else { Build::Last };
+    let Some(v1::UnreadableSetting { site, field }) = build.find_unreadable(&sites()) else {
+        return Ok(());
+    };
+    let v1::NodeInfo { name, version, .. } = info;
+    Err(RpcError::denied(format!(
+        "{name} is refused: its version {version} cannot read {field} of site {site:?}; upgrade \
+         {name}, or remove that setting"
+    )))
+}
+
+/// Has one of `members` read the sites; `None` if they are of release 0.1.
+async fn query_any(
+    channels: &Channels,
+    members: &[Member],
+    sites: &[v1::SiteDefinition],
+) -> Result<Option<v1::CheckSitesReply>, RpcError> {
+    let mut last = RpcError::retry("no member was queried");
+    for member in members.iter().take(QUERIED_MAX) {
+        let mut client = FactsClient::new(channels.to(&member.cluster_address, &member.name)?);
+        let request = v1::CheckSitesRequest { sites: sites.to_vec() };
+        match call_if_known(member, client.check_sites(request)).await {
+            Ok(reply) => return Ok(reply),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Both builds of release 0.1 may report the same version, so each member is queried if they differ
+/// about the sites.
+async fn check_released(
+    channels: &Channels,
+    members: Vec<Member>,
+    sites: &[v1::SiteDefinition],
+) -> Result<(), RpcError> {
+    if let Some(setting) = Build::Last.find_unreadable(sites) {
+        return Err(refuse_setting(&setting, &members));
+    }
+    let Some(setting) = Build::First.find_unreadable(sites) else { return Ok(()) };
+    // The connections are not kept: there may be thousands of members.
+    let security = channels.security().clone();
+    let queries = futures::stream::iter(members)
+        .map(move |member| find_build(Channels::new(security.clone()), member));
+    let builds: Vec<_> = queries.buffered(AT_ONCE_MAX).try_collect().await?;
+    let first = builds.into_iter().filter(|(_, build)| *build == Build::First);
+    let first: Vec<_> = first.map(|(member, _)| member).collect();
+    if first.is_empty() { Ok(()) } else { Err(refuse_setting(&setting, &first)) }
+}
+
+/// Only the last build of release 0.1 reports its tier.
+async fn find_build(channels: Channels, member: Member) -> Result<(Member, Build), RpcError> {
+    let channel = channels.to(&member.cluster_address, &member.name)?;
+    let reports_tier = if member.caches() {
+        let mut client = HomeClient::new(channel);
+        call_if_known(&member, client.followed(v1::FollowedRequest {})).await?.is_some()
+    } else {
+        let mut client = IndexClient::new(channel);
+        let reply = call_if_known(&member, client.whois(v1::WhoisRequest::default())).await?;
+        reply.is_some_and(|reply| reply.tier.is_some())
+    };
+    Ok((member, if reports_tier { Build::Last } else { Build::First }))
+}
+
+/// Runs a call to `member`; `None` if its version does not have the method.
+async fn call_if_known<T>(
+    member: &Member,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<Option<T>, RpcError> {
+    let call = async {
+        match call.await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+            called => called.map(|response| response.map(Some)),
+        }
+    };
+    with_deadline(ms(RPC_DEADLINE_MS), call).await.map_err(|error| {
+        let (Member { name, version, .. }, cause) = (member, error.message);
+        RpcError::retry(format!(
+            "{name} runs version {version}, and does not report whether it can read the site: {cause}"
+        ))
+    })
+}
+
+/// `members` have the same version.
+fn refuse_setting(setting: &v1::UnreadableSetting, members: &[Member]) -> RpcError {
+    let names: Vec<_> = members.iter().take(NAMED_MAX).map(|it| it.name.as_str()).collect();
+    let names = match members.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
+    };
+    let version = members.first().map_or("", |member| &member.version);
+    let v1::UnreadableSetting { site, field } = setting;
+    RpcError::invalid(format!(
+        "site {site:?}: {field} cannot be read by {names} (version {version}); upgrade all members \
+         first, or leave the setting out"
+    ))
+}
