@@ -2,8 +2,13 @@
 
 use std::error::Error;
 
-const FILES: [&str; 4] =
-    ["shoal/v1/common.proto", "shoal/v1/peer.proto", "shoal/v1/index.proto", "shoal/v1/raft.proto"];
+const FILES: [&str; 5] = [
+    "shoal/v1/common.proto",
+    "shoal/v1/peer.proto",
+    "shoal/v1/index.proto",
+    "shoal/v1/raft.proto",
+    "shoal/v1/facts.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=wire");
