@@ -140,6 +140,8 @@ pub(super) struct Standing {
     folder: PathBuf,
     pub(super) data: Generation,
     ended: watch::Sender<Option<Ended>>,
+    /// Locked while a file is written: two writers would use the same temporary file.
+    writing: tokio::sync::Mutex<()>,
     tasks: Tasks,
 }
 
@@ -157,7 +159,7 @@ impl Standing {
         }
         let origin = Origin { generation: generation(folder)?, name: name(folder)? };
         let (data, ended) = (Arc::new(Mutex::new(origin)), watch::Sender::default());
-        Ok(Self { folder: folder.to_owned(), data, ended, tasks })
+        Ok(Self { folder: folder.to_owned(), data, ended, writing: Default::default(), tasks })
     }
 }
 
@@ -372,6 +374,7 @@ impl Raft {
     where
         F: fmt::Display + Send + 'static,
     {
+        let _writing = self.standing.writing.lock().await;
         let folder = self.standing.folder.clone();
         let noted = tasks::blocking("raft note", move || note(&folder, file, fact)).await;
         noted.map_err(RpcError::retry)?.map_err(RpcError::retry)
