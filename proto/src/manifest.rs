@@ -16,10 +16,18 @@ use crate::wire::{WireError, v1};
 // Messages that need no conversion. The .proto file describes their fields.
 pub use crate::wire::v1::{Freshness, Header, Labels};
 
+/// How far in the future a response's time may be before its age counts as unknown.
+const FUTURE_MS_MAX: u64 = 2_000;
+
 impl Freshness {
-    /// `current_age` (RFC 9111 section 4.2.3) at `now_ms`, in milliseconds.
+    /// `current_age` (RFC 9111 section 4.2.3) at `now_ms`, in milliseconds. A response from the future
+    /// was dated by another clock. Its age is unknown, so it counts as expired by that difference.
     pub fn age_ms(&self, now_ms: u64) -> u64 {
-        self.initial_age_ms.saturating_add(now_ms.saturating_sub(self.response_time_ms))
+        let resident_ms = match self.response_time_ms.saturating_sub(now_ms) {
+            0..=FUTURE_MS_MAX => now_ms.saturating_sub(self.response_time_ms),
+            ahead_ms => self.lifetime_ms.saturating_add(ahead_ms),
+        };
+        self.initial_age_ms.saturating_add(resident_ms)
     }
 
     /// Unix time in milliseconds until which the response is fresh.
@@ -276,6 +284,8 @@ mod tests {
         assert!(f.is_fresh(1_039_999));
         assert!(!f.is_fresh(1_040_000));
         assert_eq!(f.fresh_until_ms(), 1_040_000);
+        assert!(f.is_fresh(999_000), "clocks may differ a little");
+        assert!(!f.is_fresh(900_000), "a response from the future");
         assert_eq!(Freshness { initial_age_ms: u64::MAX, ..f }.fresh_until_ms(), 0);
     }
 }

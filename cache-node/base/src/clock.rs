@@ -3,15 +3,58 @@
 
 #![expect(clippy::disallowed_methods, reason = "this is the one place that reads the clock")]
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// Milliseconds since the Unix epoch; 0 if the clock is set before it.
+/// Milliseconds since the Unix epoch, for lifetimes. Follows the system's clock forwards, but never
+/// backwards: after that clock is set back, this one stays ahead of it until the process ends.
 pub fn unix_ms() -> u64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    /// The latest Unix time of `START` that any reading has implied, in microseconds.
+    static START_US: AtomicU64 = AtomicU64::new(0);
+    let start = *START;
+    // In this order, a pause between both readings never moves the result ahead.
+    let wall_us = wall_us();
+    let running_us = u64::try_from(since(start).as_micros()).unwrap_or(u64::MAX);
+    let implied_us = wall_us.saturating_sub(running_us);
+    let known_us = START_US.load(Ordering::Relaxed);
+    if implied_us > known_us {
+        START_US.fetch_max(implied_us, Ordering::Relaxed);
+    }
+    known_us.max(implied_us).saturating_add(running_us) / 1_000
+}
+
+/// The system's clock in milliseconds since the Unix epoch, for times that other programs compare
+/// with their own, as in signatures and certificates. May go backwards.
+pub fn wall_ms() -> u64 {
+    wall_us() / 1_000
+}
+
+fn wall_us() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
-        .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
+        .map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
+}
+
+/// How far the system's clock is at least ahead of another one, in milliseconds; negative if it is
+/// behind. The other clock showed `theirs_ms` at some moment since `asked`.
+pub fn measure_skew_ms(asked: Instant, theirs_ms: u64) -> i64 {
+    let now_ms = wall_ms();
+    let took_ms = u64::try_from(since(asked).as_millis()).unwrap_or(u64::MAX);
+    let own_ms = theirs_ms.clamp(now_ms.saturating_sub(took_ms), now_ms);
+    own_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)
+}
+
+/// PURE. The median of differences between clocks, including the observer's own difference of 0. Of
+/// two middle values, the one nearer to 0 counts.
+pub fn median_skew_ms(skews_ms: impl IntoIterator<Item = i64>) -> i64 {
+    let mut all: Vec<i64> = skews_ms.into_iter().chain([0]).collect();
+    all.sort_unstable();
+    let (lower, upper) = (all[(all.len() - 1) / 2], all[all.len() / 2]);
+    if lower.unsigned_abs() < upper.unsigned_abs() { lower } else { upper }
 }
 
 /// Monotonic time, for delays and rates.

@@ -56,7 +56,7 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
+use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 pub use index::IndexMetrics;
 pub use labels::{PerRefusal, PerTier, Refusal, StaleReason, StatusClass, Tier};
@@ -269,6 +269,8 @@ metrics! {
         fences: IntGauge = gauge("shoal_fences");
         /// Position of the newest purge that the node has applied.
         fence_position: IntGauge = gauge("shoal_fence_position");
+        /// How far the node's clock is ahead of its super-node's; negative if it is behind.
+        clock_skew_seconds: Gauge = seconds("shoal_clock_skew_seconds");
     }
 }
 

@@ -22,6 +22,9 @@ metrics! {
         leader: IntGauge = gauge("shoal_index_leader");
         /// Observed changes of leader.
         leader_changes: IntCounter = counter("shoal_index_leader_changes_total");
+        /// How far this super-node's clock is ahead of the median of all super-nodes; negative if it
+        /// is behind.
+        clock_skew_seconds: Gauge = seconds("shoal_index_clock_skew_seconds");
         /// Commands applied.
         commands: IntCounter = counter("shoal_index_commands_total");
         /// Batches proposed.

@@ -214,6 +214,7 @@ impl Directory {
                         let answered = |beat: &mut (u64, Instant)| beat.0 <= ack.sequence;
                         while let Some((_, sent_at)) = unanswered.pop_front_if(answered) {
                             self.extend_lease(sent_at + lease);
+                            self.compare_clocks(sent_at, ack.time_ms);
                         }
                     }
                     Down::View(view) => self.take_view(view)?,
@@ -234,6 +235,12 @@ impl Directory {
                 }
             }
         }
+    }
+
+    /// Exports how this node's clock differs from the time in an answer; 0 means that it has none.
+    fn compare_clocks(&self, asked: Instant, theirs_ms: u64) {
+        let skew_ms = if theirs_ms > 0 { clock::measure_skew_ms(asked, theirs_ms) } else { 0 };
+        self.metrics.clock_skew_seconds.set(skew_ms as f64 / 1e3);
     }
 
     fn extend_lease(&self, until: Instant) {

@@ -41,6 +41,9 @@ pub(super) trait Environment: Home {
     /// The current time.
     fn now_ms(&self) -> u64;
 
+    /// The system's clock in Unix milliseconds, which may be wrong.
+    fn wall_ms(&self) -> u64;
+
     /// Waits.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> + Send;
 

@@ -100,19 +100,30 @@ impl SuperNode {
         addresses.remove(&self.info.cluster_address);
         let asked = addresses.iter().map(|address| async move {
             let log = |error: &RpcError| tracing::debug!(address, %error, "no super-node answers");
+            let asked = clock::monotonic();
             let reply = self.introduce_to(address).await.inspect_err(log);
-            reply.map_err(|error| format!("{address}: {}", error.message))
+            let reply = reply.map_err(|error| format!("{address}: {}", error.message))?;
+            let id = reply.node.as_ref().filter(|_| reply.time_ms > 0).map(|node| node.node_id);
+            Ok::<_, String>((
+                id.map(|id| (id, clock::measure_skew_ms(asked, reply.time_ms))),
+                reply,
+            ))
         });
         let replies = join_all(asked).await;
         let causes = replies.iter().filter_map(|reply| reply.as_ref().err().cloned()).collect();
         let (mut candidates, mut secrets) = (BTreeMap::new(), Vec::new());
-        for reply in replies.into_iter().flatten() {
+        // By id, since a super-node may answer at several addresses.
+        let mut skews_ms = BTreeMap::new();
+        for (skew_ms, reply) in replies.into_iter().flatten() {
+            skews_ms.extend(skew_ms.filter(|(id, _)| *id != self.info.node_id));
             secrets.extend(reply.secret);
             for info in reply.super_nodes.into_iter().chain(reply.node) {
                 let leads = info.node_id == reply.leader_node_id;
                 candidates.entry((!leads, info.node_id)).or_insert(info.cluster_address);
             }
         }
+        let skew_ms = clock::median_skew_ms(skews_ms.into_values());
+        self.metrics.clock_skew_seconds.set(skew_ms as f64 / 1e3);
         admission::settle(self, secrets);
         candidates.retain(|(_, id), _| *id != self.info.node_id);
         (candidates.into_values().collect(), causes)

@@ -127,7 +127,8 @@ impl<'a, E: Environment, O: Outbox> Line<'a, E, O> {
         let id = self.opened.session_id;
         let is_renewed = self.env.ledger(|ledger| ledger.heard(now_ms, id, in_touch));
         if is_renewed {
-            self.outbox.send(Down::HeartbeatAck(v1::HeartbeatAck { sequence })).await?;
+            let ack = v1::HeartbeatAck { sequence, time_ms: self.env.wall_ms() };
+            self.outbox.send(Down::HeartbeatAck(ack)).await?;
         }
         Ok(is_renewed)
     }

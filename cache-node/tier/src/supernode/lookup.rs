@@ -27,9 +27,10 @@ pub(super) fn find(
     let mut holders = known.clone();
     holders.retain(|holder| is_live(holder.member.id));
     if !home::cover(&holders, head.chunk_count) {
-        // A broken session does not prove that the node is lost. To ask it in vain is cheaper than
-        // to fetch the object from the origin.
+        // A broken session does not prove that the node is lost. Once its lease has ended too, it is
+        // down, and clients must not wait for it.
         holders = known;
+        holders.retain(|holder| holder.member.up);
     }
     if !home::cover(&holders, head.chunk_count) {
         return Ok(Found::default());

@@ -221,7 +221,7 @@ impl Home for SuperNode {
             return Ok(Found::default());
         }
         let (ask, is_live) = (ask.clone(), self.liveness());
-        self.read(move |index| lookup::find(index, &ask, clock::unix_ms(), is_live)).await
+        self.read(move |index| lookup::find(index, &ask, clock::wall_ms(), is_live)).await
     }
 
     fn leases<T>(&self, use_leases: impl FnOnce(u64, &mut LeaseTable) -> T) -> T {
@@ -278,6 +278,10 @@ impl Environment for SuperNode {
 
     fn now_ms(&self) -> u64 {
         as_ms(clock::since(self.started))
+    }
+
+    fn wall_ms(&self) -> u64 {
+        clock::wall_ms()
     }
 
     async fn sleep(&self, duration_ms: u64) {

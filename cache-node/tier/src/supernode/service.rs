@@ -22,8 +22,8 @@ use super::raft::{NOT_RUNNING, RaftService};
 use super::{SuperNode, admission, checks, lookup, purge, session, standbys};
 use crate::home::{self, Ask, Claim, Home};
 use crate::membership::{Member, Role};
-use crate::ms;
 use crate::rpc::{self, MESSAGE_BYTES_MAX};
+use crate::{clock, ms};
 
 type Running = watch::Receiver<Option<Arc<SuperNode>>>;
 
@@ -82,6 +82,7 @@ impl v1::index_server::Index for IndexService {
             tier_node_ids: state.voters.union(&state.learners).map(|id| id.0).collect(),
             tier: node.raft.tier().map(Into::into),
             secret: node.sessions.open(|open| admission::find_secret(open, None)),
+            time_ms: clock::wall_ms(),
         }))
     }
 

@@ -143,7 +143,7 @@ pub(crate) enum Change {
     Demote(NodeId),
     /// Removes a super-node from the tier permanently.
     Remove(NodeId),
-    /// Replaces a voter by a learner that has caught up.
+    /// Replaces a voter by a super-node that has caught up, and may have a vote already.
     Replace {
         /// This voter is removed permanently.
         old: NodeId,
@@ -248,8 +248,8 @@ pub(crate) enum Refusal {
     /// Only voters can become the leader or be replaced.
     #[error("super-node {0} has no vote; promote it first, or name a voter")]
     NoVoter(NodeId),
-    /// It votes already.
-    #[error("super-node {0} is a voter already; name a learner in its place")]
+    /// A voter was named as its own replacement.
+    #[error("super-node {0} cannot replace itself; name another super-node")]
     Voter(NodeId),
     /// A bound.
     #[error("the tier has {0} already, which is the most; remove one first")]
@@ -399,8 +399,13 @@ impl Asked<'_> {
         let without =
             if self.is_member(old) { Refusal::NoVoter(old) } else { Refusal::Unknown(old) };
         self.check_voter(old, without)?;
-        if self.voters.contains(&new) {
+        if new == old {
             return Err(Refusal::Voter(new));
+        }
+        // A new super-node requests its vote by itself, usually before anybody can name it here.
+        if self.voters.contains(&new) {
+            self.is_fit(new)?;
+            return self.leave(old, false);
         }
         self.can_vote(new)?;
         let mut target = self.now.clone();

@@ -298,6 +298,10 @@ impl Environment for SuperNode {
         TIMING
     }
 
+    fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
+    }
+
     fn now_ms(&self) -> u64 {
         self.clock.mono_ms().saturating_sub(self.started_ms)
     }

@@ -112,6 +112,13 @@ fn who_leads_hands_that_on_first() {
 }
 
 #[test]
+fn a_replacement_that_votes_already_keeps_its_vote() {
+    let replaced = ask(Change::Replace { old: NodeId(3), new: NodeId(2) });
+    assert!(matches!(replaced, Ok(Step::Go(_))), "{replaced:?}");
+    assert_eq!(replaced, ask(Change::Remove(NodeId(3))));
+}
+
+#[test]
 fn each_rule_refuses() {
     let refused = [
         (Change::Add(NodeId(9)), Refusal::Retired(NodeId(9))),
@@ -123,7 +130,7 @@ fn each_rule_refuses() {
         (Change::Transfer(NodeId(4)), Refusal::NoVoter(NodeId(4))),
         (Change::Transfer(NodeId(7)), Refusal::Unknown(NodeId(7))),
         (Change::Replace { old: NodeId(4), new: NodeId(5) }, Refusal::NoVoter(NodeId(4))),
-        (Change::Replace { old: NodeId(2), new: NodeId(3) }, Refusal::Voter(NodeId(3))),
+        (Change::Replace { old: NodeId(2), new: NodeId(2) }, Refusal::Voter(NodeId(2))),
         (Change::Replace { old: NodeId(2), new: NodeId(7) }, Refusal::Unknown(NodeId(7))),
     ];
     for (change, refusal) in refused {
