@@ -1,12 +1,15 @@
 //! Calls to other nodes: manifests, chunks, running fills, copies. Every chunk is verified here or
 //! by the caller before it is used.
 
+use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
 use futures::stream::{self, BoxStream, Stream, StreamExt};
-use shoal_proto::limits::{INLINE_BODY_BYTES_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS};
+use parking_lot::Mutex;
+use shoal_proto::limits::{INLINE_BODY_BYTES_MAX, MEMBERS_MAX, RPC_DEADLINE_MS, STREAM_IDLE_MS};
 use shoal_proto::wire::v1::peer_client::PeerClient;
 use shoal_proto::wire::v1::{self, follow_event::Event};
 use shoal_proto::{
@@ -17,6 +20,7 @@ use super::lane::Lanes;
 use super::members::{Follower, Others};
 use super::sealed::{Sealer, Source};
 use super::server::CopyRequest;
+use super::skew::Skew;
 use super::swarm::Place;
 use crate::membership::Member;
 use crate::metrics::TransferMetrics;
@@ -36,6 +40,8 @@ pub struct Peers {
     metrics: TransferMetrics,
     /// This node's zone; empty if unknown.
     zone: String,
+    /// Verified bytes from each peer, of all objects.
+    received: Arc<Mutex<HashMap<NodeId, u64>>>,
 }
 
 /// The object of which chunks are requested.
@@ -80,7 +86,14 @@ pub enum Followed {
 impl Peers {
     /// Creates a client that uses gRPC only.
     pub fn new(channels: Channels, sealer: Sealer, metrics: TransferMetrics) -> Self {
-        Self { channels, lanes: None, sealer, metrics, zone: String::new() }
+        Self {
+            channels,
+            lanes: None,
+            sealer,
+            metrics,
+            zone: String::new(),
+            received: Arc::default(),
+        }
     }
 
     /// Sets this node's zone, by which received bytes are counted.
@@ -102,6 +115,17 @@ impl Peers {
     /// Counts verified bytes from `peer`.
     pub fn received(&self, peer: &Member, bytes: u64) {
         self.metrics.received(bytes, peer.zone == self.zone);
+        let mut received = self.received.lock();
+        if received.len() >= MEMBERS_MAX {
+            received.clear();
+        }
+        *received.entry(peer.id).or_default() += bytes;
+    }
+
+    /// The verified bytes that these peers have sent so far, of all objects.
+    pub fn received_from(&self, peers: impl IntoIterator<Item = NodeId>) -> u64 {
+        let received = self.received.lock();
+        peers.into_iter().filter_map(|id| received.get(&id)).sum()
     }
 
     fn client(&self, peer: &Member) -> Result<PeerClient<Channel>, RpcError> {
@@ -127,8 +151,10 @@ impl Peers {
             inline_body_max: INLINE_BODY_BYTES_MAX,
         };
         let mut client = self.client(peer)?;
-        let reply = with_deadline(MANIFEST_DEADLINE, client.get_manifest(request)).await?;
-        let wire = reply.manifest.ok_or_else(|| corrupt(peer, "sent no manifest"))?;
+        let call = Skew::measure(client.get_manifest(request));
+        let (skew, reply) = with_deadline(MANIFEST_DEADLINE, call).await?;
+        let mut wire = reply.manifest.ok_or_else(|| corrupt(peer, "sent no manifest"))?;
+        skew.convert(wire.head.as_mut());
         let manifest = Manifest::try_from(wire)?;
         if manifest.object_id() != object || manifest.head().key != key {
             return Err(corrupt(peer, "sent the manifest of another object"));
@@ -233,9 +259,10 @@ impl Peers {
         peer: &Member,
         request: v1::FollowRequest,
     ) -> Result<BoxStream<'static, Result<Followed, RpcError>>, RpcError> {
-        let events = with_deadline(DEADLINE, self.client(peer)?.follow(request)).await?;
+        let mut client = self.client(peer)?;
+        let (skew, events) = with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
         let (peers, peer) = (self.clone(), peer.clone());
-        Ok(events.map(move |event| read_event(event?, &peer, &peers)).boxed())
+        Ok(events.map(move |event| read_event(event?, skew, &peer, &peers)).boxed())
     }
 
     /// Asks a peer to take a copy; returns true if it agrees.
@@ -302,9 +329,17 @@ fn following(key: ObjectKey, me: Follower) -> v1::FollowRequest {
     v1::FollowRequest { key, node_id, zone, ..Default::default() }
 }
 
-fn read_event(event: v1::FollowEvent, peer: &Member, peers: &Peers) -> Result<Followed, RpcError> {
+fn read_event(
+    event: v1::FollowEvent,
+    skew: Skew,
+    peer: &Member,
+    peers: &Peers,
+) -> Result<Followed, RpcError> {
     match event.event {
-        Some(Event::Head(head)) => Ok(Followed::Head(Box::new(ObjectHead::try_from(head)?))),
+        Some(Event::Head(mut head)) => {
+            skew.convert(Some(&mut head));
+            Ok(Followed::Head(Box::new(ObjectHead::try_from(head)?)))
+        }
         Some(Event::Chunk(chunk)) => {
             let hash: ChunkHash = shoal_proto::wire::id_from("hash", &chunk.hash)?;
             if !chunk.data.is_empty() && ChunkHash::of(&chunk.data) != hash {
@@ -322,7 +357,8 @@ fn read_event(event: v1::FollowEvent, peer: &Member, peers: &Peers) -> Result<Fo
         }
         Some(Event::Done(done)) => {
             let missing = || RpcError::new(ErrorKind::Bug, "the fill ended without a manifest");
-            let manifest = done.manifest.ok_or_else(missing)?;
+            let mut manifest = done.manifest.ok_or_else(missing)?;
+            skew.convert(manifest.head.as_mut());
             Ok(Followed::Done(Box::new(Manifest::try_from(manifest)?)))
         }
         Some(Event::Failed(failed)) => Ok(Followed::Failed(failed.reason(), failed.message)),

@@ -2,6 +2,8 @@
 //! session selects chunks and peers; this module verifies the data. A chunk is accepted if it
 //! matches its hash from the manifest or from the filling node.
 
+mod calls;
+
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
@@ -13,9 +15,11 @@ use shoal_proto::wire::v1::{self, follow_failed::Reason};
 use shoal_proto::{ChunkHash, ErrorKind, Manifest, NodeId, RpcError};
 use tokio::sync::{mpsc, watch};
 
+use self::calls::{listen, receive};
 use super::client::{Followed, Peers, Wanted};
 use super::live::Live;
 use super::members::{Follower, Others, zone};
+use super::pace::Pace;
 use super::swarm::{Action, Ending, Event, Facts, Swarm, TICK_MS, choose_mates};
 use crate::clock;
 use crate::membership::{ClusterView, Member};
@@ -28,11 +32,6 @@ const RECEIVED_MAX: usize = 4;
 const MEND_STUCK_MS: u64 = 1_500;
 /// Most mates whose chunks are requested.
 const MATES_MAX: usize = 32;
-/// First pause before a mate is contacted again, in milliseconds; doubled each time. A mate may be
-/// reported before it has prepared the object.
-const LISTEN_PAUSE_MS: u64 = 10;
-/// Most attempts to contact a mate, which take 10 s in total.
-const LISTEN_TRIES_MAX: u32 = 10;
 
 /// Fetches objects from other nodes.
 #[derive(Clone)]
@@ -54,6 +53,9 @@ pub enum GatherError {
         /// The last peer's error.
         last: RpcError,
     },
+    /// The peers deliver too slowly for a reader.
+    #[error("the peers are too slow")]
+    Slow,
     /// The filling node was lost before all hashes were known.
     #[error("the filling node was lost: {0}")]
     FillerLost(RpcError),
@@ -101,9 +103,23 @@ impl Gatherer {
         holders: &[Member],
         live: &Live,
     ) -> Result<(), GatherError> {
+        self.pull_at(None, manifest, holders, live).await
+    }
+
+    /// Like [`Gatherer::pull`]. With a `pace`, it ends when a reader waits for peers that are too slow.
+    ///
+    /// # Errors
+    /// When chunks are still missing at the end.
+    pub async fn pull_at(
+        &self,
+        pace: Option<Pace>,
+        manifest: &Manifest,
+        holders: &[Member],
+        live: &Live,
+    ) -> Result<(), GatherError> {
         let (key, object) = (manifest.head().key, manifest.object_id());
         let mut run = Run::new(self, live, Wanted { key, object: Some(object), growth: 0 });
-        run.manifest = Some(manifest.clone());
+        (run.manifest, run.pace) = (Some(manifest.clone()), pace);
         holders.iter().for_each(|holder| run.meet(holder, false));
         run.know(manifest.chunk_count(), true);
         let members = match holders.first().filter(|_| manifest.chunk_count() > 1) {
@@ -173,6 +189,7 @@ struct Run<'a> {
     actions: Vec<Action>,
     /// The manifest, once it is known; until then, the filling node announces the hashes.
     manifest: Option<Manifest>,
+    pace: Option<Pace>,
     last: RpcError,
 }
 
@@ -208,6 +225,7 @@ impl<'a> Run<'a> {
             aborts: HashMap::new(),
             actions: Vec::new(),
             manifest: None,
+            pace: None,
             last: RpcError::new(ErrorKind::NotFound, "no peer is known"),
         }
     }
@@ -240,6 +258,9 @@ impl<'a> Run<'a> {
                 // Tasks only make progress while they are polled; their results arrive as messages.
                 Some(()) = self.tasks.next() => {}
                 _ = tick.tick() => {
+                    if self.is_slow() {
+                        return Err(GatherError::Slow);
+                    }
                     let chunk = self.live.reading();
                     if std::mem::replace(&mut self.reading, chunk) != chunk {
                         self.on(Event::Reads { chunk });
@@ -248,6 +269,14 @@ impl<'a> Run<'a> {
                 }
             }
         }
+    }
+
+    /// Counts a tick; returns true if a reader waits for peers that are too slow.
+    fn is_slow(&mut self) -> bool {
+        let Some(pace) = &mut self.pace else { return false };
+        let total_bytes = self.gatherer.peers.received_from(self.met.keys().copied());
+        let mates = self.members.iter().filter(|id| **id != self.gatherer.me).count();
+        pace.is_slow(total_bytes, mates) && self.live.readers() > 0
     }
 
     /// Executes the session's actions; returns true when all chunks are here.
@@ -444,57 +473,4 @@ impl<'a> Run<'a> {
         self.on(Event::Good { request, chunk: index });
         Ok(())
     }
-}
-
-/// Reports which chunks a peer has. Mates are contacted repeatedly.
-async fn listen(
-    peers: Peers,
-    member: Member,
-    mate: bool,
-    wanted: Wanted,
-    sender: mpsc::Sender<Received>,
-) {
-    let (peer, tries) = (member.id, if mate { LISTEN_TRIES_MAX } else { 1 });
-    let mut events = peers.availability(&member, wanted).await.ok();
-    for tried in 1..tries {
-        if events.is_none() {
-            tokio::time::sleep(Duration::from_millis(LISTEN_PAUSE_MS << tried)).await;
-            events = peers.availability(&member, wanted).await.ok();
-        }
-    }
-    let mut has_all = false;
-    while let Some(events) = &mut events
-        && let Ok(Some(v1::AvailabilityEvent { has, all })) = events.message().await
-    {
-        has_all |= all;
-        // Sending cannot fail while the run polls this.
-        let _ = sender.send(Received::Has { peer, ranges: has, all }).await;
-    }
-    if !has_all {
-        let _ = sender.send(Received::Gone { peer }).await;
-    }
-}
-
-async fn receive(
-    peers: &Peers,
-    member: &Member,
-    wanted: Wanted,
-    request: u64,
-    chunks: &[u32],
-    sender: &mpsc::Sender<Received>,
-) -> Result<(), RpcError> {
-    let pieces = peers.chunks(member, wanted, chunks).await?;
-    let mut pieces = std::pin::pin!(pieces);
-    let mut left = chunks.to_vec();
-    while let Some(piece) = pieces.next().await {
-        let (index, data) = piece?;
-        // Accept each chunk once, so that a peer cannot send repetitions forever.
-        let Some(at) = left.iter().position(|chunk| *chunk == index) else {
-            let message = format!("{} sent chunk {index}, which was not requested", member.name);
-            return Err(RpcError::new(ErrorKind::Corrupt, message));
-        };
-        left.swap_remove(at);
-        let _ = sender.send(Received::Chunk { request, index, data }).await;
-    }
-    Ok(())
 }

@@ -6,6 +6,8 @@
 //! | `swarm` | PURE: selects which chunk to request from which peer |
 //! | `gather` | executes the session of a swarm |
 //! | `client` | calls peers and verifies their data |
+//! | `pace` | PURE: decides when peers are too slow |
+//! | `skew` | converts a peer's times to this node's clock |
 //! | `server` | serves peers |
 //! | `lane` | chunks in our own frames, if both sides support them |
 //! | `slots` | limits concurrent uploads |
@@ -24,10 +26,12 @@ mod gather;
 mod lane;
 mod live;
 mod members;
+mod pace;
 mod produce;
 mod registry;
 mod sealed;
 mod server;
+mod skew;
 mod slots;
 mod source;
 mod survey;
@@ -42,6 +46,7 @@ pub use gather::{Control, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
 pub use live::{End, Live, Progress, Reading, Tail};
 pub use members::{Follower, Others};
+pub use pace::Pace;
 pub use registry::{Entry, FillEntry, Fills};
 pub use sealed::{Sealer, Source, SourcePart};
 pub use server::{CopyRequest, CopyWishes, PeerService, PrefetchWish};

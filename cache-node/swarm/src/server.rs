@@ -19,6 +19,7 @@ use super::lane::LaneService;
 use super::members::{Follower, Swarms};
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
+use super::skew::dated;
 use super::slots::{Counted, Discipline, Leaving, Slots};
 use super::source::Source;
 use super::survey;
@@ -204,7 +205,7 @@ impl Peer for PeerService {
         };
         self.metrics.bytes_out.inc_by(body.len() as u64);
         let manifest = Some(manifest.as_ref().into());
-        Ok(Response::new(v1::GetManifestReply { manifest, has_body, body }))
+        Ok(dated(v1::GetManifestReply { manifest, has_body, body }))
     }
 
     async fn get_chunks(
@@ -260,7 +261,7 @@ impl Peer for PeerService {
         };
         let parts = (self.store.clone(), self.fills.clone(), self.metrics.clone());
         // The response starts at once; its first message follows when the origin has sent a head.
-        Ok(Response::new(follow::stream(find, membership, parts)))
+        Ok(dated(follow::stream(find, membership, parts)))
     }
 
     async fn take_copy(

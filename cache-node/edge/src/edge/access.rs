@@ -232,7 +232,7 @@ impl Pending {
         let named = uri.authority().map(|authority| authority.as_str().into()).or(host);
         let target = uri.path_and_query().map_or("", |target| target.as_str());
         let entry = Entry {
-            at_ms: clock::unix_ms(),
+            at_ms: clock::wall_ms(),
             client,
             method: request.method().clone(),
             host: redact_authority(&named.unwrap_or_default()).into_owned(),

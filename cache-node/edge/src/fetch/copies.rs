@@ -110,7 +110,8 @@ impl Job {
         let step = match (copy.lease, copy.object) {
             (Some(lease), _) => self.follow(Filler { node, lease }).await,
             (None, Some(object)) => {
-                self.pull(Holders { object, manifest: None, nodes: vec![node] }).await
+                self.pull(Holders { object, manifest: None, chunk_count: 0, nodes: vec![node] })
+                    .await
             }
             (None, None) => Step::Again,
         };

@@ -43,7 +43,7 @@ impl Job {
             Some(live) if !self.selects(live.head()) => {
                 self.break_off("the rest of another variant cannot be asked for")
             }
-            Some(live) => self.resume(live).await,
+            Some(live) => self.continue_at_origin(live).await,
             None => self.fill_anew().await,
         };
         if let Some(lease) = self.lease.take()

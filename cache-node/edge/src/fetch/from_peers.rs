@@ -31,6 +31,8 @@ pub(super) struct Holders {
     pub(super) object: ObjectId,
     /// The newest manifest of the object, if the index has named it.
     pub(super) manifest: Option<ManifestId>,
+    /// The number of the object's chunks; 0 if unknown.
+    pub(super) chunk_count: u32,
     pub(super) nodes: Vec<Member>,
 }
 
@@ -41,10 +43,10 @@ impl Holders {
         let publisher = NodeId(head.publisher_node_id);
         nodes.sort_by_key(|node| node.id != publisher);
         let manifest = ManifestId::try_from(head.manifest_id.as_ref()).ok();
-        Some(Self { object, manifest, nodes })
+        Some(Self { object, manifest, chunk_count: head.chunk_count, nodes })
     }
 
-    fn ids(&self) -> impl Iterator<Item = NodeId> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> {
         self.nodes.iter().map(|node| node.id)
     }
 }
@@ -102,11 +104,13 @@ impl Job {
                 if !self.hidden {
                     self.show(live.clone(), Tier::Peer);
                 }
-                self.inner.gatherer.pull(&manifest, &holders.nodes, &live).await
+                let pace = self.pace_for(manifest.head());
+                self.inner.gatherer.pull_at(pace, &manifest, &holders.nodes, &live).await
             }
         };
         match pulled {
             Ok(()) => self.finish_pull(&live, manifest.length()).await,
+            Err(GatherError::Slow) => self.leave_slow_holders(holders),
             Err(GatherError::Stuck { last }) => {
                 tracing::debug!(error = %last, "no holder gave the whole object");
                 self.go_on_without(holders.ids())
@@ -155,38 +159,18 @@ impl Job {
     }
 
     async fn fetch_manifest(&mut self, holders: &Holders) -> Option<(Manifest, Option<Bytes>)> {
-        let now_ms = clock::unix_ms();
         let zone = self.inner.gatherer.zone();
         let me = (self.inner.gatherer.me, zone.as_str());
-        for holder in order_for_manifest(&holders.nodes, me, self.key()) {
-            match self.inner.peers.manifest(holder, self.key(), holders.object).await {
-                Ok((manifest, _)) if self.is_outdated(manifest.head()) => {
-                    // The home then names the fill of the new version, or grants the lease for it.
-                    if holders.manifest == Some(manifest.id()) {
-                        self.known.stale = holders.manifest;
-                        return None;
-                    }
-                }
-                Ok((manifest, body)) if self.is_of_use(manifest.head(), now_ms) => {
-                    return Some((manifest, body));
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::debug!(holder = holder.name, %error, "no manifest");
-                    self.inner.peers.metrics().failures.inc();
-                }
-            }
-            self.go_on_without([holder.id]);
-        }
-        None
+        let order = order_for_manifest(&holders.nodes, me, self.key());
+        self.fetch_first_manifest(order, holders).await
     }
 
     /// Whether the client of this flight would not get the object, because it has been replaced.
-    fn is_outdated(&self, head: &ObjectHead) -> bool {
+    pub(super) fn is_outdated(&self, head: &ObjectHead) -> bool {
         self.live.is_none() && self.selects(head) && self.request.was_shown_other_bytes(head)
     }
 
-    fn is_of_use(&self, head: &ObjectHead, now_ms: u64) -> bool {
+    pub(super) fn is_of_use(&self, head: &ObjectHead, now_ms: u64) -> bool {
         let directory = &self.inner.directory;
         if self.tierless {
             // The origin is asked later whether it is current.

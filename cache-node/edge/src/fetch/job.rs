@@ -13,6 +13,7 @@ use super::flight::{Flight, Outcome, landed};
 use super::found::Found;
 use super::from_peers::{Filler, Holders};
 use super::judgement::OriginAnswer;
+use super::slow_peers::SlowHolders;
 use super::types::{FetchError, FetchRequest, Lookup, OriginResponse};
 use crate::clock;
 use crate::directory::{Known, Lease, Verdict};
@@ -75,6 +76,7 @@ pub(super) struct Job {
     /// It is pulling that copy.
     pub(super) takes_stale: bool,
     pub(super) known: Known,
+    pub(super) slow_holders: SlowHolders,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(super) tierless: bool,
     /// The origin's answer, if the origin was asked before it was clear which node fills. Never locked:
@@ -117,6 +119,7 @@ impl Job {
             seeks_stale: false,
             takes_stale: false,
             known: Known::default(),
+            slow_holders: SlowHolders::default(),
             tierless: false,
             answer: Mutex::default(),
             turn: None,

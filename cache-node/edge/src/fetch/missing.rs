@@ -121,15 +121,24 @@ impl Backup {
         let end = wanted.end.min(index.saturating_add(page)).max(index + 1);
         let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
         let mut run = Run { object, missing, first: index, data: None };
-        self.fetch_from_holders(&mut run).await;
-        if run.missing.contains(&index) {
-            self.fetch_from_origin(&mut run).await?;
+        let slow = self.fetch_from_holders(&mut run).await;
+        if run.missing.contains(&index)
+            && let Err(error) = self.fetch_from_origin(&mut run).await
+        {
+            // A slow holder is better than none.
+            for holder in &slow {
+                self.note_failure(holder, self.fetch_from(&mut run, holder).await);
+            }
+            if run.data.is_none() {
+                return Err(error);
+            }
         }
         *self.stored.lock() = Some((object.manifest().head().key, object.object_id()));
         run.data.ok_or_else(|| BodyError::new("a chunk that is not here did not come"))
     }
 
-    async fn fetch_from_holders(&self, run: &mut Run<'_>) {
+    /// Fetches what the holders have. Returns those that were left because they are slow.
+    async fn fetch_from_holders(&self, run: &mut Run<'_>) -> Vec<PartHolder> {
         let (key, object) = (run.object.manifest().head().key, run.object.object_id());
         let mut holders = self.inner.directory.holders(&key, &object).await;
         let zone = self.inner.gatherer.zone();
@@ -138,11 +147,24 @@ impl Backup {
         let first = spread.checked_rem(holders.len() as u64).unwrap_or(0);
         holders.rotate_left(first as usize);
         holders.sort_by_key(|holder| zone.is_empty() || holder.member.zone != zone);
-        for holder in holders.iter().take(HOLDERS_MAX) {
-            if let Err(error) = self.fetch_from(run, holder).await {
-                self.inner.peers.metrics().failures.inc();
-                tracing::debug!(holder = holder.member.name, %error, "a holder gave no chunks");
+        let mut slow = Vec::new();
+        for holder in holders.into_iter().take(HOLDERS_MAX) {
+            let fetched = tokio::select! {
+                fetched = self.fetch_from(run, &holder) => Some(fetched),
+                () = self.inner.wait_until_slow(holder.member.id) => None,
+            };
+            match fetched {
+                Some(fetched) => self.note_failure(&holder, fetched),
+                None => slow.push(holder),
             }
+        }
+        slow
+    }
+
+    fn note_failure(&self, holder: &PartHolder, fetched: Result<(), RpcError>) {
+        if let Err(error) = fetched {
+            self.inner.peers.metrics().failures.inc();
+            tracing::debug!(holder = holder.member.name, %error, "a holder gave no chunks");
         }
     }
 

@@ -16,6 +16,7 @@
 //! | `from_store` | what is stored here, variants and stale answers included |
 //! | `from_peers` | whole objects on other nodes, and fills that run there |
 //! | `stale_copies` | stale objects on other nodes, for validations and outages |
+//! | `slow_peers` | leaves holders that are silent or slow |
 //! | `from_origin` | the origin |
 //! | `copies` | copies on other nodes: requested, taken, given away |
 //! | **the origin's answers** | |
@@ -71,6 +72,7 @@ mod recent;
 mod records;
 mod rest;
 mod signed_range;
+mod slow_peers;
 mod stale_copies;
 mod stretch;
 mod types;

@@ -100,7 +100,7 @@ impl Checked {
         hop::keep_end_to_end(&mut headers);
         // RFC 9110 section 6.6.1: the recipient adds the time of receipt.
         if !headers.contains_key(DATE) {
-            hop::set(&mut headers, DATE, date::format(clock::unix_ms()));
+            hop::set(&mut headers, DATE, date::format(clock::wall_ms()));
         }
         // The length in a 304 is that of the stored response.
         let length = self.declared.filter(|_| status != StatusCode::NOT_MODIFIED);

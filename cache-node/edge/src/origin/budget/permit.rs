@@ -54,7 +54,7 @@ impl BudgetPermit {
     pub(in crate::origin) fn apply_retry_after(&self, to: Destination<'_>, head: &Parts) {
         let (Destination { site, origin }, status, headers) = (to, head.status, &head.headers);
         let Some(entry) = self.entry.as_ref().filter(|_| self.may_pause) else { return };
-        let Some(pause_ms) = site.budget.pause_ms(status, headers, clock::unix_ms()) else {
+        let Some(pause_ms) = site.budget.pause_ms(status, headers, clock::wall_ms()) else {
             return;
         };
         let (budget, upstream) = (&entry.budget, hash_upstream(origin));

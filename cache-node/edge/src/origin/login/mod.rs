@@ -143,7 +143,7 @@ impl OriginClient {
             Login::Signed(key) => {
                 let credentials = &to.site.credentials;
                 let scope = (credentials.region.as_str(), credentials.service.as_str());
-                s3::sign(&mut head, key, scope, clock::unix_ms());
+                s3::sign(&mut head, key, scope, clock::wall_ms());
             }
             Login::Registry(user) => {
                 let token = self.token(to, &target, user.as_ref(), None).await;
@@ -217,7 +217,7 @@ fn explain(
         ));
     }
     let theirs_ms = headers.get(DATE).and_then(|date| date::parse(date.as_bytes()))?;
-    let skew_ms = theirs_ms.abs_diff(clock::unix_ms());
+    let skew_ms = theirs_ms.abs_diff(clock::wall_ms());
     (status == StatusCode::FORBIDDEN && skew_ms > SKEW_MS_MAX).then(|| {
         format!(
             "the clocks of this node and of the origin differ by {} minutes, and signatures hold for \

@@ -1,0 +1,72 @@
+//! The calls that a transfer makes to one peer. They report to the transfer by messages.
+
+use std::time::Duration;
+
+use futures::StreamExt;
+use shoal_proto::wire::v1;
+use shoal_proto::{ErrorKind, RpcError};
+use tokio::sync::mpsc;
+
+use super::Received;
+use crate::client::{Peers, Wanted};
+use crate::membership::Member;
+
+/// First pause before a mate is contacted again, in milliseconds; doubled each time. A mate may be
+/// reported before it has prepared the object.
+const LISTEN_PAUSE_MS: u64 = 10;
+/// Most attempts to contact a mate, which take 10 s in total.
+const LISTEN_TRIES_MAX: u32 = 10;
+
+/// Reports which chunks a peer has. Mates are contacted repeatedly.
+pub(super) async fn listen(
+    peers: Peers,
+    member: Member,
+    mate: bool,
+    wanted: Wanted,
+    sender: mpsc::Sender<Received>,
+) {
+    let (peer, tries) = (member.id, if mate { LISTEN_TRIES_MAX } else { 1 });
+    let mut events = peers.availability(&member, wanted).await.ok();
+    for tried in 1..tries {
+        if events.is_none() {
+            tokio::time::sleep(Duration::from_millis(LISTEN_PAUSE_MS << tried)).await;
+            events = peers.availability(&member, wanted).await.ok();
+        }
+    }
+    let mut has_all = false;
+    while let Some(events) = &mut events
+        && let Ok(Some(v1::AvailabilityEvent { has, all })) = events.message().await
+    {
+        has_all |= all;
+        // Sending cannot fail while the run polls this.
+        let _ = sender.send(Received::Has { peer, ranges: has, all }).await;
+    }
+    if !has_all {
+        let _ = sender.send(Received::Gone { peer }).await;
+    }
+}
+
+/// Requests chunks from a peer, and reports each one.
+pub(super) async fn receive(
+    peers: &Peers,
+    member: &Member,
+    wanted: Wanted,
+    request: u64,
+    chunks: &[u32],
+    sender: &mpsc::Sender<Received>,
+) -> Result<(), RpcError> {
+    let pieces = peers.chunks(member, wanted, chunks).await?;
+    let mut pieces = std::pin::pin!(pieces);
+    let mut left = chunks.to_vec();
+    while let Some(piece) = pieces.next().await {
+        let (index, data) = piece?;
+        // Accept each chunk once, so that a peer cannot send repetitions forever.
+        let Some(at) = left.iter().position(|chunk| *chunk == index) else {
+            let message = format!("{} sent chunk {index}, which was not requested", member.name);
+            return Err(RpcError::new(ErrorKind::Corrupt, message));
+        };
+        left.swap_remove(at);
+        let _ = sender.send(Received::Chunk { request, index, data }).await;
+    }
+    Ok(())
+}

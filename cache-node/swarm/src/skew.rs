@@ -1,0 +1,74 @@
+//! Converts the times in a peer's heads to this node's clock, so that an object has the same age on
+//! both nodes even if one of their clocks is wrong.
+//!
+//! Invariants: a conversion never makes an object younger. While the clocks agree, heads stay
+//! unchanged, and so do the ids of manifests.
+
+use std::future::Future;
+
+use shoal_proto::wire::v1;
+use tonic::{Response, Status};
+
+use crate::clock;
+
+/// The response header with the sender's clock, in Unix milliseconds. Earlier versions send none.
+const TIME_HEADER: &str = "shoal-time-ms";
+/// Clocks that differ by no more than this agree, in milliseconds.
+const AGREED_MS_MAX: u64 = 1_000;
+
+/// Creates a response that states this node's time.
+pub(super) fn dated<T>(message: T) -> Response<T> {
+    let mut response = Response::new(message);
+    response.metadata_mut().insert(TIME_HEADER, clock::unix_ms().into());
+    response
+}
+
+/// What is added to a peer's times, in milliseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Skew(i64);
+
+impl Skew {
+    /// Runs a call, and adds the difference between both clocks to its response.
+    pub(super) async fn measure<T>(
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<Response<(Self, T)>, Status> {
+        let asked_ms = clock::unix_ms();
+        let response = call.await?;
+        let header = response.metadata().get(TIME_HEADER);
+        let theirs_ms = header.and_then(|time| time.to_str().ok()?.parse().ok());
+        let skew = theirs_ms.map(|theirs_ms| Self::between(asked_ms, clock::unix_ms(), theirs_ms));
+        Ok(response.map(|message| (skew.unwrap_or_default(), message)))
+    }
+
+    /// PURE. The peer read `theirs_ms` between `asked_ms` and `answered_ms` of this node's clock. The
+    /// earliest of these moments is assumed, which gives the highest age.
+    fn between(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> Self {
+        let agreed = asked_ms.saturating_sub(AGREED_MS_MAX)..=answered_ms + AGREED_MS_MAX;
+        match agreed.contains(&theirs_ms) {
+            true => Self(0),
+            false => Self(asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)),
+        }
+    }
+
+    /// Converts the time at which the peer's response was received.
+    pub(super) fn convert(self, head: Option<&mut v1::ObjectHead>) {
+        if let Some(freshness) = head.and_then(|head| head.freshness.as_mut()) {
+            freshness.response_time_ms = freshness.response_time_ms.saturating_add_signed(self.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_clocks_that_disagree_are_converted_and_to_the_highest_age() {
+        for theirs_ms in [49_000, 50_100, 51_300] {
+            assert_eq!(Skew::between(50_000, 50_300, theirs_ms), Skew(0));
+        }
+        assert_eq!(Skew::between(50_000, 50_300, 80_000), Skew(-30_000));
+        assert_eq!(Skew::between(50_000, 50_300, 20_000), Skew(30_000));
+        assert_eq!(Skew::between(50_000, 50_300, u64::MAX), Skew(i64::MIN));
+    }
+}
