@@ -87,8 +87,19 @@ impl Catalog {
         if path.join(DAMAGED_FILE).exists() {
             return Err(Fault::Damaged("a write failed on damage".to_owned()));
         }
+        Self::with(path, database::open(path))
+    }
+
+    /// Opens the catalog on a disk that refuses writes with `error`, until [`Catalog::reopen`].
+    pub(super) fn open_read_only(path: &Path, error: &StoreError) -> Result<Self, Fault> {
+        let catalog = Self::with(path, database::open_read_only(path))?;
+        catalog.health.fail(error);
+        Ok(catalog)
+    }
+
+    fn with(path: &Path, opened: Result<DB, rocksdb::Error>) -> Result<Self, Fault> {
         let mut catalog = Self {
-            db: RwLock::new(Some(database::open(path).map_err(|error| fault(path, &error))?)),
+            db: RwLock::new(Some(opened.map_err(|error| fault(path, &error))?)),
             health: Health::default(),
             path: path.to_owned(),
             is_new: false,

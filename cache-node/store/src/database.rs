@@ -37,6 +37,12 @@ pub(super) fn open(path: &Path) -> Result<DB, rocksdb::Error> {
     DB::open_cf_descriptors(&options, path, families)
 }
 
+/// Opens an existing database without writing to the disk.
+pub(super) fn open_read_only(path: &Path) -> Result<DB, rocksdb::Error> {
+    let (options, families) = options();
+    DB::open_cf_descriptors_read_only(&options, path, families, false)
+}
+
 /// Opens the database of `slot` again unless it accepts writes.
 pub(super) fn reopen(path: &Path, slot: &mut Option<DB>) -> Result<(), rocksdb::Error> {
     // RocksDB may have recovered by itself.
@@ -48,8 +54,7 @@ pub(super) fn reopen(path: &Path, slot: &mut Option<DB>) -> Result<(), rocksdb::
     let (opened, result) = match opened {
         Ok(db) => (Some(db), Ok(())),
         Err(error) => {
-            let (options, families) = options();
-            let readable = DB::open_cf_descriptors_read_only(&options, path, families, false);
+            let readable = open_read_only(path);
             let failed = |error: &_| tracing::error!(%error, "cannot open the catalog for reading");
             (readable.inspect_err(failed).ok(), Err(error))
         }

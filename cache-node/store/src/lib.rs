@@ -20,6 +20,7 @@
 //! | [`absent`], [`pieces`], [`cut`] | missing chunks of an object; adding and evicting chunks |
 //! | [`record`], [`charge`] | the catalog's rows; the budget that an object needs |
 //! | [`recover`], [`scrub`] | opening the store; checking every file afterwards |
+//! | [`full_start`] | evicting files if the disk is too full to open the catalog |
 //!
 //! Invariants:
 //! - A chunk is readable only after it was verified: by the caller before it is written, and by the
@@ -49,6 +50,7 @@ mod cut;
 mod database;
 mod error;
 pub mod eviction;
+mod full_start;
 mod health;
 mod memory;
 mod object;

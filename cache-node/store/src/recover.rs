@@ -23,8 +23,9 @@ use super::body::{Disk, free_leftover};
 use super::budget::Budget;
 use super::catalog::{Catalog, Removed};
 use super::error::{Fault, Result, StoreError};
+use super::full_start::Evictions;
 use super::memory::Memory;
-use super::record::Record;
+use super::record::{Place, Record};
 use super::room::space;
 use super::scrub::Scrub;
 use super::shared::{LOSSES_MAX, PARTIALS_MAX, Shared};
@@ -56,7 +57,7 @@ pub(super) fn open(
     make_directory(&bodies_dir)
         .map_err(|error| StoreError::directory(&bodies_dir, "create it", error))?;
     let bodies = Bodies::new(bodies_dir);
-    let (catalog, recovered) = open_catalog(&dir.join(CATALOG_DIR), &bodies)?;
+    let (catalog, recovered) = open_catalog_on_any_disk(&dir, &bodies)?;
     let (records, leftover_bodies, leftover_records) = recovered;
     let stored_bytes = records.iter().map(|(_, record)| record.charge_bytes).sum();
     let config = sizing.apply(config, stored_bytes, space(&dir));
@@ -115,12 +116,42 @@ fn lock_directory(dir: &Path) -> Result<File> {
     }
 }
 
+/// Opens the catalog, and evicts files while the disk is too full for that. If that does not help, the
+/// catalog is opened for reading, and [`super::health`] repairs it once there is room.
+fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, Recovered)> {
+    let (path, mut evictions) = (dir.join(CATALOG_DIR), Evictions::default());
+    let full = loop {
+        match open_catalog(&path, bodies, &evictions.evicted) {
+            Err(error) if error.is_disk_full() => {
+                if !evictions.evict(dir, bodies)? {
+                    break error;
+                }
+                let evicted = evictions.evicted.len();
+                tracing::warn!(%error, evicted, "the disk is full; evicted the oldest objects");
+            }
+            opened => return opened,
+        }
+    };
+    let Ok(catalog) = Catalog::open_read_only(&path, &full) else { return Err(full) };
+    let mut records = Vec::new();
+    let visited = catalog.visit_records(|key, record| {
+        let has_body = record.filter(|record| record.body().place == Place::Inline);
+        records.extend(has_body.map(|record| (key, record)));
+    });
+    visited.map_err(|fault| fault.into_error(|_| full))?;
+    Ok((catalog, (records, evictions.evicted.len(), 0)))
+}
+
 /// Opens the catalog and frees leftover bodies. A damaged catalog is replaced by an empty one,
 /// since a cache can fetch its contents again.
-fn open_catalog(path: &Path, bodies: &Bodies) -> Result<(Catalog, Recovered)> {
+fn open_catalog(
+    path: &Path,
+    bodies: &Bodies,
+    evicted: &HashSet<FileId>,
+) -> Result<(Catalog, Recovered)> {
     let attempt = || {
         let catalog = Catalog::open(path)?;
-        let recovered = recover(&catalog, bodies)?;
+        let recovered = recover(&catalog, bodies, evicted)?;
         Ok((catalog, recovered))
     };
     let reason = match attempt() {
@@ -135,19 +166,23 @@ fn open_catalog(path: &Path, bodies: &Bodies) -> Result<(Catalog, Recovered)> {
     attempt().map_err(|fault: Fault| fault.into_error(damaged))
 }
 
-/// Reads all records, and frees what belongs to none.
-fn recover(catalog: &Catalog, bodies: &Bodies) -> Result<Recovered, Fault> {
-    let (mut records, mut unreadable) = (Vec::new(), Vec::new());
+/// Reads all records, deletes those of `evicted` files, and frees what belongs to no record.
+fn recover(
+    catalog: &Catalog,
+    bodies: &Bodies,
+    evicted: &HashSet<FileId>,
+) -> Result<Recovered, Fault> {
+    let (mut records, mut unusable) = (Vec::new(), Vec::new());
     catalog.visit_records(|key, record| match record {
-        Some(record) => records.push((key, record)),
-        None => unreadable.push(Removed { key, body: None, unused: true }),
+        Some(record) if !evicted.contains(&record.file) => records.push((key, record)),
+        _ => unusable.push(Removed { key, body: None, unused: true }),
     })?;
-    catalog.delete(&unreadable)?;
+    catalog.delete(&unusable)?;
     let leftover_bodies = match catalog.is_new {
         true => remove_all(bodies)?,
         false => free_leftovers(&records, catalog, bodies)?,
     };
-    Ok((records, leftover_bodies, unreadable.len()))
+    Ok((records, leftover_bodies, unusable.len()))
 }
 
 /// Removes all body files, since a new catalog refers to none of them.
@@ -198,10 +233,14 @@ fn restore(
         let fits = objects.len() < objects_max;
         if let Some(reservation) = fits.then(|| budget.reserve(record.charge_bytes)).flatten() {
             objects.push((key, Entry::new(&record, reservation, Weak::new())));
-        } else {
+        } else if disk.catalog.health.reason().is_none() {
             let body = record.body();
-            disk.catalog.delete(&[Removed { key, body: Some(body), unused: true }])?;
-            free_leftover(body, &disk.catalog, &disk.bodies)?;
+            let deleted = disk.catalog.delete(&[Removed { key, body: Some(body), unused: true }]);
+            match deleted.and_then(|()| free_leftover(body, &disk.catalog, &disk.bodies)) {
+                // Recovery deletes the records that the table lacks, once there is room.
+                Err(error) if error.is_disk_full() => {}
+                freed => freed?,
+            }
         }
     }
     Ok(objects)

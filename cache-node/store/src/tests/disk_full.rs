@@ -175,3 +175,43 @@ async fn a_catalog_that_refused_a_write_comes_back_with_the_disk() {
     assert_stored(&store, 1, 100).await;
     assert_stored(&store, 9, 3 * CHUNK).await;
 }
+
+#[tokio::test]
+async fn a_start_on_a_full_disk_evicts_the_oldest_files() {
+    let test = "a_start_on_a_full_disk_evicts_the_oldest_files";
+    let Some(dir) = small_directory(test) else { return };
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    for number in 0..60 {
+        put(&store, number, MIB).await;
+    }
+    store.close().await;
+    drop(store);
+    fill(dir.path());
+    let store = open(dir.path(), 1024 * MIB, 0).await;
+    assert!(store.locate(&key(0)).is_none(), "the oldest object is evicted");
+    assert!((10..60).contains(&store.usage().objects), "{:?}", store.usage());
+    assert_stored(&store, 59, MIB).await;
+    put(&store, 60, MIB).await;
+    assert_stored(&store, 60, MIB).await;
+}
+
+#[tokio::test]
+async fn a_start_on_a_full_disk_without_files_serves_what_it_has() {
+    let test = "a_start_on_a_full_disk_without_files_serves_what_it_has";
+    let Some(dir) = small_directory(test) else { return };
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    put(&store, 1, 100).await;
+    store.set_mark(7).await.unwrap();
+    store.close().await;
+    drop(store);
+    let filler = fill(dir.path());
+    let store = open(dir.path(), 64 * MIB, 0).await;
+    let mut refusal = store.refusal();
+    assert!(refusal.borrow().is_some());
+    assert_stored(&store, 1, 100).await;
+    assert_eq!(store.mark().await.unwrap(), 7);
+    std::fs::remove_file(filler).unwrap();
+    refusal.wait_for(Option::is_none).await.unwrap();
+    put(&store, 2, 3 * CHUNK).await;
+    assert_stored(&store, 1, 100).await;
+}

@@ -1,0 +1,62 @@
+//! Frees disk space at a start. RocksDB must write to open the catalog, so on a full disk the body files
+//! are evicted first, and their records are deleted afterwards.
+//!
+//! Invariant: a process that is killed in between leaves records without files, which
+//! [`super::scrub`] drops.
+
+use std::cmp::Reverse;
+use std::collections::HashSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::FileId;
+use super::bodies::Bodies;
+use super::error::Result;
+use super::room::{reserve_bytes, space};
+
+/// Bytes to free if the size of the disk is unknown.
+const UNKNOWN_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
+/// The unit of a file's `blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+/// The body files that a start has evicted, and those that it may still evict.
+#[derive(Default)]
+pub(super) struct Evictions {
+    /// Files with their sizes on disk, the oldest last; `None` before the first eviction.
+    left: Option<Vec<(FileId, u64)>>,
+    pub(super) evicted: HashSet<FileId>,
+}
+
+impl Evictions {
+    /// Removes the oldest files, as many bytes as the catalog's reserve on the disk of `dir`. Returns
+    /// false if no file was left.
+    pub(super) fn evict(&mut self, dir: &Path, bodies: &Bodies) -> Result<bool> {
+        let left = match &mut self.left {
+            Some(left) => left,
+            none => none.insert(list_newest_first(bodies)?),
+        };
+        let wanted_bytes =
+            space(dir).map_or(UNKNOWN_RESERVE_BYTES, |space| reserve_bytes(space.size_bytes));
+        let (had_files, mut freed_bytes) = (!left.is_empty(), 0);
+        while freed_bytes <= wanted_bytes
+            && let Some((file, bytes)) = left.pop()
+        {
+            bodies.remove(file)?;
+            self.evicted.insert(file);
+            freed_bytes += bytes;
+        }
+        Ok(had_files)
+    }
+}
+
+fn list_newest_first(bodies: &Bodies) -> Result<Vec<(FileId, u64)>> {
+    let mut files = Vec::new();
+    for part in 0..=u8::MAX {
+        for file in bodies.part(part)? {
+            let Ok(facts) = std::fs::symlink_metadata(bodies.path(file)) else { continue };
+            files.push((facts.modified().ok(), file, facts.blocks() * BLOCK_BYTES));
+        }
+    }
+    files.sort_unstable_by_key(|(modified, ..)| Reverse(*modified));
+    Ok(files.into_iter().map(|(_, file, bytes)| (file, bytes)).collect())
+}
