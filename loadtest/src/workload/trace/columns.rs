@@ -18,6 +18,8 @@ const SIZES: &str = "size bytes obj_size object_size size_bytes length content_l
                      body_bytes_sent bytes_sent response_size sc_bytes";
 const MOMENTS: &str = "time timestamp ts seconds second time_s moment at date datetime time_ms \
                        timestamp_ms ms time_us time_ns";
+/// Words in the first cell of a row in which a spreadsheet adds up others.
+const TOTALS: &str = "total totals subtotal sum summe gesamt gesamtergebnis totale totaal";
 /// A first cell from this number on, with further columns, may be a moment.
 const EPOCH_MIN_S: f64 = 1e9;
 
@@ -90,6 +92,12 @@ fn normal(name: &[u8]) -> String {
     words.collect::<Vec<_>>().join("_")
 }
 
+/// Whether an id reads like the label of a sum, such as `Grand Total`.
+pub(super) fn is_total(id: &[u8]) -> bool {
+    let mut words = id.split(|byte| matches!(byte, b' ' | b':'));
+    words.any(|word| TOTALS.split(' ').any(|total| word.eq_ignore_ascii_case(total.as_bytes())))
+}
+
 /// The id, the size and the moment of a line.
 pub(super) type Row<'a> = (Cow<'a, [u8]>, u64, Option<Cow<'a, [u8]>>);
 
@@ -107,6 +115,12 @@ impl Columns {
             }
         }
         Some((id.filter(|id| !id.is_empty())?, size?, moment))
+    }
+
+    /// Whether a line ends before its id or its size.
+    pub(super) fn is_short(&self, line: &[u8]) -> bool {
+        let is_last_cell = |at| cells(line, self.delimiter).skip(at).all(|cell| cell.is_empty());
+        is_last_cell(self.id.max(self.size))
     }
 
     /// Whether all cells are empty, as in rows that spreadsheets add.

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::time::{Unit, date_s};
 
 /// Keys of JSON logs, the first that is there counts.
-const HOSTS: &str = "host http_host server_name";
+const HOSTS: &str = "host http_host server_name vhost";
 const TARGETS: &str = "target request_uri uri url path request";
 const SIZES: &str = "bytes body_bytes_sent size bytes_sent";
 const MOMENTS: &str = "time_ms time timestamp ts time_iso8601 msec time_local";
@@ -48,9 +48,11 @@ impl Format {
     }
 }
 
-/// `CLIENT - USER [DATE] "GET /PATH HTTP/1.1" STATUS BYTES`, with anything before and after.
+/// `CLIENT - USER [DATE] "GET /PATH HTTP/1.1" STATUS BYTES`, with anything before and after. Apache's
+/// `vhost_combined` and `vhost_common` have the host before the client.
 fn common(line: &str) -> Option<Entry> {
-    let (date, rest) = line.split_once('[')?.1.split_once(']')?;
+    let (before, rest) = line.split_once('[')?;
+    let (date, rest) = rest.split_once(']')?;
     let at_s = Some(date_s(date)?);
     let quoted = rest.trim_start().strip_prefix('"')?;
     let mut escaped = false;
@@ -67,7 +69,19 @@ fn common(line: &str) -> Option<Entry> {
     };
     let mut request = quoted[..end].split(' ');
     let (method, target) = (request.next()?, request.next().unwrap_or_default());
-    Some(Entry { id: target.to_owned(), bytes, at_s, counts: counts(method, target, status) })
+    let id = format!("{}{target}", virtual_host(before).unwrap_or_default());
+    Some(Entry { id, bytes, at_s, counts: counts(method, target, status) })
+}
+
+/// The host in `HOST[:PORT] CLIENT - USER`, without its port. A proxy's address or a prefix of syslog may
+/// stand in the same place.
+fn virtual_host(before_date: &str) -> Option<String> {
+    let first = before_date.split_whitespace().nth_back(3)?;
+    let port = first.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
+    let host = port.map_or(first, |(host, _)| host);
+    let is_name = host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+        && host.bytes().any(|byte| byte.is_ascii_alphabetic());
+    is_name.then(|| host.to_ascii_lowercase())
 }
 
 fn json(line: Value) -> Option<Entry> {
@@ -115,7 +129,10 @@ mod tests {
         for (line, format, id) in [
             (common, Format::Common, "/a?b=1"),
             (&combined, Format::Common, "/a?b=1"),
-            (&format!("a.test:443 {common}"), Format::Common, "/a?b=1"),
+            (&format!("a.test:443 {common}"), Format::Common, "a.test/a?b=1"),
+            (&format!("A.test {common}"), Format::Common, "a.test/a?b=1"),
+            (&format!("192.0.2.7, {common}"), Format::Common, "/a?b=1"),
+            (&format!("Dec 24 04:00:00 web nginx: {common}"), Format::Common, "/a?b=1"),
             (own, Format::Json, "a.test/a?b=1"),
             (nginx, Format::Json, "/a?b=1"),
         ] {

@@ -139,6 +139,9 @@ struct Reader {
     unit: Option<Unit>,
     /// Lines of a log that are not requests for content.
     left_out: u64,
+    /// The sizes of all requests so far, and of those before the last line with a sum.
+    total_bytes: u64,
+    summed_bytes: u64,
     notes: Vec<String>,
 }
 
@@ -154,6 +157,13 @@ impl Reader {
             }
             let content = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).trim_ascii();
             if !content.is_empty() && !content.starts_with(b"#") {
+                // A copy of a log that is being written ends within a line.
+                let is_cut = text.last() != Some(&end) && (text.len() as u64) < LINE_BYTES_MAX;
+                if is_cut && self.is_unfinished(content) {
+                    self.notes
+                        .push(format!("line {line}, the last, is unfinished and was ignored"));
+                    break;
+                }
                 self.line(content, line)?;
             }
         }
@@ -165,6 +175,15 @@ impl Reader {
         let since = |at: &f64| Duration::try_from_secs_f64(at - first).unwrap_or_default();
         let moments = self.moments.iter().map(since).collect();
         Ok(Timed { requests: self.requests, moments, notes: self.notes })
+    }
+
+    /// Whether a line lacks something that the requests before it have.
+    fn is_unfinished(&self, content: &[u8]) -> bool {
+        match &self.form {
+            Some(Form::Log(format)) => format.read(content).is_none(),
+            Some(Form::Columns(columns)) => !self.requests.is_empty() && columns.is_short(content),
+            None => false,
+        }
     }
 
     /// Reads a line; the first one with content decides what the trace is.
@@ -202,6 +221,13 @@ impl Reader {
         let Some((id, bytes, moment)) = columns.row(content) else {
             return Ok(columns.is_empty(content));
         };
+        if columns::is_total(&id) && self.is_sum(bytes) {
+            let id = String::from_utf8_lossy(&id);
+            self.notes
+                .push(format!("line {line}, {id:?}, is a sum of other lines and was ignored"));
+            self.summed_bytes = self.total_bytes;
+            return Ok(true);
+        }
         if self.is_timed {
             let text = String::from_utf8_lossy(moment.as_deref().unwrap_or(b""));
             if self.requests.is_empty() {
@@ -221,6 +247,12 @@ impl Reader {
             }
         }
         self.request(&id, bytes).map(|()| true)
+    }
+
+    /// Whether `bytes` is the sum of all requests so far, or of those since the last sum.
+    fn is_sum(&self, bytes: u64) -> bool {
+        let since_bytes = self.total_bytes - self.summed_bytes;
+        !self.requests.is_empty() && [self.total_bytes, since_bytes].contains(&bytes)
     }
 
     /// Reads a line of a log; false when it has another form.
@@ -248,6 +280,7 @@ impl Reader {
             }
         };
         self.requests.push(Request { object, bytes });
+        self.total_bytes = self.total_bytes.saturating_add(bytes);
         Ok(())
     }
 

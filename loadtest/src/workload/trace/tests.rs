@@ -157,3 +157,32 @@ fn an_endless_line_is_an_error() {
     let line = vec![b'1'; 3 * LINE_BYTES_MAX as usize];
     assert!(read(&line[..]).is_err());
 }
+
+const LOGGED: &str = "10.0.0.1 - - [04/Mar/2026:10:00:01 +0000] \"GET /a HTTP/1.1\" 200 5000\n";
+
+#[test]
+fn virtual_hosts_have_their_own_objects() {
+    let log = format!("a.example:443 {LOGGED}b.example:443 {LOGGED}a.example:80 {LOGGED}");
+    assert_eq!(requests(&log), [(0, 5000), (1, 5000), (0, 5000)]);
+}
+
+#[test]
+fn an_unfinished_last_line_is_ignored_with_a_note() {
+    let json = "{\"url\":\"/a\",\"bytes\":5}\n";
+    for (whole, cut) in [(LOGGED, &LOGGED[..30]), (json, &json[..9]), ("a,5\n", "b,")] {
+        let trace = read(format!("{whole}{whole}{cut}").as_bytes()).unwrap();
+        assert_eq!(trace.requests.len(), 2, "{cut}");
+        assert_eq!(trace.notes, ["line 3, the last, is unfinished and was ignored"]);
+        assert!(read(format!("{whole}{cut}\n{whole}").as_bytes()).is_err(), "{cut}");
+    }
+}
+
+#[test]
+fn a_row_with_a_sum_is_ignored_with_a_note() {
+    let trace =
+        read_timed(&b"id,size,time\nfront,40000,1\nnews,9000,2\nTotal,49000,\n"[..]).unwrap();
+    assert_eq!(trace.requests, [request(0, 40_000), request(1, 9_000)]);
+    assert_eq!(trace.notes, ["line 4, \"Total\", is a sum of other lines and was ignored"]);
+    assert_eq!(requests("a,1\nSubtotal,1\nb,2\nSubtotal,2\nGrand Total:,3\n"), [(0, 1), (1, 2)]);
+    assert_eq!(requests("a,1\ntotal,7\nb,8\n"), [(0, 1), (1, 7), (2, 8)], "no sums");
+}
