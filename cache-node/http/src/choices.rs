@@ -256,8 +256,9 @@ pub(super) fn header_name(name: &str) -> Option<HeaderName> {
 
 pub(super) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, Wrong> {
     const WRITE: &str = "write names of headers that neither frame messages, nor belong to one \
-                         connection, nor say which range or version is meant, at most 64, with \
-                         values of visible characters";
+                         connection, nor say which range or version is meant, at most 64";
+    const WRITE_VALUE: &str =
+        "write the value of this header without line breaks or other control characters";
     let name = |text: &String| {
         let name = header_name(text).filter(may_change);
         name.ok_or_else(|| (text.clone(), WRITE))
@@ -267,7 +268,9 @@ pub(super) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, Wrong> {
     }
     let mut edits = HeaderEdits::default();
     for (text, value) in &config.set {
-        let value = HeaderValue::from_str(value).map_err(|_| (value.clone(), WRITE))?;
+        // The value itself may be a credential for the origin.
+        let invalid = |_| (format!("set.{text}"), WRITE_VALUE);
+        let value = HeaderValue::from_str(value).map_err(invalid)?;
         edits.set.push((name(text)?, value));
     }
     edits.remove = config.remove.iter().map(name).collect::<Result<_, _>>()?;

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::runtime::Handle;
 
+use super::client::Order;
 use super::tokens::{Target, Token, Verb};
 use crate::config::wording;
 use crate::metrics::Refusal;
@@ -31,6 +32,8 @@ pub struct Call {
     pub(super) name: String,
     /// The query without its question mark.
     pub(super) query: String,
+    /// The call's method, path and token, for passing it on. The body is null.
+    pub(super) order: Order,
     pub(super) caller: Token,
     pub(super) verb: Verb,
 }
@@ -49,6 +52,11 @@ impl Call {
             let error = wording::expected(&error).unwrap_or(error);
             ControlError::invalid(format!("the body: {error}"), remedy)
         })
+    }
+
+    /// The same call with the caller's token, for another member.
+    pub fn to_order(&self) -> Order {
+        Order { body: self.body.clone(), ..self.order.clone() }
     }
 
     /// The value of `{..}` in the call's path; empty if the path has none.

@@ -10,6 +10,7 @@ use super::Trust;
 use super::client::{self, Whom};
 use super::history::Sample;
 use super::status::{MemberStatus, StatusDocument};
+use crate::clock;
 
 /// Most members that are queried at the same time.
 const ASKED_AT_ONCE_MAX: usize = 32;
@@ -21,7 +22,11 @@ const ASKED_MAX: usize = 1_024;
 /// # Errors
 /// Why there is no status.
 pub async fn ask(listener: Whom<'_>, deadline: Duration) -> Result<StatusDocument, String> {
-    fetch(listener, "/status", deadline).await
+    let asked = clock::monotonic();
+    let mut status: StatusDocument = fetch(listener, "/status", deadline).await?;
+    let behind_ms = status.time_ms.map_or(0, |time_ms| clock::measure_skew_ms(asked, time_ms));
+    status.ahead_ms = behind_ms.saturating_neg();
+    Ok(status)
 }
 
 async fn fetch<T: DeserializeOwned>(
@@ -43,10 +48,12 @@ pub async fn ask_members(
     trust: &Trust,
     deadline: Duration,
 ) -> Vec<StatusDocument> {
-    let is_of = |member: &MemberStatus, answer: &StatusDocument| {
-        answer.node_id == member.node_id && answer.cluster_id == first.cluster_id
-    };
-    let mut answers = fetch_all(first, "/status", (trust, deadline), is_of).await;
+    let asked = others(first).map(|member| async move {
+        let answer = ask((&member.admin_address, trust), deadline).await.ok()?;
+        let is_member = answer.node_id == member.node_id && answer.cluster_id == first.cluster_id;
+        is_member.then_some(answer)
+    });
+    let mut answers = collect_answers(asked.collect()).await;
     answers.push(first.clone());
     answers
 }
@@ -57,29 +64,22 @@ pub(super) async fn ask_histories(
     trust: &Trust,
     deadline: Duration,
 ) -> Vec<Sample> {
-    let is_of = |member: &MemberStatus, samples: &Vec<Sample>| {
-        samples.iter().all(|sample| sample.node_id == member.node_id)
-    };
-    fetch_all(first, "/history", (trust, deadline), is_of).await.concat()
+    let asked = others(first).map(|member| async move {
+        let samples: Vec<Sample> =
+            fetch((&member.admin_address, trust), "/history", deadline).await.ok()?;
+        samples.iter().all(|sample| sample.node_id == member.node_id).then_some(samples)
+    });
+    collect_answers(asked.collect()).await.concat()
 }
 
-/// Gets `path` from the other members in `first`'s view. Another member, or one of another cluster, may
-/// have taken over an address: its answer is dropped unless it `is_of` the member.
-async fn fetch_all<T: DeserializeOwned>(
-    first: &StatusDocument,
-    path: &str,
-    (trust, deadline): (&Trust, Duration),
-    is_of: impl Fn(&MemberStatus, &T) -> bool,
-) -> Vec<T> {
-    let others = first
-        .members
-        .iter()
-        .filter(|member| member.node_id != first.node_id && !member.admin_address.is_empty());
-    let asked = others.take(ASKED_MAX).map(|member| async {
-        let answer = fetch((&member.admin_address, trust), path, deadline).await.ok()?;
-        is_of(member, &answer).then_some(answer)
-    });
-    let asked: Vec<_> = asked.collect();
+/// The other members in `first`'s view. Another member, or one of another cluster, may have taken over
+/// an address, so callers must check whose answer they get.
+fn others(first: &StatusDocument) -> impl Iterator<Item = &MemberStatus> {
+    let members = first.members.iter();
+    members.filter(|it| it.node_id != first.node_id && !it.admin_address.is_empty()).take(ASKED_MAX)
+}
+
+async fn collect_answers<T>(asked: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
     let answers = futures::stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX);
     answers.filter_map(std::future::ready).collect().await
 }

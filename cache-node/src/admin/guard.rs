@@ -14,6 +14,7 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use serde_json::Value;
 
+use super::client::Order;
 use super::control::{Call, Control, ControlError, Endpoint};
 use super::tokens::{SECRET_BYTES_MAX, Token, Tokens, Verb};
 use super::{JSON_TYPE, Shared, encoded, response};
@@ -74,7 +75,12 @@ async fn call(
     let endpoint = here.iter().find(|endpoint| head.method == endpoint.method);
     let endpoint = endpoint.ok_or_else(|| no_endpoint(path, &here).refused(Refusal::Invalid))?;
     let caller = find_caller(tokens, &head.headers, endpoint.verb)?;
+    let mut token = head.headers.get(AUTHORIZATION).cloned();
+    token.iter_mut().for_each(|token| token.set_sensitive(true));
+    let order =
+        Order { method: head.method.clone(), path: path.to_owned(), body: Value::Null, token };
     let call = Call {
+        order,
         body: read_body(body).await?,
         name: endpoint.name(path).unwrap_or_default().to_owned(),
         query: head.uri.query().unwrap_or_default().to_owned(),
@@ -88,7 +94,7 @@ fn no_endpoint(path: &str, here: &[&Endpoint]) -> ControlError {
     if here.is_empty() {
         return ControlError::not_found(
             format!("no control call at {path}"),
-            "purges, prefetches and drains need the admin address of a node, not of a super-node; \
+            "drains and explanations need the admin address of a node, not of a super-node; \
              GET /v1/calls lists this member's calls",
         );
     }

@@ -75,11 +75,11 @@ pub enum Change {
     Demote(String),
     /// Removes a super-node permanently.
     Remove(String),
-    /// Removes a voter permanently, and makes a learner a voter.
+    /// Removes a voter permanently, and makes another super-node a voter unless it is one.
     Replace {
         /// The voter.
         old: String,
-        /// The learner.
+        /// Its replacement.
         new: String,
     },
     /// Makes a voter the leader.

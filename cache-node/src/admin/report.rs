@@ -8,6 +8,7 @@ use super::status::{
     DrainStatus, Figures, Hits, MemberStatus, ModeStatus, SelectionStatus, StatusDocument,
 };
 use super::waits::{Percentiles, Waits};
+use crate::clock::median_skew_ms;
 use crate::events::LogLine;
 
 /// Most events of all members together.
@@ -59,6 +60,9 @@ pub struct MemberReport {
     pub applied_position: Option<u64>,
     /// Drain; null for super-nodes, and without an answer.
     pub drain: Option<DrainStatus>,
+    /// How far its clock is ahead of the median of all clocks, in milliseconds; negative if it is
+    /// behind, null if unknown.
+    pub clock_skew_ms: Option<i64>,
 }
 
 /// A recent event on a member.
@@ -93,11 +97,19 @@ pub struct Totals {
 impl Report {
     /// Combines the view of `first` with all `answers`, at `at_ms`.
     pub fn new(first: &StatusDocument, answers: &[StatusDocument], at_ms: u64) -> Self {
-        // The member with the latest term knows the current leader.
+        // The member with the latest term knows the current leader. Nodes learn of a lost majority
+        // seconds later than voters.
         let newest = |known: fn(&StatusDocument) -> bool| {
             answers.iter().filter(|answer| known(answer)).max_by_key(|answer| answer.term)
         };
+        let is_voter = |answer: &&StatusDocument| {
+            answer.members.iter().any(|member| member.voter && member.node_id == answer.node_id)
+        };
+        let voters = || answers.iter().filter(is_voter);
+        let is_lost = voters().next().is_some() && voters().all(|voter| voter.leader.is_none());
         let latest = newest(|answer| answer.leader.is_some()).unwrap_or(first);
+        let dated = answers.iter().filter(|answer| answer.time_ms.is_some());
+        let median_ms = median_skew_ms(dated.map(|answer| answer.ahead_ms));
         let selection = newest(|answer| answer.selection.is_some());
         let selection = selection.and_then(|answer| answer.selection.clone());
         let supers = answers.iter().filter(|answer| answer.role == "super");
@@ -106,7 +118,11 @@ impl Report {
             let answer = answers.iter().find(|answer| answer.node_id == member.node_id);
             let mut rated = selection.iter().flat_map(|selection| &selection.candidates);
             let rated = rated.find(|rated| rated.node_id == member.node_id);
-            MemberReport::new(member, answer, rated.map(|rated| rated.score))
+            let dated = answer.filter(|answer| answer.time_ms.is_some());
+            MemberReport {
+                clock_skew_ms: dated.map(|answer| answer.ahead_ms.saturating_sub(median_ms)),
+                ..MemberReport::new(member, answer, rated.map(|rated| rated.score))
+            }
         };
         let mut members: Vec<_> = first.members.iter().map(report).collect();
         members.sort_by(|left, right| {
@@ -117,7 +133,7 @@ impl Report {
         Self {
             at_ms,
             cluster_id: first.cluster_id.clone(),
-            leader: latest.leader.clone(),
+            leader: latest.leader.clone().filter(|_| !is_lost),
             term: latest.term,
             applied_position: applied.unwrap_or(first.applied_position),
             mode: first.mode.clone(),
@@ -126,6 +142,21 @@ impl Report {
             totals: Totals::of(answers.iter().filter_map(|answer| answer.figures.as_ref())),
             events: events(answers),
         }
+    }
+
+    /// Describes the missing quorum, if there is no leader and most voters do not answer.
+    pub fn missing_quorum(&self) -> Option<String> {
+        let voters = self.members.iter().filter(|member| member.seen.voter);
+        let (count, silent) = (voters.clone().count(), voters.filter(|voter| !voter.reachable));
+        let silent: Vec<&str> = silent.map(|voter| voter.seen.name.as_str()).collect();
+        let (answering, needed) = (count - silent.len(), count / 2 + 1);
+        (self.leader.is_none() && count > 0 && answering < needed).then(|| {
+            format!(
+                "no quorum: {answering} of {count} voters answer, and changes need {needed}; start \
+                 {}, or use `shoal recover` if their disks are lost",
+                silent.join(", ")
+            )
+        })
     }
 }
 
@@ -157,6 +188,7 @@ impl MemberReport {
             figures: answer.and_then(|answer| answer.figures.clone()).unwrap_or_default(),
             applied_position: answer.map(|answer| answer.applied_position),
             drain: answer.and_then(|answer| answer.drain.clone()),
+            clock_skew_ms: None,
         }
     }
 
@@ -289,6 +321,31 @@ pub(crate) mod tests {
         let report = sample();
         assert_eq!((report.leader.as_deref(), report.term), (Some("super-1"), 2));
         assert_eq!(report.applied_position, 42);
+    }
+
+    #[test]
+    fn voters_know_first_that_the_leader_is_lost() {
+        let first = answer("node-2", "node", 1, Some("super-0"));
+        let report = Report::new(&first, &[first.clone(), answer("super-0", "super", 1, None)], 5);
+        assert_eq!((&report.leader, report.missing_quorum()), (&None, None));
+        let first = answer("node-2", "node", 1, None);
+        let missing = Report::new(&first, std::slice::from_ref(&first), 5).missing_quorum();
+        assert!(
+            missing.unwrap().contains("0 of 1 voters answer, and changes need 1; start super-0")
+        );
+    }
+
+    #[test]
+    fn clocks_are_compared_with_most_others_and_not_with_the_observer() {
+        let dated = |name, ahead_ms| StatusDocument {
+            time_ms: Some(1),
+            ahead_ms,
+            ..answer(name, "node", 1, None)
+        };
+        let all = [dated("super-0", 900), dated("super-1", 900), dated("node-2", 60_900)];
+        let members = Report::new(&all[0], &all, 5).members;
+        let skews: Vec<_> = members.iter().map(|member| member.clock_skew_ms).collect();
+        assert_eq!(skews, [Some(0), Some(0), Some(60_000), None]);
     }
 
     #[test]

@@ -47,6 +47,12 @@ pub struct StatusDocument {
     /// Recent events in its process, oldest first.
     #[serde(default)]
     pub events: Vec<LogLine>,
+    /// Its system's clock in Unix milliseconds; `None` from earlier versions.
+    #[serde(default)]
+    pub time_ms: Option<u64>,
+    /// How far that clock is ahead of the clock of whoever fetched this document, in milliseconds.
+    #[serde(skip)]
+    pub ahead_ms: i64,
 }
 
 /// A member's mode.
@@ -266,12 +272,13 @@ impl From<&Member> for MemberStatus {
 }
 
 impl StatusDocument {
-    /// Fills in epoch, term, leader and members from the view.
+    /// Fills in epoch, term, leader and members from the view. The leader is named only if the member
+    /// `is_in_touch` with a majority: otherwise it is just the last known one.
     #[must_use]
-    pub fn with_view(mut self, view: &ClusterView) -> Self {
+    pub fn with_view(mut self, view: &ClusterView, is_in_touch: bool) -> Self {
         self.epoch = view.epoch;
         self.term = view.term;
-        let leader = view.leader.and_then(|id| view.member(id));
+        let leader = view.leader.filter(|_| is_in_touch).and_then(|id| view.member(id));
         self.leader = leader.map(|member| member.name.clone());
         self.members = view.members.iter().map(MemberStatus::from).collect();
         self

@@ -9,14 +9,17 @@ use http::{HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::exit::Failure;
+use super::exit::{FAILED, Failure};
+use super::on_small_runtime;
 use crate::admin::client::{self, Order};
-use crate::admin::{ControlError, Trust};
+use crate::admin::{ControlError, Report, Trust, gather};
 use crate::secrets::{self, SecretFile};
 use crate::text::units::{DURATION_EXPECTED, parse_duration};
 
 /// The variable with a token's secret, beside the flag `--token-file`.
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
+/// How long each voter has to answer, after a command has failed.
+const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The member to call.
 #[derive(Clone, Debug, Default, Args)]
@@ -64,6 +67,32 @@ pub(super) struct ControlArgs {
 }
 
 impl ControlArgs {
+    /// Runs a command that needs the super-nodes. If it fails while they have no quorum, says so.
+    ///
+    /// # Errors
+    /// The failure of `work`.
+    pub(super) fn run<T>(
+        &self,
+        work: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        on_small_runtime(async {
+            let failure = match work.await {
+                Err(failure) if failure.code() == FAILED => failure,
+                done => return done,
+            };
+            let missing = self.find_missing_quorum().await.unwrap_or_default();
+            Err(Failure::run(failure.text() + &missing))
+        })
+    }
+
+    async fn find_missing_quorum(&self) -> Option<String> {
+        let (address, trust) = self.whom.listener().ok()?;
+        let mut first = gather::ask((&address, &trust), QUORUM_DEADLINE).await.ok()?;
+        first.members.retain(|member| member.voter);
+        let answers = gather::ask_members(&first, &trust, QUORUM_DEADLINE).await;
+        Report::new(&first, &answers, 0).missing_quorum()
+    }
+
     /// Calls the member, and returns its answer.
     ///
     /// # Errors

@@ -72,7 +72,7 @@ impl UrlList {
             .map_err(|error| Failure::usage(format!("--file {file}: {error}")))?;
         for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let line = String::from_utf8_lossy(line);
-            let url = input::trim(&line);
+            let url = unquote(input::trim(&line));
             if !url.is_empty() && !url.starts_with('#') {
                 list.entries.push(Entry { url: url.to_owned(), line: Some(at + 1) });
             }
@@ -138,6 +138,12 @@ impl UrlList {
     }
 }
 
+/// A line without the quotes that spreadsheets, `jq` and shells put around it.
+fn unquote(line: &str) -> &str {
+    let within = |quote: char| line.strip_prefix(quote)?.strip_suffix(quote);
+    within('"').or_else(|| within('\'')).unwrap_or(line)
+}
+
 /// Splits `items` into the parts that fit into one call: at most `count_max`, and [`CALL_BYTES_MAX`]
 /// unless a single one is longer.
 pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<&[T]> {
@@ -167,6 +173,9 @@ pub(super) fn url_fault(url: &str) -> Option<String> {
     }
     if url.contains(char::is_whitespace) {
         return wrong("contains white space; write one URL per line, and a space in it as %20");
+    }
+    if url.starts_with(['"', '\'', '<', '\u{201c}', '\u{2018}']) {
+        return wrong("is quoted; remove the quotes, and write one URL per line");
     }
     if url.starts_with('/') {
         return wrong(&format!("has no host; {WRITE}"));

@@ -13,6 +13,7 @@ mod members;
 mod mirror;
 mod node;
 mod origin;
+mod origin_check;
 mod output;
 pub mod pages;
 mod prefetch;
@@ -29,6 +30,7 @@ use std::ffi::OsString;
 use std::future::Future;
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
@@ -158,9 +160,16 @@ fn in_plain_words(error: &clap::Error) -> Option<String> {
     Some(error.to_string().replacen(&cause, words, 1))
 }
 
+/// How long a finished command waits for its blocking work.
+const LOOKUP_GRACE: Duration = Duration::from_secs(1);
+
 /// Runs a client command's future on a small runtime.
 fn on_small_runtime<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let done = runtime.block_on(work);
+    // A name lookup that has missed its deadline cannot be cancelled.
+    runtime.shutdown_timeout(LOOKUP_GRACE);
+    done
 }
 
 /// Signals for a command that runs until it is stopped, or until its parent process ends.

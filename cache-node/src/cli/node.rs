@@ -168,7 +168,7 @@ async fn follow_reloads(
 /// Whether others accept the certificates: what they would refuse them for fails the check. A member
 /// that runs with them says so in its log.
 fn check_certificates(config: &Config) -> Result<(), Failure> {
-    let now = Duration::from_millis(clock::unix_ms());
+    let now = Duration::from_millis(clock::wall_ms());
     let mut faults = config.cluster.security.faults(&config.node.name, now);
     let edge = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref());
     faults

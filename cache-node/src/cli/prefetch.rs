@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use super::control::ControlArgs;
 use super::exit::Failure;
 use super::list::{Entry, UrlList, split, url_fault};
-use super::on_small_runtime;
 use super::output::{bar, print_as, show_progress};
 use crate::clock;
 use crate::text::units::format_size;
@@ -93,7 +92,7 @@ fn whom(text: &str) -> Result<Value, String> {
 pub(super) fn run(args: &PrefetchArgs) -> Result<(), Failure> {
     let list = args.list()?;
     let begun = clock::monotonic();
-    let done = on_small_runtime(args.prefetch(&list));
+    let done = args.control.run(args.prefetch(&list));
     show_progress("");
     let mut sum = done?;
     sum.took_ms = (clock::since(begun).as_secs_f64() * 1e6).round() / 1e3;

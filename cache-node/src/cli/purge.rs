@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use super::control::ControlArgs;
 use super::exit::Failure;
 use super::list::{UrlList, split, url_fault};
+use super::listen_for_signals;
 use super::output::{bar, confirm, print_as, show_progress};
-use super::{listen_for_signals, on_small_runtime};
 pub(super) use report::Report;
 
 /// Path of the control call.
@@ -71,7 +71,7 @@ pub(super) fn run(args: &PurgeArgs) -> Result<(), Failure> {
     let list = args.list()?;
     list.check(fault)?;
     check_prefixes(&args.prefix)?;
-    on_small_runtime(args.purge(&list, &args.wishes(&list)))
+    args.control.run(args.purge(&list, &args.wishes(&list)))
 }
 
 impl PurgeArgs {

@@ -9,7 +9,6 @@ use serde_json::Value;
 
 use super::control::ControlArgs;
 use super::exit::Failure;
-use super::on_small_runtime;
 use super::output::{Column, or_dash, print_as, table};
 
 /// Characters of a digest that people see.
@@ -61,7 +60,7 @@ struct Verified {
 /// Verifies and reports.
 pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
     let called = args.control.call(Method::POST, "/v1/verify", Value::Null);
-    let report: Report = on_small_runtime(called)?;
+    let report: Report = args.control.run(called)?;
     print_as(args.control.json, &report, || text(&report))?;
     if report.same { Ok(()) } else { Err(Failure::run(remedy(&report))) }
 }

@@ -2,7 +2,10 @@
 
 use serde_json::{Map, Value};
 
-/// Parses `KEY=VALUE`, where VALUE is TOML, or else text: `ttl.default_s=60`, `set_cookie=strip`.
+use super::definition;
+
+/// Parses `KEY=VALUE`, where VALUE is TOML, or else text: `ttl.default_s=60`, `set_cookie=strip`. For a
+/// key that takes a list, a single item is a list of one.
 ///
 /// # Errors
 /// When there is no key.
@@ -14,7 +17,11 @@ pub fn parse(text: &str) -> Result<(String, Value), String> {
         .ok()
         .and_then(|table| serde_json::to_value(table).ok())
         .and_then(|mut table: Value| table.as_object_mut().and_then(alone));
-    Ok((key.trim().to_owned(), read.unwrap_or_else(|| Value::String(value.to_owned()))))
+    let (key, read) = (key.trim(), read.unwrap_or_else(|| Value::String(value.to_owned())));
+    // With a comma or a bracket, several items were probably meant: the site's check says how to write them.
+    let is_item = !read.is_array() && !value.is_empty() && !value.contains([',', '[']);
+    let read = if is_item && definition::takes_list(key) { Value::Array(vec![read]) } else { read };
+    Ok((key.to_owned(), read))
 }
 
 /// The value, if there is nothing else: a line break in it could have brought more keys.
@@ -38,6 +45,24 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_single_item_is_a_list_of_one_where_a_key_takes_only_lists() {
+        for (text, expected) in [
+            ("hosts=a.example.com", json!(["a.example.com"])),
+            ("hosts=\"*.example.com\"", json!(["*.example.com"])),
+            ("hosts=[\"a\"]", json!(["a"])),
+            ("more_origins=http://b", json!(["http://b"])),
+            ("response_headers.remove=server", json!(["server"])),
+            ("key.headers=accept", json!(["accept"])),
+            ("hosts=a,b", json!("a,b")),
+            ("hosts=[a]", json!("[a]")),
+            ("key.query=none", json!("none")),
+            ("origin=http://a", json!("http://a")),
+        ] {
+            assert_eq!(parse(text).unwrap().1, expected, "{text}");
+        }
+    }
 
     #[test]
     fn a_value_is_toml_or_else_text() {

@@ -134,15 +134,26 @@ pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<S
 /// What is wrong with a key such as `ttl.default_s`; `None` if sites have it.
 pub fn unknown_key(path: &str) -> Option<String> {
     // No setting is of this type, so that the error for a known key is another.
+    unknown_field(("", path), &read_key(path, Value::Null).err()?.to_string())
+}
+
+/// Whether a key such as `key.headers` takes a list, and no text or table instead.
+pub fn takes_list(path: &str) -> bool {
+    let takes = |value| read_key(path, value).is_ok();
+    let takes_others = takes(Value::Object(Map::new())) || takes("none".into());
+    takes(Value::Array(Vec::new())) && !takes_others
+}
+
+/// Reads a site that has only the required keys, and this one.
+fn read_key(path: &str, value: Value) -> serde_json::Result<SiteConfig> {
     let value = path
         .rsplit('.')
-        .fold(Value::Null, |value, key| Value::Object(Map::from_iter([(key.to_owned(), value)])));
+        .fold(value, |value, key| Value::Object(Map::from_iter([(key.to_owned(), value)])));
     let mut site = least("a");
     if let (Value::Object(keys), Value::Object(given)) = (&mut site, value) {
         keys.extend(given);
     }
-    let error = serde_json::from_value::<SiteConfig>(site).err()?.to_string();
-    unknown_field(("", path), &error)
+    serde_json::from_value(site)
 }
 
 /// The words that a message of serde's puts in backticks.

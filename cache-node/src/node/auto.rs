@@ -123,7 +123,9 @@ impl Auto {
         let node = self.node.borrow().clone();
         if let Some(node) = node {
             document.role = Role::Super.name().to_owned();
-            document.applied_position = node.status().applied;
+            let status = node.status();
+            document.applied_position = status.applied;
+            document.leader.take_if(|_| !status.in_touch);
             document.selection = selection::status(&node, view);
         }
     }

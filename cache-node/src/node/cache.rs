@@ -216,7 +216,7 @@ impl Node {
         let (drain, auto) = (self.drain.shown(), self.auto.clone());
         running.set_status(move |base| {
             let view = directory.view();
-            let mut document = base.with_view(&view);
+            let mut document = base.with_view(&view, directory.session_holds());
             document.applied_position = directory.fence_position();
             document.figures = Some(counted.figures());
             document.drain = Some(drain.borrow().clone());

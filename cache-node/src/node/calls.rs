@@ -11,6 +11,7 @@ use super::content::Content;
 use super::drain::Drain;
 use super::may_stop::MayStop;
 use super::members::Members;
+use super::relay::Relay;
 use crate::admin::tokens::Verb;
 use crate::admin::{Control, ControlError};
 use crate::directory::Directory;
@@ -52,6 +53,16 @@ pub(super) fn all(
         .on(tier, "PUT /v1/sites/{name}", Verb::Sites, TierCalls::set)
         .on(tier, "DELETE /v1/sites/{name}", Verb::Sites, TierCalls::remove)
         .on(tier, "POST /v1/verify", Verb::Verify, TierCalls::verify)
+}
+
+/// Adds the calls that a super-node without an edge passes on to a node.
+pub(super) fn with_relay(control: Control, relay: &Relay) -> Control {
+    control
+        .on(relay, "POST /v1/purge", Verb::Purge, Relay::pass)
+        .on(relay, "POST /v1/purge/check", Verb::Purge, Relay::pass)
+        .on(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)
+        .on(relay, "POST /v1/prefetch/check", Verb::Prefetch, Relay::pass)
+        .on(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
 }
 
 /// The tier, as this member reaches it for calls about sites and the index: a node forwards them, a

@@ -62,7 +62,7 @@ pub(super) fn explain<F: Fn() -> bool + Send + Sync>(
 }
 
 fn now() -> Duration {
-    Duration::from_millis(clock::unix_ms())
+    Duration::from_millis(clock::wall_ms())
 }
 
 /// Reloads the files of a certificate regularly while it is polled, and reports the state of the one

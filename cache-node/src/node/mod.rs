@@ -10,6 +10,7 @@
 //! | `calls` | the table of all control calls |
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
+//! | `relay` | passes purges and prefetches from a super-node on to a node |
 //! | `sites` | the sites that a node serves, and the calls that change them |
 //! | `certificates` | reloads certificates |
 //! | `disk`, `open_files` | free space; the limit of open files |
@@ -43,6 +44,7 @@ mod open_files;
 mod prefetch;
 mod purges;
 mod ready;
+mod relay;
 mod repair;
 mod selection;
 mod sites;
@@ -61,6 +63,7 @@ use tokio::sync::watch;
 
 use crate::admin::tokens::Tokens;
 use crate::admin::{self, AdminHandle, AdminState, Control, Readiness, StatusDocument};
+use crate::clock;
 use crate::config::{CacheConfig, Config};
 use crate::current::Current;
 use crate::edge::Door;
@@ -298,7 +301,11 @@ impl Running {
             ready: self.ready.subscribe(),
             status: Arc::new(move || {
                 let of_role = status.borrow().clone();
-                StatusDocument { events: events::recent(), ..of_role() }
+                StatusDocument {
+                    events: events::recent(),
+                    time_ms: Some(clock::wall_ms()),
+                    ..of_role()
+                }
             }),
             control: self.control.subscribe(),
             tokens: self.tokens.clone(),

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::calls::{self, TierCalls};
 use super::may_stop::MayStop;
 use super::members::Members;
+use super::relay::Relay;
 use super::{NodeError, Running, auto, disk, listen, mode, selection};
 use crate::admin::Control;
 use crate::membership::mode::Sight;
@@ -123,8 +124,9 @@ fn answer_calls(running: &Running, node: &Arc<SuperNode>, tasks: &Tasks) {
     let mode = mode::follow(running, sight, tasks);
     let (shown, members) = (node.clone(), view.clone());
     running.set_status(move |base| {
-        let mut document = base.with_view(&members.borrow());
-        document.applied_position = shown.status().applied;
+        let SuperStatus { applied, in_touch, .. } = shown.status();
+        let mut document = base.with_view(&members.borrow(), in_touch);
+        document.applied_position = applied;
         document.selection = selection::status(&shown, &members.borrow());
         document.mode = mode.borrow().clone();
         document
@@ -132,9 +134,13 @@ fn answer_calls(running: &Running, node: &Arc<SuperNode>, tasks: &Tasks) {
     let here = watch::channel(Some(node.clone())).1;
     let cluster_id = running.config.cluster.id.clone();
     let may_stop = MayStop { node: Some(here.clone()), copies: None };
+    let admin = &running.config.admin;
+    let relay =
+        Relay { view: view.clone(), trust: admin.trust.clone(), is_secure: admin.tls.is_some() };
     let members = Members { cluster_id, node: here, view };
     let tier = TierCalls::SuperNode(node.clone());
-    running.set_control(calls::all(&may_stop, None, Some(&members), &tier));
+    let control = calls::all(&may_stop, None, Some(&members), &tier);
+    running.set_control(calls::with_relay(control, &relay));
 }
 
 /// Whether a super-node can work, or why not.

@@ -15,7 +15,6 @@ use serde::Serialize;
 use self::find::{LEADER_PATIENCE, list, resolve};
 use super::control::{ControlArgs, refusal};
 use super::exit::Failure;
-use super::on_small_runtime;
 use super::output::{json_line, note, print, print_as};
 use crate::admin::{Change, ChangeOrder, Changed, STALE};
 use crate::clock;
@@ -56,12 +55,12 @@ enum Action {
     Demote(One),
     /// Removes a super-node from the tier permanently
     Remove(One),
-    /// Removes a voter permanently and promotes a learner, in one step
+    /// Removes a voter permanently, and gives its vote to a new super-node unless that has one
     Replace {
         /// The voter to remove: its name or id
         #[arg(value_name = "DEAD")]
         old: String,
-        /// The learner to promote: its name or id
+        /// The running super-node that replaces it: its name or id
         #[arg(value_name = "NEW")]
         new: String,
         #[command(flatten)]
@@ -116,12 +115,12 @@ pub(super) struct Done {
 /// Lists, or changes.
 pub(super) fn run(args: MembersArgs) -> Result<(), Failure> {
     let (how, change) = match args.action {
-        None => return on_small_runtime(print_members(&args.control, LEADER_PATIENCE)),
+        None => return args.control.run(print_members(&args.control, LEADER_PATIENCE)),
         Some(Action::List(control)) => {
-            return on_small_runtime(print_members(&control, LEADER_PATIENCE));
+            return control.run(print_members(&control, LEADER_PATIENCE));
         }
         Some(Action::Add { address, learner, how }) => {
-            return on_small_runtime(how.change(Change::Add(address), !learner));
+            return how.control.clone().run(how.change(Change::Add(address), !learner));
         }
         Some(Action::Promote(One { name, how })) => (how, Change::Promote(name)),
         Some(Action::Demote(One { name, how })) => (how, Change::Demote(name)),
@@ -129,7 +128,7 @@ pub(super) fn run(args: MembersArgs) -> Result<(), Failure> {
         Some(Action::Transfer(One { name, how })) => (how, Change::Transfer(name)),
         Some(Action::Replace { old, new, how }) => (how, Change::Replace { old, new }),
     };
-    on_small_runtime(how.change(change, false))
+    how.control.clone().run(how.change(change, false))
 }
 
 async fn print_members(control: &ControlArgs, patience: Duration) -> Result<(), Failure> {

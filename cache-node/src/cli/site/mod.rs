@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::control::{ControlArgs, refusal};
 use super::exit::Failure;
-use super::on_small_runtime;
+use super::origin_check::OriginCheck;
 use super::output::{confirm, json_line, print, print_as};
 use crate::config::{assignment, presets};
 
@@ -78,6 +78,8 @@ struct Set {
     #[arg(long, value_name = "REVISION")]
     expect: Option<u64>,
     #[command(flatten)]
+    check: OriginCheck,
+    #[command(flatten)]
     control: ControlArgs,
 }
 
@@ -134,7 +136,13 @@ struct Written {
 
 /// Reads or changes.
 pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
-    on_small_runtime(async {
+    let control = match &args.action {
+        Action::Set(Set { control, .. })
+        | Action::Get { control, .. }
+        | Action::List(control)
+        | Action::Delete { control, .. } => control.clone(),
+    };
+    control.run(async {
         match args.action {
             Action::Set(set) if set.keys.is_empty() && set.unset.is_empty() => set.whole().await,
             Action::Set(set) => set.keys().await,
@@ -179,13 +187,17 @@ impl Set {
         for key in &self.unset {
             written::remove(&mut keys, key)?;
         }
+        let mut given = Map::new();
         for text in &self.keys {
             let (key, value) = assignment::parse(text).map_err(Failure::usage)?;
+            given.insert(key.clone(), value.clone());
             assignment::insert(&mut keys, &key, value);
         }
         // What others changed meanwhile is not undone.
         let expect = self.expect.map_or(seen, |expect| expect.to_string());
-        change(control, Method::PUT, (name, Some(expect)), keys.into()).await
+        change(control, Method::PUT, (name, Some(expect)), keys.into()).await?;
+        self.check.warn(origins(&given.into())).await;
+        Ok(())
     }
 
     /// Whether the keys can be those of a new site.
@@ -196,7 +208,14 @@ impl Set {
 
     /// Sets every site of a file, in one change.
     async fn whole(&self) -> Result<(), Failure> {
-        let mut sites = written::sites(&self.what)?;
+        let sites = written::sites(&self.what)?;
+        let origins = sites.iter().flat_map(|(_, site)| origins(site)).collect();
+        self.replace(sites).await?;
+        self.check.warn(origins).await;
+        Ok(())
+    }
+
+    async fn replace(&self, mut sites: Vec<(String, Value)>) -> Result<(), Failure> {
         if self.expect.is_some() && sites.len() != 1 {
             let what = format!("--expect is for one site, {} has {}", self.what, sites.len());
             return Err(Failure::usage(what));
@@ -212,6 +231,13 @@ impl Set {
         let body = json!({ "sites": sites.into_iter().map(with_name).collect::<Vec<_>>() });
         change(&self.control, Method::PUT, ("", None), body).await
     }
+}
+
+/// The origins that these keys of a site name.
+fn origins(keys: &Value) -> Vec<String> {
+    let more = keys["more_origins"].as_array().into_iter().flatten();
+    let all = [&keys["origin"]].into_iter().chain(more);
+    all.filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Makes a change like [`apply`], and prints the report.

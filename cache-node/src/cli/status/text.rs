@@ -9,6 +9,8 @@ use crate::cli::output::{Column, PLAIN, RED, or_dash, table};
 use crate::text::units::format_size;
 
 const BOLD: &str = "\x1b[1m";
+/// A clock that differs by this much from the others is named, in milliseconds.
+const SKEW_SHOWN_MS_MIN: u64 = 5_000;
 
 /// The report; with colours only for terminals.
 pub(super) fn text(report: &Report, colours: bool) -> String {
@@ -19,9 +21,11 @@ pub(super) fn text(report: &Report, colours: bool) -> String {
             "cluster {}, leader {leader}, term {}, applied position {}",
             report.cluster_id, report.term, report.applied_position
         )),
+        report.missing_quorum(),
         mode.map(|mode| format!("mode {} since {}: {}", mode.name, date(mode.since_ms), mode.why)),
         report.selection.as_ref().map(selecting),
         builds(report),
+        wrong_clocks(report),
     ];
     let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
     let (members, nodes) = (members(report), nodes(report));
@@ -37,6 +41,18 @@ fn builds(report: &Report) -> Option<String> {
     }
     let told = builds.iter().map(|(build, names)| format!("{build} on {}", names.join(", ")));
     (builds.len() > 1).then(|| format!("builds differ: {}", told.collect::<Vec<_>>().join("; ")))
+}
+
+/// The members whose clocks differ from the others.
+fn wrong_clocks(report: &Report) -> Option<String> {
+    let wrong = report.members.iter().filter_map(|member| {
+        let skew_ms = member.clock_skew_ms.filter(|ms| ms.unsigned_abs() >= SKEW_SHOWN_MS_MIN)?;
+        let direction = if skew_ms > 0 { "ahead" } else { "behind" };
+        let seconds = (skew_ms.unsigned_abs() + 500) / 1_000;
+        Some(format!("{} is {seconds} s {direction}", member.seen.name))
+    });
+    let wrong = wrong.collect::<Vec<_>>().join(", ");
+    (!wrong.is_empty()).then(|| format!("clock skew: {wrong}; synchronise the clocks, as with NTP"))
 }
 
 fn members(report: &Report) -> String {

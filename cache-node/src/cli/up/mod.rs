@@ -22,6 +22,7 @@ use tokio::sync::watch;
 
 use super::control::timeout;
 use super::exit::Failure;
+use super::origin_check::OriginCheck;
 use super::output::{json_line, note, try_print};
 use super::{listen_for_signals, on_small_runtime};
 use children::Children;
@@ -92,6 +93,8 @@ pub(super) struct UpArgs {
     /// repeated
     #[arg(long = "site", value_name = "KEY=VALUE")]
     site: Vec<String>,
+    #[command(flatten)]
+    check: OriginCheck,
     /// Plain text between the members, unchecked
     #[arg(long)]
     insecure: bool,
@@ -148,6 +151,7 @@ async fn serve(
     for member in plan.members() {
         children.start_member(member, &layout.config_file(member))?;
     }
+    plan.args.check.warn(plan.args.origin.iter().cloned().collect()).await;
     ready::wait(plan, children).await?;
     let token_file = layout.token_file();
     let mut facts = Facts::new(plan, (&layout.folder, &token_file), |name| children.pid(name));
