@@ -79,6 +79,7 @@ tests:
       - {alertname: ShoalDiskFull, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalNotStoring, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalCertificateEnding, eval_time: 8h, exp_alerts: []}
+      - {alertname: ShoalClockSkew, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalCorruptChunks, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalBadPeer, eval_time: 8h, exp_alerts: []}
       - {alertname: ShoalStoreOverBudget, eval_time: 8h, exp_alerts: []}
@@ -131,6 +132,24 @@ tests:
             exp_annotations:
               summary: 'The disk of n refuses writes'
               description: 'Nothing new is stored, and origins get more requests.'
+  - name: ShoalClockSkew
+    interval: 1m
+    input_series:
+      - {series: 'shoal_clock_skew_seconds{cluster="a", pod="n"}', values: '-1800x30'}
+      - {series: 'shoal_clock_skew_seconds{cluster="a", pod="near"}', values: '2x30'}
+      - {series: 'shoal_index_clock_skew_seconds{cluster="a", pod="s"}', values: '90x30'}
+    alert_rule_test:
+      - alertname: ShoalClockSkew
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {cluster: a, pod: n, severity: warning}
+            exp_annotations:
+              summary: 'The clock of n differs from that of the super-nodes'
+              description: 'The difference is 30m 0s.'
+          - exp_labels: {cluster: a, pod: s, severity: warning}
+            exp_annotations:
+              summary: 'The clock of s differs from that of the super-nodes'
+              description: 'The difference is 1m 30s.'
   - name: ShoalCertificateEnding
     interval: 1m
     input_series:

@@ -172,6 +172,13 @@ groups:
         annotations:
           summary: A certificate of {{ $labels.pod }} ends soon and was not renewed
           description: 'That for {{ $labels.certificate }} ends in {{ $value | humanizeDuration }}.'
+      - alert: ShoalClockSkew
+        expr: abs(shoal_clock_skew_seconds) > 30 or abs(shoal_index_clock_skew_seconds) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.pod }} differs from that of the super-nodes
+          description: The difference is {{ $value | humanizeDuration }}.
       - alert: ShoalCorruptChunks
         expr: sum by (namespace, cluster, pod) (increase(shoal_store_corrupt_chunks_total[1h])) > 0
         labels: {severity: warning}

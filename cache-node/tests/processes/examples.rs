@@ -80,6 +80,8 @@ fn examples_in_helps_work() {
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", line]).current_dir(folder.path());
         bash.env("PATH", &path).env("HOME", folder.path());
+        // The examples name origins that a test must not contact.
+        bash.env("SHOAL_NO_ORIGIN_CHECK", "1");
         bash.env("SHOAL_ADMIN", cluster.admin_url("node-0")).env("SHOAL_TOKEN", token.trim());
         run(&mut bash)
     };

@@ -89,6 +89,8 @@ fn its_commands_do_what_it_says() {
         assert!(!script.contains("127.0.0.1:18"), "{}: a port of none: {script}", page.display());
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", &script]).env("PATH", &path);
+        // The examples name origins that a test must not contact.
+        bash.env("SHOAL_NO_ORIGIN_CHECK", "1");
         let finished = run(bash.current_dir(folder.path()));
         let told = format!("{}\n{}", finished.output, finished.errors);
         assert_eq!(finished.code, Some(0), "{}:\n{script}\n{told}", page.display());

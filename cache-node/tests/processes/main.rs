@@ -11,11 +11,13 @@
 
 mod accidents;
 mod admin_tls;
+mod administration;
 mod asking;
 mod bad_origins;
 mod buckets;
 mod budget;
 mod certificates;
+mod clocks;
 mod common;
 mod crowds;
 mod damage;
@@ -63,6 +65,7 @@ mod sites;
 #[path = "../../../ci/skip.rs"]
 mod skip;
 mod slow_clients;
+mod slow_peers;
 mod spellings;
 mod tiers;
 mod traces;

@@ -198,6 +198,18 @@ def slow_disk(stage):
 
 
 @contextlib.contextmanager
+def wrong_clock(stage):
+    library, seconds = stage.lab.folder / "shift.so", stage.lab.folder / "shift-seconds"
+    source = f"{HERE}/../../../cache-node/tests/processes/clocks/shift.c"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, source], check=True)
+    seconds.write_text("1800")
+    node = stage.demo.nodes[0]
+    node.again(env={**os.environ, "LD_PRELOAD": str(library), "SHIFT_FILE": str(seconds)})
+    yield
+    node.again()
+
+
+@contextlib.contextmanager
 def too_few_nodes(stage):
     """A tier that chooses three voters among two: the third machine never came."""
     yield
@@ -468,6 +480,7 @@ NODES = [
     (corrupt_disk, ["ShoalCorruptChunks"], "a bit turned over in every body on a disk"),
     (full_disk, ["ShoalDiskFull", "ShoalNotStoring"], "a file that takes what is left of a disk"),
     (old_certificate, ["ShoalCertificateEnding"], "a certificate at nine tenths of its time"),
+    (wrong_clock, ["ShoalClockSkew"], "a node whose clock is 30 minutes ahead"),
     (lost_node, ["ShoalMemberLost"], "a node is killed and does not come back"),
     (bad_line, ["ShoalBadPeer"], "a line between nodes that turns over bits"),
     (slow_line, [], "a line between nodes that carries 200 KiB/s"),

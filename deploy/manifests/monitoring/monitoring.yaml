@@ -253,6 +253,15 @@ spec:
       for: 10m
       labels:
         severity: critical
+    - alert: ShoalClockSkew
+      annotations:
+        description: The difference is {{ $value | humanizeDuration }}.
+        summary: The clock of {{ $labels.pod }} differs from that of the super-nodes
+      expr: abs(shoal_clock_skew_seconds) > 30 or abs(shoal_index_clock_skew_seconds)
+        > 30
+      for: 5m
+      labels:
+        severity: warning
     - alert: ShoalCorruptChunks
       annotations:
         description: '{{ $value | humanize }} chunks within an hour; none of them was

@@ -215,3 +215,37 @@ fn a_full_disk_cuts_no_response() {
     assert!(download(both, 0, &target, &begun).contains("hit"));
     assert!(cluster.readiness(victim).unwrap().1.contains("ready"));
 }
+
+#[test]
+fn a_node_starts_on_a_full_disk() {
+    if !is_root() {
+        return;
+    }
+    let _turn = crate::common::turn();
+    let folder = tempfile::tempdir().unwrap();
+    let origin = Origin::start(&[]);
+    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let (victim, both, begun) = ("node-0", (&cluster, &origin), AtomicUsize::new(0));
+    let stored = 6;
+    for number in 0..stored {
+        download(both, 0, &format!("/o/{LARGE}/before-{number}"), &begun);
+    }
+    until("all objects are stored", SETTLE_DEADLINE, || {
+        (cluster.metric(victim, "shoal_store_objects") == f64::from(stored)).then_some(())
+    });
+    cluster.kill(victim);
+    let config = cluster.config_file(victim);
+    let data = config.with_file_name("data");
+    let disk = SmallDisk::over(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
+    let _filler = disk.fill();
+    let node = shoal(&["node", "--config", config.to_str().unwrap()]);
+    let mut node = Process::start(&mut disk.on(&node), &folder.path().join("victim.log"));
+    until("the node is ready", SETTLE_DEADLINE, || {
+        assert!(!node.has_ended(), "{}", node.last_words());
+        cluster.readiness(victim).filter(|(status, _)| *status == 200)
+    });
+    let newest = download(both, 0, &format!("/o/{LARGE}/before-{}", stored - 1), &begun);
+    assert!(newest.contains("hit"), "{newest}");
+    let oldest = download(both, 0, &format!("/o/{LARGE}/before-0"), &begun);
+    assert!(oldest.contains("miss") && oldest.contains("stored"), "{oldest}");
+}
