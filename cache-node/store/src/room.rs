@@ -46,12 +46,12 @@ impl Shared {
         self.run_eviction(move |shared| shared.make_room(bytes)).await
     }
 
-    /// Evicts at least `bytes` of files because the file system is full. Evicting small bodies
-    /// would not help, since RocksDB frees their space later.
+    /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
+    /// reserve is short. Evicting small bodies would not help, since RocksDB frees their space later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();
-            let mut freed_bytes = 0;
+            let (bytes, mut freed_bytes) = (bytes.max(shared.shortage_bytes(bytes)), 0);
             while freed_bytes < bytes {
                 match shared.evict_next(Victims::Files, bytes)? {
                     Some((evicted_bytes, true)) => freed_bytes += evicted_bytes,
@@ -85,7 +85,7 @@ impl Shared {
     pub(super) async fn restore_reserve(self: &Arc<Self>) -> Result<()> {
         match self.shortage_bytes(0) {
             0 => Ok(()),
-            bytes => self.free_disk_space(bytes).await,
+            _ => self.free_disk_space(0).await,
         }
     }
 
