@@ -1,19 +1,24 @@
 //! Warns of origins that accept no connection, which is usually a typing error.
 //!
-//! Invariants: only origins that the user has just named are contacted. They get no request. The result
-//! never fails a command, since nodes may reach what this machine cannot.
+//! Invariants: only origins that the user has just named are contacted, and only at addresses that nodes
+//! may use. They get no request. The result never fails a command, since nodes may reach what this
+//! machine cannot.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
 
 use clap::Args;
 use clap::builder::FalseyValueParser;
 use futures::future::join_all;
 use http::Uri;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 
 use super::output::note;
+use crate::policy::address::may_be_origin;
 
+/// If this variable is set, origins must not be contacted directly.
+const PROXY_VARIABLE: &str = "SHOAL_EGRESS_PROXY";
 /// Most origins that one command checks.
 const ORIGINS_MAX: usize = 64;
 /// How long an origin has to accept a connection.
@@ -30,7 +35,11 @@ pub(super) struct OriginCheck {
 impl OriginCheck {
     /// Writes a warning for each of the valid `origins` that accepts no connection.
     pub(super) async fn warn(self, origins: Vec<String>) {
-        let origins: BTreeSet<_> = origins.into_iter().filter(|_| !self.no_origin_check).collect();
+        let has_proxy = std::env::var_os(PROXY_VARIABLE).is_some_and(|proxy| !proxy.is_empty());
+        if self.no_origin_check || has_proxy {
+            return;
+        }
+        let origins: BTreeSet<_> = origins.into_iter().collect();
         let checks = origins.iter().take(ORIGINS_MAX).map(|origin| async move {
             let cause = find_fault(origin).await?;
             Some(format!(
@@ -47,8 +56,17 @@ async fn find_fault(origin: &str) -> Option<String> {
     let url: Uri = origin.parse().ok()?;
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
     let host = url.host()?.trim_matches(['[', ']']);
-    match tokio::time::timeout(CONNECT_DEADLINE, TcpStream::connect((host, port))).await {
+    match tokio::time::timeout(CONNECT_DEADLINE, connect(host, port)).await {
         Ok(connected) => connected.err().map(|error| error.to_string()),
         Err(_) => Some(format!("no connection within {CONNECT_DEADLINE:?}")),
     }
+}
+
+async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let allowed: Vec<_> = addresses.filter(|address| may_be_origin(address.ip())).collect();
+    if allowed.is_empty() {
+        return Err(io::Error::other("it has no address that an origin may have"));
+    }
+    TcpStream::connect(allowed.as_slice()).await
 }
