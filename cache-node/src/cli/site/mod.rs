@@ -141,6 +141,7 @@ pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
         | Action::Get { control, .. }
         | Action::List(control)
         | Action::Delete { control, .. } => control.clone(),
+        Action::Upgrade(upgrade) => upgrade.control.clone(),
     };
     control.run(async {
         match args.action {

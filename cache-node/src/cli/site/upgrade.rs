@@ -27,7 +27,7 @@ pub(super) struct Upgrade {
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
-    control: ControlArgs,
+    pub(super) control: ControlArgs,
 }
 
 /// A site that differs from its preset in values that the user has not set.
