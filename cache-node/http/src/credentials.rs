@@ -304,11 +304,10 @@ pub(super) fn read_credentials(
         region: region.clone(),
         service: service.clone(),
         token_hosts: HostList::read(&config.token_hosts)?,
-        is_for_wildcard: false,
         registries: config.registries.iter().map(lower_name).collect(),
         paths: AllowedPaths::read(&config.paths)?,
-        is_guest: false,
         is_open: access == Access::Shared,
+        ..Credentials::default()
     })
 }
 
