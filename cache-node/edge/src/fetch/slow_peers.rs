@@ -55,7 +55,7 @@ impl Job {
     /// Whether a client waits, and the origin may be a faster source for it.
     fn may_leave_holders(&self) -> bool {
         let stays = matches!(self.slow_holders, SlowHolders::Stay);
-        self.serves_client() && !self.request.only_cluster && !stays
+        self.serves_client() && self.request.signed_range.is_none() && !stays
     }
 
     /// The pace that the holders of this object must keep, if any.
