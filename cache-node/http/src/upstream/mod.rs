@@ -9,7 +9,6 @@
 //! | `s3` | object stores with the API of S3 |
 //! | `registry` | container registries |
 //! | `routes` | how the clients of a mirror select a registry |
-//! | `cargo` | the configuration of a sparse index, on any kind of server |
 //! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
 //!
@@ -28,7 +27,6 @@ use super::hop::HeaderLookup;
 use super::site::Site;
 use super::target;
 
-mod cargo;
 mod hub;
 pub mod packages;
 pub(crate) mod registry;
@@ -293,7 +291,7 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         range_wait: if digest.is_some() { DIGEST_RANGE_WAIT } else { RANGE_WAIT },
         reader_wait: if digest.is_some() { DIGEST_READER_WAIT } else { READER_WAIT },
         client_has_fallback: site.selected_registry().is_some(),
-        adapter: upstream.adapter().or_else(|| cargo::adapter(site, &normal)),
+        adapter: upstream.adapter(),
         ..RequestPolicy::default()
     };
     // The rights of a signed request end at its URL, whatever the path looks like.

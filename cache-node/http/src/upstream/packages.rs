@@ -3,14 +3,21 @@
 //! Invariant: the site's preset selects each rule, and only hosts in its `links` are named.
 
 use crate::site::Site;
-use crate::target;
+use crate::{links, target};
 
 /// The type by which Helm's index is recognised.
 const YAML: &str = "application/yaml";
 
-/// The type that a response gets whatever the origin says: static hosts send Helm's index with any type.
+/// The type that a response gets whatever the origin says. Static hosts send Helm's index and cargo's
+/// `config.json` with any type, and links are rewritten only in documents of a known type.
 pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
-    unquoted_type(site).filter(|_| target::normal_path(target).ends_with("/index.yaml"))
+    let path = target::normal_path(target);
+    if path.ends_with("/config.json") {
+        // A file of that name on a linked host is content, whose bytes must not change.
+        let is_index = !site.links.is_empty() && links::route(site, target).is_none();
+        return is_index.then_some("application/json");
+    }
+    unquoted_type(site).filter(|_| path.ends_with("/index.yaml"))
 }
 
 /// The type of the site's documents whose links have no quotes, if it has such documents. Their links to

@@ -148,19 +148,14 @@ fn a_part_of_an_upload_never_gets_a_range() {
 #[test]
 fn only_the_configuration_of_an_index_is_declared_as_json() {
     const INDEX: &str = "links = [\"files.test\"]";
-    for (settings, target, status, is_document) in [
-        (INDEX, "/config.json", 200, true),
-        (INDEX, "/index/config.json?a", 304, true),
-        (INDEX, "/config.json", 404, false),
-        (INDEX, "/se/rd/serde", 200, false),
-        (INDEX, "/.shoal/https/files.test/config.json", 200, false),
-        ("", "/config.json", 200, false),
+    for (settings, target, is_json) in [
+        (INDEX, "/config.json", true),
+        (INDEX, "/index/config.json?a", true),
+        (INDEX, "/se/rd/serde", false),
+        (INDEX, "/.shoal/https/files.test/config.json", false),
+        ("", "/config.json", false),
     ] {
-        let (site, mut head) = (site(settings), headers("content-type: application/octet-stream"));
-        if let Some(adapter) = classify(&site, target, &HeaderMap::new()).adapter {
-            let request = AdaptedRequest { site: &site, target, is_anonymous: true };
-            adapter.adapt(request, StatusCode::from_u16(status).unwrap(), &mut head);
-        }
-        assert_eq!(head["content-type"] == "application/json", is_document, "{target} {status}");
+        let found = packages::document_type(&site(settings), target);
+        assert_eq!(found, is_json.then_some("application/json"), "{settings} {target}");
     }
 }
