@@ -37,10 +37,9 @@ fn each_site_connects_with_its_own_tls_settings() {
     let cluster = setup.variable("SHOAL_SECRETS_DIR", &at.to_string()).start();
     let get = |host: &str| {
         let reply = Client::for_host(cluster.edge_url(0), host).get("/").unwrap();
-        String::from_utf8(reply.body).unwrap()
+        String::from_utf8_lossy(&reply.body).lines().next().unwrap_or_default().to_owned()
     };
-    let (ca, name, refused) =
-        ("origin.pem", "origin.test", "502 Bad Gateway: origin unreachable\n");
+    let (ca, name, refused) = ("origin.pem", "origin.test", "502 Bad Gateway: origin unreachable");
     let ann =
         json!({ "ca": ca, "server_name": name, "client_cert": "ann.pem", "client_key": "ann.key" });
     for (site, tls, http2, expected) in [

@@ -193,6 +193,16 @@ spec:
                     - 404
                     - 421
                     type: integer
+                  egress.no_proxy:
+                    description: Hosts that are reached without it, separated by commas
+                    maxLength: 256
+                    pattern: ^[^ ]+$
+                    type: string
+                  egress.proxy:
+                    description: Proxy for origins, as a URL without a login, environment, or off
+                    maxLength: 256
+                    pattern: ^[^@ ]+$
+                    type: string
                   log.format:
                     description: Format of log lines
                     enum:
@@ -1975,6 +1985,16 @@ spec:
                     - 404
                     - 421
                     type: integer
+                  egress.no_proxy:
+                    description: Hosts that are reached without it, separated by commas
+                    maxLength: 256
+                    pattern: ^[^ ]+$
+                    type: string
+                  egress.proxy:
+                    description: Proxy for origins, as a URL without a login, environment, or off
+                    maxLength: 256
+                    pattern: ^[^@ ]+$
+                    type: string
                   log.format:
                     description: Format of log lines
                     enum:

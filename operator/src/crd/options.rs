@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type Known = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const KNOWN: [Known; 10] = [
+pub const KNOWN: [Known; 12] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -42,6 +42,12 @@ pub const KNOWN: [Known; 10] = [
     }),
     ("edge.access_log_addresses", "SHOAL_ACCESS_LOG_ADDRESSES", || {
         words(&["none", "truncated", "full"], "Client addresses in it")
+    }),
+    ("egress.proxy", "SHOAL_EGRESS_PROXY", || {
+        text("^[^@ ]+$", "Proxy for origins, as a URL without a login, environment, or off")
+    }),
+    ("egress.no_proxy", "SHOAL_EGRESS_NO_PROXY", || {
+        text("^[^ ]+$", "Hosts that are reached without it, separated by commas")
     }),
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
         number((4_096, 67_108_864), "Maximum objects stored")

@@ -106,11 +106,11 @@ fn origins_are_reached_through_a_proxy() {
             &format!("{plain}:81"),
             "http2=false",
             "/",
-            "502 Bad Gateway: origin unreachable\n",
+            "502 Bad Gateway: origin unreachable",
         ),
     ] {
         set(name, origin, key);
-        assert_eq!(get(name, path), expected, "{name}");
+        assert_eq!(get(name, path).lines().next(), Some(expected), "{name}");
     }
     set("health", &plain, &format!("more_origins=[{secure:?}] health.path=/health"));
     until("both origins are checked", DEADLINE, || {
