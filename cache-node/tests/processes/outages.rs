@@ -172,6 +172,7 @@ fn answer_as_registry(asked: &Asked, out: &mut TcpStream, is_closed: bool) -> An
     }
     match asked.target.ends_with("/missing") {
         true => answer(asked, out, 404, "X-Why: none", b""),
+        false if asked.target == "/v2/" => answer(asked, out, 200, "X-Names: nothing", b"{}"),
         false => answer(asked, out, 200, &format!("Docker-Content-Digest: {DIGEST}"), b"hello"),
     }
 }
@@ -200,6 +201,7 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     let pull =
         |node, name: &str, headers: &[(&str, &str)]| pull_image(&mirror, node, name, headers);
     let user = [("authorization", "Bearer user")];
+    assert_eq!(mirror.send(0, "GET", "/v2/", &user).head.status, 200);
     for name in ["open", "closing", "private"] {
         assert_eq!(pull(0, name, &user), [200; 3], "{name}");
     }
@@ -230,7 +232,9 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     for failure in [503, 429, HANGS] {
         mirror.answer_with(failure);
         for node in [0, 1] {
-            assert_eq!(mirror.get(node, "/v2/").0, 200, "{failure}");
+            for headers in [&user[..], &[]] {
+                assert_eq!(mirror.send(node, "GET", "/v2/", headers).head.status, 200, "{failure}");
+            }
             assert_eq!(
                 pull(node, "open", &[("authorization", "Bearer new")]),
                 [200; 3],

@@ -61,9 +61,9 @@ impl SlowOrigins {
     }
 }
 
-/// The registries under one wildcard share a label.
+/// Each of a site's registries counts for itself, however a client has selected it.
 fn origin_name(site: &Site) -> String {
-    format!("{} {}", site.label(), site.origin())
+    format!("{} {}", site.name(), site.origin())
 }
 
 fn is_failure(head: &ObjectHead) -> bool {

@@ -126,7 +126,11 @@ impl Fetcher {
     ) -> Fetched {
         while let Some(patience) = self.inner.slow_origins.patience(&request.site) {
             tokio::time::sleep(patience).await;
-            if authorization.grant().is_some() {
+            // A remembered permission that names no bytes leaves the request to the origin.
+            let is_settled = |grant: Grant| {
+                grant.basis == Basis::Current || grant.permission.names_any(&request.policy)
+            };
+            if authorization.grant().is_some_and(is_settled) {
                 continue;
             }
             self.inner.slow_origins.note(&request.site);
