@@ -51,7 +51,7 @@ impl<'a> Mirror<'a> {
         let origin = Scripted::start(move |asked, out| match own.load(Ordering::Relaxed) {
             200 => script(asked, out),
             HANGS => {
-                thread::sleep(DEADLINE * 2);
+                thread::sleep(DEADLINE * 4);
                 Ok(Then::Close)
             }
             failure => answer(asked, out, failure, "X-Why: load", b""),
@@ -59,6 +59,8 @@ impl<'a> Mirror<'a> {
         let mut site = json!({
             "preset": preset, "hosts": [preset], "origin": origin.url(), "follow": [], "links": [],
             "registries": [], "ttl": { "min_s": 1, "max_s": 1 },
+            // Longer than clients wait: only `stale_after_ms` ends a request to a hanging upstream.
+            "first_byte_timeout_ms": 120_000,
         });
         site.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         until("both nodes serve the site", DEADLINE, || {
