@@ -248,7 +248,12 @@ pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<Violatio
         let during = second.client.sent..=second.client.done;
         // A range request of another client may have started a fetch in the background.
         let is_own = |seen: &HostExchange| {
-            seen.request.target == second.client.request.target_without(|name| name == "ns")
+            // The node finds out in the background whether a repository is public.
+            let is_guest_probe = site.keeps_public(seen.request.path())
+                && now.user != User::Anonymous
+                && history.world.identify(seen.host, &seen.request) == User::Anonymous;
+            !is_guest_probe
+                && seen.request.target == second.client.request.target_without(|name| name == "ns")
         };
         let requested = history.events.hosts.iter().any(|it| during.contains(&it.at) && is_own(it));
         let refused = history.events.clients.iter().any(|it| {
