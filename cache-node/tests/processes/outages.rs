@@ -270,7 +270,7 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
         ]
     };
     assert_eq!(download(0, "gated", &[("authorization", "Bearer ann")]), [true; 3]);
-    assert_eq!(download(0, "open", &[]), [true; 3]);
+    assert_eq!(download(0, "open", &[("x-hf-download-counter", "1")]), [true; 3]);
     mirror.answer_with(503);
     expire();
     until("the model is served", DEADLINE, || {

@@ -99,8 +99,8 @@ const HARMLESS: [&str; 44] = [
     "x-request-id",
 ];
 
-/// The same for package managers, which describe themselves and their command.
-const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 10] = [
+/// The same for package managers and the hub's client, which describe themselves and their command.
+const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
     "cache-store",
     "cargo-protocol",
     "expires",
@@ -111,6 +111,7 @@ const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 10] = [
     "npm-session",
     "pacote-",
     "x-fetch-attempts",
+    "x-hf-download-counter",
 ];
 
 /// Headers that belong to an identity, but that browsers and proxies also send for guests.
