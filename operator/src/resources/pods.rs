@@ -65,6 +65,8 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
         // Pools outlive their CacheCluster, and their nodes are to join its successor. The status
         // tells whether the tier was founded, so this never replaces a living one.
         parts.set("SHOAL_REPLACE_LOST_TIER", "true");
+        // The predecessor was itself founded as a replacement. The greatest id covers every tier.
+        parts.set("SHOAL_LOST_TIER", &u64::MAX.to_string());
     }
     let selector = names::selector(&cluster_name, names::SUPER);
     let mut pod =

@@ -272,6 +272,8 @@ fn only_the_founder_founds() {
     let founds = |pod: &Pod| serde_json::to_string(pod).unwrap().contains("SHOAL_BOOTSTRAP");
     assert!(founds(&pods::super_node(&cluster, &member(), true)));
     assert!(!founds(&pods::super_node(&cluster, &member(), false)));
+    let founder = serde_json::to_string(&pods::super_node(&cluster, &member(), true)).unwrap();
+    assert!(founder.contains("SHOAL_LOST_TIER"), "pools would refuse their cluster's successor");
 }
 
 #[test]
