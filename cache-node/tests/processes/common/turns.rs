@@ -8,7 +8,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 /// Places on the machine. An ordinary test takes one.
 const PLACES: usize = 7;
 /// Places of a test that loads its cluster, or checks its time-outs.
-const WIDE_PLACES: usize = 2;
+const WIDE_PLACES: usize = 3;
 /// Such tests at a time. Three loaded clusters starve one another on two slow cores.
 const WIDE_TESTS_MAX: usize = 2;
 /// Ordinary tests yield the processor to wide ones, whose load arrives at a fixed rate.
