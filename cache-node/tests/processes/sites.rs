@@ -87,16 +87,21 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
                 }
             });
         }
-        for round in 0..24 {
-            let origin = if round % 2 == 0 { &other } else { &first };
-            let member = ["super-2", "node-0"][round % 2];
-            change(&cluster, member, &["set", "second", &origin_key(origin)]);
-            for node in 0..NODES {
-                let (status, body) = ask(&cluster, node, &format!("/new/{round}-{node}"));
-                assert_eq!((status, version_of(&body)), (200, 1 - round as u64 % 2));
+        // The readers must end also if a change fails.
+        let changes = scope.spawn(|| {
+            for round in 0..24 {
+                let origin = if round % 2 == 0 { &other } else { &first };
+                let member = ["super-2", "node-0"][round % 2];
+                change(&cluster, member, &["set", "second", &origin_key(origin)]);
+                for node in 0..NODES {
+                    let (status, body) = ask(&cluster, node, &format!("/new/{round}-{node}"));
+                    assert_eq!((status, version_of(&body)), (200, 1 - round as u64 % 2));
+                }
             }
-        }
+        });
+        let changed = changes.join();
         over.store(true, Ordering::SeqCst);
+        changed.unwrap();
     });
     assert!(answers.load(Ordering::SeqCst) > 20);
 
