@@ -58,7 +58,7 @@ fn a_site_has_its_series_as_long_as_it_is_there() {
     sites.keep(["docs", "apt"]);
     let each = lines() / 2;
     let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
-    assert_eq!(each, by_status + 2 * Tier::ALL.len() + 7, "at zero, before anybody asked");
+    assert_eq!(each, by_status + 2 * Tier::ALL.len() + 5, "at zero, before anybody asked");
     edge.answered(Some("docs"), Tier::Disk, 200, Duration::ZERO).add(7);
     edge.answered(Some("never-heard-of"), Tier::Disk, 200, Duration::ZERO).add(7);
     origin.of("docs").received(5);
