@@ -175,6 +175,9 @@ fn a_node_that_returns_without_super_nodes_is_ready() {
     let origin = Origin::start(&[]);
     let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
     let body = cluster.edge(0).get("/o/5000/a").unwrap().body;
+    // A new cluster's sites reach the index, and from there the node's disk, just after it is ready.
+    let sites = cluster.member_data("node-0").join("sites.json");
+    until("the node has stored the cluster's sites", SOON, || sites.exists().then_some(()));
     cluster.kill("super-0");
     cluster.stop_member("node-0");
     let _node = cluster.revive("node-0");

@@ -46,7 +46,7 @@ fn origin_key(origin: &Versions) -> String {
 
 #[test]
 fn a_site_changes_on_all_nodes_while_requests_run() {
-    let _turn = turn();
+    let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let (first, other) = (Versions::start(), Versions::start());
     other.change();
