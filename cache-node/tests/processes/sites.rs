@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Client, Cluster, Finished, Setup, Versions, run, shoal, turn, until, version_of,
+    Client, Cluster, Finished, Setup, Versions, run, shoal, turn, until, version_of, wide_turn,
 };
 
 const NODES: usize = 3;

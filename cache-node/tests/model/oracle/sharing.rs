@@ -11,7 +11,7 @@ use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::scenario::{
-    Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
+    Carrier, Delivery, Denial, Extra, MockHost, Quirk, Trouble, UpstreamChange, UpstreamKind, User,
     Validator,
 };
 
@@ -159,7 +159,12 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
         clients.iter().filter(|it| it.sent <= client.done && client.sent <= it.done).count() == 1
     };
     for client in clients.iter().filter(|it| is_alone(it) && it.response.status < 400) {
-        let Some(second) = find_shared_read(history, client) else { continue };
+        // A signature covers both headers, so the probe for this request cannot be made cheaper.
+        let is_probe_fixed = history.world.scenario.carrier == Carrier::Signature
+            && ["range", "if-none-match"].iter().all(|name| client.request.headers.has(name));
+        let Some(second) = find_shared_read(history, client).filter(|_| !is_probe_fixed) else {
+            continue;
+        };
         let earlier = clients.iter().rev().filter(|it| {
             it.done < client.sent
                 && it.visit.resource == client.visit.resource
@@ -262,7 +267,11 @@ pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<Violatio
                 && (first.client.sent..second.client.sent).contains(&it.done)
         });
         // Responses without a lifetime are validated for each request.
-        let validated = history.world.scenario.resources[now.resource].cache_control == "private";
+        // So is a hub's file that is stored by its digest and requested by a branch.
+        let resource = &history.world.scenario.resources[now.resource];
+        let validated = resource.cache_control == "private"
+            || (resource.has(Quirk::LinkedDigest)
+                && second.client.request.path().contains("/resolve/main/"));
         if repeats && requested && !refused && !validated && site.remembers_for() >= LONG {
             violations.push(Violation::unless_overloaded(
                 "a repeated request reaches the origin",
