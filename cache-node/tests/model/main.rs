@@ -77,6 +77,7 @@ async fn confirm_failure(cluster: &ModelCluster, history: RunHistory) -> Option<
 
 async fn report_failure(cluster: &ModelCluster, failure: FailedRun) {
     let seed = failure.history.world.scenario.seed;
+    println!("seed {seed}: shrinking a failure: {}", failure.violation.rule);
     let FailedRun { history, violation } = shrink_failure(cluster, failure).await;
     println!("\nseed {seed} fails: {}\n  {}", violation.rule, shorten_digests(&violation.detail));
     println!("shrunk to:\n{history}replay it with: make model SEED={seed}\n");
