@@ -28,6 +28,8 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
         let applies = only_failed
             && (causes().next().is_some() || site.has_short_wait())
             && request.is_plain()
+            // A hub gives no lifetime to the files of a client with credentials.
+            && !(site.is_hub() && client.visit.user != User::Anonymous)
             && world.scenario.resources[index].delivery == Delivery::Direct
             && is_promised(history, index, client.done);
         let has_stored = |earlier: &ClientExchange| {

@@ -85,9 +85,11 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
     let forwarded_range = events.hosts.iter().any(|seen| {
         seen.at <= until
             && seen.status == 206
-            && seen.transferred.is_some_and(|it| it.resource == index)
             && events.clients.iter().any(|it| {
-                (it.sent..=it.done).contains(&seen.at)
+                // A single byte does not count as a transfer.
+                let is_byte = it.visit.resource == index && it.response.reports("fwd-status=206");
+                (is_byte || seen.transferred.is_some_and(|it| it.resource == index))
+                    && (it.sent..=it.done).contains(&seen.at)
                     && it.request.headers.has("range")
                     && it.done < until
             })
