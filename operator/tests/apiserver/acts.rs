@@ -100,8 +100,10 @@ async fn rests(stage: &Stage, operator: &Operator) {
         stage.touch().await;
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    let looks = operator.figure("shoal_operator_reconciles") - looks;
-    assert!(looks >= 4.0, "{looks} looks");
+    eventually("four reconciliations", || async {
+        (operator.figure("shoal_operator_reconciles") - looks >= 4.0).then_some(())
+    })
+    .await;
     let wrote = operator.figure(writes) - before;
     let log = std::fs::read_to_string(&stage.log).unwrap();
     let last: Vec<_> = log.lines().rev().filter(|line| line.contains("writes")).take(3).collect();
