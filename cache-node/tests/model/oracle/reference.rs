@@ -56,8 +56,12 @@ pub(super) fn forward_request(history: &RunHistory, client: &ClientExchange) -> 
 pub(super) fn strip_credentials(request: &WireRequest) -> WireRequest {
     let is_credential =
         |name: &str| name.starts_with("X-Amz-") || ["token", "ticket"].contains(&name);
-    let mut request =
-        WireRequest { target: request.target_without(is_credential), ..request.clone() };
+    let mut request = request.clone();
+    let stripped = request.target_without(is_credential);
+    // A target without credentials keeps its spelling, such as `?acl` without `=`.
+    if stripped != request.target_without(|_| false) {
+        request.target = stripped;
+    }
     request.headers.remove(&CREDENTIAL_HEADERS);
     request
 }
