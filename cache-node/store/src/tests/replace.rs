@@ -177,7 +177,11 @@ async fn an_act_once_begun_ends_though_nobody_waits() {
     let partial = store.begin(head(1, Some(CHUNK))).await.unwrap();
     write(&partial, 0, body(1, CHUNK)).await.unwrap();
     let finish = Box::pin(partial.finish(CHUNK as u64));
-    assert!(futures::FutureExt::now_or_never(finish).is_none(), "begun, then dropped");
+    // The blocking thread could otherwise commit before the first poll returns.
+    {
+        let _commits_wait = store.shared.commit_turn();
+        assert!(futures::FutureExt::now_or_never(finish).is_none(), "begun, then dropped");
+    }
     drop(partial);
     while store.locate(&key(1)).is_none() {
         tokio::time::sleep(Duration::from_millis(1)).await;
