@@ -4,6 +4,7 @@
 //! directory that each node's own configuration allows. Whoever may change sites can therefore use
 //! these files as credentials, and cannot read any file. Only requests that read get credentials.
 
+mod identity;
 mod paths;
 mod request;
 
@@ -20,6 +21,7 @@ use super::rights::credentials::without;
 use super::site::{OriginUrl, SiteConfig};
 use super::upstream::Resource;
 use super::upstream::routes::DOCKER_HUB;
+pub use identity::CloudIdentity;
 use paths::AllowedPaths;
 pub use request::headers_with_secret;
 
@@ -58,6 +60,9 @@ pub struct CredentialsConfig {
     pub scheme: Scheme,
     /// The name of the secret: a file in the directory `node.secrets_dir` of every node.
     pub secret: String,
+    /// The node's cloud identity that is used instead of a secret: `aws`, `google` or `azure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<CloudIdentity>,
     /// Whether everybody who reaches this site may read what the credentials open.
     pub everyone_may_read: bool,
     /// Whether the credentials also read listings of objects, tags and repositories.
@@ -72,6 +77,9 @@ pub struct CredentialsConfig {
     /// Secrets with `user:password` for the site's `registries`, by the registry's name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub registries: BTreeMap<String, String>,
+    /// Cloud identities for the site's `registries`, by the registry's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_identities: BTreeMap<String, CloudIdentity>,
     /// Globs of the paths for which the credentials are used; all paths if empty.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
@@ -82,12 +90,14 @@ impl Default for CredentialsConfig {
         Self {
             scheme: Scheme::None,
             secret: String::new(),
+            identity: None,
             everyone_may_read: false,
             listings: false,
             region: "us-east-1".to_owned(),
             service: "s3".to_owned(),
             token_hosts: Vec::new(),
             registries: BTreeMap::new(),
+            registry_identities: BTreeMap::new(),
             paths: Vec::new(),
         }
     }
@@ -98,8 +108,10 @@ impl Default for CredentialsConfig {
 pub struct Credentials {
     /// How the site logs in.
     pub scheme: Scheme,
-    /// The name of the secret; empty for anonymous tokens of a registry.
+    /// The name of the secret; empty with an identity, and for anonymous tokens of a registry.
     pub secret: String,
+    /// The node's identity that is used instead of a secret.
+    pub identity: Option<CloudIdentity>,
     /// The credentials also read listings.
     pub listings: bool,
     /// The region in signatures.
@@ -110,8 +122,8 @@ pub struct Credentials {
     pub token_hosts: HostList,
     /// Clients choose the host, so the secret must name the hosts that it is for.
     pub is_for_wildcard: bool,
-    /// The names of secrets for registries that clients select.
-    registries: BTreeMap<String, String>,
+    /// The name of the secret, or the identity, for each registry that clients select.
+    registries: BTreeMap<String, (String, Option<CloudIdentity>)>,
     paths: AllowedPaths,
     /// These only find out whether content is public, so a refusal is no fault.
     pub is_guest: bool,
@@ -143,9 +155,10 @@ impl Credentials {
         let registries = BTreeMap::new();
         let exact = self.registries.get(name);
         match exact.or_else(|| self.registries.get(pattern)) {
-            Some(secret) => Self {
+            Some((secret, identity)) => Self {
                 scheme: Scheme::Registry,
                 secret: secret.clone(),
+                identity: *identity,
                 registries,
                 is_for_wildcard: exact.is_none(),
                 ..self.clone()
@@ -178,8 +191,8 @@ impl Credentials {
     }
 
     /// Whether these are a registry's tokens for anybody.
-    fn is_anonymous(&self) -> bool {
-        self.scheme == Scheme::Registry && self.secret.is_empty()
+    pub fn is_anonymous(&self) -> bool {
+        self.scheme == Scheme::Registry && self.secret.is_empty() && self.identity.is_none()
     }
 
     /// Whether everybody may read what a secret opens.
@@ -240,7 +253,8 @@ pub(super) fn read_credentials(
 ) -> Result<Credentials, Wrong> {
     let CredentialsConfig { scheme, secret, region, service, .. } = config;
     let no = |value: &str, remedy| Err((value.to_owned(), remedy));
-    let has_registries = !config.registries.is_empty();
+    identity::check_identities(config)?;
+    let has_registries = !config.registries.is_empty() || !config.registry_identities.is_empty();
     match (*scheme == Scheme::None, secret.is_empty()) {
         (true, true) if !has_registries && !config.paths.is_empty() => {
             return no(
@@ -257,11 +271,13 @@ pub(super) fn read_credentials(
         }
         _ => {}
     }
-    let is_anonymous = secret.is_empty() && matches!(scheme, Scheme::Registry | Scheme::None);
-    if secret.is_empty() && !is_anonymous {
-        return no("secret = \"\"", "name the secret: a file in node.secrets_dir of every node");
+    let has_no_account = secret.is_empty() && config.identity.is_none();
+    let is_anonymous = has_no_account && matches!(scheme, Scheme::Registry | Scheme::None);
+    if has_no_account && !is_anonymous {
+        let remedy = "name the secret: a file in node.secrets_dir of every node; or set credentials.identity";
+        return no("secret = \"\"", remedy);
     }
-    let names = config.registries.values().chain((!is_anonymous).then_some(secret));
+    let names = config.registries.values().chain((!secret.is_empty()).then_some(secret));
     if names.into_iter().any(|name| !is_plain_name(name)) {
         // Not shown: it may be the secret itself.
         return no(
@@ -295,16 +311,18 @@ pub(super) fn read_credentials(
         }
         _ => {}
     }
-    let lower_name =
-        |(name, secret): (&String, &String)| (name.to_ascii_lowercase(), secret.clone());
+    let secrets = config.registries.iter().map(|(name, secret)| (name, (secret.clone(), None)));
+    let identities = config.registry_identities.iter();
+    let logins = secrets.chain(identities.map(|(name, it)| (name, (String::new(), Some(*it)))));
     Ok(Credentials {
         scheme: *scheme,
         secret: secret.clone(),
+        identity: config.identity,
         listings: config.listings,
         region: region.clone(),
         service: service.clone(),
         token_hosts: HostList::read(&config.token_hosts)?,
-        registries: config.registries.iter().map(lower_name).collect(),
+        registries: logins.map(|(name, login)| (name.to_ascii_lowercase(), login)).collect(),
         paths: AllowedPaths::read(&config.paths)?,
         is_open: access == Access::Shared,
         ..Credentials::default()
