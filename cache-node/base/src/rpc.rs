@@ -8,6 +8,7 @@ mod lane;
 mod probe;
 mod record;
 mod refusals;
+mod unbuffered;
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -27,6 +28,7 @@ pub use lane::{Caller, Calling, LANE, Lane, LaneEnd, Patience, ServesLanes};
 pub use probe::refused;
 pub use record::Channel;
 pub use refusals::Refusals;
+pub use unbuffered::{UnbufferedStream, respond_unbuffered};
 
 use crate::tls::{Security, claims_name};
 use record::{Recording, Side};

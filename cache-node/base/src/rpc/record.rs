@@ -58,7 +58,8 @@ impl Record {
     }
 
     /// Continues with the response, until its body has ended.
-    fn follow(mut self, response: Response<Body>) -> Response<RecordedBody> {
+    fn follow(mut self, mut response: Response<Body>) -> Response<RecordedBody> {
+        super::unbuffered::install_body(&mut response);
         self.read(response.headers());
         response.map(|body| RecordedBody { body, record: self })
     }

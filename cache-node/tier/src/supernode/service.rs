@@ -14,7 +14,6 @@ use shoal_proto::wire::v1::raft_server::RaftServer;
 use shoal_proto::wire::{id_from, v1};
 use shoal_proto::{LeaseId, ObjectId, RpcError};
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::index::{Index, Interest};
@@ -63,7 +62,7 @@ impl IndexService {
 
 #[tonic::async_trait]
 impl v1::index_server::Index for IndexService {
-    type SessionStream = ReceiverStream<Result<v1::SessionDown, Status>>;
+    type SessionStream = rpc::UnbufferedStream<v1::SessionDown>;
 
     async fn whois(&self, request: Request<v1::WhoisRequest>) -> Answer<v1::WhoisReply> {
         let node = self.node()?;
@@ -96,7 +95,7 @@ impl v1::index_server::Index for IndexService {
         let (down, stream) = mpsc::channel(session::DOWN_QUEUE_MAX);
         let tasks = node.tasks.clone();
         tasks.spawn_until_stopped("session", session::run(node, caller, up, down));
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(rpc::respond_unbuffered(stream))
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Answer<v1::AcquireReply> {
