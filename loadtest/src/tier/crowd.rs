@@ -106,6 +106,8 @@ pub struct Node {
     shared: Arc<Shared>,
     /// The super-node that it has, or wants, a session with.
     at: AtomicUsize,
+    /// How far it moves when it loses a super-node. As with real nodes, not all move to the same one.
+    step: usize,
     is_open: AtomicBool,
     /// It is to restart, and has not stopped yet.
     restarts: AtomicBool,
@@ -213,6 +215,7 @@ impl Crowd {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Default::default()
         };
+        let super_nodes = self.shared.super_nodes.len();
         Ok(Arc::new(Node {
             id,
             info,
@@ -220,6 +223,7 @@ impl Crowd {
             channels: Mutex::default(),
             shared: Arc::clone(&self.shared),
             at: AtomicUsize::new(at),
+            step: 1 + at / super_nodes % (super_nodes - 1).max(1),
             is_open: AtomicBool::new(false),
             restarts: AtomicBool::new(false),
             position: AtomicU64::new(0),
@@ -278,6 +282,11 @@ impl Node {
         self.at.load(Relaxed) % self.shared.super_nodes.len()
     }
 
+    /// The number of the super-node that it tries when it loses its session.
+    pub fn next_super_node(&self) -> usize {
+        (self.super_node() + self.step) % self.shared.super_nodes.len()
+    }
+
     /// This node's connection to super-node number `at`, made when it is first used.
     ///
     /// # Errors
@@ -326,7 +335,7 @@ impl Node {
             };
             self.shared.seen.lock().count_failure(&status);
             if moves {
-                self.at.fetch_add(1, Relaxed);
+                self.at.fetch_add(self.step, Relaxed);
                 self.disconnect_others();
             }
             failures += 1;

@@ -90,8 +90,7 @@ impl Directory {
     }
 
     /// Returns addresses and names of the super-nodes to try, in order: live ones of the view, then
-    /// the configured addresses. Each node starts at another position, so that sessions are spread
-    /// over the tier.
+    /// the configured addresses, in this node's own order.
     fn super_nodes(&self) -> Vec<(String, String)> {
         let view = self.view();
         let known = view.members.iter().filter(|m| m.role == Role::Super && m.up);
@@ -101,10 +100,7 @@ impl Directory {
                 all.push((seed.clone(), String::new()));
             }
         }
-        if !all.is_empty() {
-            let first = self.config.me.node_id % all.len() as u64;
-            all.rotate_left(first as usize);
-        }
+        spread_order(&mut all, self.config.me.node_id);
         all
     }
 
@@ -314,6 +310,16 @@ impl Directory {
     }
 }
 
+/// PURE. Orders super-nodes by a node's id. First choices are spread over the tier, and so are the
+/// second choices of the nodes that lose the same super-node.
+fn spread_order<T>(all: &mut [T], node_id: u64) {
+    let count = all.len() as u64;
+    if count > 1 {
+        all.rotate_left((node_id % count) as usize);
+        all[1..].rotate_left((node_id / count % (count - 1)) as usize);
+    }
+}
+
 async fn send(up: &mpsc::Sender<v1::SessionUp>, event: Up) -> Result<(), RpcError> {
     let sent = up.send(v1::SessionUp { event: Some(event) }).await;
     sent.map_err(|_| RpcError::retry("the session's stream has ended"))
@@ -325,5 +331,20 @@ async fn next(down: &mut Streaming<v1::SessionDown>) -> Result<Down, RpcError> {
             message.event.ok_or_else(|| RpcError::bug("an empty message on the session"))
         }
         None => Err(RpcError::retry("the super-node ended the session")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_one_super_node_move_to_all_others() {
+        let orders = [0, 3, 1, 4].map(|node_id| {
+            let mut all = ['a', 'b', 'c'];
+            spread_order(&mut all, node_id);
+            String::from_iter(all)
+        });
+        assert_eq!(orders, ["abc", "acb", "bca", "bac"]);
     }
 }

@@ -78,6 +78,8 @@ pub(super) enum Debt {
 pub(super) struct Ledger {
     timing: Timing,
     sessions: HashMap<u64, Session>,
+    /// The id of each member's open session. A member has at most one.
+    open_ids: HashMap<NodeId, u64>,
     former_until_ms: u64,
 }
 
@@ -85,7 +87,7 @@ impl Ledger {
     /// Creates an empty ledger. Until `former_until_ms`, members may trust an earlier process of
     /// this super-node, or the lost tier that its tier replaces.
     pub(super) fn new(timing: Timing, former_until_ms: u64) -> Self {
-        Self { timing, sessions: HashMap::new(), former_until_ms }
+        Self { timing, sessions: HashMap::new(), open_ids: HashMap::new(), former_until_ms }
     }
 
     /// Whether there is room for another session.
@@ -96,12 +98,9 @@ impl Ledger {
     /// Adds a session before anything is sent on it. Returns the member's older sessions, which
     /// end.
     pub(super) fn open(&mut self, now_ms: u64, opened: Opened) -> Vec<u64> {
-        let mut superseded = Vec::new();
-        for (id, session) in &mut self.sessions {
-            if session.node == opened.node && session.stage == Stage::Open {
-                session.stage = Stage::Broken;
-                superseded.push(*id);
-            }
+        let superseded = self.open_ids.insert(opened.node, opened.session_id);
+        if let Some(session) = superseded.and_then(|id| self.sessions.get_mut(&id)) {
+            session.stage = Stage::Broken;
         }
         let session = Session {
             node: opened.node,
@@ -117,7 +116,7 @@ impl Ledger {
             settled: false,
         };
         self.sessions.insert(opened.session_id, session);
-        superseded
+        superseded.into_iter().collect()
     }
 
     /// The welcome with all fences up to `position` will be sent now.
@@ -179,6 +178,7 @@ impl Ledger {
             && session.stage == Stage::Open
         {
             session.stage = if in_order { Stage::Left(now_ms) } else { Stage::Broken };
+            self.open_ids.remove(&session.node);
         }
     }
 
@@ -256,6 +256,6 @@ impl Ledger {
 
     /// How many sessions are open.
     pub(super) fn open_count(&self) -> usize {
-        self.sessions.values().filter(|session| session.stage == Stage::Open).count()
+        self.open_ids.len()
     }
 }

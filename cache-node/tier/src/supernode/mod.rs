@@ -12,6 +12,7 @@
 //! | `session`, `line`, `admission` | sessions with members, and whose session is refused |
 //! | `clones` | refuses a second process under the name of a running member |
 //! | `turns` | lets only a few sessions begin at a time |
+//! | `handover` | moves the sessions of a stopping super-node to the others |
 //! | `ledger` | PURE: sessions, what their members acknowledged, until when they trust |
 //! | `lookup` | finds holders, publishes objects |
 //! | `purge`, `sites`, `verify` | purges, changes of sites, audits |
@@ -43,6 +44,7 @@ mod checks;
 mod clearing;
 mod clones;
 mod environment;
+mod handover;
 pub mod index;
 mod join;
 mod ledger;
@@ -74,7 +76,7 @@ mod view;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use parking_lot::Mutex;
 use shoal_proto::limits::WRITE_DEADLINE_MS;
@@ -369,14 +371,5 @@ impl SuperNode {
             tracing::info!(%error, "the tier did not learn of this stop");
         }
         self.raft.shutdown().await;
-    }
-
-    /// Ends all sessions, and hands leadership over.
-    async fn hand_over(&self) {
-        self.leaving.store(true, Ordering::Relaxed);
-        self.sessions.end_all();
-        if let Err(error) = self.raft.transfer_leader_away().await {
-            tracing::warn!(%error, "leadership could not be handed on");
-        }
     }
 }

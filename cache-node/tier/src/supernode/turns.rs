@@ -14,13 +14,16 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::ms;
 
 /// Places for sessions that begin.
-pub(super) const PLACES: u32 = 32;
+pub(super) const PLACES: u32 = 128;
+/// The places of a session that needs the whole view. A member that only moves here takes one: it
+/// mostly waits for a commit, and its lease is running out.
+const WHOLE_VIEW_PLACES: usize = 4;
 /// This many members in the view that a session begins with cost it one more place.
-const MEMBERS_PER_PLACE: usize = 1_000;
+const MEMBERS_PER_PLACE: usize = 250;
 /// How long a turn lasts after the welcome if the member stays silent, in milliseconds.
 pub(super) const SILENT_TURN_MS: u64 = 2_000;
 
-const _: () = assert!(MEMBERS_MAX / MEMBERS_PER_PLACE < PLACES as usize);
+const _: () = assert!(WHOLE_VIEW_PLACES + MEMBERS_MAX / MEMBERS_PER_PLACE < PLACES as usize);
 
 /// The right to begin a session, until it is dropped.
 pub(super) type Turn<'a> = SemaphorePermit<'a>;
@@ -51,12 +54,18 @@ impl Turns {
         Self { places, queue: Semaphore::new(MEMBERS_MAX), waiting }
     }
 
+    /// Refuses all members that wait, and all later ones.
+    pub(super) fn close(&self) {
+        self.places.close();
+    }
+
     /// Waits for the turn of a session that begins with a view of so many `members`; `None` if it does
     /// not come within [`WELCOME_WAIT_MS`].
     pub(super) async fn take(&self, members: usize) -> Option<Turn<'_>> {
         let _waiting = Waiting { _place: self.queue.try_acquire().ok()?, count: &self.waiting };
         self.waiting.inc();
-        let places = 1 + u32::try_from(members.min(MEMBERS_MAX) / MEMBERS_PER_PLACE).ok()?;
+        let for_view = WHOLE_VIEW_PLACES + members.min(MEMBERS_MAX) / MEMBERS_PER_PLACE;
+        let places = if members == 0 { 1 } else { u32::try_from(for_view).ok()? };
         tokio::time::timeout(ms(WELCOME_WAIT_MS), self.places.acquire_many(places)).await.ok()?.ok()
     }
 }

@@ -119,8 +119,12 @@ impl Bench<'_> {
                 return false;
             }
             match phase {
-                ClusterPhase::Rollout => self.connect(0, |_| true).await,
-                ClusterPhase::SuperNode => self.connect(1, |node| node.super_node() == 0).await,
+                ClusterPhase::Rollout => self.connect(|_| Some(0)).await,
+                ClusterPhase::SuperNode => {
+                    let next =
+                        |node: &Node| (node.super_node() == 0).then(|| node.next_super_node());
+                    self.connect(next).await;
+                }
                 _ => {}
             }
             tokio::time::sleep(CALM).await;
@@ -266,9 +270,9 @@ impl Bench<'_> {
 
     /// Connects nodes to the super-node that a stage makes them call, as real nodes are that have served
     /// requests. A connection that fails shows in that stage.
-    async fn connect(&self, super_node: usize, calls: impl Fn(&Node) -> bool) {
+    async fn connect(&self, callee: impl Fn(&Node) -> Option<usize>) {
         let connect = async |node: &Arc<Node>| {
-            if calls(node)
+            if let Some(super_node) = callee(node)
                 && let Ok(channel) = node.connect(super_node)
             {
                 let _ = wire::whois(&channel).await;

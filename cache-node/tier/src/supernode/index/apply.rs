@@ -117,6 +117,10 @@ impl<'a> Group<'a> {
             self.void(node, position)?;
         }
         self.member_changed(position, &changed)?;
+        // Changing the slots copies all of them.
+        if self.tables.slots.find(node).is_some() {
+            return Ok(DONE);
+        }
         let Some((slot, created)) = self.slots().take(node) else { return Ok(REFUSED) };
         if created {
             self.write_slot(slot)?;

@@ -9,6 +9,9 @@
 //! Each group of positions that changes a member copies this. The copies share what has not changed,
 //! so that a change costs little more in a large cluster than in a small one.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -54,9 +57,11 @@ pub(in crate::supernode) struct Members {
     names: MapS<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
     retired: BTreeMap<NodeId, u64>,
-    /// Members by the position of their last change.
+    /// Members by the position of their last change that views show. Views do not show sessions.
     changes: SetS<(u64, NodeId)>,
-    /// The same of nodes that are down.
+    /// A member's position in `changes`, if only its session has changed since then.
+    listed_at: MapS<NodeId, u64>,
+    /// Nodes that are down, by the position of their last change.
     spare: BTreeSet<(u64, NodeId)>,
     /// The position since which a member has its facts, if only its state has changed since then.
     described: MapS<NodeId, u64>,
@@ -117,11 +122,19 @@ impl Members {
         nodes.iter().for_each(|gone| self.forget(position, *gone));
         let renamed = before.as_ref().is_some_and(|it| it.member.name != member.name);
         let same = |it: &Record| Member { up: true, ..(*it.member).clone() } == member;
-        let described =
-            before.filter(same).map(|it| self.described.get(&id).copied().unwrap_or(it.position));
+        let unchanged = before.filter(same);
+        let recall = |positions: &MapS<NodeId, u64>, record: &Record| {
+            positions.get(&id).copied().unwrap_or(record.position)
+        };
+        let described = unchanged.as_ref().map(|it| recall(&self.described, it));
+        let listed_at = unchanged.filter(|it| it.member.up).map(|it| recall(&self.listed_at, &it));
         let super_node = NodeId(put.super_node_id);
         let member = Arc::new(member);
-        self.insert(Record { member, session_id: put.session_id, super_node, position });
+        let record = Record { member, session_id: put.session_id, super_node, position };
+        match listed_at {
+            Some(listed_at) => self.replace_session(record, listed_at),
+            None => self.insert(record),
+        }
         if let Some(since) = described {
             self.described.insert_cow(id, since);
         }
@@ -201,10 +214,19 @@ impl Members {
         self.records.insert_cow(id, record);
     }
 
+    /// Replaces the record of a member that stays up. When a super-node stops, thousands of members do
+    /// this, and the others need not receive it.
+    fn replace_session(&mut self, record: Record, listed_at: u64) {
+        self.epoch = self.epoch.max(record.position);
+        self.listed_at.insert_cow(record.member.id, listed_at);
+        self.records.insert_cow(record.member.id, record);
+    }
+
     fn remove(&mut self, id: NodeId) -> Option<Record> {
         let record = self.records.remove_cow(&id)?;
         self.names.remove_cow(&Arc::<str>::from(record.member.name.as_str()));
-        self.changes.remove_cow(&(record.position, id));
+        let listed_at = self.listed_at.remove_cow(&id).unwrap_or(record.position);
+        self.changes.remove_cow(&(listed_at, id));
         self.spare.remove(&(record.position, id));
         self.described.remove_cow(&id);
         Some(record)
@@ -319,150 +341,5 @@ impl From<&Record> for v1::MemberRecord {
             super_node_id: super_node.0,
         };
         Self { facts: Some(facts), up: member.up, position: *position }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn put(id: u64, name: &str, session_id: u64) -> v1::PutMember {
-        let node = v1::NodeInfo {
-            node_id: id,
-            name: name.into(),
-            role: v1::Role::Node.into(),
-            ..Default::default()
-        };
-        v1::PutMember { node: Some(node), session_id, super_node_id: 1 }
-    }
-
-    fn down(node_id: u64, session_id: u64) -> v1::MemberDown {
-        v1::MemberDown { node_id, session_id }
-    }
-
-    #[test]
-    fn a_member_goes_down_only_with_its_own_session() {
-        let mut members = Members::default();
-        assert!(members.put(1, &put(5, "a", 10)).is_some());
-        assert!(members.put(2, &put(5, "a", 11)).is_some());
-        assert_eq!(members.down(3, &down(5, 10)), None);
-        assert!(members.get(NodeId(5)).unwrap().member.up);
-        assert!(members.down(4, &down(5, 11)).is_some());
-        assert!(!members.get(NodeId(5)).unwrap().member.up);
-        assert_eq!(members.down(5, &down(5, 11)), None);
-        assert_eq!(members.epoch(), 4);
-    }
-
-    #[test]
-    fn a_name_under_a_new_id_replaces_the_old_member() {
-        let mut members = Members::default();
-        members.put(1, &put(5, "a", 10));
-        let changed = members.put(2, &put(6, "a", 11)).unwrap();
-        assert_eq!(changed, Changed { nodes: vec![NodeId(5), NodeId(6)], renamed: false });
-        assert_eq!(members.records().count(), 1);
-    }
-
-    #[test]
-    fn a_live_members_id_cannot_be_taken() {
-        let mut members = Members::default();
-        members.put(1, &put(5, "a", 10));
-        assert_eq!(members.put(2, &put(5, "b", 11)), None);
-        members.down(3, &down(5, 10));
-        assert!(members.put(4, &put(5, "b", 12)).unwrap().renamed);
-    }
-
-    #[test]
-    fn members_are_bounded() {
-        let mut members = Members::default();
-        for id in 1..=MEMBERS_MAX as u64 {
-            members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
-        }
-        assert_eq!(members.put(90_000, &put(99_999, "late", 1)), None);
-        members.down(90_001, &down(7, 7)).unwrap();
-        let changed = members.put(90_002, &put(99_999, "late", 1)).unwrap();
-        assert_eq!(changed.nodes, [NodeId(7), NodeId(99_999)]);
-        assert_eq!(members.records().count(), MEMBERS_MAX);
-    }
-
-    #[test]
-    fn members_that_are_down_are_bounded() {
-        let mut members = Members::default();
-        let count = DOWN_MEMBERS_MAX as u64 + 1;
-        for id in 1..=count {
-            members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
-        }
-        for id in 1..=count {
-            members.down(1_000 + id, &down(id, id)).unwrap();
-        }
-        assert_eq!(members.records().count(), DOWN_MEMBERS_MAX);
-        assert!(members.get(NodeId(1)).is_none());
-    }
-
-    #[test]
-    fn a_retired_super_node_is_never_taken_back() {
-        let mut members = Members::default();
-        let supers = |id, name, session_id| {
-            let mut put = put(id, name, session_id);
-            put.node.as_mut().unwrap().role = v1::Role::Super.into();
-            put
-        };
-        members.put(1, &supers(5, "s", 10)).unwrap();
-        assert_eq!(members.retire(2, &[5]).nodes, [NodeId(5)]);
-        assert!(members.get(NodeId(5)).is_none());
-        assert_eq!(members.put(3, &supers(5, "s", 11)), None);
-        assert!(members.put(4, &supers(6, "s", 12)).is_some(), "the name is free");
-        assert!(members.put(5, &put(5, "n", 13)).is_some(), "a node of that id is no super-node");
-        assert_eq!(members.retired_at(NodeId(5)), Some(2));
-    }
-
-    #[test]
-    fn retired_super_nodes_are_bounded() {
-        let mut members = Members::default();
-        let count = RETIRED_MAX as u64 + 1;
-        for id in 1..count {
-            assert_eq!(members.retire(id, &[id]).nodes, [NodeId(id)]);
-        }
-        assert_eq!(members.retire(count, &[count]).nodes, [NodeId(count), NodeId(1)]);
-        assert_eq!((members.retired().len(), members.retired_at(NodeId(1))), (RETIRED_MAX, None));
-    }
-
-    /// Ids of changed members, of those with another state, and of removed ones.
-    fn since(members: &Members, known: u64) -> (Vec<u64>, Vec<(u64, bool)>, Vec<u64>) {
-        let MembersSince { members, states, removed, .. } = members.since(known);
-        let states = states.into_iter().map(|(id, up)| (id.0, up)).collect();
-        let ids = members.iter().map(|member| member.id.0).collect();
-        (ids, states, removed.iter().map(|id| id.0).collect())
-    }
-
-    #[test]
-    fn changes_since_a_position_are_known() {
-        let mut members = Members::default();
-        for id in 1..=4 {
-            members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
-        }
-        assert_eq!(since(&members, 0), (vec![1, 2, 3, 4], vec![], vec![]));
-        assert!(members.since(0).from_scratch);
-        members.down(5, &down(2, 2)).unwrap();
-        assert_eq!(since(&members, 4), (vec![], vec![(2, false)], vec![]));
-        assert_eq!(since(&members, 1), (vec![3, 4, 2], vec![], vec![]), "2 is new there");
-        members.put(6, &put(2, "n2", 7)).unwrap();
-        assert_eq!(since(&members, 4), (vec![], vec![(2, true)], vec![]), "as it was before");
-        members.put(7, &put(9, "n3", 8)).unwrap();
-        assert_eq!(since(&members, 6), (vec![9], vec![], vec![3]));
-        let now = members.since(7);
-        assert_eq!((now.members.len(), now.position, now.count), (0, 7, 4));
-    }
-
-    #[test]
-    fn removals_from_before_a_restart_are_not_known() {
-        let mut members = Members::default();
-        members.put(1, &put(1, "n1", 1)).unwrap();
-        members.put(2, &put(2, "n2", 2)).unwrap();
-        members.put(3, &put(3, "n1", 3)).unwrap();
-        let mut again = Members::default();
-        members.records().for_each(|record| again.restore(record.into()).unwrap());
-        assert!(!members.since(2).from_scratch && again.since(2).from_scratch);
-        assert!(!again.since(3).from_scratch, "nothing has changed since then");
-        assert_eq!(again.epoch(), members.epoch());
     }
 }
