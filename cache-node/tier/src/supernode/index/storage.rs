@@ -1,7 +1,7 @@
 //! The index's column families in RocksDB: their options, and how they are read.
 
 use rocksdb::{
-    BlockBasedOptions, ColumnFamily, ColumnFamilyDescriptor, DB, IteratorMode, Options,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, IteratorMode, Options,
     PrefixRange, ReadOptions, ReadTier,
 };
 use shoal_proto::wire::v1;
@@ -16,21 +16,26 @@ use super::{Holders, Holding, IndexError, decode};
 const CONSIDERED_MAX: usize = 256;
 /// Filter bits per key, in families that are read by whole keys.
 const FILTER_BITS: f64 = 10.0;
+/// The block cache that all families share, in bytes.
+const BLOCK_CACHE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Returns the families with their options. Other options come from `base`.
 pub fn descriptors(base: &Options) -> Vec<ColumnFamilyDescriptor> {
-    let descriptor = |name: &str| ColumnFamilyDescriptor::new(name, options(name, base.clone()));
+    let cache = Cache::new_lru_cache(BLOCK_CACHE_BYTES);
+    let descriptor =
+        |name: &str| ColumnFamilyDescriptor::new(name, options(name, base.clone(), &cache));
     COLUMN_FAMILIES.into_iter().map(descriptor).collect()
 }
 
-fn options(name: &str, mut options: Options) -> Options {
+fn options(name: &str, mut options: Options, cache: &Cache) -> Options {
+    let mut blocks = BlockBasedOptions::default();
+    blocks.set_block_cache(cache);
     if name == HOLDERS || name == HEADS {
-        let mut blocks = BlockBasedOptions::default();
         blocks.set_bloom_filter(FILTER_BITS, false);
-        options.set_block_based_table_factory(&blocks);
         // The last level has almost all keys, and most requested keys exist.
         options.set_optimize_filters_for_hits(true);
     }
+    options.set_block_based_table_factory(&blocks);
     if name == HOLDERS {
         slot_list::merged(&mut options);
     }

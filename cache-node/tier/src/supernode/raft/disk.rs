@@ -11,13 +11,16 @@ use crate::files;
 /// How many files of RocksDB's own log are kept.
 const INFO_LOGS_MAX: usize = 2;
 const INFO_LOG_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Removes the blocks of deleted files from the block cache. Otherwise they fill it over hours, however
+/// little data there is. The bindings have no setter for this option.
+const UNCACHE: &str = "uncache_aggressiveness=300";
 /// The length of the digest before the content.
 const DIGEST_BYTES: usize = blake3::OUT_LEN;
 
 /// Options that report damage instead of skipping records. Only an incomplete last write may be
 /// dropped, since it was never acknowledged.
 pub(super) fn options(memtable_bytes: usize) -> Options {
-    let mut options = Options::default();
+    let mut options = Options::default().get_options_from_string(UNCACHE).unwrap_or_default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);

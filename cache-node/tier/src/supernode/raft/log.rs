@@ -43,6 +43,8 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 const READ_AHEAD_BYTES: usize = 2 * 1024 * 1024;
 /// The size of the log's memtable, in bytes. It is small, since entries are purged soon.
 const MEMTABLE_BYTES: usize = 16 * 1024 * 1024;
+/// The memtable of [`META`], in bytes. It has four keys, but keeps every value until it is flushed.
+const META_MEMTABLE_BYTES: usize = 1024 * 1024;
 /// The note beside the database that says what is durable.
 pub(super) const NOTE: &str = "note";
 
@@ -219,8 +221,10 @@ pub(super) fn open_db(path: &Path, create: bool) -> Result<DB, rocksdb::Error> {
     options.create_if_missing(create);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_level_zero_file_num_compaction_trigger(NEW_TABLES_MAX);
-    let families = ["default", META];
-    let families = families.map(|name| ColumnFamilyDescriptor::new(name, options.clone()));
+    let mut meta = options.clone();
+    meta.set_write_buffer_size(META_MEMTABLE_BYTES);
+    let families = [("default", options.clone()), (META, meta)];
+    let families = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
     DB::open_cf_descriptors(&options, path, families)
 }
 
