@@ -9,22 +9,47 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
+/// Clocks that differ by no more than this agree, in milliseconds.
+const AGREED_MS_MAX: u64 = 1_000;
+
 /// Milliseconds since the Unix epoch, for lifetimes. Follows the system's clock forwards, but never
 /// backwards: after that clock is set back, this one stays ahead of it until the process ends.
 pub fn unix_ms() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    /// The latest Unix time of `START` that any reading has implied, in microseconds.
-    static START_US: AtomicU64 = AtomicU64::new(0);
+    static STEADY: SteadyClock = SteadyClock(AtomicU64::new(0));
     let start = *START;
     // In this order, a pause between both readings never moves the result ahead.
     let wall_us = wall_us();
     let running_us = u64::try_from(since(start).as_micros()).unwrap_or(u64::MAX);
-    let implied_us = wall_us.saturating_sub(running_us);
-    let known_us = START_US.load(Ordering::Relaxed);
-    if implied_us > known_us {
-        START_US.fetch_max(implied_us, Ordering::Relaxed);
+    STEADY.read_ms(wall_us, running_us)
+}
+
+/// The state behind [`unix_ms`]: the latest Unix time of the process's start that any reading has
+/// implied, in microseconds.
+#[derive(Debug, Default)]
+pub struct SteadyClock(AtomicU64);
+
+impl SteadyClock {
+    /// Returns Unix milliseconds, from readings of the system's clock and of a monotonic one.
+    pub fn read_ms(&self, wall_us: u64, running_us: u64) -> u64 {
+        let implied_us = wall_us.saturating_sub(running_us);
+        let known_us = self.0.load(Ordering::Relaxed);
+        if implied_us > known_us {
+            self.0.fetch_max(implied_us, Ordering::Relaxed);
+        }
+        known_us.max(implied_us).saturating_add(running_us) / 1_000
     }
-    known_us.max(implied_us).saturating_add(running_us) / 1_000
+}
+
+/// PURE. What must be added to a peer's times to convert them to this clock, in milliseconds. The
+/// peer read `theirs_ms` between `asked_ms` and `answered_ms` of this clock. The earliest of these
+/// moments is assumed, which gives the highest age.
+pub fn estimate_offset_ms(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> i64 {
+    let agreed = asked_ms.saturating_sub(AGREED_MS_MAX)..=answered_ms + AGREED_MS_MAX;
+    match agreed.contains(&theirs_ms) {
+        true => 0,
+        false => asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN),
+    }
 }
 
 /// The system's clock in milliseconds since the Unix epoch, for times that other programs compare

@@ -13,8 +13,6 @@ use crate::clock;
 
 /// The response header with the sender's clock, in Unix milliseconds. Earlier versions send none.
 const TIME_HEADER: &str = "shoal-time-ms";
-/// Clocks that differ by no more than this agree, in milliseconds.
-const AGREED_MS_MAX: u64 = 1_000;
 
 /// Creates a response that states this node's time.
 pub(super) fn dated<T>(message: T) -> Response<T> {
@@ -40,14 +38,8 @@ impl Skew {
         Ok(response.map(|message| (skew.unwrap_or_default(), message)))
     }
 
-    /// PURE. The peer read `theirs_ms` between `asked_ms` and `answered_ms` of this node's clock. The
-    /// earliest of these moments is assumed, which gives the highest age.
     fn between(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> Self {
-        let agreed = asked_ms.saturating_sub(AGREED_MS_MAX)..=answered_ms + AGREED_MS_MAX;
-        match agreed.contains(&theirs_ms) {
-            true => Self(0),
-            false => Self(asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)),
-        }
+        Self(clock::estimate_offset_ms(asked_ms, answered_ms, theirs_ms))
     }
 
     /// Converts the time at which the peer's response was received.

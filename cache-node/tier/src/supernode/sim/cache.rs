@@ -12,6 +12,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use prost::Message;
 use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::manifest::Freshness;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::{session_down::Event as Down, session_up::Event as Up};
 use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectId, ObjectKey};
@@ -22,6 +23,7 @@ use super::net::End;
 use super::node::info;
 use super::planted::Planted;
 use super::world::{Clock, World, with_subject};
+use crate::clock::SteadyClock;
 use crate::fences::table::FenceTable;
 use crate::fences::{Subject, Verdict};
 use crate::membership::changes::ViewChanges;
@@ -41,7 +43,10 @@ pub(super) struct Object {
     pub(super) key: u8,
     pub(super) version: u64,
     pub(super) fence_position: u64,
-    pub(super) fresh_until_ms: u64,
+    /// By the clock of the node that holds it.
+    pub(super) freshness: Freshness,
+    /// When the origin sent it, in virtual microseconds.
+    pub(super) created_us: u64,
     /// When its last source was asked, in virtual microseconds.
     pub(super) asked_us: u64,
 }
@@ -55,7 +60,8 @@ impl Object {
 
     /// Its manifest's name, which says how fresh it is as well.
     pub(super) fn manifest(&self) -> ManifestId {
-        let facts = [self.fence_position.to_le_bytes(), self.fresh_until_ms.to_le_bytes()].concat();
+        let facts = [self.fence_position, self.freshness.fresh_until_ms()];
+        let facts = facts.map(u64::to_le_bytes).concat();
         let name = [self.id().as_bytes().as_slice(), &facts].concat();
         ManifestId::new(*blake3::hash(&name).as_bytes())
     }
@@ -88,6 +94,7 @@ impl Disk {
 /// The memory of a node's process.
 pub(super) struct Soft {
     pub(super) fences: FenceTable,
+    pub(super) steady: SteadyClock,
     /// When its lease expires, by its own clock.
     pub(super) lease_until_ms: u64,
     pub(super) view: ClusterView,
@@ -104,11 +111,21 @@ pub(super) struct Soft {
 
 impl Soft {
     fn after(mark: u64, tier: Option<TierId>) -> Self {
-        let (lease_until_ms, view, held, expected, flights) = Default::default();
+        let (steady, lease_until_ms, view, held, expected, flights) = Default::default();
         let changes = ViewChanges::default();
         let mut fences = FenceTable::after_pass(mark);
         fences.begin_tier(tier.map_or(0, |tier| tier.begins_at()));
-        Self { fences, lease_until_ms, view, changes, last_session_id: 0, held, expected, flights }
+        Self {
+            fences,
+            steady,
+            lease_until_ms,
+            view,
+            changes,
+            last_session_id: 0,
+            held,
+            expected,
+            flights,
+        }
     }
 }
 
@@ -184,7 +201,7 @@ impl Cache {
 
     /// Whether an object may be served now: it is fresh and no fence covers it.
     pub(super) fn is_current(&self, object: &Object) -> bool {
-        self.clock.wall_ms() < object.fresh_until_ms && self.verdict(object) == Verdict::Clear
+        object.freshness.is_fresh(self.unix_ms()) && self.verdict(object) == Verdict::Clear
     }
 
     /// Whether the session lease holds.

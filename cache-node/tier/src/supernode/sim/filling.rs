@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::super::raft::simulated::{now_us, sleep_ms, within_ms};
 use super::cache::{Cache, Object};
+use super::clocks::DatedObject;
 use super::rng::Rng;
 use super::world::{TIMING, labels, number_of, object_key, site};
 use crate::directory::{Acquired, Giver, Lease, read_answer};
@@ -28,8 +29,6 @@ const SHADOW_DEADLINE_MS: u64 = 250;
 const FOLLOW_MS: u64 = 6_000;
 /// Between two checks for a requested lease, in milliseconds.
 const EXPECTED_LOOK_MS: u64 = 10;
-/// How long a response is fresh, in milliseconds.
-const FRESH_MS: u64 = 60_000;
 /// Between two checks whether the tier answers again, in milliseconds.
 const OWED_LOOK_MS: u64 = 500;
 /// Attempts to publish an object.
@@ -62,6 +61,7 @@ impl Cache {
         let called = now_us();
         let Some(object) = self.get(key, &mut rng).await else { return };
         self.world.note(format_args!("{} serves {key} version {}", self.id, object.version));
+        self.check_age(&object, called);
         self.world.histories.served(key, (called, now_us()), (self.id, object.version));
     }
 
@@ -232,8 +232,14 @@ impl Cache {
 
     /// Fetches an object that another node holds or is fetching.
     async fn pull(&self, key: u8, from: NodeId, lease: Option<LeaseId>) -> Option<Object> {
-        let give = move |cache: Arc<Self>| cache.give(key, lease);
-        self.world.ask_cache((self.id, from.0), FOLLOW_MS, give).await
+        let give = move |cache: Arc<Self>| async move {
+            let (time_ms, from_us) = (cache.unix_ms(), now_us());
+            let object = cache.give(key, lease).await?;
+            Some(DatedObject { object, time_ms, held_us: (from_us, now_us()) })
+        };
+        let asked_ms = self.unix_ms();
+        let reply = self.world.ask_cache((self.id, from.0), FOLLOW_MS, give).await?;
+        Some(self.convert_times(reply, asked_ms))
     }
 
     async fn give(self: Arc<Self>, key: u8, lease: Option<LeaseId>) -> Option<Object> {
@@ -297,10 +303,10 @@ impl Cache {
         self.clock.sleep(ms / 2).await;
         // The origin reads its own version when it hears the request.
         let version = self.world.version(key);
-        let fresh_until_ms = self.clock.wall_ms() + FRESH_MS;
+        let (freshness, created_us) = (self.date_response(), now_us());
         self.clock.sleep(ms - ms / 2).await;
         let failed = rng.one_in(20);
-        let object = Object { key, version, fence_position, fresh_until_ms, asked_us };
+        let object = Object { key, version, fence_position, freshness, created_us, asked_us };
         if !failed && self.may_come_in(&object, 0) {
             self.disk(|disk| disk.objects.insert(key, object.clone()));
             match self.lease_holds() {
@@ -333,7 +339,7 @@ impl Cache {
             site: site(object.key).to_owned(),
             length: 10,
             chunk_count: 1,
-            fresh_until_ms: object.fresh_until_ms,
+            fresh_until_ms: object.freshness.fresh_until_ms(),
             fence_position: object.fence_position,
             publisher_node_id: self.id,
             labels: Some(v1::Labels { hashes: labels(object.key).to_vec(), every_tag: false }),

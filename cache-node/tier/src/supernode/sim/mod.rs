@@ -13,6 +13,7 @@
 //! | `cache`, `filling` | a node: the design's rules for whoever caches, and nothing more |
 //! | `faults` | carries out a plan's faults |
 //! | `tiers` | a tier that is lost as a whole and replaced; a founder with an empty disk |
+//! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
 //! | `sites` | who changes sites, and what nodes take in |
 //! | `clients` | who writes to the index, reads it, and purges |
@@ -31,6 +32,7 @@
 mod cache;
 mod check;
 mod clients;
+mod clocks;
 mod clones;
 mod faults;
 mod filling;

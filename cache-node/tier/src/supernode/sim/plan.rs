@@ -17,7 +17,12 @@ const TIERS_EVERY: u64 = 12;
 const LOST_TIER: u64 = 5;
 const EMPTY_FOUNDER: u64 = 11;
 const CLONE: u64 = 2;
-/// When that happens, in virtual milliseconds.
+/// One in this many seeds has wrong clocks and short lifetimes, and no other faults.
+const WRONG_CLOCKS_EVERY: u64 = 24;
+const WRONG_CLOCKS: u64 = 8;
+/// The lifetime of responses in all other seeds, in milliseconds. It is longer than a run.
+const LONG_LIFETIME_MS: u64 = 60_000;
+/// When a tier is lost, a founder's disk is lost or a node is cloned, in virtual milliseconds.
 const TIER_MS: (u64, u64) = (7_000, 12_000);
 
 /// What goes wrong.
@@ -113,6 +118,8 @@ pub(super) struct Plan {
     pub(super) get_every_ms: u64,
     /// The longest pause between two purges of a client, in milliseconds.
     pub(super) purge_every_ms: u64,
+    /// How long a response is fresh, in milliseconds.
+    pub(super) lifetime_ms: u64,
     pub(super) faults: Vec<(u64, Fault)>,
     /// The index's content is lost during the run, so only the served objects are judged.
     pub(super) forgets: bool,
@@ -131,9 +138,14 @@ impl Plan {
             snapshot_every: rng.pick(&[20, 40, 100, 10_000]),
             get_every_ms: rng.pick(&[80, 200, 500]),
             purge_every_ms: rng.pick(&[600, 1_500, 4_000]),
+            lifetime_ms: LONG_LIFETIME_MS,
             faults: Vec::new(),
             forgets: false,
         };
+        if seed % WRONG_CLOCKS_EVERY == WRONG_CLOCKS {
+            plan.add_wrong_clocks();
+            return plan;
+        }
         if let Some(fault) = plan.of_tiers(seed) {
             plan.faults.push(fault);
             return plan;

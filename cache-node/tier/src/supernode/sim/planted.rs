@@ -8,7 +8,7 @@
 //! purge waits for in nearly every history.
 
 /// All of them, each with the invariants that may catch it.
-pub(super) const ALL: [(Planted, &[&str]); 19] = [
+pub(super) const ALL: [(Planted, &[&str]); 21] = [
     (Planted::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
         Planted::VoteNotSynced,
@@ -29,6 +29,8 @@ pub(super) const ALL: [(Planted, &[&str]); 19] = [
     (Planted::PurgeWithoutOthers, &[PURGE]),
     (Planted::CloneAcksForBoth, &[PURGE]),
     (Planted::CloneAdmitted, &[super::clones::REFUSED]),
+    (Planted::PeerTimesUnconverted, &[super::clocks::LIFETIME_HOLDS]),
+    (Planted::LifetimesFollowWallClock, &[super::clocks::LIFETIME_HOLDS]),
     (Planted::ShadowForgotten, &["one lease a key at a home", "at most one fill"]),
     (Planted::TrustWithoutLease, &[PURGE]),
     (Planted::AckWithoutFences, &[PURGE]),
@@ -72,6 +74,10 @@ pub(in crate::supernode) enum Planted {
     CloneAcksForBoth,
     /// A super-node admits a node whose name is in use.
     CloneAdmitted,
+    /// A node judges a peer's times by its own clock.
+    PeerTimesUnconverted,
+    /// Objects become younger when a node's clock is set back.
+    LifetimesFollowWallClock,
     /// The second home forgets a lease that it was told of.
     ShadowForgotten,
     /// A node trusts what it has after its session lease has run out.
