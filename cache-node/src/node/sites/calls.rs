@@ -153,11 +153,11 @@ impl TierCalls {
         &self,
         plan: impl Fn(&v1::SiteTable) -> Result<(Vec<v1::SiteDefinition>, Vec<String>), ControlError>,
     ) -> Result<(v1::SiteTable, v1::ChangeSitesReply), ControlError> {
+        let mut table = self.read_sites().await?;
         for _ in 0..TRIES_MAX {
-            let table = self.read_sites().await?;
             let (put, drop) = plan(&table)?;
-            let reply =
-                self.change_sites(v1::ChangeSites { base: table.revision, put, drop }).await?;
+            let change = v1::ChangeSites { base: table.revision, put, drop };
+            let reply = self.change_sites(change.clone()).await?;
             if !reply.refused {
                 return Ok((table, reply));
             }
@@ -169,6 +169,13 @@ impl TierCalls {
                 );
                 return Err(ControlError::conflict("the index takes no more sites", remedy));
             }
+            let current = self.read_sites().await?;
+            if let Some(base) = find_commit(&change, &current) {
+                // An empty change only waits until the nodes have applied that revision.
+                let wait = v1::ChangeSites { base, ..Default::default() };
+                return Ok((table, self.change_sites(wait).await?));
+            }
+            table = current;
         }
         Err(ControlError::unavailable("others changed sites all the time", "try again"))
     }
@@ -189,6 +196,22 @@ impl Wanted {
 
 fn find<'a>(table: &'a v1::SiteTable, name: &str) -> Option<&'a v1::SiteDefinition> {
     table.sites.iter().find(|site| site.name == name)
+}
+
+/// PURE. Returns a revision with `change` if the `current` table already has all of it.
+///
+/// A call that times out is repeated. If its first attempt was committed, the index refuses the
+/// second, and the caller's own change must not count as a conflict.
+fn find_commit(change: &v1::ChangeSites, current: &v1::SiteTable) -> Option<u64> {
+    if change.drop.iter().any(|name| find(current, name).is_some()) {
+        return None;
+    }
+    let mut positions = change.put.iter().map(|put| {
+        let stored = find(current, &put.name).filter(|site| site.definition == put.definition);
+        stored.map(|site| site.position)
+    });
+    let position = positions.next().unwrap_or(Some(current.revision))?;
+    positions.all(|other| other == Some(position)).then_some(position)
 }
 
 fn show(site: &v1::SiteDefinition) -> Value {
@@ -318,4 +341,31 @@ fn invalid(name: &str, faults: &[Fault]) -> ControlError {
 
 fn unknown(name: &str) -> ControlError {
     ControlError::not_found(format!("there is no site {name:?}"), "`shoal site list` has them all")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn site(name: &str, definition: &'static str, position: u64) -> v1::SiteDefinition {
+        let (name, definition) = (name.to_owned(), definition.as_bytes().to_vec().into());
+        v1::SiteDefinition { name, definition, position, ..Default::default() }
+    }
+
+    #[test]
+    fn a_repeated_change_is_recognised_only_if_the_table_has_all_of_it() {
+        let sites = vec![site("a", "new", 8), site("b", "old", 3), site("c", "new", 9)];
+        let current = v1::SiteTable { revision: 9, sites, ..Default::default() };
+        let commit = |put: &[&str], drop: &[&str]| {
+            let put = put.iter().map(|name| site(name, "new", 0)).collect();
+            let drop = drop.iter().map(|name| (*name).to_owned()).collect();
+            find_commit(&v1::ChangeSites { base: 7, put, drop }, &current)
+        };
+        assert_eq!(commit(&["a"], &[]), Some(8));
+        assert_eq!(commit(&[], &["gone"]), Some(9));
+        assert_eq!(commit(&["b"], &[]), None, "another definition");
+        assert_eq!(commit(&["a", "c"], &[]), None, "two changes of other callers");
+        assert_eq!(commit(&["missing"], &[]), None);
+        assert_eq!(commit(&[], &["b"]), None);
+    }
 }
