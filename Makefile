@@ -37,7 +37,7 @@ run: ## Build one program, and run a local cluster under gentle load until Ctrl-
 demo: build ## Kill the leader and a node under load, and judge the result
 	@. ci/env.sh && deploy/demo/demo.sh
 
-.PHONY: test-system test-all upgrade advisories
+.PHONY: test-system test-all upgrade soak advisories
 
 # What tests leave to look at is in target/artefacts, whether they pass or not.
 TESTS = ci/artefacts.sh begin && trap ci/artefacts.sh EXIT && ci/tests.sh
@@ -59,6 +59,10 @@ test-all: ## Run test and test-system side by side, as CI does
 # RELEASE=commit upgrades from another release, PREVIOUS=file from a built program.
 upgrade: deps ## Upgrade a cluster from the last release under load, with purges and site changes
 	@ci/upgrade.sh
+
+# FLAGS="--minutes 120 --json" passes flags; `ci/soak.py --help` lists them.
+soak: build ## Load a cluster for an hour, and check that memory and descriptors level off
+	@. ci/env.sh && ci/soak.py $(FLAGS)
 
 advisories: ## Look up the dependencies in the RustSec database; needs the network
 	@ci/deny.sh advisories
@@ -115,7 +119,7 @@ lint: deps ## Check form and lints only
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy $(WORKSPACE) -- -D warnings
 
-docs: deps ## Write the tables of metrics and configuration keys, and the reports' schema
+docs: deps ## Write the tables of metrics and keys, the schemas of sites and reports, and the CRDs
 	. ci/env.sh && SHOAL_WRITE_DOCS=1 cargo test --workspace --locked --test tidy --test integration documented
 	. ci/env.sh && SHOAL_WRITE_CRDS=1 cargo test --workspace --locked --test definitions
 

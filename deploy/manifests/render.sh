@@ -40,11 +40,6 @@ mapfile -t monitoring < <(only monitoring/pod-monitors.yaml monitoring/rules.yam
     monitoring/dashboards.yaml)
 with_cluster=(--set cluster.enabled=true --set-json 'pools={"nodes":{"replicas":2}}')
 
-mkdir -p "$out/operator"
-{
-    printf '# Written by deploy/manifests/render.sh from deploy/crds: change those.\n'
-    "$helm" show crds "$deploy/helm/shoal" 2>/dev/null
-} | sed -E '/^# Written from /d' >"$out/operator/crds.yaml"
 render operator/operator.yaml shoal-system --set networkPolicy.enabled=true "${operator[@]}"
 render operator-namespaced/operator.yaml shoal --set networkPolicy.enabled=true \
     --set 'operator.namespaces={shoal}' --set operator.userRoles=false "${operator[@]}"

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use shoal_operator::crd::site::camel_case;
 use shoal_operator::crd::{all, options, yaml};
-use shoal_operator::reconcile::site::snake;
 
 /// Client-side apply keeps the whole definition in an annotation, which has 256 KiB at most.
 const DEFINITION_BYTES_MAX: usize = 96 * 1024;
@@ -78,34 +78,24 @@ fn a_definition_is_small_and_explained() {
     }
 }
 
-/// A site's keys stand in three places: in the node's configuration, in `docs/openapi.json`, which a
-/// test of the node's holds to it, and in CacheSite.
+/// The plain manifests have all CRDs in one file.
 #[test]
-fn a_cache_site_has_the_keys_of_a_site() {
-    let text = include_str!("../../docs/openapi.json");
-    let document: serde_json::Value = serde_json::from_str(text).unwrap();
-    let told = document["components"]["schemas"]["Site"]["properties"].as_object().unwrap();
-    let site = all().into_iter().find(|d| d.spec.names.kind == "CacheSite").unwrap();
-    let schema = site.spec.versions[0].schema.clone().unwrap().open_api_v3_schema.unwrap();
-    let schema = serde_json::to_value(schema).unwrap();
-    let fields = schema["properties"]["spec"]["properties"].as_object().unwrap();
-    // The site's name is the object's.
-    let keys: BTreeSet<String> = told.keys().filter(|key| *key != "name").cloned().collect();
-    let own = fields.keys().filter(|field| *field != "clusterRef");
-    let own: BTreeSet<String> = own.map(|field| snake(field)).collect();
-    assert_eq!(own, keys, "CacheSite on the left, docs/openapi.json on the right");
-    for (field, schema) in fields {
-        let Some(words) = schema["enum"].as_array() else { continue };
-        let set = |words: &[serde_json::Value]| {
-            words.iter().filter_map(|word| word.as_str()).map(str::to_owned).collect()
-        };
-        let (own, told): (BTreeSet<String>, BTreeSet<String>) =
-            (set(words), set(told[&snake(field)]["enum"].as_array().map_or(&[], Vec::as_slice)));
-        assert_eq!(own, told, "{field}: CacheSite on the left");
+fn manifests_have_the_current_definitions() {
+    let mut definitions = all();
+    definitions.sort_by_key(|definition| definition.metadata.name.clone());
+    let mut wanted = "# Written by `make docs` from operator/src/crd; do not edit.\n".to_owned();
+    for definition in &definitions {
+        wanted.extend(["---\n", &yaml(definition).unwrap()]);
     }
+    let path = folder().join("../manifests/operator/crds.yaml");
+    if std::env::var_os("SHOAL_WRITE_CRDS").is_some() {
+        std::fs::write(&path, &wanted).unwrap();
+    }
+    let is_current = std::fs::read_to_string(&path).unwrap() == wanted;
+    assert!(is_current, "deploy/manifests/operator/crds.yaml is outdated: run `make docs`");
 }
 
-/// What a receiver of traces may be stands in three places, too: the node's keys, CacheCluster and the
+/// What a receiver of traces may be stands in three places: the node's keys, CacheCluster and the
 /// chart. That node and API server take the same values, `tests/apiserver` shows.
 #[test]
 fn a_cache_cluster_has_the_nodes_keys_of_traces() {
@@ -118,8 +108,9 @@ fn a_cache_cluster_has_the_nodes_keys_of_traces() {
     let schema = serde_json::to_value(schema).unwrap();
     let own = &schema["properties"]["spec"]["properties"]["telemetry"]["properties"]["otlp"];
     let fields = own["properties"].as_object().unwrap();
-    let own_keys: BTreeSet<String> = fields.keys().map(|field| snake(field)).collect();
-    assert_eq!(own_keys, told, "CacheCluster on the left, docs/configuration.md on the right");
+    let own_fields: BTreeSet<String> = fields.keys().cloned().collect();
+    let wanted: BTreeSet<String> = told.iter().map(|key| camel_case(key)).collect();
+    assert_eq!(own_fields, wanted, "CacheCluster on the left, docs/configuration.md on the right");
 
     let chart = include_str!("../../deploy/helm/shoal/values.schema.json");
     let chart: serde_json::Value = serde_json::from_str(chart).unwrap();

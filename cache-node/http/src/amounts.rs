@@ -14,6 +14,11 @@ use shoal_proto::units::{parse_duration, parse_size};
 /// The largest number up to which floats are exact.
 const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
 
+/// Whether the setting with this name is a time or a size, and therefore accepts a unit.
+pub(super) fn takes_unit(key: &str) -> bool {
+    key != "requests_per_s" && ["_s", "_ms", "_bytes"].iter().any(|end| key.ends_with(end))
+}
+
 /// The unit of a setting.
 pub(super) trait Unit {
     /// The format, for messages.

@@ -5,6 +5,7 @@
 
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::choices::Wrong;
@@ -22,26 +23,34 @@ const BROWSER_HEADERS: [&str; 5] =
     ["referer", "origin", "dnt", "priority", "upgrade-insecure-requests"];
 
 /// The table `budget` of a site. Unset keys are not serialised.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BudgetConfig {
-    /// Most requests at a time, of all nodes together.
+    /// Requests at a time. A request counts until its body has been read; an event stream
+    /// (`text/event-stream`) counts only until its head.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub concurrent_requests: Option<u64>,
-    /// Most requests per second, of all nodes together.
+    /// Requests per second, without a unit. A node saves up at most one request plus 100 ms of its
+    /// share.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_per_s: Option<u64>,
-    /// Most bytes of response bodies per second, of all nodes together.
+    /// Bytes of response bodies per second, at least 64 KiB.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::bytes")]
     pub bytes_per_s: Option<u64>,
-    /// How long a client's request waits for the budget, in milliseconds.
+    /// How long a client's request waits for the budget.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::millis")]
+    #[schemars(extend("default" = WAIT_MS_DEFAULT))]
     pub wait_ms: Option<u64>,
-    /// Longest pause after a `Retry-After`, in seconds; 0 turns pauses off.
+    /// Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get
+    /// pauses without other limits.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::seconds")]
+    #[schemars(extend("default" = PAUSE_S_DEFAULT))]
     pub max_pause_s: Option<u64>,
-    /// Most requests of one node that wait for a response head at a time.
+    /// Requests of each node that wait for a response head. Streams and downloads do not count once
+    /// they have begun. It applies to every site; further requests wait up to
+    /// `first_byte_timeout_ms`.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("default" = NODE_REQUESTS_DEFAULT))]
     pub node_requests: Option<u64>,
 }
 

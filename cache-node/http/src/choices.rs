@@ -32,25 +32,25 @@ pub(super) const HEALTH_FORM: &str = "write failures of 1 to 1000, retry_ms and 
 pub(super) type Wrong = (String, &'static str);
 
 /// The parts of a request, besides the path, that belong to the cache key.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct KeyConfig {
-    /// `all`, `none`, or the names of the query parameters in the key.
+    /// Query parameters in the cache key: `"all"`, `"none"`, or a list of names.
     pub query: QueryConfig,
-    /// Query parameters that are left out of the key; `*` matches any text.
+    /// Query parameters to leave out; `*` matches any text.
     pub ignore: Vec<String>,
-    /// Whether the order of query parameters is ignored.
+    /// Ignore the order of query parameters.
     pub sort: bool,
-    /// Request headers in the key.
+    /// Request headers in the cache key.
     pub headers: Vec<String>,
-    /// Cookies in the key.
+    /// Cookies in the cache key.
     pub cookies: Vec<String>,
-    /// Whether the key distinguishes `http` from `https`.
+    /// Cache `http` and `https` separately.
     pub scheme: bool,
 }
 
 /// How long responses are fresh, and how long they may be served stale, in seconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct TtlConfig {
     /// Lifetime if the origin states none.
@@ -77,7 +77,8 @@ pub struct TtlConfig {
     /// Whether responses with `s-maxage` may be served stale, which RFC 9111 forbids.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stale_despite_s_maxage: bool,
-    /// After how many milliseconds without an answer a request gets the copy that `stale-if-error` allows.
+    /// How long a request waits for the origin before it gets the copy that `stale-if-error`
+    /// allows.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "amounts::millis")]
     pub stale_after_ms: Option<u64>,
 }
@@ -112,7 +113,7 @@ pub enum SetCookie {
 }
 
 /// Headers to set and to remove.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HeadersConfig {
     /// Headers to set, replacing existing ones.
@@ -122,7 +123,7 @@ pub struct HeadersConfig {
 }
 
 /// Settings for some of a site's paths.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PathConfig {
     /// Applies to paths with this prefix.
@@ -143,18 +144,19 @@ pub struct PathConfig {
 }
 
 /// When an origin is considered down, if the site has several. Times are in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HealthConfig {
-    /// Number of consecutive failures.
+    /// Consecutive failures after which an origin is marked down and tried last.
     pub failures: u32,
-    /// Delay before the origin is tried again.
+    /// How long an origin stays marked down.
     #[serde(deserialize_with = "amounts::millis")]
     pub retry_ms: u64,
-    /// Path for health checks. The origin is healthy if it responds with a status below 500.
+    /// Path for active checks. No response, or a status of 500 or more, marks the origin down; any
+    /// other status marks it up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// Interval between health checks.
+    /// Interval of active checks.
     #[serde(deserialize_with = "amounts::millis")]
     pub every_ms: u64,
 }

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::choices::Wrong;
@@ -36,7 +37,7 @@ const DOCKER_HUB_TOKEN_HOST: &str = "auth.docker.io";
 const PULL_SECRET: &str = ".dockerconfigjson";
 
 /// How a site logs in at its origin.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scheme {
     /// Not at all.
@@ -53,7 +54,7 @@ pub enum Scheme {
 }
 
 /// A site's credentials as configured.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct CredentialsConfig {
     /// How the site logs in: `none`, `basic`, `bearer`, `registry` or `s3`.

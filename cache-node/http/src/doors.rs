@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv6Addr};
 
 use http::header::{CONNECTION, TE, UPGRADE};
 use http::{HeaderMap, HeaderName};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::amounts;
@@ -23,7 +24,7 @@ pub(super) const UPGRADE_FORM: &str = "write at most 8 protocols such as \"webso
                                        a max of 1 to 16384 and an idle_ms of 1000 to 86400000";
 
 /// Who may use the method `PURGE`; nobody by default.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct PurgeConfig {
     /// Clients from these address ranges.
@@ -33,7 +34,7 @@ pub struct PurgeConfig {
 }
 
 /// The protocols to which connections may be upgraded; none by default.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct UpgradeConfig {
     /// Names as in `Upgrade`, such as `websocket`.

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::choices::Wrong;
@@ -21,7 +22,7 @@ const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED: HeaderName = http::header::FORWARDED;
 
 /// The headers that tell an origin how clients reached the site.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ForwardedHeaders {
     /// None.
@@ -34,7 +35,7 @@ pub enum ForwardedHeaders {
 }
 
 /// How a site tells its origins about clients.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ForwardedConfig {
     /// The headers to send: `none`, `x-forwarded` or `forwarded`.

@@ -1,7 +1,9 @@
 //! PURE. The setting for the query parameters in a site's cache keys.
 
+use std::borrow::Cow;
 use std::fmt;
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Unexpected, Visitor};
 
@@ -38,6 +40,20 @@ impl QueryConfig {
 impl Default for QueryConfig {
     fn default() -> Self {
         Self::Word(QueryWord::All)
+    }
+}
+
+impl JsonSchema for QueryConfig {
+    fn schema_name() -> Cow<'static, str> {
+        "QueryConfig".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        json_schema!({
+            "type": ["string", "array"],
+            "pattern": "^(all|none)$",
+            "items": { "type": "string" },
+        })
     }
 }
 

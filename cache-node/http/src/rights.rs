@@ -52,7 +52,7 @@ impl Access {
 }
 
 /// What a client with a remembered right gets while the origin cannot be asked.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Unreachable {
     /// An error, once the origin's decision has expired.
@@ -65,22 +65,22 @@ pub enum Unreachable {
 }
 
 /// How long the origin's decisions hold.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RightsConfig {
     /// How long a permission is remembered, in seconds.
     #[serde(deserialize_with = "amounts::seconds")]
     pub remember_s: u64,
-    /// What clients get whose permission has expired while the origin is unreachable: `refuse`,
-    /// `public` or `allow`.
+    /// What stays available while the origin fails: nothing (`refuse`), what it has shown to
+    /// anonymous clients (`public`), or also what the client could read before (`allow`).
     pub unreachable: Unreachable,
-    /// Request headers that say who the client is, although they usually do not.
+    /// Usually harmless request headers by which this origin identifies clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub credential_headers: Vec<String>,
     /// Query parameters that are signatures or tokens, besides the known ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub credential_parameters: Vec<String>,
-    /// Request headers that say nothing about who the client is, besides the known ones.
+    /// Request headers that do not identify the client, besides the known ones.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub harmless_headers: Vec<String>,
     /// Query parameters that select neither a client nor content.

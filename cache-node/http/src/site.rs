@@ -32,6 +32,7 @@ mod faults;
 mod futile;
 mod origins;
 mod registries;
+pub mod schema;
 mod sites;
 mod tls;
 

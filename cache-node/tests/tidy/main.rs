@@ -14,6 +14,7 @@ mod metrics;
 mod page;
 mod probes;
 mod settings;
+mod site_keys;
 mod source;
 mod tree;
 
@@ -53,7 +54,14 @@ fn metrics_are_documented() {
 fn the_configuration_is_documented() {
     let tree = Tree::read();
     judge(&settings::page(&tree));
-    judge(&settings::sites(&tree));
+}
+
+#[test]
+fn site_keys_are_documented() {
+    let tree = Tree::read();
+    judge(&site_keys::check_tables(&tree));
+    judge(&site_keys::check_openapi(&tree));
+    judge(&site_keys::find_unmentioned(&Tree::read()));
 }
 
 #[test]

@@ -92,23 +92,6 @@ pub(super) fn conditions(generator: &mut SchemaGenerator) -> Schema {
     schema
 }
 
-/// The schema of a table whose keys members check.
-pub(super) fn table(_: &mut SchemaGenerator) -> Schema {
-    schemars::json_schema!({
-        "type": "object",
-        "x-kubernetes-preserve-unknown-fields": true,
-    })
-}
-
-/// The schema of a list of such tables, one per path rule.
-pub(super) fn tables(_: &mut SchemaGenerator) -> Schema {
-    schemars::json_schema!({
-        "type": "array",
-        "maxItems": 64,
-        "items": { "type": "object", "x-kubernetes-preserve-unknown-fields": true },
-    })
-}
-
 /// The schema of a node's storage. Members refuse a store of less than 16 MiB, which uses nine
 /// tenths of it.
 pub(super) fn store_size(_: &mut SchemaGenerator) -> Schema {

@@ -11,6 +11,7 @@
 //! | `pool` | CachePool |
 //! | `member` | CacheMember, which only the operator writes |
 //! | `site` | CacheSite |
+//! | `site_schema` | CacheSite's schema, generated from the nodes' site settings |
 //! | `sites` | the references between CacheSites and clusters |
 //! | `run` | CachePurge and CachePrefetch |
 //! | `tls` | a cluster's certificates |
@@ -31,6 +32,7 @@ pub mod pod;
 pub mod pool;
 pub mod run;
 pub mod site;
+mod site_schema;
 pub mod sites;
 pub mod tls;
 

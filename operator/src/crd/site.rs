@@ -1,20 +1,18 @@
 //! CacheSite: an origin with its host names and cache policy.
+//!
+//! The spec names only the fields that the operator reads. Its schema has all settings of a site.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::{CustomResource, KubeSchema};
+use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
-use shoal_http::choices::SetCookie;
-use shoal_http::parts::InParts;
-use shoal_http::rights::Access;
-use shoal_http::rules::{ClientDirectives, UnclearAge};
-use shoal_http::site::{Balance, HostHeader};
+use serde_json::{Map, Value, json};
+use shoal_http::site::schema::{USES_SECRETS, properties, site_schema};
 
 use super::sites::SiteClusterRef;
 
 /// An origin with its host names and cache policy. The site has the name of the object.
-#[derive(Clone, Debug, PartialEq, Eq, CustomResource, Serialize, Deserialize, KubeSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, CustomResource, Serialize, Deserialize)]
 #[kube(
     group = "shoal.dev",
     version = "v1alpha1",
@@ -42,193 +40,58 @@ use super::sites::SiteClusterRef;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
 #[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = (
-        "self.clusterRef == oldSelf.clusterRef",
-        "clusterRef cannot change; make a new CacheSite for the other cluster"
-    ),
-    validation = (
-        "has(self.preset) || has(self.hosts) && has(self.origin)",
-        "hosts and origin are required, unless a preset fills them in"
-    )
-)]
 pub struct CacheSiteSpec {
     /// The cluster. It cannot change.
     pub cluster_ref: SiteClusterRef,
-    /// The kind of upstream: `apt`, `cargo`, `go`, `huggingface`, `maven`, `npm`, `pypi`,
-    /// `registry` or `s3`. Its usual settings are the defaults of this object.
+    /// The site's `preset`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 64))]
     pub preset: Option<String>,
-    /// Host names: exact, `*.example.com` (all names below, not the name itself), or `*`. With a
-    /// preset, the default is the site's name and the origin's host.
+    /// The site's `hosts`; `None` if the preset fills them in.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 64), inner(length(min = 1, max = 253)))]
-    #[x_kube(validation = (
-        "self.all(h, h.matches('^(\\\\*|(\\\\*\\\\.)?[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?)$'))",
-        "hosts are names without scheme, port and path: example.com, *.example.com, or *"
-    ))]
     pub hosts: Option<Vec<String>>,
-    /// Base URL of the origin: `http://` or `https://`, host and port, without a path. With a
-    /// preset, the default is the public upstream.
+    /// The site's `origin`; `None` if the preset fills it in.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 512))]
-    #[x_kube(validation = (
-        "self.matches('^https?://[^/?#@]+/?$')",
-        "origin is http:// or https:// with host and port, without user, path and query, as in \
-         https://origin.example.com"
-    ))]
     pub origin: Option<String>,
-    /// Further origins with the same content, used in this order while the previous ones are down.
+    /// The site's `more_origins`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 7), inner(length(min = 1, max = 512)))]
-    #[x_kube(validation = (
-        "self.all(o, o.matches('^https?://[^/?#@]+/?$'))",
-        "moreOrigins are http:// or https:// with host and port, without user, path and query"
-    ))]
     pub more_origins: Option<Vec<String>>,
-    /// How requests are distributed over the origins; `failover` by default.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub balance: Option<Balance>,
-    /// How much of an upload or of an uncached response is buffered for a slow client, as in
-    /// `response_bytes: 16MiB`. It has the keys of a site's table `buffer`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub buffer: Option<Map<String, Value>>,
-    /// The host in `Host` headers for the origin: its own, or the one that the client requested.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub host_header: Option<HostHeader>,
-    /// Whether to use HTTP/2 with origins that offer it; HTTP/1.1 by default.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub http2: Option<bool>,
-    /// Timeout for a connection to the origin, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 600_000))]
-    pub connect_timeout_ms: Option<i64>,
-    /// Timeout for the origin's response head, in milliseconds. After it, clients receive a 504.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 600_000))]
-    pub first_byte_timeout_ms: Option<i64>,
-    /// Timeout between two reads of the origin's response body, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 600_000))]
-    pub between_bytes_timeout_ms: Option<i64>,
-    /// Longest body that is cached, in bytes; longer ones are passed through.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1))]
-    pub max_object_bytes: Option<i64>,
-    /// Response fields that replace `Cache-Control` for this cache. The first one that is present
-    /// and well-formed applies.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
-    pub targeted: Option<Vec<String>>,
-    /// How an `Age` that is not a single number is treated.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub unclear_age: Option<UnclearAge>,
-    /// Which cache directives of clients are honoured.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub client_directives: Option<ClientDirectives>,
-    /// Which large objects are stored in parts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub parts: Option<InParts>,
-    /// Allowed methods; all except `CONNECT` and `TRACE` by default.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 32), inner(length(min = 1, max = 32)))]
-    pub methods: Option<Vec<String>>,
-    /// Whether nothing is cached.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub bypass: Option<bool>,
-    /// How responses with `Set-Cookie` are handled.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub set_cookie: Option<SetCookie>,
-    /// Response headers that contain tags for purges.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
-    pub tags: Option<Vec<String>>,
-    /// The parts of a request, besides the path, that belong to the cache key, as in `ignore:
-    /// ["utm_*"]`. This and the following tables have the keys of a `[[site]]` table in a node's
-    /// configuration. Members check them, and the condition Ready reports errors.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub key: Option<Map<String, Value>>,
-    /// How long responses are fresh, and how long they may be served stale, as in `default_s: 300`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub ttl: Option<Map<String, Value>>,
-    /// Changes to the headers of requests to origins.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub request_headers: Option<Map<String, Value>>,
-    /// Changes to the headers of responses to clients.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub response_headers: Option<Map<String, Value>>,
-    /// When an origin is considered down, if there are several.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub health: Option<Map<String, Value>>,
-    /// Limits for the requests of all nodes to the origin, as in `concurrent_requests: 16`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub budget: Option<Map<String, Value>>,
-    /// Who may use the method `PURGE`, as in `from: ["10.0.0.0/8"]`; nobody by default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub purge: Option<Map<String, Value>>,
-    /// The protocols to which connections may be upgraded, as in `protocols: ["websocket"]`; none
-    /// by default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub upgrade: Option<Map<String, Value>>,
-    /// Whether redirects to an origin of the site are rewritten to the host that the client
-    /// requested.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rewrite_redirects: Option<bool>,
-    /// How origins are told about clients, as in `send: x-forwarded`; not at all by default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub forwarded: Option<Map<String, Value>>,
-    /// Who decides which clients may read what is stored: nobody, or the origin, which is asked for
-    /// each client.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub access: Option<Access>,
-    /// How long the origin's decisions hold, with `access: origin`, as in `remember_s: 300`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub rights: Option<Map<String, Value>>,
-    /// Whether content with a SHA-256 digest in its URL or headers is stored once, by that digest.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub digests: Option<bool>,
-    /// Hosts to which redirects are followed inside the cache, exact or as `*.example.com`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
-    pub follow: Option<Vec<String>>,
-    /// Registries that clients may select by the query parameter `ns`, as containerd does.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
-    pub registries: Option<Vec<String>>,
-    /// Hosts whose links in HTML and JSON documents are rewritten to lead through the cache: exact
-    /// or as `*.example.com`, with a port unless it is the usual one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 259)))]
-    pub links: Option<Vec<String>>,
-    /// Whether the origin is a model hub with the API of Hugging Face.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub model_hub: Option<bool>,
-    /// The site's own credentials for its origin, as in `scheme: basic` and `secret: NAME`; none by
-    /// default. The secret is a file on every node, and must not be written here.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub credentials: Option<Map<String, Value>>,
-    /// A CA, a server name and a client certificate for connections to the origin, as in `ca: NAME`.
-    /// Certificates and keys are files on every node, like secrets.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::table")]
-    pub origin_tls: Option<Map<String, Value>>,
-    /// Settings for some paths; the first matching rule applies.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(schema_with = "super::common::tables")]
-    pub path: Option<Vec<Map<String, Value>>>,
+    /// All other fields, as written. They are not parsed, because that would add defaults, which
+    /// override a preset.
+    #[serde(flatten)]
+    pub other_fields: Map<String, Value>,
+}
+
+impl CacheSiteSpec {
+    /// The settings under the keys that nodes read. Null fields count as unset. Fields of a newer CRD
+    /// are left out, because this operator cannot know whether they use secrets.
+    pub fn site_keys(&self) -> Map<String, Value> {
+        let spec = json!(self);
+        let keys = properties(site_schema()).filter_map(|(key, _)| {
+            let value = spec.get(camel_case(key)).filter(|value| !value.is_null())?;
+            Some((key.to_owned(), value.clone()))
+        });
+        keys.collect()
+    }
+
+    /// The fields that are set and name files in the nodes' secrets directory.
+    pub fn fields_with_secrets(&self) -> Vec<String> {
+        let keys = self.site_keys();
+        properties(site_schema())
+            .filter(|(key, schema)| schema[USES_SECRETS] == true && keys.contains_key(*key))
+            .map(|(key, _)| camel_case(key))
+            .collect()
+    }
+}
+
+/// The field of CacheSite for a top-level key of a site.
+pub fn camel_case(key: &str) -> String {
+    let mut words = key.split('_');
+    let mut field = words.next().unwrap_or_default().to_owned();
+    for mut letters in words.map(str::chars) {
+        field.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        field.extend(letters);
+    }
+    field
 }
 
 /// Which nodes serve the site.
@@ -248,4 +111,33 @@ pub struct SiteStatus {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "super::common::conditions")]
     pub conditions: Vec<Condition>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(mut fields: Value) -> CacheSiteSpec {
+        fields["clusterRef"] = json!({ "name": "demo" });
+        serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn only_nulls_inside_tables_reach_the_nodes() {
+        let spec = spec(json!({ "bypass": null, "key": null, "ttl": { "max_s": null } }));
+        assert_eq!(json!(spec.site_keys()), json!({ "ttl": { "max_s": null } }));
+    }
+
+    #[test]
+    fn unknown_fields_do_not_reach_the_nodes() {
+        let spec = spec(json!({ "newerField": 1, "origin_tls": { "client_cert": "a" } }));
+        assert_eq!(spec.site_keys(), Map::new());
+    }
+
+    #[test]
+    fn fields_with_secrets_are_found() {
+        let both = spec(json!({ "credentials": {}, "originTls": { "ca": "a" }, "ttl": {} }));
+        assert_eq!(both.fields_with_secrets(), ["credentials", "originTls"]);
+        assert!(spec(json!({ "credentials": null })).fields_with_secrets().is_empty());
+    }
 }

@@ -163,12 +163,10 @@ impl<'a> SiteList<'a> {
             )));
         }
         // The site could send the cluster's credentials and client certificates to any origin.
-        let lent =
-            own != space && (site.spec.credentials.is_some() || site.spec.origin_tls.is_some());
-        Ok(lent.then(|| {
+        let fields = site.spec.fields_with_secrets().join(" and ");
+        Ok((own != space && !fields.is_empty()).then(|| {
             format!(
-                "credentials and originTls use the cluster's secrets, which are only for sites in \
-                 its namespace {space}: remove them"
+                "only sites in the cluster's namespace {space} may use its secrets: remove {fields}"
             )
         }))
     }

@@ -10,7 +10,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::listed::{self, Claim, Listed, SiteList};
 use super::{call_nodes, cluster_of, takeover};
@@ -170,23 +170,9 @@ async fn call<T: DeserializeOwned>(
 
 /// The site as members read it: PURE.
 fn document(site: &CacheSite) -> Value {
-    let Value::Object(spec) = json!(site.spec) else { return Value::Null };
-    let settings = spec.into_iter().filter(|(key, _)| key != "clusterRef");
-    let mut all: Map<String, Value> = settings.map(|(key, value)| (snake(&key), value)).collect();
+    let mut all = site.spec.site_keys();
     all.insert("name".to_owned(), listed::name_of(site).into());
     Value::Object(all)
-}
-
-/// The configuration key for a field of CacheSite.
-pub fn snake(camel: &str) -> String {
-    let mut snake = String::with_capacity(camel.len() + 4);
-    for letter in camel.chars() {
-        if letter.is_ascii_uppercase() {
-            snake.push('_');
-        }
-        snake.push(letter.to_ascii_lowercase());
-    }
-    snake
 }
 
 /// Whether the host names of the site's origins have addresses. Members may see more names than the

@@ -20,5 +20,6 @@ mod pools;
 mod refused;
 mod rules;
 mod runs;
+mod site_schema;
 mod spaces;
 mod stage;

@@ -1,4 +1,8 @@
 //! The settings of a site, as they are written in files and sent by the API.
+//!
+//! [`SiteConfig`] and the types of its fields are the only definition of these settings. Their doc
+//! comments are user documentation: `make docs` copies them to the manual, the OpenAPI document and
+//! the CacheSite CRD. [`super::schema`] explains the `x-` attributes.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -27,134 +31,170 @@ pub enum HostHeader {
     Client,
 }
 
-/// A site as configured.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
+/// An origin with its host names and cache policy.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct SiteConfig {
-    /// The site's name: letters, digits, `-`, `_`, `.`.
+    /// The site's name: up to 128 letters, digits, `-`, `_` and `.`.
     pub name: String,
-    /// The kind of upstream whose usual settings were filled in where this table has none.
+    /// The kind of upstream, such as `registry` or `pypi`. Its settings fill in unset keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-manual" = "upstreams.md"))]
     pub preset: Option<String>,
-    /// Host names: exact, `*.example.com` (all names below, not the name itself), or `*`.
+    /// Host names: exact, `*.example.com` for all subdomains, or `*`. With a preset, the default is
+    /// the site's name and the origin's host.
     pub hosts: Vec<String>,
-    /// Base URL of the origin: `http://` or `https://`, host and port, without a path.
+    /// The origin's `http://` or `https://` URL, without a path. Most presets have a default.
     pub origin: String,
-    /// Further origins with the same content, used in this order while the previous ones are down.
+    /// Up to 7 further origins with the same content.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
     pub more_origins: Vec<String>,
-    /// How requests are distributed over the origins: `failover` or `round-robin`.
+    /// Whether origins stand in for each other (`failover`) or share the load (`round-robin`).
     #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("default" = Balance::default(), "x-manual" = "#origins"))]
     pub balance: Balance,
-    /// How much of an upload or of an uncached response is buffered for a slow client.
+    /// Buffers for the uploads and uncached responses of slow clients.
     #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#slow-clients"))]
     pub buffer: BufferConfig,
-    /// The host in `Host` headers for the origin; `origin` by default.
+    /// The `Host` sent to the origin: its own (`origin`) or the client's (`client`).
     #[serde(default)]
     pub host_header: HostHeader,
-    /// Whether to use HTTP/2 with origins that offer it; HTTP/1.1 by default.
+    /// Use HTTP/2 with origins that offer it.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
     pub http2: bool,
-    /// A CA, a server name and a client certificate for connections to the origin.
+    /// CA, server name and client certificate for the origin. The files are in `node.secrets_dir`.
     #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#tls-to-the-origin", "x-uses-secrets" = true))]
     pub origin_tls: OriginTls,
-    /// Timeout for a connection to the origin, in milliseconds.
+    /// Timeout for connecting to the origin.
     #[serde(default = "number::<3_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
     pub connect_timeout_ms: u64,
-    /// Timeout for the origin's response head, in milliseconds.
+    /// Timeout for the origin's response head.
     #[serde(default = "number::<60_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
     pub first_byte_timeout_ms: u64,
-    /// Timeout between two reads of the origin's response body, in milliseconds.
+    /// Longest pause within the origin's response body.
     #[serde(default = "number::<30_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
     pub between_bytes_timeout_ms: u64,
-    /// Longest body that is cached, in bytes; longer ones are passed through.
+    /// Largest body that is cached.
     #[serde(default = "number::<OBJECT_BYTES_MAX>", deserialize_with = "amounts::bytes")]
+    #[schemars(range(min = 1))]
     pub max_object_bytes: u64,
-    /// Response fields that replace `Cache-Control` for this cache, in order of precedence.
+    /// Headers that replace `Cache-Control` and `Expires`. The first valid one applies.
     #[serde(default = "rules::targeted")]
+    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
     pub targeted: Vec<String>,
-    /// How an `Age` that is not a single number is treated: `ignore` or `stale`.
+    /// For an `Age` that is not a single number: use the first value of a list and ignore invalid
+    /// ones (`ignore`), or treat the response as `stale`.
     #[serde(default)]
     pub unclear_age: UnclearAge,
-    /// Which cache directives of clients are honoured: `ignore`, `safe` or `all`.
+    /// Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and
+    /// `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`),
+    /// which lets any client bypass the cache.
     #[serde(default)]
     pub client_directives: ClientDirectives,
-    /// Which large objects are stored in parts: `off`, `ranges` (objects of which a range is
-    /// requested first) or `all` (several nodes fill one object together).
+    /// Which large objects are stored in parts: none (`off`), those first requested by range
+    /// (`ranges`), or `all`.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#large-objects-and-ranges"))]
     pub parts: InParts,
-    /// Allowed methods; if empty, all except `CONNECT` and `TRACE`.
+    /// Allowed methods; others get 405. Empty allows all except `CONNECT` and `TRACE`.
     #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 32)))]
     pub methods: Vec<String>,
-    /// Whether nothing is cached.
+    /// Cache nothing.
     #[serde(default)]
     pub bypass: bool,
-    /// How responses with `Set-Cookie` are handled: `pass`, `strip` or `store`.
+    /// Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`),
+    /// or shared with them (`store`).
     #[serde(default)]
     pub set_cookie: SetCookie,
-    /// Response headers that contain tags for purges.
+    /// Response headers that carry tags for purges.
     #[serde(default = "rules::tags")]
+    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
     pub tags: Vec<String>,
-    /// The parts of a request, besides the path, that belong to the cache key.
+    /// The parts of a request that form the cache key.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#which-requests-share-a-response"))]
     pub key: KeyConfig,
-    /// How long responses are fresh, and how long they may be served stale.
+    /// How long responses are fresh, and may be served stale.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#set-lifetimes"))]
     pub ttl: TtlConfig,
-    /// Changes to the headers of requests to origins.
+    /// Headers to `set` and `remove` in requests to the origin, except framing, hop-by-hop, `Range`
+    /// and conditional headers.
     #[serde(default)]
     pub request_headers: HeadersConfig,
-    /// Changes to the headers of responses to clients.
+    /// Headers to `set` and `remove` in responses to clients, with the same exceptions as in
+    /// requests.
     #[serde(default)]
     pub response_headers: HeadersConfig,
-    /// When an origin is considered down, if there are several.
+    /// When one of several origins is marked down.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
     pub health: HealthConfig,
-    /// Limits for requests to the origin, of all nodes together and of each node.
+    /// Limits for the requests of all nodes together to the origin.
     #[serde(default, skip_serializing_if = "BudgetConfig::is_unset")]
+    #[schemars(extend("x-manual" = "#limit-the-load-on-the-origin"))]
     pub budget: BudgetConfig,
     /// Who may use the method `PURGE`; nobody by default.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#purge"))]
     pub purge: PurgeConfig,
-    /// The protocols to which connections may be upgraded; none by default.
+    /// Protocols that connections may switch to, such as WebSocket.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#websockets"))]
     pub upgrade: UpgradeConfig,
-    /// Whether redirects to an origin of the site are rewritten to the host that the client
-    /// requested.
+    /// Rewrite redirects to the origin so that they point to the cache.
     #[serde(default = "rewrite_redirects")]
+    #[schemars(extend("x-manual" = "#redirects"))]
     pub rewrite_redirects: bool,
-    /// How origins are told about clients; not at all by default.
+    /// Forwarding headers for the origin; none by default.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#what-the-origin-learns-of-clients"))]
     pub forwarded: ForwardedConfig,
-    /// Who decides which clients may read what is stored: nobody (`shared`), or the origin
-    /// (`origin`), which is asked for each client.
+    /// Store only what HTTP allows to share (`shared`), or also private content, for which the
+    /// origin authorises each client (`origin`).
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#private-content"))]
     pub access: Access,
-    /// How long the origin's decisions hold, with `access = "origin"`.
+    /// How clients are identified and permissions are remembered, with `access = "origin"`.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#private-content"))]
     pub rights: RightsConfig,
-    /// Whether content is verified against the SHA-256 digest in its URL or headers.
+    /// Verify content against the SHA-256 digest in its URL or headers.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#digests"))]
     pub digests: bool,
-    /// Hosts to which redirects are followed inside the cache, exact or as `*.example.com`.
+    /// Hosts to follow redirects to: exact, or `*.example.com`.
     #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)), extend("x-manual" = "#redirects"))]
     pub follow: Vec<String>,
-    /// Registries that clients may select by the query parameter `ns`, as containerd does: host names, or
-    /// `NAME=URL` for one at another address.
+    /// Registries that clients may select: host names, patterns, or `NAME=URL`.
     #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 512)), extend("x-manual" = "#a-mirror-for-all-registries"))]
     pub registries: Vec<String>,
-    /// Hosts whose links in HTML and JSON documents are rewritten to lead through the cache: exact or
-    /// as `*.example.com`, with a port unless it is the usual one.
+    /// Hosts whose links in documents are rewritten to point to the cache.
     #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 259)), extend("x-manual" = "#links-to-other-hosts"))]
     pub links: Vec<String>,
-    /// Whether the origin is a model hub with the API of Hugging Face.
+    /// Adapt to the API of Hugging Face.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#a-model-hub"))]
     pub model_hub: bool,
-    /// The site's own credentials for its origin; none by default.
+    /// How the site authenticates to its origin.
     #[serde(default)]
+    #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
     pub credentials: CredentialsConfig,
-    /// Settings for some paths; the first matching rule applies.
+    /// Rules with a `prefix` or `glob` that override `bypass`, `ttl` and `key`. The first match
+    /// applies.
     #[serde(default)]
+    #[schemars(length(max = 64))]
     pub path: Vec<PathConfig>,
 }
 

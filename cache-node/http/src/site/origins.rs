@@ -24,19 +24,20 @@ pub enum Balance {
 }
 
 /// How much of a body a node buffers in memory, so that a slow client does not occupy the origin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct BufferConfig {
-    /// Largest upload that is received completely before the origin is contacted; 0 for none.
+    /// Largest upload that is buffered, up to 1 GiB; 0 turns this off.
     #[serde(deserialize_with = "amounts::bytes")]
     pub request_bytes: u64,
-    /// Longest pause of a client during a buffered upload, in milliseconds. After it the upload is
-    /// streamed, since the client may be waiting for the response.
+    /// If a client pauses for longer, its upload is streamed, since it may be waiting for the
+    /// response.
     #[serde(deserialize_with = "amounts::millis")]
     pub request_pause_ms: u64,
-    /// Whether uploads without `Content-Length` are buffered too. Full-duplex protocols use those.
+    /// Also buffer uploads without `Content-Length`. Leave it off if clients read the response
+    /// while they send.
     pub chunked_requests: bool,
-    /// Largest uncached response that is read ahead of its client; 0 for none.
+    /// Largest uncached response that is buffered, up to 1 GiB; 0 turns this off.
     #[serde(deserialize_with = "amounts::bytes")]
     pub response_bytes: u64,
 }

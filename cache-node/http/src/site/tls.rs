@@ -2,6 +2,7 @@
 //!
 //! Invariant: the server name and the client certificate apply only to the site's own origins.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::Faults;
@@ -9,19 +10,21 @@ use crate::address::host_is_valid;
 use crate::credentials::is_plain_name;
 
 /// TLS towards a site's origins. Files are named like secrets: they are in `node.secrets_dir`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OriginTls {
-    /// The file with CA certificates that the site trusts besides the system's.
+    /// PEM file with more CAs, trusted for all hosts of this site: origins, registries, redirects,
+    /// links and token servers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// The name that is sent to the origin and expected in its certificate, instead of its host.
+    /// The name that is sent in the handshake and expected in the certificate, instead of the
+    /// origin's host. `Host` does not change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// The file with the certificate chain that nodes present to the origin.
+    /// PEM file with the certificate chain that nodes present.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_cert: Option<String>,
-    /// The file with its private key; `client_cert` by default.
+    /// PEM file with the private key; `client_cert` by default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_key: Option<String>,
 }
