@@ -4,15 +4,19 @@
 use std::collections::HashMap;
 use std::hash::Hash;
 
+/// Fewest calls of [`Generations::sweep`] between two passes over all entries.
+const SWEEP_CALLS_MIN: usize = 256;
+
 /// Between `MAX` and twice as many entries, once so many came.
 pub(crate) struct Generations<K, V, const MAX: usize> {
     younger: HashMap<K, V>,
     older: HashMap<K, V>,
+    calls_until_sweep: usize,
 }
 
 impl<K, V, const MAX: usize> Default for Generations<K, V, MAX> {
     fn default() -> Self {
-        Self { younger: HashMap::new(), older: HashMap::new() }
+        Self { younger: HashMap::new(), older: HashMap::new(), calls_until_sweep: 0 }
     }
 }
 
@@ -23,6 +27,19 @@ impl<K: Eq + Hash, V, const MAX: usize> Generations<K, V, MAX> {
             self.older = std::mem::take(&mut self.younger);
         }
         self.younger.insert(key, value);
+    }
+
+    /// Removes expired entries now and then, so that memory follows the number of live ones. Call it
+    /// with each insertion: its average cost is constant.
+    pub(crate) fn sweep(&mut self, is_live: impl Fn(&V) -> bool) {
+        if self.calls_until_sweep > 0 {
+            self.calls_until_sweep -= 1;
+            return;
+        }
+        // Otherwise an older value would reappear when the one that replaced it expires.
+        self.older.retain(|key, value| is_live(value) && !self.younger.contains_key(key));
+        self.younger.retain(|_, value| is_live(value));
+        self.calls_until_sweep = (self.younger.len() + self.older.len()).max(SWEEP_CALLS_MIN);
     }
 
     /// The newest entry of that key.
@@ -52,5 +69,26 @@ mod tests {
         assert_eq!(map.get(&0), None);
         map.remove(&349);
         assert_eq!(map.get(&349), None);
+    }
+
+    #[test]
+    fn expired_entries_are_removed_long_before_the_map_is_full() {
+        let mut map = Generations::<_, _, 100_000>::default();
+        for now in 0..10_000 {
+            map.sweep(|until| now < *until);
+            map.insert(now, now + 100);
+        }
+        assert!(map.younger.len() <= 101 + SWEEP_CALLS_MIN, "{}", map.younger.len());
+        assert!((9_900..10_000).all(|key| map.get(&key).is_some()));
+    }
+
+    #[test]
+    fn a_sweep_does_not_uncover_a_replaced_value() {
+        let mut map = Generations::<_, _, 2>::default();
+        for (key, is_live) in [(1, true), (2, true), (3, true), (1, false)] {
+            map.insert(key, is_live);
+        }
+        map.sweep(|is_live| *is_live);
+        assert_eq!(map.get(&1), None);
     }
 }

@@ -19,11 +19,12 @@ const PERMISSIONS_MAX: usize = 32_768;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
 
-/// The remembered permissions, each with the time of its request.
+/// A permission, the time of its request, and the period that its site had then.
+type PermissionEntry = (Instant, Arc<Permission>, Duration);
+
+/// The remembered permissions.
 #[derive(Default)]
-pub(super) struct Permissions(
-    Mutex<Generations<Right, (Instant, Arc<Permission>), PERMISSIONS_MAX>>,
-);
+pub(super) struct Permissions(Mutex<Generations<Right, PermissionEntry, PERMISSIONS_MAX>>);
 
 impl Permissions {
     /// Finds a permission for the claim that is younger than `period`.
@@ -35,7 +36,7 @@ impl Permissions {
     ) -> Option<Arc<Permission>> {
         let granted = self.0.lock();
         let valid = |right: &Right| {
-            let (at, permission) = granted.get(right)?;
+            let (at, permission, _) = granted.get(right)?;
             (now.saturating_duration_since(*at) < period).then_some(permission)
         };
         if let Some(own) = valid(&claim.own) {
@@ -66,10 +67,11 @@ impl Permissions {
         // A stranger's success may be a login page, so only a reader shows what the scope contains.
         let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
         let is_reader = reader.is_some()
-            || known.is_some_and(|(at, _)| sent.saturating_duration_since(*at) < period);
+            || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);
         let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
+        granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
         for right in [Some(claim.own), reader, presence].into_iter().flatten() {
-            granted.insert(right, (sent, Arc::clone(permission)));
+            granted.insert(right, (sent, Arc::clone(permission), period));
         }
     }
 
@@ -139,6 +141,17 @@ mod tests {
             (start, MINUTE),
         );
         assert!(!has(&permissions, &claim(1, 1), start), "too large");
+    }
+
+    #[test]
+    fn expired_permissions_are_freed() {
+        let (permissions, start) = (Permissions::default(), clock::monotonic());
+        let (old, new) = (permission("etag", "\"1\""), permission("etag", "\"2\""));
+        permissions.grant(&claim(1, 1), &old, (start, MINUTE));
+        for _ in 0..300 {
+            permissions.grant(&claim(2, 1), &new, (start + MINUTE, MINUTE));
+        }
+        assert_eq!(Arc::strong_count(&old), 1);
     }
 
     #[test]

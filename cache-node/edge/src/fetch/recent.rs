@@ -45,6 +45,7 @@ impl Recent {
             (Use::Personal(_), Some(Use::Unshared)) => Use::Unshared,
             _ => used,
         };
+        self.0.sweep(|(_, until_ms)| now_ms < *until_ms);
         self.0.insert(key, (used, now_ms + REMEMBERED_MS));
     }
 
