@@ -14,6 +14,11 @@ const NODES: usize = 3;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The host of the site that the release creates, and that is purged at every stage.
 const HOST: &str = "purged.test";
+/// The same for a site with `access = "origin"`.
+const PRIVATE_HOST: &str = "private.test";
+const PAGE: &str = "/pages/a";
+/// Versions differ in how they spell this path in keys.
+const ENCODED_PAGE: &str = "/pages/a%2fb";
 
 fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
     let done = cluster.control(&format!("node-{node}"), arguments);
@@ -21,15 +26,18 @@ fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
 }
 
 /// The version of the page that a node serves; none unless a site leads to the [`Versions`] origin.
-fn fetch_version(cluster: &Cluster, node: usize, host: &str) -> Option<u64> {
-    let reply = Client::for_host(cluster.edge_url(node), host).get("/pages/a").unwrap();
+fn fetch_version(cluster: &Cluster, node: usize, (host, path): (&str, &str)) -> Option<u64> {
+    let mut client = Client::for_host(cluster.edge_url(node), host);
+    let token = [("authorization", "Bearer reader")];
+    let headers = if host == PRIVATE_HOST { &token[..] } else { &[] };
+    let reply = client.request("GET", path, headers).unwrap();
     (reply.head.status == 200).then(|| version_of(&reply.body))
 }
 
 fn await_site(cluster: &Cluster, host: &str, exists: bool) {
     for node in 0..NODES {
         until(&format!("node-{node} serves {host}: {exists}"), DEADLINE, || {
-            (fetch_version(cluster, node, host).is_some() == exists).then_some(())
+            (fetch_version(cluster, node, (host, PAGE)).is_some() == exists).then_some(())
         });
     }
 }
@@ -43,16 +51,19 @@ fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &
 /// Sends every kind of purge and a site change to every node, and checks the effect on all nodes.
 fn check_stage(cluster: &Cluster, pages: &Versions, stage: &str) {
     println!("stage {stage}");
-    let (url, prefix) = (format!("http://{HOST}/pages/a"), format!("http://{HOST}/pages/"));
-    let purges: [&[&str]; 4] = [
-        &[&url],
-        &["--prefix", &prefix],
-        &["--site", "purged", "--tag", "all"],
-        &["--site", "purged"],
+    let purges: [((&str, &str), &[&str]); 7] = [
+        ((HOST, PAGE), &["http://purged.test/pages/a"]),
+        ((HOST, PAGE), &["--prefix", "http://purged.test/pages/"]),
+        ((HOST, PAGE), &["--site", "purged", "--tag", "all"]),
+        ((HOST, PAGE), &["--site", "purged"]),
+        ((HOST, ENCODED_PAGE), &["http://purged.test/pages/a%2fb"]),
+        ((PRIVATE_HOST, PAGE), &["http://private.test/pages/a"]),
+        ((PRIVATE_HOST, PAGE), &["--prefix", "http://private.test/pages/"]),
     ];
-    let served = || (0..NODES).map(|node| fetch_version(cluster, node, HOST)).collect::<Vec<_>>();
     for node in 0..NODES {
-        for purge in purges {
+        for (page, purge) in purges {
+            let served =
+                || Vec::from_iter((0..NODES).map(|node| fetch_version(cluster, node, page)));
             // Otherwise the new version would be served without any purge.
             let version = until(&format!("{stage}: all nodes cache the page"), DEADLINE, || {
                 let (before, version) = (served(), pages.change());
@@ -89,6 +100,8 @@ fn upgrade(order: [&str; 6]) {
     let cluster = setup.program(Path::new(&release)).start();
     assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
     add_site(&cluster, 0, ("purged", HOST), &pages);
+    add_site(&cluster, 0, ("private", PRIVATE_HOST), &pages);
+    control(&cluster, 0, &["site", "set", "private", "access=\"origin\""]);
     let edges: Vec<_> = (0..NODES).map(|node| cluster.edge_url(node)).collect();
     let mut load = Load::start(Plan {
         command: loadtest(),
