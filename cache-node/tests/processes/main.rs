@@ -19,6 +19,7 @@ mod budget;
 mod certificates;
 mod clocks;
 mod common;
+mod continued_copies;
 mod crowds;
 mod damage;
 mod demo;

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::{HeaderMap, Method};
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{NodeId, ObjectId, ObjectKey};
 use tokio::sync::{Semaphore, mpsc};
@@ -93,11 +93,28 @@ impl Fetcher {
     }
 }
 
+impl FetchRequest {
+    /// Whether the rest of a copy may be requested from the origin with this client's headers.
+    pub(super) fn can_continue_copy(&self) -> bool {
+        self.method == Method::GET
+            && !self.client.only_if_cached
+            && self.signed_range.is_none()
+            && !self.has_signed_conditions()
+    }
+
+    /// Whether the origin may refuse this request without the client's credentials.
+    fn needs_client_credentials(&self) -> bool {
+        let is_personal = self.site.asks_origin() || self.user().is_some() || self.signed.is_some();
+        is_personal && !self.fills_as_site()
+    }
+}
+
 impl Job {
     /// Takes a copy that another node requested. If that fails, the flight goes on like any other.
     pub(super) async fn take_copy(&mut self, copy: CopyRequest) -> Step {
         // No client waits for a copy: requests for the object start a flight of their own.
         self.flight.decided();
+        self.flight.mark_as_copy();
         self.entry.ended(Reason::Gone, "this node takes a copy");
         let view = self.inner.directory.view();
         // The origin can be asked only if the other node knew the URL, and if the key is made of the
@@ -121,7 +138,9 @@ impl Job {
                 self.flight.set(Outcome::Again);
                 return Step::Landed;
             }
-            if nameless {
+            if let Some(request) = self.flight.take_reader_request() {
+                self.request = FetchRequest { range: None, ..*request };
+            } else if nameless {
                 return self.break_off("the node that gave this copy away was lost");
             }
         }
@@ -181,10 +200,13 @@ impl Job {
             tag: part.tag.clone(),
             modified: part.modified.clone(),
         });
+        // Credentials never leave this node. A copy that took over the fill without them would fail, and
+        // cut the responses of all its followers.
+        let hides_target = is_cut || self.request.needs_client_credentials();
         let source = Source {
             site: self.request.site.name().to_owned(),
             authority: self.request.client_authority.clone(),
-            target: if is_cut { String::new() } else { self.request.target.clone() },
+            target: if hides_target { String::new() } else { self.request.target.clone() },
             part,
             // It matters for making a key, and the key is given.
             secure: false,

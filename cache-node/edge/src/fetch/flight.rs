@@ -11,7 +11,7 @@ use shoal_proto::ObjectKey;
 use tokio::sync::watch;
 
 use super::found::Found;
-use super::types::FetchError;
+use super::types::{FetchError, FetchRequest};
 use crate::clock;
 use crate::locks::Locks;
 use crate::metrics::Tier;
@@ -65,6 +65,10 @@ struct Joinable {
     decided: bool,
     /// The flight does not ask the origin.
     only_looks: bool,
+    /// The flight takes a copy, so its own request has no client's headers.
+    is_copy: bool,
+    /// The request of the latest client that reads this copy.
+    reader_request: Option<Box<FetchRequest>>,
     started: Instant,
 }
 
@@ -94,6 +98,8 @@ impl Flights {
                 outcome: outcome.clone(),
                 decided: false,
                 only_looks: false,
+                is_copy: false,
+                reader_request: None,
                 started: clock::monotonic(),
             },
         );
@@ -111,6 +117,14 @@ impl Flights {
     /// Whether the key has a flight that does not ask the origin.
     pub(super) fn only_looks(&self, key: &ObjectKey) -> bool {
         self.by_key.lock().get(key).is_some_and(|flight| flight.only_looks)
+    }
+
+    /// Gives a client's request to the flight of its key, if that flight takes a copy.
+    pub(super) fn lend_request(&self, request: &FetchRequest) {
+        let mut by_key = self.by_key.lock();
+        if let Some(flight) = by_key.get_mut(&request.key).filter(|flight| flight.is_copy) {
+            flight.reader_request = Some(Box::new(request.clone().for_nobody()));
+        }
     }
 
     /// How long the key's flight has run.
@@ -181,6 +195,18 @@ impl Flight {
     /// The flight does not ask the origin.
     pub(super) fn only_looks(&self) {
         self.note(|known| known.only_looks = true);
+    }
+
+    /// Lets clients lend their requests to this flight.
+    pub(super) fn mark_as_copy(&self) {
+        self.note(|known| known.is_copy = true);
+    }
+
+    /// Takes the latest request that a client has lent to this flight.
+    pub(super) fn take_reader_request(&self) -> Option<Box<FetchRequest>> {
+        let mut request = None;
+        self.note(|known| request = known.reader_request.take());
+        request
     }
 
     fn note(&self, note: impl FnOnce(&mut Joinable)) {

@@ -151,6 +151,9 @@ impl Found {
                 FetchedObject { head, tier, lookup, body, parts: None }
             }
             Object::Growing(live) => {
+                if request.can_continue_copy() {
+                    inner.flights.lend_request(&request);
+                }
                 let head = confirmed.unwrap_or_else(|| live.head().clone());
                 let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
                 FetchedObject::new(head, tier, lookup, move |range| body::live(live.clone(), range))
