@@ -14,7 +14,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use http::header::{ETAG, IF_NONE_MATCH};
+use http::header::{ETAG, IF_NONE_MATCH, RANGE};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
@@ -46,7 +46,10 @@ impl FetchRequest {
     /// Whether `If-None-Match` is all that may be added to the request.
     pub(super) fn is_signed_range(&self) -> bool {
         let is_bound = match self.policy.conditions {
-            Conditions::Signed => self.has_signed_conditions(),
+            // Even if the site has a key, the probe has the client's range, and its body must be used.
+            Conditions::Signed => {
+                self.has_signed_conditions() || self.conditions.contains_key(RANGE)
+            }
             Conditions::Slice => true,
             Conditions::Free | Conditions::Fixed => false,
         };
@@ -87,7 +90,7 @@ impl Fetcher {
         let known = known.filter(|found| self.inner.is_usable(found.head(), &request));
         if let Some(known) = &known
             && let Some(tag) = validator(&request.policy, &request.target, known.head())
-            && self.has_range(known, &request).await
+            && let Some(read) = self.plan_read(known, &request).await
         {
             let mut conditions = request.conditions.clone();
             conditions.insert(IF_NONE_MATCH, tag);
@@ -100,7 +103,7 @@ impl Fetcher {
                 if !confirmed.is_outline() {
                     return Ok(self.send_whole(confirmed, &request));
                 }
-                if let Ok(fetched) = self.combine(&confirmed, &request).await {
+                if let Ok(fetched) = self.combine(&confirmed, &read).await {
                     return Ok(fetched);
                 }
             }
@@ -146,6 +149,16 @@ impl Fetcher {
             Outcome::Found(found) => Some(found),
             _ => None,
         }
+    }
+
+    /// The request by which the range is read once the origin has confirmed `known`; `None` if bytes are
+    /// missing that only the client's signature can fetch. The site's own key can fetch missing parts.
+    async fn plan_read(&self, known: &Found, request: &FetchRequest) -> Option<Box<FetchRequest>> {
+        if self.has_range(known, request).await {
+            return Some(Box::new(request.clone()));
+        }
+        let can_fill = known.is_outline() && request.fills_as_site();
+        can_fill.then(|| Box::new(FetchRequest { signed_range: None, ..request.clone() }))
     }
 
     /// Whether the cluster has the range that the client wants.

@@ -3,6 +3,7 @@
 
 mod limits;
 mod signature;
+mod signed_ranges;
 
 use std::fs;
 use std::io::Write;

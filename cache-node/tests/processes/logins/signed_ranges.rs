@@ -1,0 +1,46 @@
+//! What signed ranges cost an object store when the site has a key of its own.
+
+use std::io::Write;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::{Bench, MIB, body, header, signature, store};
+use crate::common::{Client, Scripted, Then, turn};
+
+#[test]
+fn each_range_leaves_the_store_once_although_the_site_has_a_key() {
+    let _turn = turn();
+    let sent = Arc::new(AtomicUsize::new(0));
+    let counted = Arc::clone(&sent);
+    let origin = Scripted::start(move |asked, out| {
+        if signature::is_valid(asked) && header(asked, "if-none-match") == "\"1\"" {
+            out.write_all(b"HTTP/1.1 304 Not Modified\r\netag: \"1\"\r\n\r\n")?;
+            return Ok(Then::Keep);
+        }
+        let (first, last) = asked.range.unwrap_or((0, usize::MAX));
+        counted.fetch_add(last.min(10 * MIB - 1) + 1 - first, Ordering::Relaxed);
+        store(asked, out)
+    });
+    let bench = Bench::new(&origin, 2);
+    bench.keep("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
+    let keys =
+        "preset=s3 credentials.scheme=s3 credentials.secret=key credentials.region=eu-west-1";
+    bench.set("keyed", origin.url(), keys);
+    let body = body();
+    let read = |node: usize, first: usize, end: usize| {
+        let range = format!("bytes={first}-{}", end - 1);
+        let headers = [("range", range.as_str()), ("if-match", "\"1\"")];
+        let signed = signature::sign(("GET", "/b/a.bin"), "keyed.test", &headers);
+        let signed: Vec<_> = signed.iter().map(|(name, value)| (&**name, &**value)).collect();
+        let mut client = Client::for_host(bench.cluster.edge_url(node), "keyed.test");
+        let reply = client.request("GET", "/b/a.bin", &signed).unwrap();
+        assert!(reply.body == body[first..end], "node {node}, {range}");
+        // A later write to the index: a node publishes an object only after its client has it.
+        bench.cluster.add_site(origin.url());
+    };
+    read(0, 0, 2 * MIB);
+    read(1, 8 * MIB, 10 * MIB);
+    read(0, MIB + 5, 3 * MIB - 5);
+    read(1, 0, 3 * MIB);
+    assert_eq!(sent.load(Ordering::Relaxed), 5 * MIB);
+}
