@@ -39,6 +39,9 @@ impl OriginClient {
             let (to, next_body) = (Destination { site, origin }, next_body.flatten());
             // Created before anything is awaited: a request with a body is not `Sync`.
             let mut head = head::head(&self.mark, to, &request, next_body.as_ref())?;
+            if let Some(target) = request.policy.redirected_from.clone() {
+                head.extensions_mut().insert(super::follow::RedirectedFrom(target));
+            }
             let mut span = step::begin(to, &request);
             if let Some(span) = &span {
                 span.trace().write(head.headers_mut());

@@ -9,13 +9,23 @@ use std::sync::Arc;
 
 use futures::stream;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 
 use super::{Answered, OriginClient, OriginError, OriginRequest, OriginResponse, Result, Trailers};
 use crate::policy::bounds::LifetimeBounds;
 use crate::policy::follow::{self, ContentSource, Leads, Place};
 use crate::policy::site::Site;
-use crate::policy::upstream::{describe_error, redirected_resource};
+use crate::policy::upstream::describe_error;
+
+/// [`crate::policy::upstream::RequestPolicy::redirected_from`], as an extension of a request's head.
+#[derive(Clone)]
+pub(super) struct RedirectedFrom(pub(super) String);
+
+/// The target that names the repository whose token a request needs.
+pub(super) fn find_token_target(head: &Request<()>) -> String {
+    let redirected = head.extensions().get::<RedirectedFrom>();
+    redirected.map_or(head.uri().path(), |from| from.0.as_str()).to_owned()
+}
 
 impl OriginRequest {
     /// The same request without a body, to be sent to one of several places.
@@ -88,8 +98,11 @@ impl OriginClient {
             let leaves = next.elsewhere != place.elsewhere;
             if place.elsewhere.is_none() {
                 linked = linked.or_else(|| follow::linked_tag(&response.headers));
-                let resource = redirected_resource(site, request.policy.resource, &next.target);
-                Arc::make_mut(&mut request.policy).resource = resource;
+                Arc::make_mut(&mut request.policy).follow_redirect(
+                    site,
+                    &place.target,
+                    &next.target,
+                );
             }
             seen.push(std::mem::replace(&mut place, next));
             let OriginResponse { status, headers: redirect, .. } = response;

@@ -184,6 +184,9 @@ pub struct DigestGroup {
 pub struct RequestPolicy {
     /// What the URL stands for.
     pub resource: Resource,
+    /// The target whose token the request needs, if the origin has redirected it from there to a path that
+    /// its protocol does not define.
+    pub redirected_from: Option<String>,
     /// The digest that the URL names. Such content is filled whole, and verified.
     pub digest: Option<Sha256>,
     /// The digest that replaces the URL in the cache key.
@@ -220,6 +223,7 @@ impl Default for RequestPolicy {
     fn default() -> Self {
         Self {
             resource: Resource::Content,
+            redirected_from: None,
             digest: None,
             shared_digest: None,
             digest_group: None,
@@ -247,6 +251,17 @@ impl RequestPolicy {
         }
         if let Some(adapter) = self.adapter {
             adapter.prepare(target, headers);
+        }
+    }
+
+    /// Updates the policy after the origin has redirected the request to another of its own targets.
+    /// Origins keep content under paths that no protocol defines.
+    pub fn follow_redirect(&mut self, site: &Site, from: &str, to: &str) {
+        let earlier = self.redirected_from.take();
+        match resource(site, to) {
+            Resource::Other => self.redirected_from = earlier.or_else(|| Some(from.to_owned())),
+            Resource::Content => {}
+            known => self.resource = known,
         }
     }
 
@@ -311,15 +326,6 @@ pub fn resource(site: &Site, target: &str) -> Resource {
     match select(site).resource(site, &target) {
         Resource::Content if registry::is_listing(&lower) => Resource::Listing,
         resource => resource,
-    }
-}
-
-/// What a request for `before` stands for after the origin has redirected it to its own `target`. Origins
-/// keep content under paths that no protocol defines.
-pub fn redirected_resource(site: &Site, before: Resource, target: &str) -> Resource {
-    match resource(site, target) {
-        Resource::Content | Resource::Other => before,
-        known => known,
     }
 }
 

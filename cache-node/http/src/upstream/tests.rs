@@ -159,3 +159,16 @@ fn only_the_configuration_of_an_index_is_declared_as_json() {
         assert_eq!(found, is_json.then_some("application/json"), "{settings} {target}");
     }
 }
+
+#[test]
+fn a_download_path_keeps_the_token_of_the_repository_that_redirected_to_it() {
+    let (site, blob) = (site(REGISTRY), format!("/v2/team/app/blobs/sha256:{HEX}"));
+    let mut policy = classify(&site, &blob, &HeaderMap::new());
+    policy.follow_redirect(&site, &blob, "/downloads/1");
+    policy.follow_redirect(&site, "/downloads/1", "/v2/team/pkg/blobs/downloads/2");
+    assert_eq!((policy.resource, &policy.redirected_from), (Resource::Content, &Some(blob)));
+    policy.follow_redirect(&site, "/downloads/1", &format!("/v2/other/blobs/sha256:{HEX}"));
+    assert_eq!(policy.redirected_from, None, "another repository has its own token");
+    policy.follow_redirect(&site, "/downloads/1", "/v2/_catalog");
+    assert_eq!(policy.resource, Resource::Listing);
+}

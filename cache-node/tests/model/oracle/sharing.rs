@@ -58,10 +58,7 @@ pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -
     };
     let delivered = match resource.delivery {
         Delivery::Direct => true,
-        // The site's token is not sent to a path outside of the registry's protocol.
-        Delivery::Relative | Delivery::Absolute => {
-            is_layer && !world.scenario.sets("credentials.secret")
-        }
+        Delivery::Relative | Delivery::Absolute => is_layer,
         Delivery::Store => site.follows(world, MockHost::Store),
         _ => false,
     };

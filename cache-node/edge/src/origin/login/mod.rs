@@ -137,7 +137,7 @@ impl OriginClient {
         body: SendBody,
     ) -> Result<Checked> {
         let Some(login) = login else { return self.send_to(to, head, body).await };
-        let target = head.uri().path().to_owned();
+        let target = super::follow::find_token_target(&head);
         match login {
             Login::Fixed(value) => drop(head.headers_mut().insert(AUTHORIZATION, value.clone())),
             Login::Signed(key) => {
