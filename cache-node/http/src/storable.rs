@@ -180,6 +180,12 @@ pub fn storable(
     Ok(())
 }
 
+/// Whether the URL's digest or these headers name the bytes of a response at a site whose origin
+/// authorises each client.
+pub fn names_content(site: &Site, headers: &HeaderMap) -> bool {
+    site.rules.lifetimes == Lifetimes::Immutable || Version::is_named_in(headers)
+}
+
 /// Where the origin authorises each client, only content is stored that its answers can name.
 fn has_content(response: ResponseFacts<'_>, site: &Site) -> Result<(), NotStorable> {
     if !site.asks_origin() {
@@ -190,7 +196,7 @@ fn has_content(response: ResponseFacts<'_>, site: &Site) -> Result<(), NotStorab
         return Err(NotStorable::Encoded);
     }
     match response.status {
-        StatusCode::OK if by_digest || Version::is_named_in(response.headers) => Ok(()),
+        StatusCode::OK if names_content(site, response.headers) => Ok(()),
         StatusCode::OK => Err(NotStorable::Unnamed),
         status if status.is_client_error() && !is_transient(status) => Err(NotStorable::Refused),
         _ => Err(NotStorable::Status),

@@ -18,10 +18,10 @@ use crate::origin::OriginError;
 use crate::policy::conditional::allows_not_modified;
 use crate::policy::freshness::Times;
 use crate::policy::resume::{ResponseHead, is_transient};
-use crate::policy::rights::{ContentPlace, Version};
+use crate::policy::rights::ContentPlace;
 use crate::policy::rules::{Lifetimes, Rules};
 use crate::policy::storable::{
-    NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, storable,
+    NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, names_content, storable,
 };
 use crate::policy::{follow, parts, rights};
 
@@ -128,11 +128,6 @@ impl FetchRequest {
         !self.site.asks_origin() || !is_content || response.place(self) == self.place
     }
 
-    /// Whether a response with these headers can name the bytes of this request.
-    fn is_named_by(&self, headers: &HeaderMap) -> bool {
-        self.policy.digest.is_some() || Version::is_named_in(headers)
-    }
-
     /// Judges the response to this request. `position` is the last fence that was known before it.
     pub(super) fn judge(
         &self,
@@ -155,7 +150,9 @@ impl FetchRequest {
             // An error says nothing about how the next response is shared.
             _ if status.is_client_error() || status.is_server_error() => return (storable, None),
             // Neither does a stranger's login page about content that needs a permission.
-            _ if self.site.asks_origin() && !self.is_named_by(headers) => return (storable, None),
+            _ if self.site.asks_origin() && !names_content(&self.site, headers) => {
+                return (storable, None);
+            }
             // The whole would have the same headers, except for its length.
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
                 let (status, headers) = (StatusCode::OK, &parts::whole_headers(headers));

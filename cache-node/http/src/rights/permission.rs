@@ -35,6 +35,11 @@ fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
     (is_one && !value.starts_with(b"W/")).then(|| opaque.to_vec())
 }
 
+/// Whether two values are equal; `None` unless both are known.
+fn equal<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<bool> {
+    Some(one? == other?)
+}
+
 impl Version {
     fn new(head: &impl HeaderLookup, length: Option<u64>) -> Self {
         let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
@@ -152,9 +157,6 @@ impl Permission {
 
     /// Whether the permission names the bytes of `stored`.
     fn names(&self, policy: &RequestPolicy, stored: &Version) -> bool {
-        fn equal<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<bool> {
-            Some(one? == other?)
-        }
         let own = &self.version;
         let same_length = equal(own.length, stored.length);
         let same_digest = equal(own.digest, policy.digest.or(stored.digest));
@@ -204,16 +206,15 @@ impl Permission {
         if version.is_page && self.is_complete && !self.version.is_page {
             return false;
         }
+        let same_tag = equal(version.tag.as_ref(), self.version.tag.as_ref());
         // Readers get the bytes before they are verified, and only a registry guarantees the digest.
-        let is_other =
-            version.tag.is_some() && self.version.tag.is_some() && version.tag != self.version.tag;
-        if is_other && policy.shared_digest.is_none() {
+        if same_tag == Some(false) && policy.shared_digest.is_none() {
             return false;
         }
         let length = version.length.or(self.version.length.filter(|_| is_verified));
         let not_modified = answer.0 == StatusCode::NOT_MODIFIED;
-        self.names(policy, &Version { length, ..version.clone() })
-            || (not_modified && version.tag.is_some() && version.tag == self.version.tag)
+        self.names(policy, &Version { length, ..version })
+            || (not_modified && same_tag == Some(true))
     }
 
     /// Adds an `If-Match` to the conditions of a request with other credentials, so that the origin sends
