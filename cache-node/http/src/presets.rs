@@ -133,7 +133,7 @@ mod tests {
             let lifetime = |path| sites.get("a").unwrap().at(path).rules.default_ttl_s;
             assert_eq!((lifetime(file), lifetime(index)), (Some(31_536_000), None), "{preset}");
             let ttl = |path| sites.get("a").unwrap().at(path).ttl.clone();
-            assert_eq!((ttl(file).max_s, ttl(index).max_s), (None, Some(10)), "{preset}");
+            assert_eq!((ttl(file).max_s, ttl(index).max_s), (None, Some(9)), "{preset}");
             for ttl in [ttl(file), ttl(index)] {
                 assert_eq!(
                     (ttl.stale_if_error_s, ttl.stale_after_ms),

@@ -31,7 +31,7 @@ fn answer(asked: &Asked, out: &mut TcpStream, status: u16, lines: &str, body: &[
     Ok(Then::Keep)
 }
 
-/// An upstream and its site. Indexes are fresh for 1 s instead of the presets' 10 s.
+/// An upstream and its site. Indexes are fresh for 1 s instead of the presets' 9 s.
 struct Mirror<'a> {
     cluster: &'a Cluster,
     name: &'static str,
@@ -257,6 +257,9 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
             path if path.contains("gated") && !asked.head.contains("authorization") => {
                 answer(asked, out, 401, "X-Error-Code: GatedRepo", b"")
             }
+            path if path.ends_with("/optional") => {
+                answer(asked, out, 404, "X-Error-Code: EntryNotFound\r\nX-Repo-Commit: abc", b"no")
+            }
             path if path.starts_with("/api/") => answer(asked, out, 200, LISTING, b"[]"),
             _ => answer(asked, out, 200, "ETag: \"1\"\r\nX-Repo-Commit: abc", b"weights"),
         });
@@ -269,12 +272,21 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
             mirror.send(node, "GET", &file, headers).body == b"weights",
         ]
     };
+    let is_missing = |node: usize| {
+        ["HEAD", "GET"].into_iter().all(|method| {
+            let Reply { head, body } =
+                mirror.send(node, method, "/a/open/resolve/main/optional", &[]);
+            (head.status, head.header("x-error-code")) == (404, "EntryNotFound")
+                && (method == "HEAD" || body == b"no")
+        })
+    };
+    assert!(is_missing(0) && is_missing(0));
     assert_eq!(download(0, "gated", &[("authorization", "Bearer ann")]), [true; 3]);
     assert_eq!(download(0, "open", &[("x-hf-download-counter", "1")]), [true; 3]);
     mirror.answer_with(503);
     expire();
     until("the model is served", DEADLINE, || {
-        (download(1, "open", &[]) == [true; 3]).then_some(())
+        (download(1, "open", &[]) == [true; 3] && is_missing(1)).then_some(())
     });
     assert_eq!(download(0, "gated", &[]), [false; 3]);
 }
@@ -342,12 +354,12 @@ fn an_older_site_is_upgraded(cluster: &Cluster, origin: &str) {
     let before = run(&["get", "old"]);
     let shown = run(&["upgrade", "old", "--dry-run"]);
     assert!(
-        shown.contains("+ ttl.max_s = 10") && shown.contains("path keeps your value"),
+        shown.contains("+ ttl.max_s = 9") && shown.contains("path keeps your value"),
         "{shown}"
     );
     assert_eq!(run(&["get", "old"]), before);
     assert!(run(&["upgrade", "old", "--yes"]).starts_with(&shown));
     let after = run(&["get", "old"]);
-    assert!(after.contains("max_s = 10") && after.contains("stale_if_error_s = 60\n"), "{after}");
+    assert!(after.contains("max_s = 9") && after.contains("stale_if_error_s = 60\n"), "{after}");
     assert_eq!(run(&["upgrade", "old"]), "nothing to upgrade\n");
 }

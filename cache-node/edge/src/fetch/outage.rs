@@ -67,18 +67,18 @@ impl Fetcher {
             let is_challenge = request.user().is_none()
                 && matches!(&fetched, Ok(Fetched::Pass(it)) if it.status == StatusCode::UNAUTHORIZED);
             let is_decided = self.inner.record(&request, arrival, finding).await;
-            if is_decided || !is_challenge {
-                return fetched;
+            if !is_decided && is_challenge {
+                // The client would get no token either.
+                let earlier = self.read_earlier(&request, &authorization, StaleReason::OriginError);
+                return Box::pin(earlier).await.map_or(fetched, Ok);
             }
-            // The client would get no token either.
-            let earlier = self.read_earlier(&request, &authorization, StaleReason::OriginError);
-            return Box::pin(earlier).await.map_or(fetched, Ok);
         }
         fetched.map(|fetched| self.record_document(request, arrival, fetched))
     }
 
     /// Records a small document while it passes through to an anonymous client. A model hub's listings
-    /// have no strong entity-tag, and a download begins with them.
+    /// have no strong entity-tag, and a download begins with them. Clients also request optional files,
+    /// and continue only after a `404`.
     fn record_document(
         &self,
         request: FetchRequest,
@@ -87,17 +87,24 @@ impl Fetcher {
     ) -> Fetched {
         let Fetched::Pass(mut response) = fetched else { return fetched };
         let FetchRequest { site, policy, method, headers, .. } = &request;
-        let is_recordable = (method, response.status) == (&Method::GET, StatusCode::OK)
-            && (policy.resource, &policy.scope) == (Resource::Content, &None)
+        let is_recordable = (policy.resource, &policy.scope) == (Resource::Content, &None)
             && site.identity.is_anonymous(request.own_target(), headers)
-            && is_recordable_document(site, &response.headers);
-        if is_recordable {
-            let (inner, answer) = (Arc::clone(&self.inner), response.headers.clone());
-            response.body = collect_while_sent(response.body, response.length, move |body| {
-                if let Some(record) = PublicRecord::with_document(&answer, body) {
-                    drop(inner.begin_recording(&request, arrival, Finding::Content(record)));
-                }
-            });
+            && is_recordable_document(site, method, response.head());
+        if !is_recordable {
+            return Fetched::Pass(response);
+        }
+        let has_body = request.method == Method::GET && response.length != Some(0);
+        let (inner, status, answer) =
+            (Arc::clone(&self.inner), response.status, response.headers.clone());
+        let record = move |body: Vec<u8>| {
+            if let Some(record) = PublicRecord::with_document(status, &answer, body) {
+                drop(inner.begin_recording(&request, arrival, Finding::Content(record)));
+            }
+        };
+        if has_body {
+            response.body = collect_while_sent(response.body, response.length, record);
+        } else {
+            record(Vec::new());
         }
         Fetched::Pass(response)
     }
@@ -168,7 +175,9 @@ impl Fetcher {
         let Some((headers, body)) = record.document() else {
             return self.read_shown(request, record.permission(), record.at_ms).await;
         };
-        let head = ObjectHead { headers, ..bare_head(request, body.len() as u64, record.at_ms) };
+        let status = if record.is_missing { StatusCode::NOT_FOUND } else { StatusCode::OK };
+        let bare = bare_head(request, body.len() as u64, record.at_ms);
+        let head = ObjectHead { status: status.as_u16(), headers, ..bare };
         Some(with_body(head, Bytes::copy_from_slice(body.as_bytes())))
     }
 
@@ -224,7 +233,7 @@ fn find(request: &FetchRequest, grant: Option<Grant>, fetched: &Fetched) -> Opti
             StatusCode::PRECONDITION_FAILED => return None,
             status => {
                 let is_refused = ProbeResult::from_status(status) == ProbeResult::Refused;
-                return is_refused.then_some(Finding::Refusal);
+                return is_refused.then_some(Finding::Refusal(status));
             }
         },
     };

@@ -5,7 +5,7 @@
 //! guest, with an anonymous token, and a second record says that the whole scope is public.
 //!
 //! Invariants: a record rests on the origin's answer to a request without credentials, for its URL or
-//! its scope. The first refusal of such a request ends the record on all nodes.
+//! its scope. The first refusal of such a request ends a record of content on all nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,7 +63,7 @@ impl Default for Recorder {
 /// How the origin has answered a client.
 pub(super) enum Finding {
     Content(PublicRecord),
-    Refusal,
+    Refusal(StatusCode),
     /// Not in time.
     Silence,
 }
@@ -161,7 +161,7 @@ impl Inner {
     ) -> bool {
         let is_urgent = match finding {
             Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
-            Finding::Refusal => true,
+            Finding::Refusal(_) => true,
             Finding::Silence => false,
         };
         let recorded = self.begin_recording(request, arrival, finding).filter(|_| is_urgent);
@@ -194,6 +194,11 @@ fn answers_from_record(request: &FetchRequest) -> bool {
     request.policy.digest.is_none() && fresh_period_ms(&request.site) > 0
 }
 
+/// Whether a response with this status confirms the record of a missing file.
+fn is_still_missing((record, _): Known<'_>, status: StatusCode) -> bool {
+    status == StatusCode::NOT_FOUND && record.is_some_and(|record| record.is_missing)
+}
+
 /// The work on one finding.
 struct Recording {
     inner: Arc<Inner>,
@@ -223,9 +228,10 @@ impl Recording {
             Finding::Content(record) if self.keys.is_anonymous => self.keep(record, known).await,
             Finding::Content(record) => self.keep_if_public(record, known).await,
             _ if known == (None, None) => {}
-            Finding::Refusal if self.keys.scope.is_none() => self.end(self.keys.url).await,
+            Finding::Refusal(status) if is_still_missing(known, status) => {}
+            Finding::Refusal(_) if self.keys.scope.is_none() => self.end(self.keys.url).await,
             // A registry also refuses a client that has no token yet.
-            Finding::Refusal | Finding::Silence => return self.probe_as_guest(known).await,
+            Finding::Refusal(_) | Finding::Silence => return self.probe_as_guest(known).await,
         }
         true
     }
@@ -288,6 +294,7 @@ impl Recording {
                 (StatusCode::PARTIAL_CONTENT, _) => {
                     parts::received(&answer.headers, answer.length).map(|(_, total)| total)
                 }
+                (status, _) if is_still_missing(known, status) => return true,
                 (status, ProbeResult::Refused) => {
                     refusal = Some(status);
                     continue;

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, LINK, USER_AGENT, VARY};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, Method, StatusCode};
 use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{Header, ObjectKey};
@@ -17,6 +17,7 @@ use crate::directives::ResponseDirectives;
 use crate::follow::ContentSource;
 use crate::hash::to_key;
 use crate::hop;
+use crate::resume::ResponseHead;
 use crate::site::Site;
 
 /// Longest record, in bytes: it travels with its manifest.
@@ -66,17 +67,27 @@ pub struct PublicRecord {
     place: Option<[u8; 32]>,
     /// The body of a document that cannot be stored, because it has no strong entity-tag.
     document: Option<String>,
+    /// The origin answered `404`, with `document` as its body.
+    pub is_missing: bool,
 }
 
-/// Whether the answer to an anonymous `GET` is a JSON document that its record may contain.
-pub fn is_recordable_document(site: &Site, answer: &HeaderMap) -> bool {
+/// Whether a record may contain this response to an anonymous request: a JSON document, or a `404`.
+pub fn is_recordable_document(
+    site: &Site,
+    method: &Method,
+    (status, answer, _): ResponseHead<'_>,
+) -> bool {
     let directives = ResponseDirectives::of(answer, &site.rules);
     // Anonymous requests have none of these headers, and the document is not encoded.
     let is_same_for_all = |name: &[u8]| {
         let known = ["accept-encoding", "authorization", "cookie", "origin"];
         known.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
     };
-    answer.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"))
+    let is_json = answer
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
+    (status == StatusCode::NOT_FOUND
+        || (status == StatusCode::OK && method == Method::GET && is_json))
         && !(directives.no_store || directives.private || answer.contains_key(CONTENT_ENCODING))
         && hop::members(answer, &VARY).all(is_same_for_all)
 }
@@ -97,13 +108,14 @@ impl PublicRecord {
     }
 
     /// Describes a document together with its body; `None` if that is not text.
-    pub fn with_document(answer: &HeaderMap, body: Vec<u8>) -> Option<Self> {
+    pub fn with_document(status: StatusCode, answer: &HeaderMap, body: Vec<u8>) -> Option<Self> {
         let mut record = Self::new(answer, Some(body.len() as u64), ContentSource::Requested);
         // Without its links, the first page of a listing would pass for all of it.
         for link in answer.get_all(LINK) {
             record.headers.push((LINK.to_string(), link.to_str().ok()?.to_owned()));
         }
-        Some(Self { document: Some(String::from_utf8(body).ok()?), ..record })
+        let is_missing = status == StatusCode::NOT_FOUND;
+        Some(Self { document: Some(String::from_utf8(body).ok()?), is_missing, ..record })
     }
 
     /// The headers and the body of the document, if the record contains one.
@@ -144,7 +156,9 @@ impl PublicRecord {
 
     /// Whether this record has to be written although the cluster has `known`.
     pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
-        let is_same = *known == Self { at_ms: known.at_ms, ..self.clone() };
+        // The body of an error may contain a request id.
+        let is_same = (self.is_missing && known.is_missing)
+            || *known == Self { at_ms: known.at_ms, ..self.clone() };
         self.at_ms > known.at_ms && !(is_same && known.is_within(renewal_ms, self.at_ms))
     }
 
@@ -184,5 +198,17 @@ mod tests {
         assert!(record("etag: \"1\"", 110).replaces(&known, 10));
         assert!(record("etag: \"2\"", 101).replaces(&known, 10));
         assert!(!record("etag: \"2\"", 99).replaces(&known, 10), "an older answer");
+    }
+
+    #[test]
+    fn a_404_with_another_body_is_not_written_again() {
+        let missing = |body: &str, at_ms| {
+            let record =
+                PublicRecord::with_document(StatusCode::NOT_FOUND, &HeaderMap::new(), body.into());
+            record.unwrap().dated(at_ms, false)
+        };
+        assert!(!missing("request 2", 101).replaces(&missing("request 1", 100), 10));
+        assert!(missing("request 2", 110).replaces(&missing("request 1", 100), 10));
+        assert!(record("etag: \"1\"", 101).replaces(&missing("request 1", 100), 10));
     }
 }

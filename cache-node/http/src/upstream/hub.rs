@@ -32,9 +32,8 @@ const XET_MEMBERS: &[&str] = &["xetHash", "xetEnabled"];
 const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
 /// Lifetime of a file of a commit, in seconds.
 const COMMIT_S: u32 = 31_536_000;
-/// Lifetime of a file of a branch or tag, in seconds: enough for the requests that one start of many
-/// clients makes.
-const BRANCH_S: u32 = 10;
+/// Lifetime of a file of a branch or tag, in seconds. It equals `ttl.max_s` of the other presets.
+const BRANCH_S: u32 = 9;
 /// Digits of a commit.
 const COMMIT_DIGITS: usize = 40;
 
@@ -88,6 +87,7 @@ impl Upstream for ModelHub {
     fn describes_content(&self, name: &str) -> bool {
         name == REPO_COMMIT
             || name.starts_with("x-linked-")
+            || name.starts_with("x-error-")
             || XET_HEADERS.iter().any(|xet| xet == name)
     }
 
@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn commits_last_and_branches_are_validated() {
-        let (commit, branch) = ("max-age=31536000, immutable", "max-age=10");
+        let (commit, branch) = ("max-age=31536000, immutable", "max-age=9");
         for (target, status, expected) in [
             (format!("/gpt2/resolve/{COMMIT}/a.json"), 200, commit),
             (format!("/org/gpt2/resolve/{COMMIT}/a/b.json?download=true"), 206, commit),
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn a_hub_that_authorises_nobody_shares_only_anonymous_responses_without_limits() {
         for (is_anonymous, lines, expected) in [
-            (true, "", "cache-control: max-age=10"),
+            (true, "", "cache-control: max-age=9"),
             (false, "", ""),
             (true, "cache-control: private", "cache-control: private"),
             (true, "cache-control: no-store", "cache-control: no-store"),

@@ -32,6 +32,10 @@ impl UpstreamBuilder<'_> {
             &[fixed, (20, HeadIsOpen)],
         );
         if self.dice.chance(50) {
+            let optional = Resource::new(&file("gated", "optional.json"), "optional", public);
+            self.add(optional, &[fixed, (100, Absent)]);
+        }
+        if self.dice.chance(50) {
             let name = self.dice.pick(&["old", "GATED"]);
             let old = Resource::new(&file(name, "model.bin"), "old", gated);
             self.add(Resource { delivery: Delivery::Renamed(weights), ..old }, &[]);

@@ -124,7 +124,7 @@ impl UpstreamBuilder<'_> {
             self.maybe_set(15, "rights.harmless_headers = [\"x-build\"]");
         }
         if self.scenario.sets("preset") {
-            // No run lasts for the presets' own 10 s.
+            // No run lasts for the presets' own 9 s.
             self.maybe_set(60, "ttl.min_s = 1");
             self.maybe_set(60, "ttl.max_s = 1");
         }

@@ -11,7 +11,7 @@ use crate::world::COMMIT;
 
 pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 /// The lifetime of a hub's files that are requested by branch.
-const BRANCH_LIFETIME: Duration = Duration::from_secs(10);
+const BRANCH_LIFETIME: Duration = Duration::from_secs(9);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReuseLimits {

@@ -234,7 +234,10 @@ impl ResponseCase<'_> {
             if self.had_outage() { FOREVER } else { recent.min(self.site.remembers_for()) };
         let is_shown = |past: &PastState<'_>| {
             let mut endings = self.own_endings(past.state, &guest).into_iter();
-            endings.any(|ending| ending.whole.edition.is_some() && !ending.whole.damaged)
+            endings.any(|ending| {
+                let is_missing = ending.whole.response.status == 404 && !in_registry;
+                is_missing || (ending.whole.edition.is_some() && !ending.whole.damaged)
+            })
         };
         self.past_states().iter().any(|past| self.is_within(past, window) && is_shown(past))
     }
