@@ -13,6 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;
 
 use crate::content::modification_date;
+use crate::prefixes::add_registry_prefix;
 use crate::scenario::{Condition, Extra, MockHost, Visit};
 use crate::wire::{HeaderLines, WireRequest, WireResponse, split_url};
 use crate::world::{DEFAULT_NAMESPACE, SECOND_NAMESPACE, World};
@@ -64,6 +65,7 @@ pub(crate) fn compose_request(world: &World, visit: &Visit, serial: u128) -> Wir
                 request.add_parameter(&format!("jwt={secret}&refresh_token={secret}"));
             }
             Extra::DefaultNamespace => request.add_parameter(&format!("ns={DEFAULT_NAMESPACE}")),
+            Extra::RegistryPrefix => request.target = add_registry_prefix(&request),
             Extra::SignedForOtherMethod => {
                 signed.method = if visit.method == "GET" { "HEAD" } else { "GET" }.to_owned();
             }
@@ -71,7 +73,8 @@ pub(crate) fn compose_request(world: &World, visit: &Visit, serial: u128) -> Wir
         }
     }
     // A package manager sends its token for the cache with the requests for linked files too.
-    let second = world.scenario.resources[visit.resource].host == MockHost::Second;
+    let second = world.scenario.resources[visit.resource].host == MockHost::Second
+        && !visit.extras.contains(&Extra::RegistryPrefix);
     let host = if second { MockHost::Second } else { MockHost::Origin };
     world.add_credentials(&mut request, (visit.user, host), &signed);
     request

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::history::{ClientExchange, RunHistory};
 use crate::oracle::{count_promises, count_stalled_crowds};
-use crate::scenario::User;
+use crate::scenario::{Extra, User};
 
 type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
 
@@ -13,7 +13,7 @@ fn is_from_cluster(client: &ClientExchange) -> bool {
 }
 
 /// Kinds of responses that every batch of seeds must contain.
-const EXPECTED_RESPONSES: [(&str, ResponseTest); 16] = [
+const EXPECTED_RESPONSES: [(&str, ResponseTest); 17] = [
     ("hits in memory on node 0", |_, it| {
         it.response.reports("detail=memory") && it.visit.node == 0
     }),
@@ -23,6 +23,9 @@ const EXPECTED_RESPONSES: [(&str, ResponseTest); 16] = [
     ("collapsed requests", |_, it| it.response.reports("collapsed")),
     ("stored private responses", |history, it| {
         history.site["access"] == "origin" && is_from_cluster(it)
+    }),
+    ("stored responses through a registry prefix", |_, it| {
+        it.visit.extras.contains(&Extra::RegistryPrefix) && is_from_cluster(it)
     }),
     ("stored ranges", |_, it| it.response.status == 206 && is_from_cluster(it)),
     ("304s from the store", |_, it| it.response.status == 304 && is_from_cluster(it)),

@@ -50,6 +50,11 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
         writer.scenario.steps.extend([damage, visit, Step::Change(UpstreamChange::Recover)]);
         writer.add_plain(User::Alice, resource);
     }
+    let is_missing = |it: &Resource| it.has(Quirk::Absent);
+    let missing = writer.scenario.resources.iter().position(is_missing);
+    if let Some(resource) = missing.filter(|_| writer.scenario.kind == UpstreamKind::Hub) {
+        writer.add_trouble_episode(User::Anonymous, resource);
+    }
     if writer.dice.chance(55) {
         writer.add_tour();
     }
@@ -315,6 +320,7 @@ impl StepWriter {
             (10 * signed, Extra::Parameter("x-id=GetObject")),
             (3, Extra::LoggedSecrets),
             (20 * usize::from(registry), Extra::DefaultNamespace),
+            (30 * usize::from(scenario.kind == UpstreamKind::Registry), Extra::RegistryPrefix),
             (10 * signed, Extra::SignedForOtherMethod),
             (10 * signed, Extra::SignedFor(self.dice.below(2))),
         ];

@@ -31,6 +31,7 @@ mod history;
 mod hosts;
 mod oracle;
 mod overload;
+mod prefixes;
 mod run;
 mod scenario;
 mod shrink;

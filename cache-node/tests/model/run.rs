@@ -17,6 +17,7 @@ use crate::client::{
 use crate::cluster::ModelCluster;
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
 use crate::hosts::{Stage, start_hosts};
+use crate::prefixes::resolve_exchange;
 use crate::scenario::{PurgeScope, Scenario, Step, StreamKind, Visit};
 use crate::world::World;
 
@@ -175,7 +176,8 @@ impl Player<'_> {
             let response = send_request(&dial, &request, String::new()).await;
             let (visit, done) = (visit.clone(), start.elapsed());
             next = compose_follow_up(world, &request, &response);
-            events.lock().clients.push(ClientExchange { visit, request, response, sent, done });
+            let exchange = ClientExchange { visit, request, response, sent, done };
+            events.lock().clients.push(resolve_exchange(exchange));
         }
     }
 

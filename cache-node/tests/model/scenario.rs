@@ -288,6 +288,8 @@ pub(crate) enum Extra {
     LoggedSecrets,
     /// `ns` names the default origin.
     DefaultNamespace,
+    /// The path names the registry, and the credentials are those for the default origin.
+    RegistryPrefix,
     /// The signature is for the other one of `GET` and `HEAD`.
     SignedForOtherMethod,
     /// The signature is for that resource.

@@ -14,6 +14,7 @@ mod secrets;
 mod sharing;
 mod site;
 mod tests;
+mod upstreams;
 
 pub(crate) use failures::count_stalled_crowds;
 pub(crate) use sharing::count_promises;
@@ -40,7 +41,7 @@ impl Violation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<Violation>; 14] = [
+const RULES: [fn(&RunHistory) -> Vec<Violation>; 16] = [
     responses::check_responses,
     secrets::check_secrets_at_hosts,
     secrets::check_site_credentials,
@@ -55,6 +56,8 @@ const RULES: [fn(&RunHistory) -> Vec<Violation>; 14] = [
     failover::check_posts_are_sent_once,
     limits::check_refusals,
     limits::check_concurrent_requests,
+    upstreams::check_references_keep_their_registry,
+    upstreams::check_missing_files_outlast_failures,
 ];
 
 /// All violations, the certain ones first.
