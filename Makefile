@@ -78,7 +78,7 @@ live: build ## Make every alert fire and every panel show data, before a real Pr
 
 # ROWS="tokens s3" for some rows; what clients and servers logged is in target/clients.
 clients: build ## Run real clients through a cluster, and count what they cost their origins
-	@ci/deps.sh clients
+	@ci/deps.sh clients more-clients
 	@. ci/env.sh && deploy/checks/clients.sh $(ROWS)
 
 # VERSION=1.2.3 is the packages' version; PROFILE=dev takes what is built.

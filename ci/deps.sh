@@ -5,6 +5,7 @@
 # cluster of real pods needs, `ci/deps.sh swarm` what `shoal-loadtest swarm --against aria2` runs,
 # `ci/deps.sh http` what the edge is measured beside and with, `ci/deps.sh clients` clients and servers of
 # registries, packages and git-lfs, `ci/deps.sh scripts` what lints scripts; `ci/deps.sh http charts` adds both.
+# `ci/deps.sh more-clients` adds the clients that only `make clients` runs.
 # nginx and HAProxy are needed as programs for the tests: their services are never started.
 set -euo pipefail
 
@@ -90,6 +91,12 @@ if wants http; then
     need h2load nghttp2-client
     need varnishd varnish
     need taskset util-linux
+fi
+if wants more-clients; then
+    need dnf dnf
+    need createrepo_c createrepo-c
+    need rpmbuild rpm
+    need mvn maven
 fi
 if wants clients; then
     need skopeo skopeo

@@ -33,6 +33,13 @@ for program in skopeo docker-registry containerd ctr git-lfs apt-ftparchive ngin
         give_up "$program is missing: run ci/deps.sh clients, and install Go and Node.js with npm"
 done
 
+if [ -z "$quick" ]; then
+    for program in dnf createrepo_c rpmbuild mvn micromamba; do
+        command -v "$program" >/dev/null ||
+            give_up "$program is missing: run ci/deps.sh more-clients, and install micromamba"
+    done
+fi
+
 # A finished installation has its list beside it: another list installs anew.
 venv=$cache/python
 if [ "$(cat "$venv/complete" 2>/dev/null)" != "${python_tools[*]}" ]; then
@@ -47,8 +54,6 @@ for tool in "${conda_tools[@]}"; do
     program=${tool%%:*} package=${tool#*:}
     PATH="$PATH:$cache/$package/bin"
     if [ -z "$quick" ] && ! command -v "$program" >/dev/null; then
-        command -v micromamba >/dev/null ||
-            give_up "$program is missing: install it, or micromamba, which this script installs it with"
         micromamba create --yes --quiet --prefix "$cache/$package" --channel conda-forge \
             "$package" >/dev/null
     fi

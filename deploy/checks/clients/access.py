@@ -100,7 +100,7 @@ def image(bench):
     return Case(bench.proxy(url, rules=RESIGNED),
                 lambda edge, home: images.skopeo(edge, home, USER), private.wanted,
                 ("--preset", "registry", *FLAGS),
-                private.check(USER, "carol:secret-of-carol", STRANGER))
+                private.check(USER, "carol:secret-of-carol", STRANGER), closed=True)
 
 
 class Readers:
@@ -117,9 +117,9 @@ class Readers:
 
 
 def model(bench):
-    """A private model."""
+    """A gated model: everybody reads its listing and its README."""
     readers = {hub.READER}
-    origin, wanted, names = hub.hub(bench, readers)
+    origin, wanted, names = hub.hub(bench, readers, gated=True)
 
     def requests(token):
         headers = {"Authorization": f"Bearer {token}"} if token else {}
@@ -128,7 +128,7 @@ def model(bench):
     private = Private(bench, wanted, hub.download, readers, requests)
     return Case(origin, lambda edge, home: hub.download(edge, home, hub.READER), wanted,
                 ("--preset", "huggingface", *FLAGS),
-                private.check(hub.READER, "hf_leaver", hub.STRANGER))
+                private.check(hub.READER, "hf_leaver", hub.STRANGER), closed=True)
 
 
 ROWS = {"image-rights": ("skopeo, others try to pull", image),

@@ -7,6 +7,7 @@ import http.server
 import os
 import pathlib
 import random
+import re
 import shutil
 import subprocess
 import threading
@@ -31,7 +32,8 @@ http {{
     log_format counted '$body_bytes_sent $status $request_method $request_uri';
     access_log {folder}/access.log counted;
     types {{ text/html html; application/json json; }}
-    default_type application/octet-stream;
+    default_type application/octet-stream; absolute_redirect off;
+    map $status $npm_vary {{ 304 accept-encoding; default "accept-encoding, accept"; }}
     server {{ listen {listen}; {rules} }}
 }}
 """
@@ -55,12 +57,14 @@ class Case:
     originals: dict[str, int]
     # Further flags of `shoal up`.
     flags: tuple = ()
-    # What must hold afterwards, called with the nodes.
-    check: Callable[[list], None] = lambda nodes: None
+    # What must hold afterwards, called with the nodes. It may return further results.
+    check: Callable[[list], dict | None] = lambda nodes: None
     # The client must not take longer, in seconds.
     seconds_max: float | None = None
     # The content is public, so the client must also get it while the upstream is stopped.
     public: bool = False
+    # No permission can be remembered, so the client must fail while the upstream is stopped.
+    closed: bool = False
 
 
 class Origin:
@@ -89,7 +93,7 @@ class Bench:
         self.folder = pathlib.Path(folder).resolve()
         self.folder.mkdir(parents=True)
         self.lab = Lab(self.folder)
-        self.origins, self.homes = [], 0
+        self.origins, self.imitations, self.homes = [], [], 0
         self.random = random.Random(str(self.folder.name))
 
     def new_folder(self, name):
@@ -124,7 +128,8 @@ class Bench:
         server.daemon_threads = True
         vars(server).update(facts)
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        self.lab.started.append(Ended(server))
+        self.imitations.append(Ended(server))
+        self.lab.started.append(self.imitations[-1])
         return f"http://127.0.0.1:{server.server_port}"
 
     def cost(self):
@@ -147,6 +152,12 @@ class Bench:
     def stop_origins(self):
         for origin in self.origins:
             origin.process.end()
+        for imitation in self.imitations:
+            imitation.end()
+
+    def log_lines(self, pattern):
+        """The lines in the logs of all origins that match a regular expression."""
+        return [line for origin in self.origins for line in origin.lines() if re.search(pattern, line)]
 
     def end(self):
         self.lab.end()

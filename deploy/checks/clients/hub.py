@@ -6,12 +6,17 @@ import hashlib
 import http.server
 import json
 import re
+import urllib.parse
 import uuid
 
 from bench import ELSEWHERE, SIGNED, Case, digest, originals, run
 
 COMMIT = "4f1c2d3e5a6b7c8d9e0f1a2b3c4d5e6f7a8b9c0d"
 MODEL = "team/model"
+# An old name and a name in another case, which the hub redirects to itself.
+OTHER_NAMES = ("team/old", "Team/Model")
+README = "README.md"
+PAGE_ENTRIES = 2
 # Who may read private content at first, and who may not.
 READER, STRANGER = "hf_reader", "hf_stranger"
 
@@ -37,12 +42,19 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 class Hub(Handler):
     """A hub with one model: `files` are in its repository, `weights` in a store. `readers` are the
-    tokens that may read, or `None` for everybody."""
+    tokens that may read, or `None` for everybody. A `gated` model shows its API and its README to all."""
 
     def do_GET(self):
         path = self.path.split("?")[0]
         token = self.headers.get("Authorization", "").removeprefix("Bearer ")
-        if self.server.readers is not None and token not in self.server.readers:
+        for name in OTHER_NAMES:
+            if f"/{name}/" in f"{path}/":
+                return self.answer(307, b"", "text/plain", Location=self.path.replace(name, MODEL, 1))
+        is_refused = self.server.readers is not None and token not in self.server.readers
+        if is_refused and self.server.gated:
+            if not path.startswith("/api/models/") and not path.endswith(f"/{README}"):
+                return self.answer(401, {"error": "Access is restricted"}, X_Error_Code="GatedRepo")
+        elif is_refused:
             return self.answer(401, {"error": "Repository not found"}, X_Error_Code="RepoNotFound",
                                X_Error_Message="Repository not found")
         if path == f"/api/models/{MODEL}" or path.startswith(f"/api/models/{MODEL}/revision/"):
@@ -52,7 +64,7 @@ class Hub(Handler):
                 "private": self.server.readers is not None, "gated": False, "xetEnabled": True,
                 "siblings": [{"rfilename": name} for name in names]})
         if path.startswith(f"/api/models/{MODEL}/tree/"):
-            return self.answer(200, self.tree())
+            return self.page(path)
         found = re.fullmatch(f"/{MODEL}/resolve/(main|{COMMIT})/(.+)", path)
         cached = re.fullmatch(f"/api/resolve-cache/models/{MODEL}/{COMMIT}/(.+)", path)
         if cached and cached[1] in self.server.files:
@@ -82,6 +94,15 @@ class Hub(Handler):
         return self.answer(302, b"", "text/plain", **facts, Location=(
             f"{self.server.store}/{digest(data)}?Expires=60&Signature={uuid.uuid4()}"))
 
+    def page(self, path):
+        """A client that gets no `Link` takes this page for the whole listing."""
+        query = dict(urllib.parse.parse_qsl(urllib.parse.urlsplit(self.path).query))
+        entries, start = self.tree(), int(query.get("cursor", 0))
+        end = start + PAGE_ENTRIES
+        url = f"http://{self.headers['Host']}{path}?{urllib.parse.urlencode({**query, 'cursor': end})}"
+        link = {"Link": f'<{url}>; rel="next"'} if end < len(entries) else {}
+        return self.answer(200, entries[start:end], **link)
+
     def tree(self):
         entries = [
             {"type": "file", "path": name, "size": len(data), "oid": self.tag(data).strip('"')}
@@ -98,30 +119,47 @@ class Hub(Handler):
         return '"' + hashlib.sha1(b"blob %d\0" % len(data) + data).hexdigest() + '"'
 
 
-def hub(bench, readers=None):
+def hub(bench, readers=None, gated=False):
     """Starts a hub; returns its URL, the originals, and their names."""
     files = {"config.json": b'{"model_type": "sample"}', "tokenizer.json": bench.content(300_000)}
     weights = {f"model-{number}.safetensors": bench.content(4_000_000) for number in (1, 2)}
     folder = bench.new_folder("store")
     for data in weights.values():
         (folder / digest(data)).write_bytes(data)
-    own = bench.imitate(Hub, files=files, weights=weights, readers=readers,
+    own = bench.imitate(Hub, files={README: b"# Sample", **files}, weights=weights, readers=readers, gated=gated,
                         store=bench.files(folder, ELSEWHERE, SIGNED))
     return bench.proxy(own), originals(*files.values(), *weights.values()), [*files, *weights]
 
 
-def download(edge, home, token=None):
+def download(edge, home, token=None, model=MODEL):
     own = {"HF_TOKEN": token} if token else {}
-    run(home, "hf", "download", MODEL, HF_ENDPOINT=edge, HF_HUB_DISABLE_TELEMETRY=1,
+    run(home, "hf", "download", model, HF_ENDPOINT=edge, HF_HUB_DISABLE_TELEMETRY=1,
         HF_HUB_DISABLE_PROGRESS_BARS=1, **own)
 
 
 FLAGS = ("--preset", "huggingface", "--site", f'follow=["{ELSEWHERE}"]')
 
 
-def public(bench):
-    origin, wanted, _ = hub(bench)
-    return Case(origin, download, wanted, FLAGS, public=True)
+# Requests an optional file as transformers does. Any error but this one ends the loading of a model.
+READ_OPTIONAL = """
+import sys, huggingface_hub, huggingface_hub.errors
+try:
+    huggingface_hub.hf_hub_download(sys.argv[1], "adapter_config.json")
+except huggingface_hub.errors.RemoteEntryNotFoundError:
+    sys.exit(0)
+sys.exit("error: a missing file was downloaded")
+"""
+
+
+def public(model):
+    def prepare(bench):
+        origin, wanted, _ = hub(bench)
+
+        def client(edge, home):
+            download(edge, home, model=model)
+            run(home, "python3", "-c", READ_OPTIONAL, model, HF_ENDPOINT=edge, HF_HUB_DISABLE_TELEMETRY=1)
+        return Case(origin, client, wanted, FLAGS, public=True)
+    return prepare
 
 
 def private(bench):
@@ -181,5 +219,8 @@ def lfs(bench):
                  'links=["127.0.0.1"]'))
 
 
-ROWS = {"hub": ("hf download", public), "hub-private": ("hf download, private model", private),
+ROWS = {"hub": ("hf download", public(MODEL)),
+        "hub-renamed": ("hf download, an old name", public(OTHER_NAMES[0])),
+        "hub-case": ("hf download, another case", public(OTHER_NAMES[1])),
+        "hub-private": ("hf download, private model", private),
         "lfs": ("git-lfs, Authorization", lfs)}

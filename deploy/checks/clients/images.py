@@ -178,7 +178,7 @@ def useless_mirror(handler):
         url, parts = registry(bench)
         name, broken = url.removeprefix("http://"), bench.imitate(handler, registry=url)
         return Case(url, containerd(bench, mirrored=name), originals(*parts),
-                    flags(f'registries=["{name}={broken}"]'), seconds_max=LATE_S_MAX)
+                    flags(f'registries=["{name}={broken}"]'), seconds_max=LATE_S_MAX, public=True)
     return prepare
 
 

@@ -11,16 +11,20 @@ import buckets
 import hub
 import images
 import packages
+import registries
+import repositories
 from bench import Bench, arrived, forget
+from changes import EXPIRY_S
 from lab import Cluster, Trouble
 
 # Of the content's bytes may leave the origin for node 1.
 SHARE_MAX = 0.01
-# After this time, the presets have to validate indexes and tags.
-EXPIRY_S = 10.5
+# Of the content's bytes may leave the origin for node 0. Some clients read more than they keep.
+COLD_SHARE_MAX = 1.2
 # Rows for CI, which take a minute together.
 QUICK = ("tokens", "mirror", "redirects-containerd", "hub-private", "go", "apt", "image-rights")
-ROWS = {**images.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS, **access.ROWS}
+ROWS = {**images.ROWS, **registries.ROWS, **buckets.ROWS, **hub.ROWS, **packages.ROWS,
+        **repositories.ROWS, **access.ROWS}
 
 
 def measure(case, bench, result):
@@ -47,12 +51,13 @@ def measure(case, bench, result):
         now_requests, now_sent = bench.cost()
         result[f"node_{number}"] = {"requests": now_requests - requests, "bytes": now_sent - sent}
         requests, sent = now_requests, now_sent
+    if result["node_0"]["bytes"] > COLD_SHARE_MAX * result["content"]:
+        raise Trouble("content left the origin more than once for node 0")
     share = result["node_1"]["bytes"] / result["content"]
     if share > SHARE_MAX:
         raise Trouble(f"node 1 cost the origin {share:.0%} of the bytes")
-    case.check(cluster.nodes)
-    if not case.seconds_max:
-        run_without_upstream(case, bench, cluster.nodes[-1], result)
+    result.update(case.check(cluster.nodes) or {})
+    run_without_upstream(case, bench, cluster.nodes[-1], result)
 
 
 def run_without_upstream(case, bench, node, result):
@@ -66,11 +71,13 @@ def run_without_upstream(case, bench, node, result):
         case.client(node.edge, home)
         if case.originals.keys() - arrived(home):
             raise Trouble("files differ or are missing")
-        result["stopped"] = f"{time.monotonic() - began:.1f} s"
+        result["stopped"] = f"{time.monotonic() - began:.1f} s" if case.public else "remembered"
     except Trouble as trouble:
         if case.public:
             raise Trouble(f"with the upstream stopped: {trouble}") from None
         result["stopped"] = "closed"
+    if case.closed and (result["stopped"] != "closed" or case.originals.keys() & arrived(home)):
+        raise Trouble("private content is served while the upstream is stopped")
     forget(home)
 
 
@@ -97,8 +104,10 @@ def line(result):
     verdict = result["verdict"]
     if verdict == "ok" and "slowest_s" in result:
         verdict = f"ok, {result['slowest_s']} s at most for the client"
+    if verdict == "ok" and "seen_after_s" in result:
+        verdict = f"ok, a change is seen after {result['seen_after_s']} s"
     return (f"{result['row']:<20} {result['client']:<34} {result.get('content', 0):>10,} "
-            f"{cost('node_0')} {cost('node_1')} {result.get('stopped', ''):>8}  "
+            f"{cost('node_0')} {cost('node_1')} {result.get('stopped', ''):>10}  "
             f"{result['seconds']:>5} s  {verdict}")
 
 
@@ -116,7 +125,7 @@ def main():
     if not given.json:
         print("Requests to the origin, and bytes from it, for a client of each node; then the upstream is stopped:")
         print(f"{'row':<20} {'client':<34} {'content':>10} {'node 0':>16} {'node 1':>16} "
-              f"{'stopped':>8} {'time':>8}  verdict")
+              f"{'stopped':>10} {'time':>8}  verdict")
     failed = 0
     for name in given.rows or (QUICK if given.quick else ROWS):
         result = judge(name, given.folder)

@@ -9,13 +9,17 @@ import tarfile
 import threading
 import zipfile
 
-from bench import ELSEWHERE, Case, digest, originals, run
+from bench import ELSEWHERE, FILES, SIGNED, Case, Origin, digest, originals, run
+from changes import measure_change
+from checksums import checksum_database
 from lab import Trouble
 
 # Of the random file in each package.
 PACKAGE_BYTES = 2_000_000
-# The public registry's CDN sets a cookie on every response, and compresses documents.
+# The public registry's CDN sets a cookie on every response, and compresses documents. Its `Age` may exceed
+# the lifetime, and its 304 names fewer headers in `Vary` than its 200.
 NPM_CDN = ('add_header Set-Cookie "visitor=$request_id"; add_header Cache-Control "public, max-age=300"; '
+           "add_header Age 900; add_header Vary $npm_vary; "
            "gzip on; gzip_proxied any; gzip_types application/json; ")
 
 
@@ -59,20 +63,26 @@ def python_index(bench):
     put(index, "simple/sample/index.html", "<!DOCTYPE html><html><body>"
         f'<a href="{files}/packages/sample-1.0-py3-none-any.whl#sha256={digest(wheel)}">'
         "sample-1.0-py3-none-any.whl</a></body></html>")
-    return bench.files(index), wheel, preset("pypi", files.removeprefix("http://"))
+    origin = bench.files(index, rules='add_header Cache-Control "max-age=600, public"; ')
+    return origin, wheel, preset("pypi", files.removeprefix("http://")), index
 
 
 def pip(bench):
-    origin, wheel, flags = python_index(bench)
+    origin, wheel, flags, index = python_index(bench)
+    put(index, "simple/other/index.html", "other-1.0")
+
+    def check(nodes):
+        return measure_change(bench, nodes, "/simple/other/", {"Cache-Control": "max-age=0"},
+                              lambda: put(index, "simple/other/index.html", "other-1.0 other-2.0"))
 
     def client(edge, home):
         run(home, "pip", "download", "--no-cache-dir", "--no-deps", "--disable-pip-version-check",
             "--index-url", f"{edge}/simple/", "--dest", home / "got", "sample")
-    return public(origin, client, originals(wheel), flags)
+    return Case(origin, client, originals(wheel), flags, check, public=True)
 
 
 def uv(bench):
-    origin, wheel, flags = python_index(bench)
+    origin, wheel, flags, _ = python_index(bench)
 
     def client(edge, home):
         put(home, "app/pyproject.toml", '[project]\nname = "app"\nversion = "1"\ndependencies = ["sample"]\n')
@@ -144,28 +154,36 @@ def cargo(bench):
             f'[source.near]\nregistry = "sparse+{edge}/"\n')
         run(home, "cargo", "fetch", cwd=home / "app")
         check_lock_file(home / "app/Cargo.lock", edge, has_address=False)
-    return public(bench.files(index), client, originals(crate), preset("cargo", files.removeprefix("http://")))
+    # `config.json` arrives as application/octet-stream.
+    origin = bench.files(index, rules="types { } ")
+    return public(origin, client, originals(crate), preset("cargo", files.removeprefix("http://")))
 
 
 def go(bench):
-    """A module proxy."""
+    """A module proxy that redirects modules to a store, and a checksum database."""
     module = "example.test/sample"
     rules = f"module {module}\n"
-    packed = zipped({f"{module}@v1.0.0/go.mod": rules,
-                     f"{module}@v1.0.0/data.bin": bench.content(PACKAGE_BYTES)})
+    files = {f"{module}@v1.0.0/go.mod": rules.encode(),
+             f"{module}@v1.0.0/data.bin": bench.content(PACKAGE_BYTES)}
+    packed = zipped(files)
+    database, key = checksum_database(bench, module, files)
     folder = bench.new_folder("proxy")
     for name, data in {"list": "v1.0.0\n", "v1.0.0.mod": rules, "v1.0.0.zip": packed,
                        "v1.0.0.info": json.dumps({"Version": "v1.0.0"})}.items():
         put(folder, f"{module}/@v/{name}", data)
 
     def client(edge, home):
-        run(home, "go", "mod", "download", f"{module}@v1.0.0", GOPROXY=edge, GOSUMDB="off",
+        run(home, "go", "mod", "download", f"{module}@v1.0.0", GOPROXY=edge, GOSUMDB=key,
             GOTOOLCHAIN="local", GOFLAGS="-modcacherw", GOPATH=home / "go")
-    return public(bench.files(folder), client, originals(packed), preset("go"))
+    store = bench.files(folder, ELSEWHERE, SIGNED + 'add_header Cache-Control "private, max-age=0"; ')
+    origin = bench.files(folder, rules=rf"location ~ \.zip$ {{ return 302 {store}$uri?Signature=$request_id; }}")
+    flags = (*preset("go", database), "--site", f'follow=["{ELSEWHERE}"]')
+    return public(origin, client, originals(packed), flags)
 
 
 def apt(bench):
-    """A repository with an index of some size, read by four machines at once."""
+    """A repository with an index of some size, read by four machines at once. They use the manual's proxy
+    line, and have another repository that the cache would refuse."""
     folder, made = bench.new_folder("repository"), bench.new_home()
     put(made, "deb/usr/share/sample/data.bin", bench.content(PACKAGE_BYTES))
     put(made, "deb/DEBIAN/control", "Package: sample\nVersion: 1.0\nArchitecture: all\n"
@@ -180,10 +198,16 @@ def apt(bench):
                         f"Filename: pool/{number}.deb\nSHA256: {bench.content(32).hex()}\n")
     run(made, "sh", "-c", "apt-ftparchive release . >../Release && mv ../Release .", cwd=folder)
 
+    other = bench.new_folder("other-repository")
+    put(other, "Packages", "")
+    run(made, "sh", "-c", "apt-ftparchive release . >../Release && mv ../Release .", cwd=other)
+    # It is no upstream of the cache, so it is neither counted nor stopped.
+    direct = Origin(bench, ELSEWHERE, FILES.format(other)).url
+
     def update(edge, home):
         for path in ("lists/partial", "archives/partial", "etc"):
             (home / path).mkdir(parents=True)
-        put(home, "etc/sources.list", f"deb [trusted=yes] {edge}/ ./\n")
+        put(home, "etc/sources.list", f"deb [trusted=yes] http://debian.test/ ./\ndeb [trusted=yes] {direct}/ ./\n")
         put(home, "status", "")
         own = {"Etc": "etc", "State::Lists": "lists", "State::status": "status",
                "Cache::Archives": "archives"}
@@ -191,7 +215,7 @@ def apt(bench):
         options += [f"-oDir::Cache::{name}=" for name in ("pkgcache", "srcpkgcache")]
         options += ["-oAPT::Sandbox::User=", "-oAcquire::Languages=none",
                     "-oAcquire::Retries=0", "-oAcquire::GzipIndexes=false",
-                    "-oAPT::Architecture=amd64"]
+                    "-oAPT::Architecture=amd64", f"-oAcquire::http::Proxy::debian.test={edge}/"]
         run(home, "apt-get", *options, "--error-on=any", "update")
         run(home, "apt-get", *options, "download", "sample")
 
@@ -216,7 +240,7 @@ def apt(bench):
     wanted = [folder / "Packages", folder / "pool/sample_1.0_all.deb"]
     # Debian's own servers say so of indexes.
     origin = bench.files(folder, rules='add_header Cache-Control "public, max-age=120";')
-    return public(origin, client, originals(*wanted), preset("apt"))
+    return public(origin, client, originals(*wanted), (*preset("apt"), "--host", "debian.test"))
 
 
 def helm(bench):
