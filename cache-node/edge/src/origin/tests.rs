@@ -403,15 +403,14 @@ async fn an_upload_that_makes_progress_is_not_silence() {
     assert_eq!(collect(sent).await.unwrap(), "hello");
 }
 
-/// Names that resolve, by number, to the link, to a cloud's metadata, or to this very machine.
+/// The name `0` resolves to a refused address, which would reach the test's own listener. The other
+/// refused addresses are tested without a connection, in `shoal-http`.
 #[tokio::test]
 async fn an_address_that_no_origin_may_have_is_not_connected_to() {
     let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
     let port = rig.address.rsplit(':').next().unwrap().to_owned();
-    for host in ["0", "2852039166"] {
-        let there = site(&format!("http://{host}:{port}"), "connect_timeout_ms = 2000");
-        let sent = rig.send_to(&there, "GET", None).await;
-        assert!(matches!(sent, Err(OriginError::Unreachable { .. })), "{host}: {sent:?}");
-    }
+    let there = site(&format!("http://0:{port}"), "connect_timeout_ms = 2000");
+    let sent = rig.send_to(&there, "GET", None).await;
+    assert!(matches!(sent, Err(OriginError::Unreachable { .. })), "{sent:?}");
     assert!(rig.seen().is_empty());
 }
