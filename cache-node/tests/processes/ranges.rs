@@ -201,11 +201,8 @@ fn a_range_of_a_large_object_that_nobody_has_brings_its_parts_alone() {
     assert_range(cluster, 0, LARGE - 10..LARGE, right);
     assert_eq!(origin.sent(), 100 + 3 * MIB + 777, "the last part is short");
 
-    let head = cluster.edge(0).request("HEAD", "/o", &[]);
-    // A `HEAD` has no body, which this client does not know: the length is in its error or head.
-    if let Ok(reply) = head {
-        assert_eq!(reply.head.header("content-length"), LARGE.to_string());
-    }
+    let head = cluster.edge(0).request("HEAD", "/o", &[]).unwrap().head;
+    assert_eq!(head.header("content-length"), LARGE.to_string());
     let reply = ranged(&mut cluster.edge(0), &format!("bytes={LARGE}-")).unwrap();
     assert_eq!((reply.head.status, reply.body.len()), (416, 0));
     let reply = ranged(&mut cluster.edge(1), "bytes=-20").unwrap();

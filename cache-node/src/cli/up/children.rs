@@ -210,11 +210,10 @@ impl Process {
             return;
         }
         let killed = self.process.kill().await;
-        let how = killed.map_or_else(|error| format!("could not be: {error}"), |()| "was".into());
+        let how = killed
+            .map_or_else(|error| format!("could not be killed: {error}"), |()| "was killed".into());
         let (name, pid, deadline_s) = (&self.name, self.pid, STOP_DEADLINE.as_secs());
-        note(&format!(
-            "shoal up: {name} (pid {pid}) did not stop within {deadline_s} s and {how} killed"
-        ));
+        note(&format!("shoal up: {name} (pid {pid}) did not stop within {deadline_s} s and {how}"));
     }
 }
 
