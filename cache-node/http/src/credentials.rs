@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
+use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,7 @@ use super::site::{OriginUrl, SiteConfig};
 use super::upstream::Resource;
 use super::upstream::routes::DOCKER_HUB;
 pub use identity::CloudIdentity;
+pub(super) use identity::check_identity_routing;
 use paths::AllowedPaths;
 pub use request::headers_with_secret;
 
@@ -211,7 +213,12 @@ impl Credentials {
         };
         // Clients begin with this request, and bring a token of their own if it is refused.
         let is_ping = self.scheme == Scheme::Registry && target.split('?').next() == Some("/v2/");
-        (is_content || self.is_anonymous()) && (is_ping || self.paths.contains(target))
+        // The keys of objects are UTF-8, and no other target can be signed.
+        let is_signable =
+            self.scheme != Scheme::S3 || percent_decode_str(target).decode_utf8().is_ok();
+        (is_content || self.is_anonymous())
+            && is_signable
+            && (is_ping || self.paths.contains(target))
     }
 
     /// The registries that have credentials.
@@ -275,7 +282,8 @@ pub(super) fn read_credentials(
     let has_no_account = secret.is_empty() && config.identity.is_none();
     let is_anonymous = has_no_account && matches!(scheme, Scheme::Registry | Scheme::None);
     if has_no_account && !is_anonymous {
-        let remedy = "name the secret: a file in node.secrets_dir of every node; or set credentials.identity";
+        let remedy = "name the secret: a file in node.secrets_dir of every node; or set \
+                      credentials.identity";
         return no("secret = \"\"", remedy);
     }
     let names = config.registries.values().chain((!secret.is_empty()).then_some(secret));
@@ -294,24 +302,7 @@ pub(super) fn read_credentials(
     if let Some(wrong) = [region, service].into_iter().find(|text| !is_scope(text)) {
         return no(wrong, "write region and service as in \"us-east-1\" and \"s3\"");
     }
-    match (access, config.everyone_may_read) {
-        (Access::Shared, false) if !is_anonymous || has_registries => {
-            return no(
-                "everyone_may_read = false",
-                "say who may read what these credentials open: access = \"origin\" (clients whom \
-                 the origin allows it by credentials of their own), or \
-                 credentials.everyone_may_read = true (everybody who reaches this site)",
-            );
-        }
-        (Access::Origin, true) => {
-            return no(
-                "everyone_may_read = true",
-                "choose one: access = \"origin\" lets the origin decide for each client, \
-                 everyone_may_read with access = \"shared\" lets everybody read",
-            );
-        }
-        _ => {}
-    }
+    check_readers(config, access, !is_anonymous || has_registries)?;
     let secrets = config.registries.iter().map(|(name, secret)| (name, (secret.clone(), None)));
     let identities = config.registry_identities.iter();
     let logins = secrets.chain(identities.map(|(name, it)| (name, (String::new(), Some(*it)))));
@@ -328,6 +319,27 @@ pub(super) fn read_credentials(
         is_open: access == Access::Shared,
         ..Credentials::default()
     })
+}
+
+/// Checks that a site with an account states who may read, in exactly one way.
+fn check_readers(
+    config: &CredentialsConfig,
+    access: Access,
+    has_account: bool,
+) -> Result<(), Wrong> {
+    let remedy = match (access, config.everyone_may_read) {
+        (Access::Shared, false) if has_account => {
+            "say who may read what these credentials open: access = \"origin\" (clients whom the \
+             origin allows it by credentials of their own), or credentials.everyone_may_read = true \
+             (everybody who reaches this site)"
+        }
+        (Access::Origin, true) => {
+            "choose one: access = \"origin\" lets the origin decide for each client, everyone_may_read \
+             with access = \"shared\" lets everybody read"
+        }
+        _ => return Ok(()),
+    };
+    Err((format!("everyone_may_read = {}", config.everyone_may_read), remedy))
 }
 
 /// A name that leads to no other directory, and to none of the hidden files that Kubernetes keeps
@@ -438,6 +450,7 @@ mod tests {
         for (method, target, headers, has_body, confirmed, of_open, of_asking) in [
             (Method::GET, "/a", &plain, false, false, true, false),
             (Method::HEAD, "/a", &plain, false, false, true, false),
+            (Method::GET, "/%e9", &plain, false, true, false, false),
             (Method::GET, "/a", &plain, true, true, false, false),
             (Method::PUT, "/a", &plain, false, true, false, false),
             (Method::DELETE, "/a", &plain, false, true, false, false),

@@ -362,6 +362,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
     let links = faults.take("links", LinkHosts::read(&config.links));
     let credentials = faults
         .take("credentials", credentials::read_credentials(&config.credentials, config.access));
+    faults.take("credentials", credentials::check_identity_routing(config));
     let is_listed =
         |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
     if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {

@@ -66,9 +66,11 @@ impl Taker<'_> {
         if !caches {
             self.refuse_flags_of_nodes();
         }
+        let identities = self.read_identities(caches);
         let cluster = cluster?;
         let secret = cluster.secret.clone().filter(|_| caches);
-        let cache = secret.map(|secret| CacheConfig { secret, edge, egress, store, sites });
+        let cache =
+            secret.map(|secret| CacheConfig { secret, edge, egress, identities, store, sites });
         Some(Config { node, cluster, admin, cache, log, otlp, warnings: Vec::new() })
     }
 

@@ -117,6 +117,13 @@ keys! {
     "egress.proxy", "egress-proxy", "SHOAL_EGRESS_PROXY", "URL", "";
     /// Domains, addresses and address ranges that are reached without the proxy
     "egress.no_proxy", "egress-no-proxy", "SHOAL_EGRESS_NO_PROXY", "HOST,..", "";
+    /// Hosts that may receive this node's AWS identity, for S3 and ECR [default: none]
+    "identity.aws_hosts", "aws-hosts", "SHOAL_AWS_HOSTS", "HOST,..", "";
+    /// Hosts that may receive this node's Google identity, for Cloud Storage and Artifact Registry
+    /// [default: none]
+    "identity.google_hosts", "google-hosts", "SHOAL_GOOGLE_HOSTS", "HOST,..", "";
+    /// Hosts that may receive this node's Azure identity, for Blob Storage and ACR [default: none]
+    "identity.azure_hosts", "azure-hosts", "SHOAL_AZURE_HOSTS", "HOST,..", "";
     /// Address for /livez, /readyz, /metrics, /status and control calls
     "admin.listen", "admin-listen", "SHOAL_ADMIN_LISTEN", "IP:PORT", "0.0.0.0:9400";
     /// Certificate chain of the admin listener, PEM; with it, the listener serves only HTTPS

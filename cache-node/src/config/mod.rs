@@ -9,6 +9,7 @@ mod build;
 pub mod definition;
 mod egress;
 mod file;
+mod identity;
 pub mod keys;
 pub(crate) mod machine;
 pub mod presets;
@@ -36,6 +37,7 @@ use crate::admin::Trust;
 use crate::admin::tokens::Tokens;
 use crate::edge::{AccessAddresses, AccessFormat, EdgeTls};
 use crate::membership::ConfiguredRole;
+use crate::origin::IdentityConfig;
 use crate::policy::egress::Egress;
 use crate::policy::site::SiteConfig;
 use crate::secrets;
@@ -152,6 +154,8 @@ pub struct CacheConfig {
     pub edge: EdgeConfig,
     /// How origins are reached.
     pub egress: Egress,
+    /// The cloud identities that sites may use.
+    pub identities: IdentityConfig,
     /// The store.
     pub store: StoreConfig,
     /// The sites of the file, in its order; the index may know others.

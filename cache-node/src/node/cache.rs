@@ -172,6 +172,7 @@ impl Node {
             .with_lanes(lanes);
         let origin = OriginClient::new(counted.origin.clone(), groups.flights.clone())?
             .with_egress(cache.egress.clone())
+            .with_identities(cache.identities.clone())
             .with_secrets(config.node.secrets_dir.clone())
             .with_budgets(directory.clone(), groups.flights.clone());
         let health = origin.clone().check_health(sites.current());

@@ -6,10 +6,10 @@
 //!
 //! Invariants: certificates are always verified; how many addresses are tried is bounded; an address that
 //! no origin may have is not connected to, whatever name led there, unless a proxy resolves that name.
-//! The caller limits the time.
+//! Only the connector for identity endpoints is exempt. The caller limits the time.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -90,12 +90,27 @@ pub(super) struct Connector {
     server_name: Option<ServerName<'static>>,
     egress: Arc<Egress>,
     mark: Option<Mark>,
+    /// Which addresses may be connected to.
+    allows_address: fn(IpAddr) -> bool,
 }
 
 impl Connector {
     /// Connects directly.
     pub(super) fn new(tls: ClientConfig) -> Self {
-        Self { tls: Arc::new(tls), server_name: None, egress: Arc::default(), mark: None }
+        Self {
+            tls: Arc::new(tls),
+            server_name: None,
+            egress: Arc::default(),
+            mark: None,
+            allows_address: may_be_origin,
+        }
+    }
+
+    /// A connector that also reaches link-local and metadata addresses. Endpoints with plain HTTP are on
+    /// this machine, so only `https://` goes through a proxy.
+    pub(super) fn for_identity_endpoints(&self) -> Self {
+        let egress = Egress { http: None, ..Egress::clone(&self.egress) };
+        Self { allows_address: |_| true, ..self.through(egress) }
     }
 
     /// The same, offering these protocols by ALPN.
@@ -136,7 +151,7 @@ impl Connector {
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
         let proxy = self.egress.find_proxy(uri);
         let (mut tcp, round_trip) = match proxy {
-            None => dial(host, port).await?,
+            None => dial(host, port, self.allows_address).await?,
             Some(proxy) => dial_proxy(proxy, host).await?,
         };
         if let Some(proxy) = proxy.filter(|_| is_https) {
@@ -176,9 +191,9 @@ impl Service<Uri> for Connector {
 type Open = (TcpStream, Duration);
 
 /// Connects to a port of a host, by name or address.
-async fn dial(host: &str, port: u16) -> io::Result<Open> {
+async fn dial(host: &str, port: u16, allows_address: fn(IpAddr) -> bool) -> io::Result<Open> {
     let found = tokio::net::lookup_host((host, port)).await?;
-    race(take_turns(found.filter(|address| may_be_origin(address.ip())).collect())).await
+    race(take_turns(found.filter(|address| allows_address(address.ip())).collect())).await
 }
 
 /// Connects to the proxy for `host`.
@@ -187,8 +202,11 @@ async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Open> {
         return Err(io::Error::other("no origin may have this address"));
     }
     let authority = &proxy.url.authority;
-    let opened =
-        dial(authority.host().trim_matches(['[', ']']), authority.port_u16().unwrap_or(80));
+    let opened = dial(
+        authority.host().trim_matches(['[', ']']),
+        authority.port_u16().unwrap_or(80),
+        may_be_origin,
+    );
     opened.await.map_err(|error| io::Error::other(format!("the proxy {}: {error}", proxy.url)))
 }
 
@@ -248,6 +266,22 @@ mod tests {
 
     fn addresses(list: &[&str]) -> Vec<SocketAddr> {
         list.iter().map(|address| address.parse().unwrap()).collect()
+    }
+
+    /// No connection is opened: only the decisions are compared.
+    #[test]
+    fn only_identity_endpoints_may_have_metadata_addresses_and_these_get_no_proxy() {
+        let tls = trusting(Arc::new(RootCertStore::empty())).unwrap().with_no_client_auth();
+        let proxy = Proxy::parse("proxy.test:3128");
+        let egress = Egress { http: proxy.clone(), https: proxy, exemptions: Vec::new() };
+        let origins = Connector::new(tls).through(egress);
+        let endpoints = origins.for_identity_endpoints();
+        for address in ["169.254.169.254", "169.254.170.23", "fd00:ec2::23", "fd20:ce::254"] {
+            let address = address.parse().unwrap();
+            assert!(!(origins.allows_address)(address) && (endpoints.allows_address)(address));
+        }
+        let has_proxy = |url: &str| endpoints.egress.find_proxy(&url.parse().unwrap()).is_some();
+        assert!(!has_proxy("http://metadata.test/") && has_proxy("https://sts.test/"));
     }
 
     #[test]

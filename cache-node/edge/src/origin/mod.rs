@@ -75,6 +75,7 @@ pub use budget::{OriginLimit, PrioritySource, RequestPriority};
 pub use connect::OriginSetupError;
 pub(crate) use head::append_member;
 pub use interim::{Interim, Interims};
+pub use login::{IdentityConfig, IdentityHost};
 pub use upgrade::{Duplex, Switched};
 
 use crate::clock;
@@ -92,7 +93,7 @@ use connect::Connector;
 use failure::Failure;
 use health::Health;
 use http1::Reuse;
-use login::Logins;
+use login::{Logins, NodeIdentities};
 use pools::{Pools, SitePools};
 use slots::Slots;
 
@@ -239,6 +240,7 @@ pub struct OriginClient {
     budgets: Option<Arc<Budgets>>,
     health: Arc<Health>,
     logins: Arc<Logins>,
+    identities: Arc<NodeIdentities>,
     bypasses: Arc<Bypasses>,
     /// For work on responses: these tasks are stopped only after the edge has drained.
     pub(crate) tasks: Tasks,
@@ -274,6 +276,7 @@ impl OriginClient {
             budgets: None,
             health: Arc::default(),
             logins: Arc::default(),
+            identities: Arc::default(),
             bypasses: Arc::default(),
         })
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{CredentialsConfig, Scheme};
 use crate::choices::Wrong;
+use crate::site::{HostHeader, SiteConfig};
 
 /// The cloud whose workload identity a node uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
@@ -54,6 +55,23 @@ pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), Wrong> 
     Err((format!("identity = {:?}", config.identity.map_or("", CloudIdentity::name)), remedy))
 }
 
+/// Checks that requests with an identity name only the origin. Clouds route by `Host` and by the name in
+/// TLS, so either could lead from a listed address to somebody else's service.
+pub(crate) fn check_identity_routing(site: &SiteConfig) -> Result<(), Wrong> {
+    let has_identity = site.credentials.identity.is_some();
+    if has_identity && site.host_header == HostHeader::Client {
+        let remedy = "with credentials.identity, set host_header = \"origin\"";
+        return Err(("host_header = \"client\"".to_owned(), remedy));
+    }
+    let has_any = has_identity || !site.credentials.registry_identities.is_empty();
+    match &site.origin_tls.server_name {
+        Some(name) if has_any => {
+            Err((name.clone(), "with an identity, remove origin_tls.server_name"))
+        }
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -92,6 +110,21 @@ mod tests {
                 Ok(site) => assert!(part.is_empty() && site.credentials.are_open(), "{text}"),
                 Err(error) => assert!(!part.is_empty() && error.contains(part), "{error}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_request_with_an_identity_names_only_the_origin() {
+        for (setting, part) in [
+            ("host_header = \"client\"", "set host_header"),
+            ("origin_tls.server_name = \"other.test\"", "remove origin_tls.server_name"),
+        ] {
+            let text = format!(
+                "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://o.test\"\n{setting}\n\
+                 [credentials]\nscheme = \"bearer\"\nidentity = \"google\"\n{OPEN}"
+            );
+            let error = Sites::new(vec![toml::from_str(&text).unwrap()]).map(drop).unwrap_err();
+            assert!(format!("{error:?}").contains(part), "{error:?}");
         }
     }
 

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `hub` | model hubs with the API of Hugging Face |
 //! | `s3` | object stores with the API of S3 |
+//! | `cloud_stores` | what Google's and Azure's stores add to that API |
 //! | `registry` | container registries |
 //! | `routes` | how the clients of a mirror select a registry |
 //! | [`packages`] | package indexes, which are otherwise like `web` |
@@ -27,6 +28,7 @@ use super::hop::HeaderLookup;
 use super::site::Site;
 use super::target;
 
+mod cloud_stores;
 mod hub;
 pub mod packages;
 pub(crate) mod registry;

@@ -9,7 +9,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, RANGE};
 use percent_encoding::percent_decode_str;
 
 use super::registry::Registry;
-use super::{Conditions, RequestPolicy, Resource, Upstream, lenient, split_query};
+use super::{Conditions, RequestPolicy, Resource, Upstream, cloud_stores, lenient, split_query};
 use crate::credentials::Scheme;
 use crate::digest::Digest;
 use crate::hop::conditional;
@@ -42,19 +42,22 @@ pub(super) struct ObjectStore;
 impl Upstream for ObjectStore {
     fn serves(&self, site: &Site) -> bool {
         let signs = site.credentials.scheme == Scheme::S3 && site.credentials.service == "s3";
-        signs || site.preset.as_deref() == Some("s3")
+        let has_identity =
+            site.credentials.scheme == Scheme::Bearer && site.credentials.identity.is_some();
+        signs || has_identity || site.preset.as_deref() == Some("s3")
     }
 
     fn resource(&self, site: &Site, target: &str) -> Resource {
         let is_bucket = is_bucket(site, split_query(target).0);
+        let in_cloud = cloud_stores::classify_target(site.credentials.identity, target);
         let target = lenient(target).replace(';', "&");
         let has = |list: &str| {
             split_query(&target).1.any(|name| list.split(' ').any(|listed| listed == name))
         };
         let path = split_query(&target).0;
-        if has(SETTINGS) || path.starts_with("/minio/admin/") {
+        if has(SETTINGS) || path.starts_with("/minio/admin/") || in_cloud == Resource::Control {
             Resource::Control
-        } else if has(LISTINGS) || is_bucket {
+        } else if has(LISTINGS) || is_bucket || in_cloud == Resource::Listing {
             Resource::Listing
         } else {
             Resource::Content

@@ -26,12 +26,15 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 const TAIL_BYTES_MAX: usize = 4096;
 const TAIL_LINES_MAX: usize = 20;
 /// Variables that children do inherit.
-const INHERITED: [&str; 5] = [
+const INHERITED: [&str; 8] = [
     "SHOAL_LOG_LEVEL",
     "SHOAL_LOG_FORMAT",
     "SHOAL_SECRETS_DIR",
     "SHOAL_EGRESS_PROXY",
     "SHOAL_EGRESS_NO_PROXY",
+    "SHOAL_AWS_HOSTS",
+    "SHOAL_GOOGLE_HOSTS",
+    "SHOAL_AZURE_HOSTS",
 ];
 /// Makes a child stop when its standard input ends.
 const EXIT_WITH_PARENT: &str = "--exit-with-parent";

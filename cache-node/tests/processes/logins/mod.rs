@@ -1,6 +1,7 @@
 //! Origins that want credentials: the site's own, from the node's directory of secrets, and clients'
 //! signatures, which must arrive as they were made.
 
+mod identities;
 mod limits;
 mod signature;
 mod signed_ranges;

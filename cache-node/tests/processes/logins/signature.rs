@@ -49,7 +49,23 @@ fn recoded(text: &str, kept: char) -> String {
     bytes.into_iter().map(encode).collect()
 }
 
+pub(super) fn hash_payload(body: &str) -> String {
+    hex(&sha256(body.as_bytes()))
+}
+
+/// The signature with [`SECRET`] of a request without a body.
 fn signature(
+    request: (&str, &str),
+    time_and_scope: (&str, &str),
+    signed: &str,
+    header: impl Fn(&str) -> String,
+) -> String {
+    let hash = if request.1.contains("X-Amz-") { "UNSIGNED-PAYLOAD" } else { EMPTY };
+    compute_signature((SECRET, hash), request, time_and_scope, signed, header)
+}
+
+pub(super) fn compute_signature(
+    (secret, hash): (&str, &str),
     (method, target): (&str, &str),
     (time, scope): (&str, &str),
     signed: &str,
@@ -65,12 +81,11 @@ fn signature(
     query.sort();
     let lines: String =
         signed.split(';').map(|name| format!("{name}:{}\n", header(name))).collect();
-    let hash = if target.contains("X-Amz-") { "UNSIGNED-PAYLOAD" } else { EMPTY };
     let request =
         format!("{method}\n{}\n{}\n{lines}\n{signed}\n{hash}", recoded(path, '/'), query.join("&"));
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&sha256(request.as_bytes())));
     let key =
-        scope.split('/').fold(format!("AWS4{SECRET}").into_bytes(), |key, part| hmac(&key, part));
+        scope.split('/').fold(format!("AWS4{secret}").into_bytes(), |key, part| hmac(&key, part));
     hex(&hmac(&key, &text))
 }
 

@@ -102,7 +102,7 @@ impl Realm {
         // Another port may belong to somebody else, which matters if a password is sent.
         let is_same_service = server.scheme == to.origin.scheme && port(&server) == port(to.origin);
         let is_own = host_of(to.origin.authority.as_str()) == host
-            && (is_same_service || to.site.credentials.secret.is_empty());
+            && (is_same_service || to.site.credentials.is_anonymous());
         if !is_own && !to.site.credentials.allows_token_host(to.origin, &host) {
             return Err(format!(
                 "the registry's tokens are issued by {server}; if that is right, add {host:?} to \

@@ -8,13 +8,15 @@
 //! |---|---|
 //! | `secret` | reads the secrets that sites name |
 //! | `pull_secret` | PURE: secrets in the format of `.dockerconfigjson` |
-//! | `s3` | PURE: signatures for object stores |
+//! | `identity` | the node's cloud identities, which replace a secret |
+//! | `s3` | signatures for object stores |
 //! | `challenge` | PURE: what a registry wants |
 //! | `tokens` | a registry's tokens |
 //! | `echo` | keeps the secret out of responses |
 
 mod challenge;
 mod echo;
+mod identity;
 mod pull_secret;
 mod s3;
 mod secret;
@@ -32,14 +34,16 @@ use super::response::Checked;
 use super::{Destination, OriginClient, OriginError, OriginRequest, Result};
 use crate::clock;
 use crate::generations::Generations;
-use crate::policy::credentials::{LoginFacts, Scheme, headers_with_secret};
+use crate::policy::credentials::{CloudIdentity, LoginFacts, Scheme, headers_with_secret};
 use crate::policy::date;
 use crate::policy::rights::credentials::without;
 use crate::policy::site::Site;
 use challenge::Challenge;
 use echo::SentSecret;
-use secret::SecretFolder;
-pub(super) use secret::{Login, check_hosts_file};
+pub(super) use identity::NodeIdentities;
+pub use identity::{IdentityConfig, IdentityHost};
+pub(super) use secret::check_hosts_file;
+use secret::{Login, SecretFolder};
 use tokens::RegistryTokens;
 
 /// Object stores refuse signatures that are 15 minutes old; a response takes a while.
@@ -50,6 +54,14 @@ const REPORT_EVERY_MS: u64 = 60_000;
 const REPORTS_MAX: usize = 1_024;
 /// Where S3 says that a bucket is.
 const BUCKET_REGION: &str = "x-amz-bucket-region";
+
+/// Where the credentials for a request come from.
+pub(super) enum LoginSource {
+    /// The site's secret, or a registry's anonymous tokens.
+    Secret(Login),
+    /// An identity of this node.
+    Identity(CloudIdentity),
+}
 
 /// What all requests share of credentials.
 #[derive(Default)]
@@ -64,6 +76,12 @@ impl Logins {
     /// The directory with the node's secrets.
     pub(super) fn folder(&self) -> Option<&Path> {
         self.secrets.folder.as_deref()
+    }
+
+    /// Logs why a site's credentials cannot be used, and returns the request's error.
+    fn fail(&self, site: &Site, reason: String) -> OriginError {
+        self.report(site, &reason);
+        OriginError::Credentials { site: site.name().to_owned(), reason }
     }
 
     /// Logs why a site's credentials do not work, once in a while.
@@ -109,15 +127,19 @@ impl OriginClient {
         &self,
         site: &Site,
         request: &mut OriginRequest,
-    ) -> Result<Option<Login>> {
+    ) -> Result<Option<LoginSource>> {
         if !site.credentials.are_for(request.login_facts()) {
             return Ok(None);
         }
-        let login = self.logins.secrets.login(site).await.map_err(|reason| {
-            self.logins.report(site, &reason);
-            OriginError::Credentials { site: site.name().to_owned(), reason }
-        })?;
-        if login.has_secret() {
+        let login = match site.credentials.identity {
+            None => self.logins.secrets.login(site).await.map(LoginSource::Secret),
+            Some(cloud) => site
+                .origins()
+                .try_for_each(|origin| self.identities.check_recipient(site, origin))
+                .map(|()| LoginSource::Identity(cloud)),
+        };
+        let login = login.map_err(|reason| self.logins.fail(site, reason))?;
+        if !site.credentials.is_anonymous() {
             request.headers = headers_with_secret(site, &request.headers);
             // Informational responses could quote the secret too.
             request.interims = None;
@@ -131,19 +153,38 @@ impl OriginClient {
     /// Sends a request with the site's credentials, if it gets any.
     pub(super) async fn send_as(
         &self,
-        login: Option<&Login>,
+        login: Option<&LoginSource>,
+        to: Destination<'_>,
+        head: Request<()>,
+        body: SendBody,
+    ) -> Result<Checked> {
+        // Boxed, so that requests without credentials need no room for these steps.
+        match login {
+            None => self.send_to(to, head, body).await,
+            Some(LoginSource::Secret(login)) => {
+                Box::pin(self.send_with_login(login, to, head, body)).await
+            }
+            Some(LoginSource::Identity(cloud)) => {
+                Box::pin(self.send_with_identity(*cloud, to, head, body)).await
+            }
+        }
+    }
+
+    async fn send_with_login(
+        &self,
+        login: &Login,
         to: Destination<'_>,
         mut head: Request<()>,
         body: SendBody,
     ) -> Result<Checked> {
-        let Some(login) = login else { return self.send_to(to, head, body).await };
         let target = super::follow::find_token_target(&head);
         match login {
             Login::Fixed(value) => drop(head.headers_mut().insert(AUTHORIZATION, value.clone())),
             Login::Signed(key) => {
                 let credentials = &to.site.credentials;
                 let scope = (credentials.region.as_str(), credentials.service.as_str());
-                s3::sign(&mut head, key, scope, clock::wall_ms());
+                let signed = s3::sign(&mut head, key, scope, &[]).await;
+                signed.map_err(|reason| self.logins.fail(to.site, reason))?;
             }
             Login::Registry(user) => {
                 let token = self.token(to, &target, user.as_ref(), None).await;
@@ -201,7 +242,7 @@ fn explain(
 ) -> Option<String> {
     let credentials = &site.credentials;
     match login {
-        Login::Fixed(_) if status == StatusCode::UNAUTHORIZED => {
+        Login::Fixed(_) if status == StatusCode::UNAUTHORIZED && credentials.identity.is_none() => {
             let secret = &credentials.secret;
             return Some(format!("the origin answers 401; check the content of secret {secret:?}"));
         }

@@ -59,8 +59,8 @@ enum Content {
 }
 
 /// An entry of a file `NAME.hosts`: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.
-#[derive(Clone)]
-struct Recipient {
+#[derive(Clone, Debug)]
+pub(super) struct Recipient {
     /// `None` allows both.
     scheme: Option<&'static str>,
     host: HostList,
@@ -69,7 +69,7 @@ struct Recipient {
 }
 
 impl Recipient {
-    fn read(entry: &str) -> Option<Self> {
+    pub(super) fn read(entry: &str) -> Option<Self> {
         let (scheme, default_port, authority) = match entry.split_once("://") {
             Some(("https", rest)) => (Some("https"), Some(443), rest.trim_end_matches('/')),
             Some(("http", rest)) => (Some("http"), Some(80), rest.trim_end_matches('/')),
@@ -83,7 +83,7 @@ impl Recipient {
         Some(Self { scheme, host: read_host(host)?, port: Some(port.parse().ok()?) })
     }
 
-    fn matches(&self, url: &OriginUrl) -> bool {
+    pub(super) fn matches(&self, url: &OriginUrl) -> bool {
         self.host.contains(url.authority.as_str())
             && self.scheme.is_none_or(|scheme| scheme == url.scheme.as_str())
             && self.port.is_none_or(|own| own == port(url))

@@ -190,6 +190,7 @@ impl OriginClient {
     ) -> Result<(HeaderValue, u64), TokenError> {
         let (server, target) = realm.locate(to, &repository(target))?;
         self.logins.secrets.check_recipient(to.site, &server).await?;
+        self.identities.check_recipient(to.site, &server)?;
         let mut head = Request::get(format!("{server}{target}"))
             .header(HOST, server.authority.as_str())
             .header(ACCEPT, "application/json")
@@ -214,7 +215,8 @@ impl OriginClient {
         }
         if status != StatusCode::OK {
             return Err(format!(
-                "the token server {server} answered {status}; check user and password in the secret"
+                "the token server {server} answered {status}; check user and password in the secret, \
+                 or the permissions of the identity"
             )
             .into());
         }
