@@ -101,6 +101,9 @@ pub struct CacheClusterSpec {
     #[serde(default, skip_serializing_if = "Options::is_empty")]
     #[schemars(schema_with = "super::options::schema")]
     pub config: Options,
+    /// The members' ServiceAccount, which has the cluster's name.
+    #[serde(default, skip_serializing_if = "ServiceAccountOptions::is_empty")]
+    pub service_account: ServiceAccountOptions,
     /// The CacheSites of other namespaces that may belong to this cluster; none by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allowed_sites: Option<AllowedSites>,
@@ -111,6 +114,22 @@ pub struct CacheClusterSpec {
 
 fn log_level() -> String {
     "info,openraft=warn".to_owned()
+}
+
+/// Additions to the members' ServiceAccount.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceAccountOptions {
+    /// Annotations, such as those that give pods a cloud identity. Clouds read them when a pod is
+    /// created, so a change restarts the nodes one by one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+}
+
+impl ServiceAccountOptions {
+    /// Whether nothing is set.
+    pub fn is_empty(&self) -> bool {
+        self.annotations.is_empty()
+    }
 }
 
 /// What the members export. If it changes, the members are restarted one by one.

@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type Known = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const KNOWN: [Known; 12] = [
+pub const KNOWN: [Known; 15] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -49,6 +49,9 @@ pub const KNOWN: [Known; 12] = [
     ("egress.no_proxy", "SHOAL_EGRESS_NO_PROXY", || {
         text("^[^ ]+$", "Hosts that are reached without it, separated by commas")
     }),
+    ("identity.aws_hosts", "SHOAL_AWS_HOSTS", || identity_hosts("AWS")),
+    ("identity.google_hosts", "SHOAL_GOOGLE_HOSTS", || identity_hosts("Google")),
+    ("identity.azure_hosts", "SHOAL_AZURE_HOSTS", || identity_hosts("Azure")),
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
         number((4_096, 67_108_864), "Maximum objects stored")
     }),
@@ -57,6 +60,12 @@ pub const KNOWN: [Known; 12] = [
 
 fn text(pattern: &str, description: &str) -> Value {
     json!({ "type": "string", "maxLength": 256, "pattern": pattern, "description": description })
+}
+
+fn identity_hosts(cloud: &str) -> Value {
+    let description =
+        format!("Hosts that may receive the nodes' {cloud} identity, separated by commas");
+    json!({ "type": "string", "maxLength": 4096, "pattern": "^[^@]*$", "description": description })
 }
 
 fn number((least, most): (u64, u64), description: &str) -> Value {

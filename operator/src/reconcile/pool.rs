@@ -250,6 +250,10 @@ async fn start(
     seen: &Seen,
     name: &str,
 ) -> Result {
+    if !cluster.spec.service_account.is_empty() {
+        // A pod that is created before the annotations never receives its cloud identity.
+        context.ensure(&shared::account(cluster)).await.doing("apply the account")?;
+    }
     let mut pod = templates::node(cluster, pool, name);
     context.platform.adapt(&mut pod);
     if let Some(volume) = shared::node_volume(pool, name) {

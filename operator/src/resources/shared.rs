@@ -56,8 +56,12 @@ fn port(name: &str, number: u16) -> Value {
 /// The members' account, which has no permissions.
 pub fn account(cluster: &CacheCluster) -> ServiceAccount {
     let name = cluster.name_any();
+    let mut metadata = names::meta(cluster, &name, None, name.clone());
+    for (key, value) in &cluster.spec.service_account.annotations {
+        metadata.annotations.get_or_insert_default().entry(key.clone()).or_insert(value.clone());
+    }
     ServiceAccount {
-        metadata: names::meta(cluster, &name, None, name.clone()),
+        metadata,
         automount_service_account_token: Some(false),
         ..ServiceAccount::default()
     }

@@ -51,6 +51,9 @@ pub fn node_template(cluster: &CacheCluster, pool: &CachePool) -> String {
     if let Some(mirror) = &spec.registry_mirror {
         more["registryMirror"] = json!(mirror);
     }
+    if !cluster.spec.service_account.is_empty() {
+        more["serviceAccount"] = json!(cluster.spec.service_account);
+    }
     if !spec.config.is_empty() {
         more["poolConfig"] = json!(spec.config);
     }

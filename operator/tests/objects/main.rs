@@ -4,6 +4,7 @@
 
 mod additions;
 mod health;
+mod identities;
 mod mirror;
 
 use k8s_openapi::api::core::v1::Pod;

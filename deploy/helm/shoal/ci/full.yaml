@@ -29,6 +29,9 @@ cluster:
       issuer: CertManager
       adminHttps: true
       issuerRef: {name: shoal, kind: ClusterIssuer}
+    serviceAccount:
+      annotations: {azure.workload.identity/client-id: 00000000-0000-0000-0000-000000000001}
+    config: {identity.azure_hosts: team.azurecr.io}
 pools:
   main:
     replicas: 6
@@ -36,6 +39,8 @@ pools:
     autoscaling: {minReplicas: 3, maxReplicas: 12, originSavedPercent: 5}
   edge:
     replicas: 2
+    pod:
+      labels: {azure.workload.identity/use: "true"}
 sites:
   docs:
     hosts: [docs.example.com, "*.docs.example.com"]
