@@ -10,7 +10,8 @@ const HOST_KEYS: [(CloudIdentity, &str); 3] = [
     (CloudIdentity::Google, "identity.google_hosts"),
     (CloudIdentity::Azure, "identity.azure_hosts"),
 ];
-const HOST_EXPECTED: &str = "a host such as \"example.com\", \"*.example.com\", \"example.com:5000\" or \"http://example.com\"";
+const HOST_EXPECTED: &str = "a host such as \"example.com\", \"*.example.com\", \
+                             \"example.com:5000\" or \"http://example.com\"";
 
 impl Taker<'_> {
     /// A member that does not cache contacts no origin, so it needs none of the clouds' variables.
