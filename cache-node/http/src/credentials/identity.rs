@@ -3,6 +3,7 @@
 //! Invariant: a site only names the cloud. Each node's own configuration decides whether the node has
 //! that identity, and which hosts may receive it.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{CredentialsConfig, Scheme};
@@ -10,7 +11,7 @@ use crate::choices::Wrong;
 use crate::site::{HostHeader, SiteConfig};
 
 /// The cloud whose workload identity a node uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum CloudIdentity {
     /// Web identity or EKS Pod Identity, for S3 and ECR.

@@ -173,15 +173,18 @@ pub struct SiteConfig {
     pub digests: bool,
     /// Hosts to follow redirects to: exact, or `*.example.com`.
     #[serde(default)]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 253)), extend("x-manual" = "#redirects"))]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
+    #[schemars(extend("x-manual" = "#redirects"))]
     pub follow: Vec<String>,
     /// Registries that clients may select: host names, patterns, or `NAME=URL`.
     #[serde(default)]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 512)), extend("x-manual" = "#a-mirror-for-all-registries"))]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 512)))]
+    #[schemars(extend("x-manual" = "#a-mirror-for-all-registries"))]
     pub registries: Vec<String>,
     /// Hosts whose links in documents are rewritten to point to the cache.
     #[serde(default)]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 259)), extend("x-manual" = "#links-to-other-hosts"))]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 259)))]
+    #[schemars(extend("x-manual" = "#links-to-other-hosts"))]
     pub links: Vec<String>,
     /// Adapt to the API of Hugging Face.
     #[serde(default)]
