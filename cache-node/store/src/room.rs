@@ -20,10 +20,15 @@ use super::write;
 const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
 /// On a small file system, one in this many bytes is left free instead.
 const DISK_RESERVE_PART: u64 = 6;
+/// Free space for flushing all write buffers while new log files are allocated, in bytes.
+const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
+/// That space takes at most one in this many bytes of a file system.
+const FLUSH_RESERVE_PART: u64 = 3;
 
 /// The free space that a file system of this size must keep.
 pub(super) fn reserve_bytes(size_bytes: u64) -> u64 {
-    (size_bytes / DISK_RESERVE_PART).min(DISK_RESERVE_BYTES)
+    let flush_bytes = (size_bytes / FLUSH_RESERVE_PART).min(FLUSH_RESERVE_BYTES);
+    (size_bytes / DISK_RESERVE_PART).clamp(flush_bytes, DISK_RESERVE_BYTES)
 }
 
 /// The file system that contains the directory; `None` if unknown.
