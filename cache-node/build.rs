@@ -1,4 +1,4 @@
-//! Tells the program which commit it is built from, and where RocksDB's shared library is.
+//! Embeds the Git commit in the binary, and sets the search path for RocksDB's shared library.
 
 use std::env;
 use std::process::Command;
@@ -7,13 +7,13 @@ mod library;
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    commit();
+    embed_build_info();
     library::link();
 }
 
 /// `SHOAL_COMMIT`, or the commit of the checkout. Only release builds ask Git, so that a commit does not
 /// make developers compile again.
-fn commit() {
+fn embed_build_info() {
     println!("cargo::rerun-if-env-changed=SHOAL_COMMIT");
     let profile = variable("PROFILE").unwrap_or_default();
     let commit = variable("SHOAL_COMMIT").or_else(|| {

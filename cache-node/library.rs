@@ -1,4 +1,4 @@
-//! Lets programs find RocksDB's shared library, where they are linked to one. A part of build scripts.
+//! Sets the run-time search path for RocksDB's shared library. Included by build scripts.
 
 use std::env;
 
@@ -7,7 +7,7 @@ pub(crate) fn link() {
     println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
     println!("cargo::rerun-if-env-changed=SHOAL_PACKAGE");
     println!("cargo::rustc-link-arg-bins=-Wl,-rpath,$ORIGIN/../lib/shoal");
-    // Packages bring the library, and must not look for it in a folder of the machine that built them.
+    // Packages ship the library, and must not search a directory of the build machine.
     let set = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
     if set("SHOAL_PACKAGE").is_none()
         && let Some(folder) = set("ROCKSDB_LIB_DIR")

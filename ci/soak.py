@@ -16,6 +16,7 @@ import json
 import os
 import random
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -243,7 +244,7 @@ def soak(options: argparse.Namespace, facts: dict[str, Any]) -> dict[str, Any]:
 def run_cluster(options: argparse.Namespace, folder: Path) -> dict[str, Any]:
     origin = ThreadingHTTPServer(("127.0.0.1", 0), Origin)
     threading.Thread(target=origin.serve_forever, daemon=True).start()
-    flags = ["--json", "--store-budget=32MiB", "--store-memory=4MiB", f"--base-port={options.base_port}"]
+    flags = ["--json", "--store-budget=16MiB", "--store-memory=4MiB", f"--base-port={options.base_port}"]
     flags += [f"--data-dir={folder}/cluster", f"--origin=http://127.0.0.1:{origin.server_port}"]
     log = folder / "up.log"
     with log.open("w") as errors, subprocess.Popen([options.shoal, "up", *flags], stdout=subprocess.PIPE, stderr=errors) as up:
@@ -280,6 +281,8 @@ def main() -> int:
     parser.add_argument("--base-port", type=int, default=18080, help="first port of the cluster (18080)")
     parser.add_argument("--json", action="store_true", help="print the verdict and all samples as JSON")
     options = parser.parse_args()
+    # Stops the cluster and removes its data, like Ctrl-C.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         with tempfile.TemporaryDirectory(prefix="shoal-soak-") as folder:
             report = run_cluster(options, Path(folder))

@@ -1,5 +1,5 @@
-//! Compiles the part of etcd's API that the comparison speaks, without a system `protoc`, and lets the
-//! program find RocksDB's shared library, where it is linked to one.
+//! Compiles the subset of etcd's API that the etcd comparison uses, without a system `protoc`, and
+//! lets the program find RocksDB's shared library when it is linked dynamically.
 
 use std::error::Error;
 

@@ -1,7 +1,7 @@
-//! A certificate authority, and the secrets of a cluster. Members' certificates
-//! carry the names that [`crate::tls`] checks.
+//! Creates a cluster's CA, certificates and secrets. Members' certificates carry the names that
+//! [`crate::tls`] checks.
 //!
-//! Not here: rotation and revocation. In Kubernetes certificates come from outside.
+//! This module does not rotate or revoke certificates. In Kubernetes, they are issued externally.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -19,46 +19,46 @@ use crate::tls::{MEMBER_NAME, TlsFiles, node_name};
 
 /// Bytes of a cluster's secret.
 pub const SECRET_BYTES: usize = 32;
-/// How long certificates hold.
+/// Validity period of a member's certificate.
 const VALID_S: u64 = 365 * 24 * 3600;
-/// The authority outlives the members' certificates, which are made anew at each start.
+/// The CA outlives the members' certificates, which are reissued at each start.
 const AUTHORITY_VALID_S: u64 = 10 * VALID_S;
-/// Clocks that run behind still accept a new certificate.
+/// Certificates are backdated, so that members with slow clocks accept them.
 const CLOCK_SKEW_S: u64 = 3600;
 
-/// Why certificates or secrets could not be made.
+/// Why a certificate or secret could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum CaError {
     /// A file could not be read or written.
     #[error(transparent)]
     File(#[from] FileError),
     /// A file of the authority is damaged.
-    #[error("{0}; move the folder away to have a new authority made")]
+    #[error("{0}; move the folder away so that a new CA is created")]
     Damaged(#[from] SecretError),
-    /// An authority without its key, which is often kept elsewhere.
+    /// The CA's certificate exists, but its key is missing. The key is often stored elsewhere.
     #[error("{0} has no ca.key beside it; put the key there, or use another folder")]
     NoKey(PathBuf),
     /// Key or certificate could not be made or read.
     #[error("certificate of {subject}: {source}")]
     Certificate {
-        /// Whose.
+        /// The certificate's subject.
         subject: String,
         /// What went wrong.
         source: rcgen::Error,
     },
-    /// The operating system has no randomness to give.
-    #[error("no random secret: {0}")]
+    /// The system's random number generator failed.
+    #[error("cannot generate a random secret: {0}")]
     Random(std::io::Error),
 }
 
 /// A certificate authority kept in one folder as `ca.pem` and `ca.key`.
-pub struct Authority {
+pub struct CertificateAuthority {
     certificate_pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    /// The authority kept in `folder`, made when there is none. Its name is `subject`, always the same.
+impl CertificateAuthority {
+    /// Opens the CA in `folder`, or creates it. `subject` must be the same on every call.
     ///
     /// # Errors
     /// When its files cannot be read or written.
@@ -66,11 +66,11 @@ impl Authority {
         let failed = |source| CaError::Certificate { subject: subject.to_owned(), source };
         let (cert_path, key_path) = (folder.join("ca.pem"), folder.join("ca.key"));
         let params = authority_params(subject);
-        let kept = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
-        if matches!(kept, (Some(_), None)) {
+        let existing = (files::read_small(&cert_path)?, files::read_small(&key_path)?);
+        if matches!(existing, (Some(_), None)) {
             return Err(CaError::NoKey(cert_path));
         }
-        if let (Some(certificate_pem), Some(key)) = kept {
+        if let (Some(certificate_pem), Some(key)) = existing {
             SecretFile::from_bytes(&cert_path, certificate_pem.clone().into_bytes())
                 .certificates()?;
             let key = SecretFile::from_bytes(&key_path, key.into_bytes()).private_key()?;
@@ -80,15 +80,15 @@ impl Authority {
         let key = KeyPair::generate().map_err(failed)?;
         let certificate_pem = params.self_signed(&key).map_err(failed)?.pem();
         files::make_folder(folder)?;
-        files::write_whole(&key_path, key.serialize_pem().as_bytes(), SECRET_MODE)?;
-        files::write_whole(&cert_path, certificate_pem.as_bytes(), PLAIN_MODE)?;
+        files::write_atomically(&key_path, key.serialize_pem().as_bytes(), SECRET_MODE)?;
+        files::write_atomically(&cert_path, certificate_pem.as_bytes(), PLAIN_MODE)?;
         Ok(Self { certificate_pem, issuer: Issuer::new(params, key) })
     }
 
-    /// Issues a certificate for the member called `name` and keeps it in `folder`.
+    /// Issues a certificate for the member called `name` and stores it in `folder`.
     ///
     /// # Errors
-    /// When the name cannot stand in a certificate or a file cannot be written.
+    /// When the name is not valid in a certificate or a file cannot be written.
     pub fn issue(&self, folder: &Path, name: &str) -> Result<TlsFiles, CaError> {
         let tls = TlsFiles {
             ca: folder.join("ca.pem"),
@@ -97,21 +97,21 @@ impl Authority {
         };
         files::make_folder(folder)?;
         self.write(&tls, name)?;
-        files::write_whole(&tls.ca, self.certificate_pem.as_bytes(), PLAIN_MODE)?;
+        files::write_atomically(&tls.ca, self.certificate_pem.as_bytes(), PLAIN_MODE)?;
         Ok(tls)
     }
 
     /// Issues a certificate for the member called `name` and writes it and its key to these files.
     ///
     /// # Errors
-    /// As for [`Authority::issue`].
+    /// As for [`CertificateAuthority::issue`].
     pub fn write(&self, tls: &TlsFiles, name: &str) -> Result<(), CaError> {
         let failed = |source| CaError::Certificate { subject: name.to_owned(), source };
         let params = member_params(name).map_err(failed)?;
         let key = KeyPair::generate().map_err(failed)?;
         let certificate = params.signed_by(&key, &self.issuer).map_err(failed)?;
-        files::write_whole(&tls.key, key.serialize_pem().as_bytes(), SECRET_MODE)?;
-        Ok(files::write_whole(&tls.cert, certificate.pem().as_bytes(), PLAIN_MODE)?)
+        files::write_atomically(&tls.key, key.serialize_pem().as_bytes(), SECRET_MODE)?;
+        Ok(files::write_atomically(&tls.cert, certificate.pem().as_bytes(), PLAIN_MODE)?)
     }
 }
 
@@ -137,7 +137,7 @@ fn member_params(name: &str) -> Result<CertificateParams, rcgen::Error> {
     Ok(params)
 }
 
-/// What all certificates have in common: a name, and the time for which they hold.
+/// The parameters that all certificates share: the name and the validity period.
 fn params(common_name: &str, valid_s: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
@@ -149,7 +149,7 @@ fn params(common_name: &str, valid_s: u64) -> CertificateParams {
     params
 }
 
-/// Makes the cluster's secret at `path`, [`SECRET_BYTES`] in hexadecimal, unless it is there.
+/// Writes a new cluster secret, [`SECRET_BYTES`] in hexadecimal, unless `path` exists.
 ///
 /// # Errors
 /// When it cannot be read or written.
@@ -161,7 +161,7 @@ pub fn ensure_secret(path: &Path) -> Result<(), CaError> {
     clock::random(&mut secret).map_err(CaError::Random)?;
     let mut text = blake3::Hash::from_bytes(secret).to_hex().to_string();
     text.push('\n');
-    Ok(files::write_whole(path, text.as_bytes(), SECRET_MODE)?)
+    Ok(files::write_atomically(path, text.as_bytes(), SECRET_MODE)?)
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub struct Identity {
 
 /// The configured identity.
 #[derive(Clone, Copy, Debug)]
-pub struct Claim<'a> {
+pub struct ConfiguredIdentity<'a> {
     /// Its cluster.
     pub cluster_id: &'a ClusterId,
     /// Its name.
@@ -49,7 +49,7 @@ pub enum IdentityError {
     #[error("{0}; restore the file, or move the data directory away to start as a new member")]
     Unreadable(String),
     /// The system has no random numbers.
-    #[error("no random node id: {0}")]
+    #[error("cannot generate a random node id: {0}")]
     Random(std::io::Error),
 }
 
@@ -62,7 +62,7 @@ impl IdentityError {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Record {
+struct IdentityRecord {
     cluster_id: String,
     node_id: String,
     name: String,
@@ -71,7 +71,7 @@ struct Record {
 
 /// The owner of an existing directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owner {
+pub struct DataDirOwner {
     /// Its cluster.
     pub cluster_id: ClusterId,
     /// Its name.
@@ -79,20 +79,21 @@ pub struct Owner {
 }
 
 impl Identity {
-    /// Locks an existing data directory for its owner.
+    /// Locks an existing data directory and returns its owner.
     ///
     /// # Errors
-    /// When it belongs to nobody, another process uses it, or it cannot be read.
-    pub fn reopen(data_dir: &Path) -> Result<(Self, Owner), IdentityError> {
+    /// When it has no identity file, another process uses it, or it cannot be read.
+    pub fn reopen(data_dir: &Path) -> Result<(Self, DataDirOwner), IdentityError> {
         let path = data_dir.join(IDENTITY_FILE);
-        let nobody = || unreadable(&path, "there is no such file: this is no data directory");
-        read(&path)?.ok_or_else(nobody)?;
+        let missing =
+            || unreadable(&path, "there is no such file: no data directory was found here");
+        read(&path)?.ok_or_else(missing)?;
         let lock = FolderLock::take(data_dir)?;
-        let record = read(&path)?.ok_or_else(nobody)?;
-        let strange = |_| unreadable(&path, "its cluster_id is no id");
-        let cluster_id = record.cluster_id.parse().map_err(strange)?;
+        let record = read(&path)?.ok_or_else(missing)?;
+        let invalid_id = |_| unreadable(&path, "its cluster_id is invalid");
+        let cluster_id = record.cluster_id.parse().map_err(invalid_id)?;
         let node_id = record.node_id(&path)?;
-        Ok((Self { node_id, _lock: lock }, Owner { cluster_id, name: record.name }))
+        Ok((Self { node_id, _lock: lock }, DataDirOwner { cluster_id, name: record.name }))
     }
 
     /// Locks `data_dir` for the member that `claim` names; creates the directory and the identity
@@ -101,7 +102,7 @@ impl Identity {
     /// # Errors
     /// When the directory belongs to another member, another process uses it, or it cannot be
     /// written.
-    pub fn open(data_dir: &Path, claim: Claim<'_>) -> Result<Self, IdentityError> {
+    pub fn open(data_dir: &Path, claim: ConfiguredIdentity<'_>) -> Result<Self, IdentityError> {
         let path = data_dir.join(IDENTITY_FILE);
         let find = || match read(&path)? {
             None => Ok(None),
@@ -122,26 +123,26 @@ impl Identity {
     }
 }
 
-fn create(path: &Path, claim: Claim<'_>) -> Result<NodeId, IdentityError> {
+fn create(path: &Path, claim: ConfiguredIdentity<'_>) -> Result<NodeId, IdentityError> {
     let node_id = NodeId(clock::random_u64().map_err(IdentityError::Random)?);
-    let record = Record {
+    let record = IdentityRecord {
         cluster_id: claim.cluster_id.to_string(),
         node_id: node_id.to_string(),
         name: claim.name.to_owned(),
         role: claim.role.name().to_owned(),
     };
     let text = serde_json::to_string_pretty(&record).map_err(|error| unreadable(path, error))?;
-    files::write_whole(path, (text + "\n").as_bytes(), files::PLAIN_MODE)?;
+    files::write_atomically(path, (text + "\n").as_bytes(), files::PLAIN_MODE)?;
     Ok(node_id)
 }
 
-fn read(path: &Path) -> Result<Option<Record>, IdentityError> {
+fn read(path: &Path) -> Result<Option<IdentityRecord>, IdentityError> {
     let record = files::read_small(path)?.map(|text| serde_json::from_str(&text)).transpose();
     record.map_err(|error| unreadable(path, json_fault(&error)))
 }
 
-impl Record {
-    fn check(&self, data_dir: &Path, claim: Claim<'_>) -> Result<(), IdentityError> {
+impl IdentityRecord {
+    fn check(&self, data_dir: &Path, claim: ConfiguredIdentity<'_>) -> Result<(), IdentityError> {
         let facts = [
             ("cluster", &self.cluster_id, claim.cluster_id.as_str(), "cluster.id"),
             ("member", &self.name, claim.name, "node.name"),
@@ -162,7 +163,7 @@ impl Record {
     fn node_id(&self, path: &Path) -> Result<NodeId, IdentityError> {
         match u64::from_str_radix(&self.node_id, 16) {
             Ok(id) if id != 0 => Ok(NodeId(id)),
-            _ => Err(unreadable(path, "its node_id is no id")),
+            _ => Err(unreadable(path, "its node_id is invalid")),
         }
     }
 }
@@ -185,12 +186,12 @@ mod tests {
         role: ConfiguredRole,
     ) -> Result<NodeId, String> {
         let cluster_id: ClusterId = cluster.parse().unwrap();
-        let claim = Claim { cluster_id: &cluster_id, name, role };
+        let claim = ConfiguredIdentity { cluster_id: &cluster_id, name, role };
         Identity::open(data_dir, claim).map(|id| id.node_id).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn an_identity_is_drawn_once_and_kept() {
+    fn node_id_is_generated_once_and_persisted() {
         let folder = tempfile::tempdir().unwrap();
         let data_dir = folder.path().join("deep/data");
         let first = open(&data_dir, "a", "node-0", ConfiguredRole::Node).unwrap();
@@ -230,7 +231,11 @@ mod tests {
     fn two_processes_never_share_a_directory() {
         let folder = tempfile::tempdir().unwrap();
         let cluster_id: ClusterId = "a".parse().unwrap();
-        let claim = Claim { cluster_id: &cluster_id, name: "node-0", role: ConfiguredRole::Node };
+        let claim = ConfiguredIdentity {
+            cluster_id: &cluster_id,
+            name: "node-0",
+            role: ConfiguredRole::Node,
+        };
         let held = Identity::open(folder.path(), claim).unwrap();
         let refused = Identity::open(folder.path(), claim).unwrap_err();
         assert!(matches!(refused, IdentityError::File(FileError::InUse { .. })), "{refused}");
@@ -239,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_directory_says_whose_it_is() {
+    fn reopen_returns_the_directory_owner() {
         let folder = tempfile::tempdir().unwrap();
         assert!(Identity::reopen(folder.path()).unwrap_err().to_string().contains("no data dir"));
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
@@ -254,17 +259,17 @@ mod tests {
     }
 
     #[test]
-    fn a_spoilt_file_is_named_with_the_remedy() {
+    fn corrupt_identity_file_error_names_file_and_remedy() {
         let folder = tempfile::tempdir().unwrap();
-        for spoilt in ["", "{}", r#"{"cluster_id":"a","node_id":"0","name":"n","role":"node"}"#] {
-            fs::write(folder.path().join(IDENTITY_FILE), spoilt).unwrap();
+        for corrupt in ["", "{}", r#"{"cluster_id":"a","node_id":"0","name":"n","role":"node"}"#] {
+            fs::write(folder.path().join(IDENTITY_FILE), corrupt).unwrap();
             let refused = open(folder.path(), "a", "n", ConfiguredRole::Node).unwrap_err();
             assert!(refused.contains(IDENTITY_FILE) && refused.contains("move"), "{refused}");
         }
     }
 
     #[test]
-    fn a_directory_that_cannot_be_made_is_named() {
+    fn error_names_the_directory_that_cannot_be_created() {
         let refused =
             open(Path::new("/proc/shoal/data"), "a", "n", ConfiguredRole::Node).unwrap_err();
         assert!(refused.contains("/proc/shoal/data"), "{refused}");
@@ -281,7 +286,7 @@ mod tests {
             let path = folder.path().join(IDENTITY_FILE);
             fs::write(&path, &bytes).unwrap();
             let cluster: ClusterId = "test".parse().unwrap();
-            let claim = Claim { cluster_id: &cluster, name: "a", role: ConfiguredRole::Node };
+            let claim = ConfiguredIdentity { cluster_id: &cluster, name: "a", role: ConfiguredRole::Node };
             proptest::prop_assert!(Identity::open(folder.path(), claim).is_err());
             proptest::prop_assert_eq!(fs::read(&path).unwrap(), bytes);
         }

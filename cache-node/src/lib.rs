@@ -1,8 +1,8 @@
-//! Shoal's node, a request's way through it from the top down:
+//! The Shoal node. A request passes through these layers:
 //!
-//! client → [`edge`] → [`fetch`] → [`store`] (memory, disk) → [`directory`] (who has it, who fetches
-//! it) → [`transfer`] (peers) → [`origin`]. A super-node is [`supernode`] behind the same listener.
-//! ARCHITECTURE.md describes the layers.
+//! client → [`edge`] → [`fetch`] → [`store`] (memory, disk) → [`directory`] (holders and fill
+//! leases) → [`transfer`] (peers) → [`origin`]. A super-node is [`supernode`] behind the same
+//! listener. ARCHITECTURE.md describes the layers.
 
 pub mod admin;
 pub mod ca;

@@ -1,8 +1,8 @@
-//! Calls all parsers in the same way: a probe parses bytes and checks what must hold of the result.
-//! The fuzz targets run them for hours. `cache-node/tests/tidy/probes.rs` includes this file, and runs
-//! them for a moment with random input in every test run.
+//! Fuzz probes for all parsers: a probe parses bytes and checks the invariants of the result. The
+//! fuzz targets run the probes for hours. `cache-node/tests/tidy/probes.rs` includes this file, and
+//! runs them briefly with random input in every test run.
 //!
-//! Invariants: a probe panics only if a parser violates a promise. Probes have no state, read no
+//! Invariants: a probe panics only if a parser violates its contract. Probes have no state, read no
 //! clock and open nothing.
 
 use http::header::{
@@ -26,12 +26,12 @@ use shoal_node::transfer;
 use shoal_proto::wire::{check_node_info, v1};
 use shoal_proto::{Freshness, Labels, Manifest, ObjectHead, ObjectKey};
 
-/// A parser, and what must hold of its results.
+/// A parser, and the checks of its results.
 #[derive(Clone, Copy, Debug)]
 pub struct Probe {
     /// Name, which is also that of its fuzz target.
     pub name: &'static str,
-    /// Runs it.
+    /// Runs the probe.
     pub run: fn(&[u8]),
     /// Valid and nearly valid input.
     pub seeds: &'static [&'static [u8]],
@@ -40,7 +40,7 @@ pub struct Probe {
 /// Defines [`PROBES`]: functions of this module, each with valid and nearly valid input.
 macro_rules! probes {
     ($($name:ident: $($seed:literal),+;)+) => {
-        /// All of them.
+        /// All probes.
         pub const PROBES: &[Probe] =
             &[$(Probe { name: stringify!($name), run: $name, seeds: &[$($seed),+] }),+];
     };
@@ -95,7 +95,7 @@ fn any_site() -> Option<SiteConfig> {
 fn is_sane(headers: &HeaderMap) {
     let rules = Rules::default();
     let facts = freshness(headers, TIMES, &rules);
-    assert!(facts.age_ms(NOW_MS) >= 250, "younger than its journey");
+    assert!(facts.age_ms(NOW_MS) >= 250, "the age is less than the response delay");
     assert!(!facts.is_fresh(NOW_MS) || facts.lifetime_ms > 0, "fresh without a lifetime");
     let _ = explain::lifetime(headers, StatusCode::OK, &rules);
     let Some(site) = any_site().and_then(|site| Sites::new(vec![site]).ok()?.get("a")) else {
@@ -104,7 +104,7 @@ fn is_sane(headers: &HeaderMap) {
     let response = ResponseFacts { status: StatusCode::OK, headers, length: Some(1), times: TIMES };
     let asked = RequestFacts { method: &Method::GET, authorized: false, cookies: false };
     let kept = storable(asked, response, &site).is_ok();
-    assert!(!kept || !vary::is_unbounded(headers), "stored, and nothing selects it");
+    assert!(!kept || !vary::is_unbounded(headers), "stored although no request can match its Vary");
 }
 
 fn cache_control(bytes: &[u8]) {
@@ -215,7 +215,7 @@ fn key_rules(bytes: &[u8]) {
             return;
         };
         let once = site.key.target(&text).into_owned();
-        assert_eq!(site.key.target(&once), once, "what counts, counts twice");
+        assert_eq!(site.key.target(&once), once, "key normalisation is not idempotent");
         let _ = label::labels(&[7; 32], "a", &text, (&HeaderMap::new(), &[]));
     }
 }
@@ -223,7 +223,7 @@ fn key_rules(bytes: &[u8]) {
 fn site(bytes: &[u8]) {
     if let Ok(config) = definition::read_kept("a", bytes) {
         let kept = definition::kept(&config);
-        assert_eq!(definition::read_kept("a", &kept), Ok(config), "it reads back as another");
+        assert_eq!(definition::read_kept("a", &kept), Ok(config), "the site does not round-trip");
     }
     let text = String::from_utf8_lossy(bytes);
     let _ = units::parse_size(&text);

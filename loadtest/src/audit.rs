@@ -1,146 +1,155 @@
-//! What a run proves (PURE): how much left the origin, and which thresholds hold.
+//! Evaluates a finished run (PURE): how many bytes the origin sent, and which thresholds are met.
 //!
-//! Origin bytes are all that left the origin during the run, not only those of the run's objects:
-//! a cache that asks for other paths must not look better for it. What lies elsewhere is shown
-//! beside. A threshold whose value could not be measured is missed.
+//! Origin bytes include everything that the origin sent during the run, not only the run's objects,
+//! so a cache cannot improve its result by requesting other paths. Bytes for other paths are also
+//! reported separately. A threshold whose value could not be measured counts as missed.
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::driver::{CountsAround, Outcome};
-use crate::origin::stats::Counts;
+use crate::driver::{LoadOutcome, OriginSnapshots};
+use crate::origin::stats::OriginCounters;
 use crate::sample::FailureKind;
-use crate::scenario::run::Limits;
-use crate::workload::Catalog;
+use crate::scenario::run::ThresholdLimits;
+use crate::workload::WorkloadCatalog;
 
 /// The object with the largest ratio of origin bytes to size.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct WorstObject {
-    /// Its path.
+    /// The object's path.
     pub path: String,
-    /// Its size.
+    /// The object's size.
     pub size_bytes: u64,
-    /// Bytes of it that left the origin.
+    /// Bytes of the object that the origin sent.
     pub origin_bytes: u64,
-    /// Origin bytes by size, and by the number of versions that were received.
+    /// Origin bytes divided by the size and by the number of versions received.
     pub ratio: f64,
 }
 
-/// What the origin's counts say about a run.
+/// Origin traffic during a run, derived from the origin's counters.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct OriginUse {
     /// Requests that reached the origin.
     pub requests: u64,
-    /// Those it answered with 304.
+    /// Requests answered with 304.
     pub not_modified: u64,
-    /// Those it answered with 429 because all its workers were busy.
+    /// Requests answered with 429 because all origin workers were busy.
     pub shed: u64,
-    /// Most requests that were open at the origin at one time.
+    /// Peak number of concurrent requests at the origin.
     pub concurrency_max: u64,
-    /// Body bytes that left the origin, for whatever path.
+    /// Body bytes that the origin sent, for any path.
     pub origin_bytes: u64,
-    /// Of them, for paths that are none of the run's objects.
+    /// The part of `origin_bytes` sent for paths that are not objects of the run.
     pub elsewhere_bytes: u64,
-    /// True when the origin saw more paths than it counts one by one; the worst object is then
+    /// True when the origin saw more paths than it can count individually; the worst object is then
     /// unknown.
     pub paths_truncated: bool,
     /// `origin_bytes` divided by `received.unique_bytes`: 1 when each byte left the origin once;
     /// null when no object was received.
     pub origin_ratio: Option<f64>,
-    /// The object with the largest ratio; null when no byte of any left the origin.
+    /// The object with the largest ratio; null when the origin sent no bytes of any object.
     pub worst_object: Option<WorstObject>,
-    /// Share of the received bytes that did not leave the origin; null without any.
+    /// Percentage of the received bytes that did not come from the origin; null when no bytes were
+    /// received.
     pub offload_bytes_pct: Option<f64>,
-    /// Share of `requests.sent` that did not reach the origin; null without any.
+    /// Percentage of `requests.sent` that did not reach the origin; null when no requests were
+    /// sent.
     pub offload_requests_pct: Option<f64>,
 }
 
-/// Which way a limit works.
+/// Whether a limit is an upper or a lower bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Bound {
-    /// The value may be as large as the limit.
+    /// The value must not exceed the limit.
     Max,
-    /// The value may be as small as the limit.
+    /// The value must not be below the limit.
     Min,
 }
 
-/// One threshold and whether it holds.
+/// One threshold and whether it is met.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "Threshold")]
-pub struct Check {
+pub struct ThresholdCheck {
     /// The flag, without its dashes.
     pub flag: &'static str,
-    /// Which way it works.
+    /// Whether the limit is an upper or a lower bound.
     pub bound: Bound,
-    /// What was asked for.
+    /// The limit given with the flag.
     pub limit: f64,
-    /// What was measured; null when it could not be, and then the threshold is missed.
+    /// The measured value; null when it could not be measured, in which case the threshold is
+    /// missed.
     pub value: Option<f64>,
     /// Unit of limit and value: `ms`, `%` or `a second`; empty for counts and ratios.
     pub unit: &'static str,
-    /// Whether it holds.
+    /// Whether the threshold is met.
     pub met: bool,
 }
 
-/// Met or missed, the value, and the limit, in one line.
-impl fmt::Display for Check {
+/// Formats the result, the value and the limit on one line.
+impl fmt::Display for ThresholdCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { flag, bound, limit, value, unit, met } = self;
-        let word = if *met { "met   " } else { "missed" };
+        let verdict = if *met { "met   " } else { "missed" };
         let side = match bound {
             Bound::Max => "at most",
             Bound::Min => "at least",
         };
-        let value = value.map_or("could not be measured".to_owned(), |value| amount(value, unit));
-        write!(f, "{word}  --{flag}: {value}, wanted {side} {}", amount(*limit, unit))
+        let value =
+            value.map_or("could not be measured".to_owned(), |value| format_amount(value, unit));
+        write!(f, "{verdict}  --{flag}: {value}, wanted {side} {}", format_amount(*limit, unit))
     }
 }
 
-/// A number without needless zeros, with its unit if there is one.
-fn amount(value: f64, unit: &str) -> String {
+/// Formats a number without trailing zeros, followed by its unit if it has one.
+fn format_amount(value: f64, unit: &str) -> String {
     let text = if unit.is_empty() { format!("{value:.4}") } else { format!("{value:.2}") };
     format!("{} {unit}", text.trim_end_matches('0').trim_end_matches('.')).trim_end().to_owned()
 }
 
-/// Everything that a run proves.
+/// The evaluation of a run: origin traffic and threshold results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Findings {
-    /// Sizes of all objects of which at least one request was verified, each version of them once.
+    /// Total size of all objects with at least one verified request, counting each version once.
     pub unique_bytes: u64,
-    /// How many objects that are.
+    /// Number of objects with at least one verified request.
     pub objects_touched: u64,
-    /// With `--origin`: the use, or why it is unknown.
+    /// With `--origin`: the origin traffic, or the reason why it is unknown.
     pub origin: Option<Result<OriginUse, String>>,
     /// Every threshold of the run.
-    pub checks: Vec<Check>,
+    pub checks: Vec<ThresholdCheck>,
 }
 
 impl Findings {
-    /// Judges a run.
-    pub fn new(outcome: &Outcome, limits: &Limits) -> Self {
+    /// Evaluates a run against its limits.
+    pub fn new(outcome: &LoadOutcome, limits: &ThresholdLimits) -> Self {
         let versions = outcome.recorder.touched();
         let size = |(object, count): (&usize, &u64)| outcome.catalog.size_bytes(*object) * count;
         let unique_bytes = versions.iter().map(size).sum();
         let counts = outcome.counts.as_ref();
-        let origin = counts.map(|counts| origin_use(counts, outcome, &versions, unique_bytes));
-        let checks =
-            checks(limits, outcome, origin.as_ref().and_then(|origin| origin.as_ref().ok()));
+        let origin =
+            counts.map(|counts| compute_origin_use(counts, outcome, &versions, unique_bytes));
+        let checks = check_thresholds(
+            limits,
+            outcome,
+            origin.as_ref().and_then(|origin| origin.as_ref().ok()),
+        );
         Self { unique_bytes, objects_touched: versions.len() as u64, origin, checks }
     }
 
-    /// True when every threshold holds.
+    /// True when every threshold is met.
     pub fn ok(&self) -> bool {
         self.checks.iter().all(|check| check.met)
     }
 }
 
-/// Sets the origin's counts against what the clients got; `versions` are those received, by object.
-fn origin_use(
-    counts: &CountsAround,
-    outcome: &Outcome,
+/// Compares the origin's counters with what the clients received. `versions` is the number of
+/// versions received per object.
+fn compute_origin_use(
+    counts: &OriginSnapshots,
+    outcome: &LoadOutcome,
     versions: &BTreeMap<usize, u64>,
     unique_bytes: u64,
 ) -> Result<OriginUse, String> {
@@ -151,19 +160,21 @@ fn origin_use(
     if before.resets != after.resets {
         return Err("the origin's counts were reset during the run, so they do not compare".into());
     }
-    let since =
-        |count: fn(&Counts) -> u64| count(&after.totals).saturating_sub(count(&before.totals));
+    let since = |count: fn(&OriginCounters) -> u64| {
+        count(&after.totals).saturating_sub(count(&before.totals))
+    };
     let (requests, origin_bytes) = (since(|of| of.requests), since(|of| of.body_bytes));
     let mut by_object = BTreeMap::new();
     for (path, counts) in &after.paths {
         // A cache may add a query; the object is the same.
         let bare = path.split('?').next().unwrap_or(path);
         let Some(object) = outcome.catalog.number(bare) else { continue };
-        let known = before.paths.get(path).map_or(0, |counts| counts.body_bytes);
-        *by_object.entry(object).or_insert(0) += counts.body_bytes.saturating_sub(known);
+        let bytes_before = before.paths.get(path).map_or(0, |counts| counts.body_bytes);
+        *by_object.entry(object).or_insert(0) += counts.body_bytes.saturating_sub(bytes_before);
     }
-    let own_bytes: u64 = by_object.values().sum();
-    let percent_kept = |origin: u64, all: u64| part(origin, all).map(|part| 100.0 * (1.0 - part));
+    let object_bytes: u64 = by_object.values().sum();
+    let offload_pct =
+        |origin: u64, all: u64| fraction(origin, all).map(|part| 100.0 * (1.0 - part));
     let mut levels = after.concurrency.iter();
     let peak = levels.rfind(|(level, count)| before.concurrency.get(level) != Some(count));
     Ok(OriginUse {
@@ -172,41 +183,46 @@ fn origin_use(
         requests,
         not_modified: since(|of| of.not_modified),
         origin_bytes,
-        elsewhere_bytes: origin_bytes.saturating_sub(own_bytes),
+        elsewhere_bytes: origin_bytes.saturating_sub(object_bytes),
         paths_truncated: after.paths_truncated,
-        origin_ratio: part(origin_bytes, unique_bytes),
-        worst_object: worst(&by_object, &outcome.catalog, versions),
-        offload_bytes_pct: percent_kept(origin_bytes, outcome.recorder.received_bytes),
-        offload_requests_pct: percent_kept(requests, outcome.sent),
+        origin_ratio: fraction(origin_bytes, unique_bytes),
+        worst_object: find_worst_object(&by_object, &outcome.catalog, versions),
+        offload_bytes_pct: offload_pct(origin_bytes, outcome.recorder.received_bytes),
+        offload_requests_pct: offload_pct(requests, outcome.sent),
     })
 }
 
-fn part(amount: u64, whole: u64) -> Option<f64> {
+fn fraction(amount: u64, whole: u64) -> Option<f64> {
     (whole > 0).then(|| amount as f64 / whole as f64)
 }
 
-fn worst(
+fn find_worst_object(
     by_object: &BTreeMap<usize, u64>,
-    catalog: &Catalog,
+    catalog: &WorkloadCatalog,
     versions: &BTreeMap<usize, u64>,
 ) -> Option<WorstObject> {
     let objects = by_object.iter().filter_map(|(&object, &origin_bytes)| {
         let size_bytes = catalog.size_bytes(object);
-        // Each version leaves the origin once; one that nobody asked for does not excuse another.
+        // Each version that a client received may be fetched once. Versions that no client
+        // requested do not raise the allowance.
         let versions = versions.get(&object).copied().unwrap_or(1);
-        let ratio = part(origin_bytes, size_bytes * versions).filter(|ratio| *ratio > 0.0)?;
+        let ratio = fraction(origin_bytes, size_bytes * versions).filter(|ratio| *ratio > 0.0)?;
         Some(WorstObject { path: catalog.path(object), size_bytes, origin_bytes, ratio })
     });
     objects.max_by(|a, b| a.ratio.total_cmp(&b.ratio))
 }
 
-/// Every threshold of a run. Those without a limit are left out.
-fn checks(limits: &Limits, outcome: &Outcome, origin: Option<&OriginUse>) -> Vec<Check> {
-    let Outcome { recorder, elapsed, .. } = outcome;
-    let of = |kind| recorder.failures_of(kind) as f64;
-    // Without a reply that could have been stale, nothing is known of staleness.
-    let stale = (recorder.audited > 0).then(|| of(FailureKind::Stale));
-    // No object received and no byte taken from the origin: nothing was taken twice.
+/// Checks every threshold that has a limit.
+fn check_thresholds(
+    limits: &ThresholdLimits,
+    outcome: &LoadOutcome,
+    origin: Option<&OriginUse>,
+) -> Vec<ThresholdCheck> {
+    let LoadOutcome { recorder, elapsed, .. } = outcome;
+    let count_failures = |kind| recorder.failures_of(kind) as f64;
+    // Staleness is unknown unless at least one reply could have been stale.
+    let stale = (recorder.audited > 0).then(|| count_failures(FailureKind::Stale));
+    // If the origin sent nothing, nothing was fetched twice, even when no object was received.
     let origin_ratio = origin.and_then(|origin| match origin.origin_bytes {
         0 => Some(0.0),
         _ => origin.origin_ratio,
@@ -217,7 +233,7 @@ fn checks(limits: &Limits, outcome: &Outcome, origin: Option<&OriginUse>) -> Vec
     let offload = origin.and_then(|origin| origin.offload_bytes_pct);
     let ms = |limit: Option<Duration>| limit.map(|limit| limit.as_secs_f64() * 1e3);
     let latency = &recorder.latency;
-    let within =
+    let quantile_ms =
         |quantile| (latency.count() > 0).then(|| latency.quantile_us(quantile) as f64 / 1e3);
     let per_s = recorder.verified as f64 / elapsed.as_secs_f64().max(1e-6);
     let failures = recorder.failures() as f64;
@@ -225,15 +241,15 @@ fn checks(limits: &Limits, outcome: &Outcome, origin: Option<&OriginUse>) -> Vec
     let concurrency_max = limits.origin_concurrency_max.map(|limit| limit as f64);
     let all = [
         ("max-failures", "", Some(limits.failures_max as f64), Some(failures)),
-        ("max-wrong", "", Some(limits.wrong_max as f64), Some(of(FailureKind::Wrong))),
+        ("max-wrong", "", Some(limits.wrong_max as f64), Some(count_failures(FailureKind::Wrong))),
         ("max-stale", "", limits.stale_max.map(|limit| limit as f64), stale),
         ("max-origin-ratio", "", limits.origin_ratio_max, origin_ratio),
         ("max-object-ratio", "", limits.object_ratio_max, object_ratio),
         ("max-origin-concurrency", "", concurrency_max, concurrency),
         ("min-offload", "%", limits.offload_min_pct, offload),
-        ("max-p50", "ms", ms(limits.p50_max), within(0.5)),
-        ("max-p99", "ms", ms(limits.p99_max), within(0.99)),
-        ("max-p99-9", "ms", ms(limits.p99_9_max), within(0.999)),
+        ("max-p50", "ms", ms(limits.p50_max), quantile_ms(0.5)),
+        ("max-p99", "ms", ms(limits.p99_max), quantile_ms(0.99)),
+        ("max-p99-9", "ms", ms(limits.p99_9_max), quantile_ms(0.999)),
         ("min-rate", "a second", limits.rate_min_per_s, Some(per_s)),
     ];
     let check = |(flag, unit, limit, value): (&'static str, _, Option<f64>, Option<f64>)| {
@@ -242,7 +258,7 @@ fn checks(limits: &Limits, outcome: &Outcome, origin: Option<&OriginUse>) -> Vec
             true => (Bound::Min, value.is_some_and(|value| value >= limit)),
             false => (Bound::Max, value.is_some_and(|value| value <= limit)),
         };
-        Some(Check { flag, bound, limit, value, unit, met })
+        Some(ThresholdCheck { flag, bound, limit, value, unit, met })
     };
     all.into_iter().filter_map(check).collect()
 }

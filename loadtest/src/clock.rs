@@ -1,5 +1,5 @@
-//! Time as an offset from a run's own start, so that the pure parts (workload, abandonment) take
-//! `now: Duration` and are tested without waiting.
+//! Time as an offset from the start of a run, so that the pure parts (workload, abandonment) take
+//! `now: Duration` and can be tested without waiting.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use tokio::time::Instant;
 
 pub use shoal_node::clock::unix_ms as wall_unix_ms;
 
-/// A monotonic clock that started at zero when it was made. Copies share the same start.
+/// A monotonic clock that starts at zero when it is created. Copies share the same start.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: std::time::Instant,
 }
 
 impl Clock {
-    /// A clock that stands at zero now.
+    /// Starts a clock at zero.
     pub fn start() -> Self {
         Self { started: monotonic() }
     }
@@ -25,14 +25,14 @@ impl Clock {
         since(self.started)
     }
 
-    /// The runtime's name for the moment `offset` after the start, for its timers.
+    /// The tokio instant that is `offset` after the start, for use with timers.
     pub fn at(&self, offset: Duration) -> Instant {
         Instant::from_std(self.started + offset)
     }
 }
 
-/// Tries again and again, with a pause between, until it succeeds or `within` is over: then the last
-/// failure counts.
+/// Repeats `attempt`, sleeping for `pause` in between, until it succeeds or `within` has elapsed.
+/// Returns the last result.
 pub async fn retry<T, E>(
     pause: Duration,
     within: Duration,

@@ -1,4 +1,4 @@
-//! The commands, from a parsed command line to an exit code; the only module that knows every layer.
+//! Runs a parsed command and returns its exit code. This is the only module that uses every layer.
 mod play;
 mod run;
 
@@ -11,42 +11,46 @@ use shoal_node::{cli::pages, signals::Signals, tasks::Tasks};
 
 use crate::bench::{self, transfer};
 use crate::driver;
-use crate::origin::Origin;
+use crate::origin::DemoOriginServer;
 use crate::output::{EXIT_FAILED, EXIT_USAGE, print};
-use crate::scenario::cli::{self, ObjectsArgs, OriginArgs};
-use crate::scenario::{Command, OriginScenario, UsageError};
-use crate::units::{chain, show_bytes};
+use crate::scenario::cli::{self, ObjectsArgs, ServeOriginArgs};
+use crate::scenario::{LoadtestCommand, OriginScenario, UsageError};
+use crate::units::{error_chain, show_bytes};
 
-/// Carries out a command; says on stderr what went wrong.
-pub async fn execute(command: Command) -> ExitCode {
+/// Runs a command, and prints any error on stderr.
+pub async fn execute(command: LoadtestCommand) -> ExitCode {
     let done = |()| ExitCode::SUCCESS;
     let result = match command {
-        Command::Origin(args) => origin(&args).await.map(done),
-        Command::Objects(args) => objects(&args).map(done),
-        Command::Run(scenario) => run::run(*scenario).await,
-        Command::Merge(args) => run::merge(&args),
-        Command::Play(args) => play::play(*args).await,
-        Command::Index(args) => bench::run(*args).await,
-        Command::Cluster(args) => bench::run(*args).await,
-        Command::Policy(args) => bench::run(args).await,
-        Command::Store(args) => bench::run(args).await,
-        Command::Swarm(args) => bench::run(*args).await,
-        Command::Transfer(args) => bench::run(args).await,
-        Command::Http(args) => bench::run(*args).await,
-        Command::Completion(args) => print(&pages::completion(cli::command(), &args)).map(done),
-        Command::Man(args) => pages::man(cli::command(), &args).map(done).map_err(Into::into),
-        Command::TransferEnd(args) => transfer_end(&args).await.map(done),
+        LoadtestCommand::Origin(args) => serve_origin(&args).await.map(done),
+        LoadtestCommand::Objects(args) => write_objects(&args).map(done),
+        LoadtestCommand::Run(scenario) => run::run(*scenario).await,
+        LoadtestCommand::Merge(args) => run::merge(&args),
+        LoadtestCommand::Play(args) => play::play(*args).await,
+        LoadtestCommand::Index(args) => bench::run(*args).await,
+        LoadtestCommand::Cluster(args) => bench::run(*args).await,
+        LoadtestCommand::Policy(args) => bench::run(args).await,
+        LoadtestCommand::Store(args) => bench::run(args).await,
+        LoadtestCommand::Swarm(args) => bench::run(*args).await,
+        LoadtestCommand::Transfer(args) => bench::run(args).await,
+        LoadtestCommand::Http(args) => bench::run(*args).await,
+        LoadtestCommand::Completion(args) => {
+            print(&pages::completion(cli::command(), &args)).map(done)
+        }
+        LoadtestCommand::Man(args) => {
+            pages::man(cli::command(), &args).map(done).map_err(Into::into)
+        }
+        LoadtestCommand::TransferEnd(args) => run_transfer_end(&args).await.map(done),
     };
     result.unwrap_or_else(|error| {
         let is_usage = error.is::<UsageError>();
         let help = if is_usage { "\n\nFor more information, try '--help'." } else { "" };
-        // Nobody reads a closed stderr.
-        drop(writeln!(stderr(), "error: {}{help}", chain(error.as_ref())));
+        // A failure to write to stderr cannot be reported.
+        drop(writeln!(stderr(), "error: {}{help}", error_chain(error.as_ref())));
         ExitCode::from(if is_usage { EXIT_USAGE } else { EXIT_FAILED })
     })
 }
 
-async fn origin(args: &OriginArgs) -> Result<()> {
+async fn serve_origin(args: &ServeOriginArgs) -> Result<()> {
     let scenario = OriginScenario {
         listen: args.listen,
         seed: args.seed,
@@ -54,7 +58,7 @@ async fn origin(args: &OriginArgs) -> Result<()> {
         max_age_s: args.max_age,
         latency: Duration::from_millis(args.latency_ms),
     };
-    let origin = Origin::bind(&scenario).await?;
+    let origin = DemoOriginServer::bind(&scenario).await?;
     let listen = format!("http://{}", origin.address());
     let signals = Signals::listen(&Tasks::new())?;
     if args.exit_with_parent {
@@ -71,19 +75,19 @@ async fn origin(args: &OriginArgs) -> Result<()> {
     Ok(())
 }
 
-fn objects(args: &ObjectsArgs) -> Result<()> {
+fn write_objects(args: &ObjectsArgs) -> Result<()> {
     let (count, bytes) = driver::files::write(&args.folder, &args.catalog).with_context(|| {
         let folder = args.folder.display();
-        format!("{folder}: give a folder that can be written to, with room for all objects")
+        format!("{folder}: give a writable folder with enough space for all objects")
     })?;
     print(&format!("{count} objects, {}\n", show_bytes(bytes)))
 }
 
-async fn transfer_end(args: &transfer::EndArgs) -> Result<()> {
+async fn run_transfer_end(args: &transfer::TransferEndArgs) -> Result<()> {
     let signals = Signals::listen(&Tasks::new())?;
     signals.end_with_parent()?;
-    // If nobody reads them, the parent is gone, and this process ends soon.
-    let say = |line: serde_json::Value| drop(print(&format!("{line}\n")));
-    transfer::end(args, signals.stop, say).await?;
+    // If stdout is closed, the parent has exited, and this process will exit soon.
+    let print_line = |line: serde_json::Value| drop(print(&format!("{line}\n")));
+    transfer::run_end(args, signals.stop, print_line).await?;
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Three members of etcd on loopback, and its key-value API over gRPC: what the index is compared
-//! with. Default durability; plain text, to etcd's advantage.
+//! A three-member etcd cluster on loopback and a gRPC client for its key-value API: the baseline
+//! for the index benchmark. It runs with default durability and without TLS, which favours etcd.
 
 use std::io;
 use std::net::TcpListener;
@@ -11,8 +11,8 @@ use bytes::Bytes;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::clock::retry;
-use crate::process::usage::{self, Usage};
-use crate::process::{Process, disk, find_program};
+use crate::process::usage::{self, ResourceUsage};
+use crate::process::{ManagedProcess, disk, find_program};
 use wire::kv_client::KvClient;
 
 /// The generated messages of etcd's API.
@@ -23,25 +23,24 @@ mod wire {
     tonic::include_proto!("etcdserverpb");
 }
 
-/// Members.
+/// Number of members in the cluster.
 pub const MEMBERS: usize = 3;
-/// Largest database that etcd allows here, in bytes: its own default of 2 GiB would end a long run.
+/// etcd's database quota, in bytes. The default of 2 GiB would cut a long run short.
 const QUOTA_BYTES: u64 = 8 << 30;
-/// For the members to elect a leader.
+/// How long the members may take to elect a leader.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// Between two tries.
-const TRY_EVERY: Duration = Duration::from_millis(100);
-/// For one call.
+/// Pause between retries.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// Timeout of one call.
 const CALL_DEADLINE: Duration = Duration::from_secs(20);
-/// For a connection.
+/// Timeout for connecting.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
-/// Request overhead that etcd allows beside the puts of a transaction; its own default.
+/// The largest request that etcd accepts, in bytes.
 const REQUEST_BYTES_MAX: usize = 10 * 1024 * 1024;
 
-/// The program.
+/// Finds the `etcd` executable.
 ///
-/// # Errors
-/// When it is not there.
+/// # Errors When it is not found.
 pub fn find(given: Option<&Path>) -> Result<PathBuf> {
     find_program("etcd", given).context(
         "the program `etcd` is not on PATH; install it (apt-get install etcd-server), give --etcd FILE, or \
@@ -49,10 +48,10 @@ pub fn find(given: Option<&Path>) -> Result<PathBuf> {
     )
 }
 
-/// What `etcd --version` says first.
+/// The first line of `etcd --version`.
 pub fn version(program: &Path) -> String {
-    let said = std::process::Command::new(program).arg("--version").output();
-    let said = said.map(|output| output.stdout).unwrap_or_default();
+    let stdout = std::process::Command::new(program).arg("--version").output();
+    let said = stdout.map(|output| output.stdout).unwrap_or_default();
     String::from_utf8_lossy(&said).lines().next().unwrap_or_default().to_owned()
 }
 
@@ -63,9 +62,9 @@ pub struct Etcd {
     folder: PathBuf,
     /// Each member's arguments.
     args: Vec<Vec<String>>,
-    processes: Vec<Process>,
+    processes: Vec<ManagedProcess>,
     /// One connection to each member.
-    pub clients: Vec<Client>,
+    pub clients: Vec<EtcdClient>,
 }
 
 impl Etcd {
@@ -78,8 +77,9 @@ impl Etcd {
         let ports = free_ports(2 * MEMBERS).context("no free port for etcd")?;
         let (client_ports, peer_ports) = ports.split_at(MEMBERS);
         let url = |port: &u16| format!("http://127.0.0.1:{port}");
-        let all = peer_ports.iter().enumerate().map(|(at, port)| format!("e{at}={}", url(port)));
-        let all = all.collect::<Vec<_>>().join(",");
+        let initial_cluster =
+            peer_ports.iter().enumerate().map(|(at, port)| format!("e{at}={}", url(port)));
+        let all = initial_cluster.collect::<Vec<_>>().join(",");
         let mut etcd = Self {
             program: program.to_owned(),
             folder: folder.to_owned(),
@@ -90,7 +90,7 @@ impl Etcd {
         for (at, (client, peer)) in client_ports.iter().zip(peer_ports).enumerate() {
             let args = [
                 format!("--name=e{at}"),
-                format!("--data-dir={}", data_of(folder, at).display()),
+                format!("--data-dir={}", data_dir(folder, at).display()),
                 format!("--listen-client-urls={}", url(client)),
                 format!("--advertise-client-urls={}", url(client)),
                 format!("--listen-peer-urls={}", url(peer)),
@@ -103,33 +103,33 @@ impl Etcd {
                 "--log-level=error".to_owned(),
             ];
             etcd.args.push(args.to_vec());
-            etcd.clients.push(Client::new(&url(client))?);
+            etcd.clients.push(EtcdClient::new(&url(client))?);
         }
         etcd.start_members().await?;
         Ok(etcd)
     }
 
-    /// Starts all members, and waits until each takes a write.
+    /// Starts all members, and waits until each accepts a write.
     async fn start_members(&mut self) -> Result<()> {
         for (at, args) in self.args.iter().enumerate() {
             let (name, log) = (format!("e{at}"), self.folder.join(format!("e{at}.log")));
-            self.processes.push(Process::start(&name, &self.program, args, &log, false)?);
+            self.processes.push(ManagedProcess::start(&name, &self.program, args, &log, false)?);
         }
         for (client, process) in self.clients.iter().zip(&self.processes) {
             let write = async || client.put(Bytes::from_static(b"ready")).await;
-            if let Err(reason) = retry(TRY_EVERY, READY_DEADLINE, write).await {
-                let said = process.log_tail();
-                bail!("etcd takes no write: {reason}; its log ends:\n{said}");
+            if let Err(reason) = retry(RETRY_INTERVAL, READY_DEADLINE, write).await {
+                let log_tail = process.log_tail();
+                bail!("etcd does not accept writes: {reason}; end of its log:\n{log_tail}");
             }
         }
         Ok(())
     }
 
-    /// Ends all members in order and starts them again. etcd 3.4 copies, for every read, a buffer
-    /// that is as large as the largest batch it has ever written: reads are measured without it.
+    /// Stops all members gracefully and starts them again. For every read, etcd 3.4 copies a buffer
+    /// as large as the largest batch that it has written; restarting keeps that cost out of the
+    /// read measurements.
     ///
-    /// # Errors
-    /// When they do not come back.
+    /// # Errors When the members do not restart.
     pub async fn restart(&mut self) -> Result<()> {
         for mut process in self.processes.drain(..) {
             process.stop().await?;
@@ -137,40 +137,39 @@ impl Etcd {
         self.start_members().await
     }
 
-    /// What the members have used.
-    pub fn usage(&self) -> Vec<Usage> {
-        self.processes.iter().map(|process| usage::of(process.pid())).collect()
+    /// Resource usage of each member.
+    pub fn usage(&self) -> Vec<ResourceUsage> {
+        self.processes.iter().map(|process| usage::read_process(process.pid())).collect()
     }
 
     /// Bytes in the first member's data directory.
     pub fn disk_bytes(&self) -> u64 {
-        disk::bytes_in(&data_of(&self.folder, 0))
+        disk::bytes_in(&data_dir(&self.folder, 0))
     }
 }
 
-fn data_of(folder: &Path, member: usize) -> PathBuf {
+fn data_dir(folder: &Path, member: usize) -> PathBuf {
     folder.join(format!("e{member}"))
 }
 
 /// A connection to one member.
 #[derive(Clone, Debug)]
-pub struct Client {
+pub struct EtcdClient {
     api: KvClient<Channel>,
 }
 
-impl Client {
+impl EtcdClient {
     fn new(url: &str) -> Result<Self> {
         let endpoint = Endpoint::from_shared(url.to_owned())?;
         let endpoint = endpoint.connect_timeout(CONNECT_DEADLINE).tcp_nodelay(true);
         Ok(Self { api: KvClient::new(endpoint.connect_lazy()) })
     }
 
-    /// Puts one key, with the smallest value that says "complete".
+    /// Puts one key, with a one-byte value that means "complete".
     ///
-    /// # Errors
-    /// When it is not acknowledged.
+    /// # Errors When the write is not acknowledged.
     pub async fn put(&self, key: Bytes) -> Result<(), String> {
-        within(self.api.clone().put(put(key))).await.map(drop)
+        with_deadline(self.api.clone().put(put_request(key))).await.map(drop)
     }
 
     /// Puts all `keys` in one transaction.
@@ -179,19 +178,18 @@ impl Client {
     /// When it is not acknowledged.
     pub async fn txn(&self, keys: impl Iterator<Item = Bytes>) -> Result<(), String> {
         let op = |key| wire::RequestOp {
-            request: Some(wire::request_op::Request::RequestPut(put(key))),
+            request: Some(wire::request_op::Request::RequestPut(put_request(key))),
         };
         let request = wire::TxnRequest { success: keys.map(op).collect() };
-        match within(self.api.clone().txn(request)).await?.succeeded {
+        match with_deadline(self.api.clone().txn(request)).await?.succeeded {
             true => Ok(()),
-            false => Err("the transaction did not go through".to_owned()),
+            false => Err("the transaction failed".to_owned()),
         }
     }
 
-    /// How many keys begin with `prefix`, at most `limit`.
+    /// Counts the keys that start with `prefix`, up to `limit`.
     ///
-    /// # Errors
-    /// When there is no answer.
+    /// # Errors When the call fails or times out.
     pub async fn range(
         &self,
         prefix: &[u8],
@@ -200,20 +198,20 @@ impl Client {
     ) -> Result<usize, String> {
         let request = wire::RangeRequest {
             key: Bytes::copy_from_slice(prefix),
-            range_end: after(prefix),
+            range_end: prefix_end(prefix),
             limit: i64::try_from(limit).unwrap_or(i64::MAX),
             serializable,
             keys_only: true,
         };
-        Ok(within(self.api.clone().range(request)).await?.kvs.len())
+        Ok(with_deadline(self.api.clone().range(request)).await?.kvs.len())
     }
 }
 
-fn put(key: Bytes) -> wire::PutRequest {
+fn put_request(key: Bytes) -> wire::PutRequest {
     wire::PutRequest { key, value: Bytes::from_static(b"c") }
 }
 
-async fn within<T>(
+async fn with_deadline<T>(
     call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 ) -> Result<T, String> {
     match tokio::time::timeout(CALL_DEADLINE, call).await {
@@ -223,9 +221,9 @@ async fn within<T>(
     }
 }
 
-/// The first key after all that begin with `prefix`; empty, which etcd takes for no end, when there
-/// is none.
-fn after(prefix: &[u8]) -> Bytes {
+/// The first key that sorts after all keys starting with `prefix`. Empty if there is no such key,
+/// which etcd treats as an unbounded range.
+fn prefix_end(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |last| last + 1);
     let mut end = prefix[..kept].to_vec();
     if let Some(last) = end.last_mut() {
@@ -245,15 +243,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_ends_where_its_last_byte_goes_up() {
-        assert_eq!(after(b"ab"), Bytes::from_static(b"ac"));
-        assert_eq!(after(&[1, 0xff, 0xff]), Bytes::from_static(&[2]));
-        assert_eq!(after(&[0xff]), Bytes::new());
+    fn prefix_end_increments_the_last_byte() {
+        assert_eq!(prefix_end(b"ab"), Bytes::from_static(b"ac"));
+        assert_eq!(prefix_end(&[1, 0xff, 0xff]), Bytes::from_static(&[2]));
+        assert_eq!(prefix_end(&[0xff]), Bytes::new());
     }
 
     #[test]
-    fn a_missing_program_is_told_with_its_package() {
-        let told = find(Some(Path::new("/nowhere/etcd"))).unwrap_err().to_string();
-        assert!(told.contains("apt-get install etcd-server"), "{told}");
+    fn missing_etcd_error_names_the_package() {
+        let message = find(Some(Path::new("/nowhere/etcd"))).unwrap_err().to_string();
+        assert!(message.contains("apt-get install etcd-server"), "{message}");
     }
 }

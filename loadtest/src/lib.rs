@@ -1,11 +1,11 @@
-//! Shoal's load test and deterministic origin.
+//! Shoal's load tester and deterministic origin.
 //!
-//! The origin serves objects whose bytes follow from a seed; the load test asks edges for them,
-//! after a shape or as a trace says, verifies every byte, and sets what the clients received against
-//! what left the origin. Neither knows anything of a cache but HTTP.
+//! The origin serves objects whose bytes are derived from a seed. The load tester requests them
+//! from edges, following a load shape or a trace, verifies every byte, and compares what the
+//! clients received with what the origin sent. Both talk to a cache only through HTTP.
 //!
-//! Benchmarks of Shoal's own parts are beside it, in `bench`: they start members themselves, and measure
-//! other programs at the same work.
+//! `bench` holds the benchmarks of Shoal's own components. They start their own members, and
+//! measure competitors on the same workload.
 //!
 //! Layers; imports only go down:
 //!
@@ -21,11 +21,11 @@
 //! | content, sample | `content`, `sample`, `process` |
 //! | base | `clock`, `rng`, `tasks`, `units` |
 //!
-//! `scenario::cli` alone looks up: it lists the flags of all commands.
+//! Only `scenario::cli` imports from higher layers, because it lists the flags of all commands.
 //!
-//! Invariants by absence: only `clock` reads the time, only `tasks` starts tasks and threads (those of
-//! connections are hyper's own), nothing holds a body as a whole, and no request is sent twice except where
-//! `driver::clients` says so.
+//! Invariants: only `clock` reads the time, only `tasks` starts tasks and threads (except hyper's
+//! connection tasks), no body is buffered whole, and no request is sent twice except as documented
+//! in `driver::clients`.
 pub mod audit;
 pub mod bench;
 pub mod clock;

@@ -1,4 +1,5 @@
-//! `shoal-loadtest`: parse, run, exit code.
+//! Entry point of `shoal-loadtest`: parses the command line, runs the command and returns its exit
+//! code.
 
 use std::io::{Write, stderr};
 use std::process::ExitCode;
@@ -6,29 +7,32 @@ use std::process::ExitCode;
 use clap::{FromArgMatches, error::ErrorKind};
 use shoal_loadtest::commands;
 use shoal_loadtest::output::{EXIT_FAILED, EXIT_USAGE};
-use shoal_loadtest::scenario::{Cli, cli};
+use shoal_loadtest::scenario::{LoadtestCli, cli};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> ExitCode {
     let read = cli::command().try_get_matches();
-    let cli = match read.and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let cli = match read.and_then(|matches| LoadtestCli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
-        Err(error) => return explain(&error),
+        Err(error) => return print_clap_message(&error),
     };
     match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(commands::execute(cli.command)),
         Err(error) => {
-            // When stderr is closed there is nobody to tell.
-            drop(writeln!(stderr(), "error: no runtime: {error}; raise the limit on threads"));
+            // A failure to write to stderr cannot be reported.
+            drop(writeln!(
+                stderr(),
+                "error: cannot start the runtime: {error}; raise the limit on threads"
+            ));
             ExitCode::from(EXIT_FAILED)
         }
     }
 }
 
 /// Prints help, the version, or what is wrong with the command line.
-fn explain(error: &clap::Error) -> ExitCode {
+fn print_clap_message(error: &clap::Error) -> ExitCode {
     drop(error.print());
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::SUCCESS,

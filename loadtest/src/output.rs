@@ -1,4 +1,5 @@
-//! Writes reports to where flags say, and finds out beforehand whether that is possible.
+//! Writes reports to the destinations given by the output flags, and checks before a run that they
+//! are writable.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write, stdout};
@@ -13,22 +14,23 @@ use crate::{report::sheet::Sheet, scenario::outputs::OutputArgs};
 pub const EXIT_FAILED: u8 = 1;
 /// The exit code when a threshold was missed.
 pub const EXIT_MISSED: u8 = 2;
-/// The exit code for a command line that cannot be carried out (EX_USAGE of sysexits.h).
+/// The exit code for an invalid command line (EX_USAGE of sysexits.h).
 pub const EXIT_USAGE: u8 = 64;
 
-/// Checks before a run, and not after it, that its report can be written.
-pub(crate) fn check(outputs: &OutputArgs) -> Result<()> {
+/// Checks that all report files are writable, so that a bad path fails before the run instead of
+/// after it.
+pub(crate) fn check_writable(outputs: &OutputArgs) -> Result<()> {
     outputs.files().try_for_each(|(flag, path)| check_file(flag, path))
 }
 
-/// The same for one file.
+/// Checks that the file given with `flag` is writable.
 pub(crate) fn check_file(flag: &str, path: &Path) -> Result<()> {
     if path == Path::new("-") {
         return Ok(());
     }
     let existed = path.exists();
     let opened = OpenOptions::new().append(true).create(true).open(path);
-    // An empty file would look like a report if there is none in the end.
+    // Remove the probe file: if the run fails, an empty file would look like a report.
     let closed = opened.and_then(|_| if existed { Ok(()) } else { std::fs::remove_file(path) });
     closed.with_context(|| cannot_write(flag, path))
 }
@@ -43,7 +45,8 @@ fn cannot_write(flag: &str, path: &Path) -> String {
     format!("--{flag} {path}: give a file in a folder that exists and can be written to")
 }
 
-/// Writes all forms of a report; on standard output, those that `-` requests come last.
+/// Writes a report in all requested formats. Formats sent to standard output with `-` are printed
+/// last.
 pub(crate) fn write(
     outputs: &OutputArgs,
     report: &impl Serialize,
@@ -69,7 +72,7 @@ pub(crate) fn write(
 pub(crate) fn print(text: &str) -> Result<()> {
     let mut out = stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        // A reader that has seen enough, such as `head`, is no failure.
+        // A reader that closes the pipe early, such as `head`, is not an error.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         other => other.context("standard output"),
     }

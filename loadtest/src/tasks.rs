@@ -1,7 +1,7 @@
-//! The only place in this crate that starts tasks.
+//! The only module in this crate that starts tasks.
 //!
-//! Invariant: what a [`Group`] started has ended, or was cut off and has been counted as such,
-//! when [`Group::finish`] returns.
+//! Invariant: when [`TaskGroup::finish`] returns, every task of the [`TaskGroup`] has finished or
+//! has been aborted, and the return value reports any abort.
 
 use std::{io, time::Duration};
 
@@ -10,12 +10,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 /// Tasks that end together. Clones share the same tasks.
 #[derive(Clone, Debug, Default)]
-pub struct Group {
+pub struct TaskGroup {
     tracker: TaskTracker,
     abort: CancellationToken,
 }
 
-impl Group {
+impl TaskGroup {
     /// An empty group.
     pub fn new() -> Self {
         Self::default()
@@ -29,32 +29,32 @@ impl Group {
         });
     }
 
-    /// Cuts off every task at its next await.
+    /// Cancels every task at its next await.
     pub fn abort(&self) {
         self.abort.cancel();
     }
 
-    /// Waits for every task; after `within`, aborts what is left. True when nothing was cut off.
+    /// Waits for every task, and aborts those still running after `within`. Returns true if none
+    /// had to be aborted.
     pub async fn finish(&self, within: Duration) -> bool {
         self.tracker.close();
-        let whole = tokio::time::timeout(within, self.tracker.wait()).await.is_ok();
-        if !whole {
+        let all_finished = tokio::time::timeout(within, self.tracker.wait()).await.is_ok();
+        if !all_finished {
             self.abort();
             self.tracker.wait().await;
         }
-        whole
+        all_finished
     }
 }
 
-/// Runs what blocks on a thread of its own.
+/// Runs blocking code on a dedicated thread.
 ///
-/// # Errors
-/// When there is no thread.
-pub async fn blocking<T: Send + 'static>(
+/// # Errors When the thread cannot be started.
+pub async fn run_blocking<T: Send + 'static>(
     name: &str,
     body: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let (tell, told) = tokio::sync::oneshot::channel();
-    thread(name, move || drop(tell.send(body())))?;
-    told.await.map_err(io::Error::other)
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    thread(name, move || drop(sender.send(body())))?;
+    receiver.await.map_err(io::Error::other)
 }

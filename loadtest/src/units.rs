@@ -1,7 +1,7 @@
-//! Durations, sizes and errors for people (PURE). They are parsed by the units of all programs,
-//! `shoal_proto::units`.
+//! Parses and formats durations, sizes and errors (PURE). Parsing uses `shoal_proto::units`, like
+//! all Shoal programs.
 //!
-//! Parse errors contain the text and an example; the command line puts the name of the flag before them.
+//! Parse errors contain the input and an example; the command-line parser prepends the flag name.
 
 use std::{error::Error, time::Duration};
 
@@ -9,7 +9,7 @@ use anyhow::Chain;
 use indicatif::HumanCount;
 use shoal_proto::units::{self, DURATION_EXPECTED, SIZE_EXPECTED};
 
-/// Units of formatted durations with their milliseconds.
+/// Duration units used for formatting, each with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000)];
 
 /// Parses `500ms`, `30s`, `5min`, `1h30m`.
@@ -29,32 +29,32 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
     units::parse_size(text).ok_or_else(|| format!("`{text}`: expected {SIZE_EXPECTED}"))
 }
 
-/// An error with its causes, as far as it does not contain them itself.
-pub fn chain(error: &(dyn Error + 'static)) -> String {
-    Chain::new(error).map(ToString::to_string).fold(String::new(), |said, cause| {
-        match (said.is_empty(), said.contains(&cause)) {
+/// Formats an error with its causes, skipping causes that the message already contains.
+pub fn error_chain(error: &(dyn Error + 'static)) -> String {
+    Chain::new(error).map(ToString::to_string).fold(String::new(), |message, cause| {
+        match (message.is_empty(), message.contains(&cause)) {
             (true, _) => cause,
-            (false, true) => said,
-            (false, false) => format!("{said}: {cause}"),
+            (false, true) => message,
+            (false, false) => format!("{message}: {cause}"),
         }
     })
 }
 
-/// Bytes for people: three significant digits, binary units.
+/// Formats bytes with three significant digits and a binary unit.
 pub fn show_bytes(bytes: u64) -> String {
     let unit = (bytes.max(1).ilog2() / 10).min(5);
     match ["B", "KiB", "MiB", "GiB", "TiB", "PiB"][unit as usize] {
         "B" => format!("{bytes} B"),
-        name => format!("{} {name}", digits(bytes as f64 / (1_u64 << (10 * unit)) as f64)),
+        name => format!("{} {name}", three_digits(bytes as f64 / (1_u64 << (10 * unit)) as f64)),
     }
 }
 
-/// A count for people: `1,234,567`.
+/// Formats a count with thousands separators: `1,234,567`.
 pub fn show_count(count: u64) -> String {
     HumanCount(count).to_string()
 }
 
-/// A number for people: at most two decimals, and thousands apart.
+/// Formats a number with at most two decimals and thousands separators.
 pub fn show_number(value: f64) -> String {
     if value.abs() >= 100.0 {
         return show_count(value.round() as u64);
@@ -68,16 +68,17 @@ pub fn ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Microseconds for people: `870 µs`, `12.4 ms`, `3.02 s`.
+/// Formats microseconds: `870 µs`, `12.4 ms`, `3.02 s`.
 pub fn show_us(us: u64) -> String {
     match us {
         0..1_000 => format!("{us} µs"),
-        1_000..1_000_000 => format!("{} ms", digits(us as f64 / 1e3)),
-        _ => format!("{} s", digits(us as f64 / 1e6)),
+        1_000..1_000_000 => format!("{} ms", three_digits(us as f64 / 1e3)),
+        _ => format!("{} s", three_digits(us as f64 / 1e6)),
     }
 }
 
-/// A duration for people, in the form that [`parse_duration`] reads where that is exact.
+/// Formats a duration in the largest unit that represents it exactly, in a form that
+/// [`parse_duration`] accepts.
 pub fn show_duration(duration: Duration) -> String {
     let ms = ms(duration);
     let exact =
@@ -88,7 +89,7 @@ pub fn show_duration(duration: Duration) -> String {
     }
 }
 
-fn digits(value: f64) -> String {
+fn three_digits(value: f64) -> String {
     let decimals = [9.995, 99.95].into_iter().filter(|end| value < *end).count();
     format!("{value:.decimals$}")
 }
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_read_well() {
+    fn numbers_are_rounded_and_grouped() {
         assert_eq!(show_number(1_234_567.8), "1,234,568");
         assert_eq!(show_number(200_000.0), "200,000");
         assert_eq!(show_number(123.4), "123");
@@ -123,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn values_read_well() {
+    fn bytes_and_durations_are_formatted_with_units() {
         assert_eq!(show_bytes(0), "0 B");
         assert_eq!(show_bytes(1023), "1023 B");
         assert_eq!(show_bytes(1536), "1.50 KiB");

@@ -1,8 +1,8 @@
-//! Writes to the API server: whole objects by server-side apply, and only if they differ. A cluster
+//! Writes whole objects to the API server by server-side apply, and only if they differ. A cluster
 //! in the desired state causes no writes.
 //!
-//! Invariant: objects of others, and objects that belong to an earlier owner of the same name, are
-//! neither used nor changed.
+//! Invariant: the operator neither uses nor changes objects that belong to someone else, or to an
+//! earlier owner of the same name.
 
 use std::fmt::Debug;
 
@@ -55,16 +55,16 @@ impl Context {
     /// When the API server refuses, or the existing object belongs to somebody else.
     pub async fn ensure<K: Writable>(&self, wanted: &K) -> kube::Result<()> {
         let (name, mut body) = (wanted.name_any(), to_json(wanted)?);
-        body["metadata"]["annotations"][names::FIELDS] = fields(&body).into();
-        if let Some(there) = self.own(wanted).await?
-            && covers(&body, &to_json(&there)?)
+        body["metadata"]["annotations"][names::FIELDS] = field_names_hash(&body).into();
+        if let Some(existing) = self.get_owned(wanted).await?
+            && covers(&body, &to_json(&existing)?)
         {
             return Ok(());
         }
         self.count_write::<K>("apply", &name);
         let by = PatchParams::apply(MANAGER).force();
         let applied = self.api::<K>(wanted).patch(&name, &by, &Patch::Apply(&body)).await;
-        if !is_in_the_way(&body["spec"], &applied)? {
+        if !has_list_conflict(&body["spec"], &applied)? {
             return applied.map(drop);
         }
         self.merge(wanted, json!({ "spec": body["spec"] })).await
@@ -99,9 +99,9 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses, or the object belongs to somebody else.
-    pub async fn own<K: Writable>(&self, wanted: &K) -> kube::Result<Option<K>> {
+    pub async fn get_owned<K: Writable>(&self, wanted: &K) -> kube::Result<Option<K>> {
         match self.api::<K>(wanted).get_opt(&wanted.name_any()).await? {
-            Some(there) if !is_ours(&there, wanted) => Err(taken(wanted)),
+            Some(existing) if !is_ours(&existing, wanted) => Err(name_taken_error(wanted)),
             there => Ok(there),
         }
     }
@@ -115,8 +115,12 @@ impl Context {
         let by = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         match self.api::<K>(wanted).create(&by, wanted).await {
             Err(kube::Error::Api(status)) if status.is_already_exists() => {
-                let there = self.api::<K>(wanted).get(&wanted.name_any()).await?;
-                if is_ours(&there, wanted) { Ok(there) } else { Err(taken(wanted)) }
+                let existing = self.api::<K>(wanted).get(&wanted.name_any()).await?;
+                if is_ours(&existing, wanted) {
+                    Ok(existing)
+                } else {
+                    Err(name_taken_error(wanted))
+                }
             }
             created => created,
         }
@@ -126,11 +130,11 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses.
-    pub async fn merge<K: Writable>(&self, of: &K, patch: Value) -> kube::Result<()> {
-        let name = of.name_any();
+    pub async fn merge<K: Writable>(&self, object: &K, patch: Value) -> kube::Result<()> {
+        let name = object.name_any();
         self.count_write::<K>("merge", &name);
         let by = PatchParams { field_manager: Some(MANAGER.to_owned()), ..PatchParams::default() };
-        self.api::<K>(of).patch(&name, &by, &Patch::Merge(patch)).await.map(drop)
+        self.api::<K>(object).patch(&name, &by, &Patch::Merge(patch)).await.map(drop)
     }
 
     /// Deletes exactly this object, and no later one with its name. It may be gone already.
@@ -152,15 +156,15 @@ impl Context {
     ///
     /// # Errors
     /// When the API server refuses.
-    pub async fn write_status<K>(&self, of: &K, status: &K::Status) -> kube::Result<()>
+    pub async fn write_status<K>(&self, object: &K, status: &K::Status) -> kube::Result<()>
     where
         K: Writable + HasStatus,
         K::Status: PartialEq + Serialize,
     {
-        if of.status() == Some(status) {
+        if object.status() == Some(status) {
             return Ok(());
         }
-        let (name, mut status) = (of.name_any(), to_json(status)?);
+        let (name, mut status) = (object.name_any(), to_json(status)?);
         status.as_object_mut().into_iter().for_each(|all| all.retain(|_, value| !value.is_null()));
         let body = json!({
             "apiVersion": K::api_version(&()), "kind": K::kind(&()),
@@ -168,7 +172,7 @@ impl Context {
         });
         self.count_write::<K>("status", &name);
         let by = PatchParams::apply(MANAGER).force();
-        match self.api::<K>(of).patch_status(&name, &by, &Patch::Apply(&body)).await {
+        match self.api::<K>(object).patch_status(&name, &by, &Patch::Apply(&body)).await {
             // It was deleted meanwhile.
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             other => other.map(drop),
@@ -176,9 +180,9 @@ impl Context {
     }
 }
 
-/// Identifies the fields of an object, whatever their values: one that is taken away differs from those
-/// that others have added only by what was applied before.
-fn fields(object: &Value) -> String {
+/// Hashes the field names of an object, ignoring their values. Only this record of the previous
+/// apply distinguishes a field that the operator has removed from one that someone else added.
+fn field_names_hash(object: &Value) -> String {
     fn add(value: &Value, all: &mut String) {
         for (name, value) in value.as_object().into_iter().flatten() {
             if !value.is_null() {
@@ -203,32 +207,32 @@ fn to_json(value: &impl Serialize) -> kube::Result<Value> {
 
 /// Whether an existing object may be used for `wanted`: it has the same controller, or none and was
 /// written by the operator.
-fn is_ours<K: Resource>(there: &K, wanted: &K) -> bool {
+fn is_ours<K: Resource>(existing: &K, wanted: &K) -> bool {
     let controller = |object: &K| {
         let mut owners = object.owner_references().iter();
         owners.find(|owner| owner.controller == Some(true)).map(|owner| owner.uid.clone())
     };
-    let Some(of) = controller(there) else {
-        let fields = there.meta().managed_fields.iter().flatten();
+    let Some(existing_uid) = controller(existing) else {
+        let fields = existing.meta().managed_fields.iter().flatten();
         return fields.into_iter().any(|entry| entry.manager.as_deref() == Some(MANAGER));
     };
     // An object that is to have no owner, such as a retained volume, may still have one.
-    controller(wanted).is_none_or(|wanted| wanted == of)
+    controller(wanted).is_none_or(|wanted| wanted == existing_uid)
 }
 
-fn taken<K: Writable>(wanted: &K) -> kube::Error {
+fn name_taken_error<K: Writable>(wanted: &K) -> kube::Error {
     let (kind, name) = (K::kind(&()), wanted.name_any());
     let message = format!(
-        "the {kind} {name} is there and belongs to somebody else; delete it or choose another name, \
-         and if it is on its way out with an earlier object of this name, just wait"
+        "the {kind} {name} already exists and belongs to somebody else; delete it or choose \
+         another name, or wait if it is being deleted with an earlier owner of this name"
     );
     kube::Error::Api(Status::failure(&message, NAME_TAKEN).with_code(409).boxed())
 }
 
-/// Whether an entry of somebody else in a list prevents `spec`. Apply merges lists by the keys of
-/// their entries: if somebody changed the number of a service's port, that port stays beside ours,
-/// or ours is refused because both have one name. Only replacing the whole list helps.
-fn is_in_the_way<K: Writable>(spec: &Value, applied: &kube::Result<K>) -> kube::Result<bool> {
+/// Whether a list entry that someone else wrote conflicts with `spec`. Apply merges lists by key:
+/// if someone changed the number of a service's port, that port stays beside ours, or ours is
+/// refused because both have the same name. The only fix is to replace the whole list.
+fn has_list_conflict<K: Writable>(spec: &Value, applied: &kube::Result<K>) -> kube::Result<bool> {
     Ok(match applied {
         _ if spec.is_null() => false,
         Ok(there) => !covers(spec, &to_json(there)?["spec"]),
@@ -244,18 +248,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_field_that_is_taken_away_is_a_difference() {
-        let all = fields(&json!({ "spec": { "a": 1, "b": [{ "c": 2 }] } }));
-        assert_eq!(all, fields(&json!({ "spec": { "a": 7, "b": [{ "c": 8 }], "d": null } })));
+    fn removing_a_field_changes_the_hash() {
+        let all = field_names_hash(&json!({ "spec": { "a": 1, "b": [{ "c": 2 }] } }));
+        assert_eq!(
+            all,
+            field_names_hash(&json!({ "spec": { "a": 7, "b": [{ "c": 8 }], "d": null } }))
+        );
         for other in
             [json!({ "spec": { "a": 1 } }), json!({ "spec": { "a": { "b": [{ "c": 2 }] } } })]
         {
-            assert_ne!(all, fields(&other), "{other}");
+            assert_ne!(all, field_names_hash(&other), "{other}");
         }
     }
 
     #[test]
-    fn what_somebody_else_made_is_not_used() {
+    fn objects_of_other_owners_are_not_used() {
         let secret = |owner: Option<&str>, manager: &str| {
             let owners = owner.map(|uid| {
                 json!({ "apiVersion": "v1", "kind": "A", "name": "a", "uid": uid,
@@ -270,7 +277,7 @@ mod tests {
         assert!(is_ours(&secret(Some("1"), "x"), &wanted));
         assert!(!is_ours(&secret(Some("2"), MANAGER), &wanted), "an earlier cluster's");
         assert!(!is_ours(&secret(None, "kubectl"), &wanted), "a person's");
-        assert!(is_ours(&secret(None, MANAGER), &wanted), "was kept, and is not to be any more");
-        assert!(is_ours(&secret(Some("1"), MANAGER), &kept), "is to be kept now");
+        assert!(is_ours(&secret(None, MANAGER), &wanted), "no longer retained");
+        assert!(is_ours(&secret(Some("1"), MANAGER), &kept), "newly retained");
     }
 }

@@ -1,9 +1,8 @@
-//! PURE. Decides how many nodes a pool should have: by load, and by how much of the origin's
-//! traffic one more node would save. The number grows quickly and shrinks slowly, after more or
-//! fewer nodes were wanted for as long as the spec says. Every decision has a reason that people
-//! can check.
+//! PURE. Decides how many nodes a pool should have, from its load and from how much origin traffic
+//! one more node would save. The pool grows quickly and shrinks slowly, each after the delay that
+//! the spec sets. Every decision has a reason that users can check.
 //!
-//! Must not know where the figures come from.
+//! Must not know where the metrics come from.
 
 use std::cmp::Ordering;
 
@@ -38,7 +37,7 @@ pub struct Targets {
 /// The recent load of all nodes together.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Load {
-    /// The number of nodes with figures.
+    /// The number of nodes that reported metrics.
     pub nodes: usize,
     /// Requests per second.
     pub requests_s: f64,
@@ -52,9 +51,9 @@ pub struct Load {
     pub ghost_bytes_s: f64,
 }
 
-/// What was wanted so far.
+/// Since when scaling has been pending. Carried from one decision to the next.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct PendingScale {
     /// Since when more nodes are wanted.
     pub more_since_s: Option<i64>,
     /// Since when fewer nodes are wanted.
@@ -63,126 +62,128 @@ pub struct Memory {
 
 /// A bound of the number of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Bound {
-    /// The fewest.
-    Least,
-    /// The most.
-    Most,
+pub enum ScaleBound {
+    /// The minimum.
+    Min,
+    /// The maximum.
+    Max,
 }
 
-/// A decision.
+/// The result of one autoscaling round.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Decision {
+pub struct ScaleDecision {
     /// The number of nodes.
     pub nodes: usize,
     /// The reason.
     pub reason: String,
-    /// The bound that prevents what the figures ask for.
-    pub limited: Option<Bound>,
-    /// The memory for the next decision.
-    pub memory: Memory,
+    /// The bound that overrides the size that the metrics call for.
+    pub limited: Option<ScaleBound>,
+    /// The state to pass to the next decision.
+    pub pending: PendingScale,
 }
 
-/// Decides about a pool that has `now` nodes. Without the figures of all nodes nothing changes.
-pub fn decide(
+/// Decides the size of a pool that has `current` nodes. Nothing changes unless all nodes have
+/// reported their metrics.
+pub fn decide_size(
     now_s: i64,
-    now: usize,
+    current: usize,
     load: Option<&Load>,
     targets: &Targets,
-    memory: &Memory,
-) -> Decision {
-    let nodes = now.clamp(targets.min, targets.max);
-    let keep = |reason| Decision { nodes, reason, limited: None, memory: Memory::default() };
-    if nodes != now {
-        return keep(format!("{now} is outside {} to {}", targets.min, targets.max));
+    pending: &PendingScale,
+) -> ScaleDecision {
+    let nodes = current.clamp(targets.min, targets.max);
+    let keep =
+        |reason| ScaleDecision { nodes, reason, limited: None, pending: PendingScale::default() };
+    if nodes != current {
+        return keep(format!("{current} is outside {} to {}", targets.min, targets.max));
     }
     let Some(load) = load.filter(|load| load.nodes > 0) else {
-        return keep("not all nodes gave figures".to_owned());
+        return keep("not all nodes reported metrics".to_owned());
     };
-    let (wish, reason) = wish(now, load, targets);
+    let (wish, reason) = desired_nodes(current, load, targets);
     let limited = match wish {
-        wish if wish > targets.max => Some(Bound::Most),
-        wish if wish < targets.min => Some(Bound::Least),
+        wish if wish > targets.max => Some(ScaleBound::Max),
+        wish if wish < targets.min => Some(ScaleBound::Min),
         _ => None,
     };
     let wish = wish.clamp(targets.min, targets.max);
-    let (since, after_s) = match wish.cmp(&now) {
-        Ordering::Equal => return Decision { limited, ..keep(reason) },
-        Ordering::Greater => (memory.more_since_s, targets.up_after_s),
-        Ordering::Less => (memory.fewer_since_s, targets.down_after_s),
+    let (since, after_s) = match wish.cmp(&current) {
+        Ordering::Equal => return ScaleDecision { limited, ..keep(reason) },
+        Ordering::Greater => (pending.more_since_s, targets.up_after_s),
+        Ordering::Less => (pending.fewer_since_s, targets.down_after_s),
     };
     let since_s = since.unwrap_or(now_s);
     let for_s = now_s.saturating_sub(since_s);
     if for_s >= after_s {
-        return Decision { nodes: wish, limited, ..keep(reason) };
+        return ScaleDecision { nodes: wish, limited, ..keep(reason) };
     }
-    let memory = match wish > now {
-        true => Memory { more_since_s: Some(since_s), fewer_since_s: None },
-        false => Memory { more_since_s: None, fewer_since_s: Some(since_s) },
+    let memory = match wish > current {
+        true => PendingScale { more_since_s: Some(since_s), fewer_since_s: None },
+        false => PendingScale { more_since_s: None, fewer_since_s: Some(since_s) },
     };
     let reason = format!("{reason}; {wish} wanted for {for_s} s of {after_s} s");
-    Decision { limited, memory, ..keep(reason) }
+    ScaleDecision { limited, pending: memory, ..keep(reason) }
 }
 
-/// The number of nodes that the figures ask for, without bounds and waits.
-fn wish(now: usize, load: &Load, targets: &Targets) -> (usize, String) {
-    let figures = [
-        ("requests a second", load.requests_s, targets.requests_s),
-        ("bytes a second to clients", load.egress_bytes_s, targets.egress_bytes_s),
+/// The number of nodes that the metrics call for, before bounds and delays.
+fn desired_nodes(current: usize, load: &Load, targets: &Targets) -> (usize, String) {
+    let metrics = [
+        ("requests per second", load.requests_s, targets.requests_s),
+        ("bytes per second to clients", load.egress_bytes_s, targets.egress_bytes_s),
         ("percent of a processor", load.cpu_percent, targets.cpu_percent),
     ];
     let mut wish: Option<(usize, String)> = None;
-    for (what, figure, target) in figures {
+    for (what, value, target) in metrics {
         let Some(target) = target.filter(|target| *target > 0.0) else { continue };
-        let nodes = nodes_for(now, figure, target);
+        let nodes = nodes_for(current, value, target);
         if wish.as_ref().is_none_or(|(most, _)| nodes > *most) {
-            wish = Some((nodes, format!("{figure:.0} {what}, {target:.0} a node")));
+            wish = Some((nodes, format!("{value:.0} {what}, {target:.0} per node")));
         }
     }
-    let mut wish = wish.unwrap_or((0, "no load target".to_owned()));
+    let mut wish = wish.unwrap_or((0, "no load target is set".to_owned()));
     if let Some(least_percent) = targets.origin_saved_percent {
-        let by_savings = economics(now, load, least_percent);
+        let by_savings = nodes_by_origin_savings(current, load, least_percent);
         if by_savings.0 >= wish.0 {
             wish = by_savings;
         }
     }
-    let most = now + (now * GROWTH_PERCENT_MAX / 100).max(1);
+    let most = current + (current * GROWTH_PERCENT_MAX / 100).max(1);
     (wish.0.clamp(1, most), wish.1)
 }
 
-/// The number of nodes for a figure: more as soon as the target is exceeded, fewer only well below
-/// it.
-fn nodes_for(now: usize, figure: f64, target: f64) -> usize {
-    let nodes = whole((figure / target).ceil());
-    if nodes >= now {
+/// The number of nodes for one metric: more as soon as the target is exceeded, fewer only well
+/// below it.
+fn nodes_for(current: usize, value: f64, target: f64) -> usize {
+    let nodes = to_node_count((value / target).ceil());
+    if nodes >= current {
         return nodes;
     }
-    whole((figure / (target * (1.0 - SLACK_PERCENT / 100.0))).ceil()).min(now)
+    to_node_count((value / (target * (1.0 - SLACK_PERCENT / 100.0))).ceil()).min(current)
 }
 
 #[expect(
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
-    reason = "clamped to what fits before"
+    reason = "the value is clamped first"
 )]
-fn whole(nodes: f64) -> usize {
+fn to_node_count(nodes: f64) -> usize {
     if nodes.is_nan() { 0 } else { nodes.clamp(0.0, 100_000.0) as usize }
 }
 
-/// Asks for one more node if it would save enough. A store half as large again would have hit this
-/// much more, and one node among `now` contributes its share of that.
-fn economics(now: usize, load: &Load, least_percent: f64) -> (usize, String) {
-    let nodes = now.max(1);
+/// Asks for one more node if it would save enough origin traffic. `ghost_bytes_s` is what a 50%
+/// larger store would have saved; one node added to `current` contributes its share of that.
+fn nodes_by_origin_savings(current: usize, load: &Load, least_percent: f64) -> (usize, String) {
+    let nodes = current.max(1);
     #[expect(clippy::cast_precision_loss, reason = "numbers of nodes are small")]
     let share = (2.0 / nodes as f64).min(1.0);
     let saved = (load.ghost_bytes_s * share).min(load.origin_bytes_s);
     if load.origin_bytes_s < ORIGIN_FLOOR_BYTES_S {
-        return (0, "origins send too little to be worth a node".to_owned());
+        return (0, "origin traffic is too low to justify another node".to_owned());
     }
     let percent = 100.0 * saved / load.origin_bytes_s;
     let reason = format!(
-        "one more node would save {percent:.0}% of {:.0} bytes a second from origins, worth it \
-         from {least_percent:.0}%",
+        "one more node would save {percent:.0}% of {:.0} bytes per second from origins, worth \
+         it from {least_percent:.0}%",
         load.origin_bytes_s
     );
     if percent >= least_percent {
@@ -216,94 +217,99 @@ mod tests {
 
     /// Decides every 15 seconds under one load until nothing changes; the number of changes.
     fn settle(mut now: usize, load: &Load, targets: &Targets) -> (usize, usize) {
-        let (mut memory, mut changes) = (Memory::default(), 0);
+        let (mut memory, mut changes) = (PendingScale::default(), 0);
         for round in 0..400 {
-            let decision = decide(round * 15, now, Some(load), targets, &memory);
+            let decision = decide_size(round * 15, now, Some(load), targets, &memory);
             changes += usize::from(decision.nodes != now);
             now = decision.nodes;
-            memory = decision.memory;
+            memory = decision.pending;
         }
         (now, changes)
     }
 
     #[test]
-    fn more_are_wanted_at_once_and_made_after_a_while() {
-        let first = decide(0, 4, Some(&load(700.0)), &targets(), &Memory::default());
+    fn pool_grows_only_after_the_scale_up_delay() {
+        let first = decide_size(0, 4, Some(&load(700.0)), &targets(), &PendingScale::default());
         assert_eq!(first.nodes, 4, "{first:?}");
         assert!(first.reason.contains("7 wanted for 0 s of 30 s"), "{}", first.reason);
-        let then = decide(30, 4, Some(&load(700.0)), &targets(), &first.memory);
+        let then = decide_size(30, 4, Some(&load(700.0)), &targets(), &first.pending);
         assert_eq!(then.nodes, 7, "{then:?}");
-        assert_eq!(then.reason, "700 requests a second, 100 a node");
+        assert_eq!(then.reason, "700 requests per second, 100 per node");
     }
 
     #[test]
-    fn fewer_come_slowly_and_a_peak_begins_anew() {
-        let first = decide(0, 8, Some(&load(100.0)), &targets(), &Memory::default());
-        assert_eq!((first.nodes, first.memory.fewer_since_s), (8, Some(0)));
-        let peak = decide(300, 8, Some(&load(790.0)), &targets(), &first.memory);
-        assert_eq!(peak.memory, Memory::default());
-        let again = decide(600, 8, Some(&load(100.0)), &targets(), &peak.memory);
-        assert_eq!(again.nodes, 8, "patience begins anew: {again:?}");
+    fn load_peak_restarts_the_scale_down_delay() {
+        let first = decide_size(0, 8, Some(&load(100.0)), &targets(), &PendingScale::default());
+        assert_eq!((first.nodes, first.pending.fewer_since_s), (8, Some(0)));
+        let peak = decide_size(300, 8, Some(&load(790.0)), &targets(), &first.pending);
+        assert_eq!(peak.pending, PendingScale::default());
+        let again = decide_size(600, 8, Some(&load(100.0)), &targets(), &peak.pending);
+        assert_eq!(again.nodes, 8, "the delay restarts: {again:?}");
     }
 
     #[test]
-    fn bounds_hold_and_say_so() {
-        let high = decide(0, 10, Some(&load(5_000.0)), &targets(), &Memory::default());
-        assert_eq!((high.limited, high.nodes), (Some(Bound::Most), 10), "{high:?}");
-        let low = decide(0, 2, Some(&load(1.0)), &targets(), &Memory::default());
-        assert_eq!((low.limited, low.nodes), (Some(Bound::Least), 2), "{low:?}");
-        let outside = decide(0, 20, None, &targets(), &Memory::default());
+    fn bounds_are_enforced_and_reported() {
+        let high = decide_size(0, 10, Some(&load(5_000.0)), &targets(), &PendingScale::default());
+        assert_eq!((high.limited, high.nodes), (Some(ScaleBound::Max), 10), "{high:?}");
+        let low = decide_size(0, 2, Some(&load(1.0)), &targets(), &PendingScale::default());
+        assert_eq!((low.limited, low.nodes), (Some(ScaleBound::Min), 2), "{low:?}");
+        let outside = decide_size(0, 20, None, &targets(), &PendingScale::default());
         assert_eq!((outside.limited, outside.nodes), (None, 10), "{outside:?}");
     }
 
     #[test]
-    fn without_figures_nothing_changes() {
-        let blind = decide(
+    fn size_is_unchanged_without_metrics() {
+        let blind = decide_size(
             900,
             5,
             None,
             &targets(),
-            &Memory { more_since_s: Some(0), ..Memory::default() },
+            &PendingScale { more_since_s: Some(0), ..PendingScale::default() },
         );
-        assert_eq!((blind.nodes, blind.reason.as_str()), (5, "not all nodes gave figures"));
+        assert_eq!((blind.nodes, blind.reason.as_str()), (5, "not all nodes reported metrics"));
     }
 
     #[test]
-    fn what_a_node_saves_is_worth_it_or_not() {
+    fn pool_grows_only_if_a_node_saves_enough_origin_traffic() {
         let targets = Targets { requests_s: None, origin_saved_percent: Some(10.0), ..targets() };
         let thrashing =
             Load { nodes: 4, origin_bytes_s: 100e6, ghost_bytes_s: 60e6, ..Load::default() };
-        let decision = decide(
+        let decision = decide_size(
             60,
             4,
             Some(&thrashing),
             &targets,
-            &Memory { more_since_s: Some(0), ..Memory::default() },
+            &PendingScale { more_since_s: Some(0), ..PendingScale::default() },
         );
         assert_eq!(decision.nodes, 5, "{decision:?}");
         assert!(decision.reason.contains("save 30%"), "{}", decision.reason);
         let content = Load { ghost_bytes_s: 10e6, ..thrashing };
         assert_eq!(settle(4, &content, &targets).0, 4);
         let idle = Load { origin_bytes_s: 10.0, ..content };
-        assert_eq!(settle(4, &idle, &targets).0, 2, "nothing to save: as few as allowed");
+        assert_eq!(
+            settle(4, &idle, &targets).0,
+            2,
+            "without savings the pool shrinks to its minimum"
+        );
     }
 
-    /// Each target counts for itself, and of several the one that asks for most.
+    /// Each target works alone. With several targets, the one that needs the most nodes wins.
     #[test]
-    fn bytes_and_processors_ask_for_nodes_too() {
-        let now = Memory { more_since_s: Some(0), fewer_since_s: Some(0) };
+    fn egress_and_cpu_targets_scale_the_pool() {
+        let now = PendingScale { more_since_s: Some(0), fewer_since_s: Some(0) };
         let busy = Load { egress_bytes_s: 500e6, cpu_percent: 480.0, ..load(100.0) };
         let decided = |targets: &Targets, load: &Load| {
-            let decision = decide(600, 4, Some(load), targets, &now);
+            let decision = decide_size(600, 4, Some(load), targets, &now);
             (decision.nodes, decision.reason)
         };
         let egress = Targets { requests_s: None, egress_bytes_s: Some(100e6), ..targets() };
-        let said = "500000000 bytes a second to clients, 100000000 a node".to_owned();
-        assert_eq!(decided(&egress, &busy), (5, said));
+        let expected_reason =
+            "500000000 bytes per second to clients, 100000000 per node".to_owned();
+        assert_eq!(decided(&egress, &busy), (5, expected_reason));
         let idle = Load { egress_bytes_s: 100e6, cpu_percent: 60.0, ..busy };
         assert_eq!(decided(&egress, &idle).0, 2);
         let cpu = Targets { requests_s: None, cpu_percent: Some(60.0), ..targets() };
-        let said = "480 percent of a processor, 60 a node".to_owned();
+        let said = "480 percent of a processor, 60 per node".to_owned();
         assert_eq!(decided(&cpu, &busy), (8, said.clone()));
         assert_eq!(decided(&cpu, &idle).0, 2);
         let all = Targets { egress_bytes_s: Some(100e6), cpu_percent: Some(60.0), ..targets() };
@@ -328,7 +334,7 @@ mod tests {
             };
             let (nodes, changes) = settle(start, &load, &targets);
             prop_assert!((2..=10).contains(&nodes));
-            prop_assert!(changes <= 20, "it never comes to rest: {changes} changes");
+            prop_assert!(changes <= 20, "the size never settles: {changes} changes");
         }
     }
 }

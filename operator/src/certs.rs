@@ -32,7 +32,7 @@ pub struct Authority {
 
 /// A member's certificate and key, PEM.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Issued {
+pub struct IssuedCert {
     /// The certificate, followed by that of the authority, for clients that only trust a CA above.
     pub cert: String,
     /// The key.
@@ -43,10 +43,10 @@ pub struct Issued {
 
 /// How long certificates are valid, and when they are renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Terms {
+pub struct CertLifetime {
     /// Their validity, in seconds.
     pub valid_s: i64,
-    /// Their renewal before that ends, in seconds.
+    /// How long before expiry they are renewed, in seconds.
     pub renew_before_s: i64,
 }
 
@@ -59,24 +59,23 @@ pub fn names(name: &str) -> [String; 3] {
 ///
 /// # Errors
 /// When no key or certificate can be created.
-pub fn authority(now_s: i64, cluster_id: &str) -> Result<Authority, rcgen::Error> {
+pub fn create_authority(now_s: i64, cluster_id: &str) -> Result<Authority, rcgen::Error> {
     let key = KeyPair::generate()?;
     let cert = authority_params(now_s, cluster_id).self_signed(&key)?.pem();
     Ok(Authority { cert, key: key.serialize_pem() })
 }
 
-/// Creates an authority for the cluster `cluster_id` that the user's own CA signs. It ends with
-/// that CA at the latest.
+/// Creates an authority for the cluster `cluster_id`, signed by the user's own CA. It expires no
+/// later than that CA.
 ///
-/// # Errors
-/// When no key or certificate can be created.
-pub fn signed_authority(
+/// # Errors When no key or certificate can be created.
+pub fn create_signed_authority(
     now_s: i64,
     cluster_id: &str,
     by: &OwnCa,
 ) -> Result<Authority, rcgen::Error> {
     let mut params = authority_params(now_s, cluster_id);
-    set_validity(&mut params, now_s, AUTHORITY_VALID_S.min(by.ends_s - now_s));
+    set_validity(&mut params, now_s, AUTHORITY_VALID_S.min(by.expires_s - now_s));
     params.use_authority_key_identifier_extension = true;
     let key = KeyPair::generate()?;
     let cert = params.signed_by(&key, &by.issuer)?.pem();
@@ -91,8 +90,8 @@ pub fn issue(
     now_s: i64,
     authority: &Authority,
     (cluster_id, name): (&str, &str),
-    terms: Terms,
-) -> Result<Issued, rcgen::Error> {
+    terms: CertLifetime,
+) -> Result<IssuedCert, rcgen::Error> {
     // The library's own message may quote the key.
     let issuer_key = KeyPair::from_pem(&authority.key);
     let issuer_key = issuer_key.map_err(|_| rcgen::Error::CouldNotParseKeyPair)?;
@@ -111,7 +110,7 @@ pub fn issue(
     let key = KeyPair::generate()?;
     let cert = params.signed_by(&key, &issuer)?.pem() + &authority.cert;
     let renew_at_s = now_s + (terms.valid_s - terms.renew_before_s).max(0);
-    Ok(Issued { cert, key: key.serialize_pem(), renew_at_s })
+    Ok(IssuedCert { cert, key: key.serialize_pem(), renew_at_s })
 }
 
 fn authority_params(now_s: i64, cluster_id: &str) -> CertificateParams {
@@ -141,11 +140,11 @@ mod tests {
     use super::*;
 
     const NOW_S: i64 = 1_790_000_000;
-    const TERMS: Terms = Terms { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const TERMS: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     #[test]
-    fn a_certificate_is_replaced_before_its_end() {
-        let ca = authority(NOW_S, "default.demo").unwrap();
+    fn certificate_is_renewed_before_it_expires() {
+        let ca = create_authority(NOW_S, "default.demo").unwrap();
         let issued = issue(NOW_S, &ca, ("default.demo", "demo-super-x"), TERMS).unwrap();
         assert_eq!(issued.renew_at_s, NOW_S + 60 * 86_400);
         assert!(issued.cert.starts_with("-----BEGIN CERTIFICATE-----"));

@@ -1,4 +1,4 @@
-//! The command line: flags and variables in, exit codes out.
+//! Parses the command line and environment, runs the command, and maps errors to exit codes.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -10,7 +10,7 @@ use shoal_proto::levels::{LEVEL_EXPECTED, parse_levels};
 use tokio::runtime::Runtime;
 use tracing_subscriber::EnvFilter;
 
-use crate::run::{self, Options, RunError};
+use crate::run::{self, OperatorOptions, RunError};
 use crate::{crd, hooks};
 
 /// sysexits.h: the command was used incorrectly.
@@ -47,7 +47,7 @@ Examples:
   shoal-operator run --namespaces shoal,shoal-test --log-level debug")]
     Run {
         #[command(flatten)]
-        options: Options,
+        options: OperatorOptions,
         /// Format of log lines
         #[arg(long, env = "SHOAL_OPERATOR_LOG_FORMAT", default_value = "human")]
         log_format: LogFormat,
@@ -101,7 +101,7 @@ pub fn run() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
-            // Nobody reads a closed stream.
+            // A failed write to a closed stream cannot be reported.
             let _ = error.print();
             return if error.use_stderr() { EX_USAGE.into() } else { ExitCode::SUCCESS };
         }
@@ -124,7 +124,7 @@ fn execute(command: Command) -> Result<(), Failure> {
             tracing_subscriber::fmt().with_writer(io::stderr).init();
             let names = Runtime::new().map_err(Failure::start)?.block_on(async {
                 let client = Client::try_default().await.map_err(RunError::Client);
-                hooks::define(&client.map_err(Failure::ended)?).await.map_err(Failure::ended)
+                hooks::apply_crds(&client.map_err(Failure::ended)?).await.map_err(Failure::ended)
             })?;
             writeln!(out, "the API server has {}", names.join(", "))?;
         }
@@ -145,7 +145,7 @@ fn execute(command: Command) -> Result<(), Failure> {
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "shoal-operator", &mut script);
-            // `cli::pages::completion` of the node does the same, and says why.
+            // See `cli::pages::completion` of the node for the reason.
             let script = String::from_utf8_lossy(&script);
             let script = script.replace("shoal__subcmd__operator", "shoal__operator");
             out.write_all(script.as_bytes())?;

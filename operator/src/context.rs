@@ -1,5 +1,5 @@
-//! What all reconcilers share: the client, metrics, events, and the state that is kept between
-//! looks.
+//! State that all reconcilers share: the client, metrics, events, and what is kept between
+//! reconciliations.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -15,7 +15,7 @@ use shoal_base::clock;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::apply::Writable;
-use crate::autoscale::{Bound, Memory};
+use crate::autoscale::{PendingScale, ScaleBound};
 use crate::control::CallError;
 use crate::metrics::OperatorMetrics;
 use crate::plan::Step;
@@ -49,14 +49,15 @@ pub enum Error {
     Call(#[from] CallError),
     /// An object's condition reports this, and nothing else is wrong.
     #[error("{0:?}")]
-    Report(Why),
+    Report(ConditionReason),
     /// No certificate could be created.
     #[error("certificate: {0}")]
     Certificate(#[from] rcgen::Error),
     /// The spec asks for cert-manager, which is not installed.
     #[error(
         "spec.tls.issuer is CertManager, and the API server has no kind Certificate of \
-         cert-manager.io/v1; install cert-manager, or make the cluster anew with issuer: Operator"
+         cert-manager.io/v1; install cert-manager, or re-create the cluster with issuer: \
+         Operator"
     )]
     NoCertManager,
     /// The user's own CA cannot be used.
@@ -101,39 +102,39 @@ impl Error {
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 /// Adds the purpose of a request to the API server's error.
-pub trait Doing<T> {
+pub trait KubeResultExt<T> {
     /// Adds the purpose.
     ///
     /// # Errors
     /// When the request failed.
-    fn doing(self, doing: &'static str) -> Result<T>;
+    fn during(self, doing: &'static str) -> Result<T>;
 }
 
-impl<T> Doing<T> for kube::Result<T> {
-    fn doing(self, doing: &'static str) -> Result<T> {
+impl<T> KubeResultExt<T> for kube::Result<T> {
+    fn during(self, doing: &'static str) -> Result<T> {
         self.map_err(|source| Error::Kube { doing, source: Box::new(source) })
     }
 }
 
-/// The last figures of a pool's nodes, and the state of its autoscaling.
+/// The latest metrics of a pool's nodes, and the state of its autoscaling.
 #[derive(Clone, Debug, Default)]
-pub struct Sample {
-    /// When the figures were read, in Unix seconds.
+pub struct PoolSample {
+    /// When the metrics were read, in Unix seconds.
     pub at_s: i64,
     /// The sums of each node that provided all of them.
     pub counters: HashMap<String, [f64; 5]>,
     /// For how long more or fewer nodes were wanted.
-    pub memory: Memory,
-    /// The bound that prevented the number of nodes that the figures ask for.
-    pub limited: Option<Bound>,
-    /// Consecutive samples without the figures of all nodes.
-    pub blind: u32,
-    /// Why a node provided no figures this time.
-    pub silent: Option<String>,
+    pub pending: PendingScale,
+    /// The bound that overrode the size that the metrics call for.
+    pub limited: Option<ScaleBound>,
+    /// Consecutive samples that lack the metrics of some node.
+    pub incomplete_count: u32,
+    /// Why a node provided no metrics in this sample.
+    pub scrape_error: Option<String>,
 }
 
 /// The reason and message of a condition. The message contains the remedy.
-pub type Why = (&'static str, String);
+pub type ConditionReason = (&'static str, String);
 
 /// The last failures of an object, or of one part of its reconciliation.
 struct Failures {
@@ -141,7 +142,7 @@ struct Failures {
     retry_at: Instant,
     /// The generation of the spec that failed.
     generation: Option<i64>,
-    why: Option<Why>,
+    why: Option<ConditionReason>,
 }
 
 /// What all reconcilers share.
@@ -156,7 +157,7 @@ pub struct Context {
     pub platform: Platform,
     recorder: Recorder,
     failures: Mutex<HashMap<String, Failures>>,
-    samples: Mutex<HashMap<String, Sample>>,
+    samples: Mutex<HashMap<String, PoolSample>>,
     /// The locks for hosts that are in use, by the cluster's namespace and name.
     host_locks: Mutex<HashMap<String, Weak<tokio::sync::Mutex<()>>>>,
 }
@@ -216,7 +217,7 @@ impl Context {
     }
 
     /// Counts a completed step for `object` and reports it in an event.
-    pub async fn done<K: Writable>(&self, object: &K, step: &Step) {
+    pub async fn record_step<K: Writable>(&self, object: &K, step: &Step) {
         let name = step.op.name();
         self.metrics.steps.with_label_values(&[name]).inc();
         let note = match step.op.target() {
@@ -247,7 +248,12 @@ impl Context {
 
     /// Records another failure of this part of the reconciliation of `object`; an empty part is the
     /// whole. Returns the wait before the next try.
-    pub fn failed<K: Writable>(&self, object: &K, part: &str, why: Option<Why>) -> Duration {
+    pub fn record_failure<K: Writable>(
+        &self,
+        object: &K,
+        part: &str,
+        why: Option<ConditionReason>,
+    ) -> Duration {
         let key = key(object, part);
         let count = self.failures.lock().get(&key).map_or(0, |last| last.count);
         let wait_ms = BACKOFF_MS_MIN.saturating_mul(1 << count.min(16)).min(BACKOFF_MS_MAX);
@@ -260,7 +266,7 @@ impl Context {
 
     /// How long to leave this part alone after failures with the current spec. Other changes, such
     /// as the operator's own changes of the status, do not end the wait.
-    pub fn waits<K: Writable>(&self, object: &K, part: &str) -> Option<Duration> {
+    pub fn remaining_backoff<K: Writable>(&self, object: &K, part: &str) -> Option<Duration> {
         let failures = self.failures.lock();
         let last = failures.get(&key(object, part))?;
         let left = last.retry_at.saturating_duration_since(clock::monotonic());
@@ -268,27 +274,27 @@ impl Context {
     }
 
     /// The reason of the last failure, until this part succeeds.
-    pub fn trouble<K: Writable>(&self, object: &K, part: &str) -> Option<Why> {
+    pub fn last_failure<K: Writable>(&self, object: &K, part: &str) -> Option<ConditionReason> {
         self.failures.lock().get(&key(object, part))?.why.clone()
     }
 
     /// Records a success; returns whether the previous try had failed.
-    pub fn succeeded<K: Writable>(&self, object: &K, part: &str) -> bool {
+    pub fn record_success<K: Writable>(&self, object: &K, part: &str) -> bool {
         self.failures.lock().remove(&key(object, part)).is_some()
     }
 
     /// The last sample of a pool.
-    pub fn sample(&self, pool: &str) -> Option<Sample> {
+    pub fn sample(&self, pool: &str) -> Option<PoolSample> {
         self.samples.lock().get(pool).cloned()
     }
 
     /// Stores a sample of a pool.
-    pub fn store_sample(&self, pool: &str, sample: Sample) {
+    pub fn store_sample(&self, pool: &str, sample: PoolSample) {
         remember(&self.samples, pool.to_owned(), sample);
     }
 }
 
-/// Objects that are deleted and created again have other keys.
+/// Uses the UID, so an object that is deleted and re-created gets a new key.
 fn key<K: Writable>(object: &K, part: &str) -> String {
     format!("{}/{part}", object.uid().unwrap_or_default())
 }

@@ -1,8 +1,7 @@
 //! Watches, queues and retries: decides when an object is reconciled. `reconcile` decides how.
 //!
-//! Invariants: an object that cannot be parsed is skipped and holds up no other; an object that
-//! fails is tried again, less and less often; nothing is done before all CRDs exist, or without the
-//! lease.
+//! Invariants: an object that cannot be parsed is skipped and blocks no other; an object that fails
+//! is retried with backoff; nothing runs before all CRDs exist, or without the lease.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -77,7 +76,7 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
         })
         // The cluster removes the site of a deleted CacheSite.
         .watches(sites, all(), |site| {
-            let (namespace, cluster) = listed::cluster_of(site.0.as_ref().ok()?);
+            let (namespace, cluster) = listed::cluster_ref(site.0.as_ref().ok()?);
             Some(ObjectRef::new(cluster).within(&namespace))
         });
     drive(tasks, context, "CacheCluster", clusters, cluster::reconcile);
@@ -98,23 +97,24 @@ fn start_in(tasks: &Tasks, context: &Arc<Context>, namespace: Option<&String>) {
     let known = sites.store();
     let clusters: Guarded<CacheCluster> = scope(client, namespace);
     let sites = sites.watches(clusters, all(), move |cluster| {
-        // A new cluster gets its sites at once, although an earlier one with its name had them.
+        // A new cluster gets its sites at once, even if they were applied to an earlier cluster of
+        // the same name.
         let created_s = cluster.creation_timestamp().map_or(0, |at| at.0.as_second());
         let is_new = unix_s().saturating_sub(created_s) < NEW_S;
         let own = (names::namespace(&cluster), cluster.name_any());
-        matching(&known, |site| is_new && listed::cluster_of(site) == (own.0.clone(), &*own.1))
+        matching(&known, |site| is_new && listed::cluster_ref(site) == (own.0.clone(), &*own.1))
     });
     drive(tasks, context, "CacheSite", sites, site::reconcile);
     drive(tasks, context, "CachePurge", controller(client, namespace), run::purge);
     drive(tasks, context, "CachePrefetch", controller(client, namespace), run::prefetch);
 }
 
-/// The known objects for which `is` holds.
+/// Returns the cached objects that match `predicate`.
 fn matching<K: Writable>(
     known: &Store<DeserializeGuard<K>>,
-    is: impl Fn(&K) -> bool,
+    predicate: impl Fn(&K) -> bool,
 ) -> Vec<ObjectRef<DeserializeGuard<K>>> {
-    let all = known.state().into_iter().filter(|object| object.0.as_ref().is_ok_and(&is));
+    let all = known.state().into_iter().filter(|object| object.0.as_ref().is_ok_and(&predicate));
     all.map(|object| ObjectRef::from_obj(&*object)).collect()
 }
 
@@ -130,17 +130,17 @@ fn drive<K, F, Fut>(
     F: Fn(Arc<K>, Arc<Context>) -> Fut + Clone + Send + Sync + 'static,
     Fut: Future<Output = Result<Action>> + Send + 'static,
 {
-    let look = move |object: Arc<DeserializeGuard<K>>, context: Arc<Context>| {
+    let run_once = move |object: Arc<DeserializeGuard<K>>, context: Arc<Context>| {
         let reconcile = reconcile.clone();
-        async move { look(kind, &object, context, reconcile).await }
+        async move { reconcile_with_backoff(kind, &object, context, reconcile).await }
     };
     let retry = move |object: Arc<DeserializeGuard<K>>, error: &Error, context: Arc<Context>| {
         context.metrics.failures.with_label_values(&[kind]).inc();
-        let wait = object.0.as_ref().ok().and_then(|object| context.waits(object, ""));
-        tracing::warn!(kind, name = object.name_any(), %error, ?wait, "tried again later");
+        let wait = object.0.as_ref().ok().and_then(|object| context.remaining_backoff(object, ""));
+        tracing::warn!(kind, name = object.name_any(), %error, ?wait, "reconciliation failed; will retry");
         Action::requeue(wait.unwrap_or_default())
     };
-    let stream = controller.run(look, retry, Arc::clone(context));
+    let stream = controller.run(run_once, retry, Arc::clone(context));
     let metrics = context.metrics.clone();
     let finished = stream.for_each(move |done| {
         if let Err(queue::Error::ObjectNotFound(gone)) = &done {
@@ -148,14 +148,14 @@ fn drive<K, F, Fut>(
             metrics.set_waiting(kind, (namespace, &gone.name), Vec::new());
         }
         if let Err(error) = done {
-            tracing::debug!(kind, %error, "the queue says");
+            tracing::debug!(kind, %error, "controller queue error");
         }
         std::future::ready(())
     });
     tasks.spawn_until_stopped(kind, finished);
 }
 
-async fn look<K, F, Fut>(
+async fn reconcile_with_backoff<K, F, Fut>(
     kind: &'static str,
     object: &DeserializeGuard<K>,
     context: Arc<Context>,
@@ -175,7 +175,7 @@ where
             return Ok(Action::requeue(UNREADABLE_WAIT));
         }
     };
-    if let Some(left) = context.waits(object, "") {
+    if let Some(left) = context.remaining_backoff(object, "") {
         return Ok(Action::requeue(left));
     }
     let (namespace, name) = (names::namespace(object), object.name_any());
@@ -185,16 +185,16 @@ where
     match &done {
         Ok(_) => {
             context.metrics.reconciles.with_label_values(&[kind]).inc();
-            if context.succeeded(object, "") {
+            if context.record_success(object, "") {
                 return Ok(Action::requeue(RECOVERED_WAIT));
             }
         }
         Err(error) => {
-            let why = trouble::of(error);
-            context.failed(object, "", why.clone());
+            let why = trouble::condition_reason(error);
+            context.record_failure(object, "", why.clone());
             context.event(object, EventType::Warning, "Failed", &error.to_string()).await;
             if let Some(why) = why {
-                trouble::tell(&context, object, why).await;
+                trouble::report(&context, object, why).await;
             }
         }
     }

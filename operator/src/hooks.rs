@@ -1,6 +1,6 @@
-//! What the chart's job does before an upgrade: it updates the CRDs.
+//! Updates the CRDs; the chart's job runs this before an upgrade.
 //!
-//! Invariant: afterwards, each CRD is that of this version, whoever wrote it before.
+//! Invariant: afterwards every CRD matches this version, whoever wrote it before.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::core::Status;
 use kube::{Api, Client, ResourceExt};
 
-use crate::context::{Doing, Result};
+use crate::context::{KubeResultExt, Result};
 use crate::crd;
 use crate::resources::names::MANAGER;
 
 /// Most tries to write a CRD that somebody else writes at the same time.
 const TRIES_MAX: u32 = 5;
-/// Interval between two looks at a CRD.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Poll interval while waiting for a CRD.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for the API server to serve a CRD.
 const SERVED_WAIT: Duration = Duration::from_secs(60);
 
@@ -24,16 +24,16 @@ const SERVED_WAIT: Duration = Duration::from_secs(60);
 ///
 /// # Errors
 /// When the API server refuses a CRD, or does not serve it in time.
-pub async fn define(client: &Client) -> Result<Vec<String>> {
+pub async fn apply_crds(client: &Client) -> Result<Vec<String>> {
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let mut names = Vec::new();
     for wanted in crd::all() {
-        write(&api, &wanted).await.doing("write a definition")?;
+        write(&api, &wanted).await.during("write a CRD")?;
         names.push(wanted.name_any());
     }
     for name in &names {
-        let served = tokio::time::timeout(SERVED_WAIT, served(&api, name)).await;
-        served.unwrap_or_else(|_| Err(not_served(name))).doing("wait for a definition")?;
+        let served = tokio::time::timeout(SERVED_WAIT, wait_until_served(&api, name)).await;
+        served.unwrap_or_else(|_| Err(not_served(name))).during("wait for a CRD")?;
     }
     Ok(names)
 }
@@ -46,11 +46,11 @@ async fn write(
     let name = wanted.name_any();
     let mut tries = 0;
     loop {
-        let Some(there) = api.get_opt(&name).await? else {
+        let Some(existing) = api.get_opt(&name).await? else {
             let by = PatchParams::apply(MANAGER).force();
             return api.patch(&name, &by, &Patch::Apply(wanted)).await.map(drop);
         };
-        let new = CustomResourceDefinition { spec: wanted.spec.clone(), ..there };
+        let new = CustomResourceDefinition { spec: wanted.spec.clone(), ..existing };
         let by = PostParams { field_manager: Some(MANAGER.to_owned()), ..PostParams::default() };
         tries += 1;
         match api.replace(&name, &by, &new).await {
@@ -60,7 +60,7 @@ async fn write(
     }
 }
 
-async fn served(api: &Api<CustomResourceDefinition>, name: &str) -> kube::Result<()> {
+async fn wait_until_served(api: &Api<CustomResourceDefinition>, name: &str) -> kube::Result<()> {
     loop {
         let conditions = api.get(name).await?.status.and_then(|status| status.conditions);
         let mut conditions = conditions.into_iter().flatten();
@@ -68,7 +68,7 @@ async fn served(api: &Api<CustomResourceDefinition>, name: &str) -> kube::Result
             return Ok(());
         }
         tracing::info!(name, "waiting for the API server to serve it");
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

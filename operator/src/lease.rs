@@ -1,8 +1,9 @@
-//! Leader election: one operator acts at a time. It holds a Lease of Kubernetes, and ends itself if
-//! it cannot renew the lease in time. A lease does not stop an operator that was suspended; the
-//! identifiers of memberships do, which its changes of the tier must contain.
+//! Leader election: one operator acts at a time. The leader holds a Kubernetes Lease, and exits if
+//! it cannot renew the lease in time. A lease cannot stop an operator that was suspended and
+//! resumes. For that case, every change to the tier must name the membership ID that it is based
+//! on.
 //!
-//! [`decide`] is PURE; [`Election`] does what it says.
+//! [`next_action`] is PURE; [`Election`] carries out its result.
 
 use std::time::{Duration, Instant};
 
@@ -18,9 +19,9 @@ use crate::clock::unix_s;
 
 /// How long a lease holds after its renewal, in seconds. Long enough for an API server that is slow
 /// during an upgrade.
-const HOLDS_S: i32 = 30;
+const LEASE_DURATION_S: i32 = 30;
 /// Interval between two renewals.
-pub const LOOK_EVERY: Duration = Duration::from_secs(5);
+pub const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// An operator that could not renew its lease for this long ends, well before another may start.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 /// Timeout for a call.
@@ -28,7 +29,7 @@ const CALL_DEADLINE: Duration = Duration::from_secs(8);
 
 /// What is known of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct ObservedLease {
     /// The holder; empty after it released the lease.
     pub holder: Option<String>,
     /// For how long the lease has not changed.
@@ -37,9 +38,9 @@ pub struct Known {
 
 /// What to do with the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum LeaseAction {
     /// Create it.
-    Make,
+    Create,
     /// Take it: it has no holder, or its holder does not renew it.
     Take,
     /// Renew it.
@@ -49,13 +50,13 @@ pub enum Turn {
 }
 
 /// Decides what `me` does next: PURE.
-pub fn decide(known: Option<&Known>, me: &str) -> Turn {
-    let Some(known) = known else { return Turn::Make };
-    let expired = Duration::from_secs(HOLDS_S.unsigned_abs().into());
+pub fn next_action(known: Option<&ObservedLease>, me: &str) -> LeaseAction {
+    let Some(known) = known else { return LeaseAction::Create };
+    let expired = Duration::from_secs(LEASE_DURATION_S.unsigned_abs().into());
     match known.holder.as_deref() {
-        Some(holder) if holder == me => Turn::Renew,
-        Some(holder) if !holder.is_empty() && known.unchanged_for < expired => Turn::Wait,
-        _ => Turn::Take,
+        Some(holder) if holder == me => LeaseAction::Renew,
+        Some(holder) if !holder.is_empty() && known.unchanged_for < expired => LeaseAction::Wait,
+        _ => LeaseAction::Take,
     }
 }
 
@@ -76,11 +77,11 @@ impl Election {
     }
 
     /// Renews the lease or tries to take it; returns whether this process may act now.
-    pub async fn turn(&mut self) -> bool {
+    pub async fn acquire_or_renew(&mut self) -> bool {
         // Others count from when the lease was written, which is after this.
-        let asked = clock::monotonic();
+        let requested_at = clock::monotonic();
         match timeout(CALL_DEADLINE, self.renew()).await {
-            Ok(Ok(leads)) => self.renewed = leads.then_some(asked),
+            Ok(Ok(leads)) => self.renewed = leads.then_some(requested_at),
             Ok(Err(error)) => {
                 tracing::warn!(%error, lease = self.name, "the lease was not renewed");
             }
@@ -94,23 +95,23 @@ impl Election {
     pub async fn is_held_by(&mut self, prefix: &str) -> bool {
         let read = timeout(CALL_DEADLINE, self.api.get_opt(&self.name)).await;
         let Ok(Ok(Some(lease))) = read else { return false };
-        let known = self.known(&lease);
+        let known = self.observe(&lease);
         let held = known.holder.as_ref().is_some_and(|holder| holder.starts_with(prefix));
-        held && decide(Some(&known), &self.me) == Turn::Wait
+        held && next_action(Some(&known), &self.me) == LeaseAction::Wait
     }
 
     async fn renew(&mut self) -> Result<bool, kube::Error> {
-        let there = self.api.get_opt(&self.name).await?;
-        let known = there.as_ref().map(|lease| self.known(lease));
-        let turn = decide(known.as_ref(), &self.me);
-        if turn == Turn::Wait {
+        let existing = self.api.get_opt(&self.name).await?;
+        let known = existing.as_ref().map(|lease| self.observe(lease));
+        let turn = next_action(known.as_ref(), &self.me);
+        if turn == LeaseAction::Wait {
             return Ok(false);
         }
         let metadata = ObjectMeta { name: Some(self.name.clone()), ..ObjectMeta::default() };
-        let mut lease = there.unwrap_or(Lease { metadata, spec: None });
-        lease.spec = Some(self.spec(lease.spec.unwrap_or_default(), turn == Turn::Renew));
+        let mut lease = existing.unwrap_or(Lease { metadata, spec: None });
+        lease.spec = Some(self.spec(lease.spec.unwrap_or_default(), turn == LeaseAction::Renew));
         let written = match turn {
-            Turn::Make => self.api.create(&PostParams::default(), &lease).await,
+            LeaseAction::Create => self.api.create(&PostParams::default(), &lease).await,
             // The lease contains the version that was read: no other change is overwritten.
             _ => self.api.replace(&self.name, &PostParams::default(), &lease).await,
         };
@@ -121,14 +122,14 @@ impl Election {
         }
     }
 
-    fn known(&mut self, lease: &Lease) -> Known {
+    fn observe(&mut self, lease: &Lease) -> ObservedLease {
         let spec = lease.spec.clone().unwrap_or_default();
         let since = match &self.seen {
             Some((seen, since)) if *seen == spec => *since,
             _ => clock::monotonic(),
         };
         self.seen = Some((spec.clone(), since));
-        Known { holder: spec.holder_identity, unchanged_for: clock::since(since) }
+        ObservedLease { holder: spec.holder_identity, unchanged_for: clock::since(since) }
     }
 
     fn spec(&self, before: LeaseSpec, renews: bool) -> LeaseSpec {
@@ -136,7 +137,7 @@ impl Election {
         let transitions = before.lease_transitions.unwrap_or_default();
         LeaseSpec {
             holder_identity: Some(self.me.clone()),
-            lease_duration_seconds: Some(HOLDS_S),
+            lease_duration_seconds: Some(LEASE_DURATION_S),
             acquire_time: if renews { before.acquire_time } else { now.clone() },
             renew_time: now,
             lease_transitions: Some(transitions + i32::from(!renews)),
@@ -145,7 +146,7 @@ impl Election {
     }
 
     /// Releases the lease, so that the next holder need not wait.
-    pub async fn let_go(&mut self) {
+    pub async fn release(&mut self) {
         let read = timeout(CALL_DEADLINE, self.api.get_opt(&self.name)).await;
         let Ok(Ok(Some(mut lease))) = read else { return };
         let holder = lease.spec.as_mut().and_then(|spec| spec.holder_identity.as_mut());
@@ -164,21 +165,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_is_taken_only_from_nobody_or_from_one_that_is_silent() {
-        let known = |holder: &str, seconds| Known {
+    fn lease_is_taken_only_if_released_or_expired() {
+        let known = |holder: &str, seconds| ObservedLease {
             holder: Some(holder.to_owned()),
             unchanged_for: Duration::from_secs(seconds),
         };
-        assert_eq!(decide(None, "a"), Turn::Make);
-        assert_eq!(decide(Some(&known("a", 99)), "a"), Turn::Renew);
-        assert_eq!(decide(Some(&known("b", 29)), "a"), Turn::Wait);
-        assert_eq!(decide(Some(&known("b", 30)), "a"), Turn::Take);
-        assert_eq!(decide(Some(&known("", 0)), "a"), Turn::Take);
+        assert_eq!(next_action(None, "a"), LeaseAction::Create);
+        assert_eq!(next_action(Some(&known("a", 99)), "a"), LeaseAction::Renew);
+        assert_eq!(next_action(Some(&known("b", 29)), "a"), LeaseAction::Wait);
+        assert_eq!(next_action(Some(&known("b", 30)), "a"), LeaseAction::Take);
+        assert_eq!(next_action(Some(&known("", 0)), "a"), LeaseAction::Take);
     }
 
     #[test]
-    fn one_that_cannot_renew_ends_before_another_may_begin() {
-        let holds = Duration::from_secs(HOLDS_S.unsigned_abs().into());
-        assert!(GIVE_UP_AFTER + LOOK_EVERY < holds);
+    fn leader_gives_up_before_its_lease_expires() {
+        let holds = Duration::from_secs(LEASE_DURATION_S.unsigned_abs().into());
+        assert!(GIVE_UP_AFTER + RENEW_INTERVAL < holds);
     }
 }

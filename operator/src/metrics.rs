@@ -13,7 +13,7 @@ const KINDS: [&str; 5] = ["CacheCluster", "CachePool", "CacheSite", "CachePurge"
 const PLANNED: [&str; 2] = ["CacheCluster", "CachePool"];
 
 /// An object's kind, and its namespace and name.
-type Object = (&'static str, String);
+type ObjectKey = (&'static str, String);
 
 /// The operator's metrics. Clones share them.
 #[derive(Clone, Debug)]
@@ -37,16 +37,16 @@ pub struct OperatorMetrics {
     pub certificates: IntCounter,
     waiting: IntGaugeVec,
     started: IntGaugeVec,
-    objects: Arc<Mutex<Objects>>,
+    objects: Arc<Mutex<ObjectMetrics>>,
 }
 
-/// The figures of single objects. Scrapes get their sums.
+/// Per-object values. Scrapes report their aggregates.
 #[derive(Debug, Default)]
-struct Objects {
+struct ObjectMetrics {
     /// The gates for which the steps of each object wait.
-    gates: BTreeMap<Object, Vec<String>>,
+    gates: BTreeMap<ObjectKey, Vec<String>>,
     /// The start of each running reconciliation, in Unix seconds.
-    started_s: BTreeMap<Object, i64>,
+    started_s: BTreeMap<ObjectKey, i64>,
 }
 
 impl OperatorMetrics {
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn waiting_steps_are_told_by_gate_and_go_with_their_object() {
+    fn waiting_steps_are_counted_by_gate_and_removed_with_their_object() {
         let metrics = OperatorMetrics::new("1.2.3").unwrap();
         let gates = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         let waits = |gate: &str, count: u32| {
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_look_is_shown_whichever_ends_first() {
+    fn oldest_running_reconciliation_is_exported() {
         let metrics = OperatorMetrics::new("1.2.3").unwrap();
         metrics.set_started("CachePool", ("a", "stuck"), Some(100));
         metrics.set_started("CachePool", ("a", "quick"), Some(160));

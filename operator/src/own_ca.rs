@@ -24,8 +24,8 @@ use crate::resources::names;
 pub struct OwnCa {
     /// Distinguishes it from other CAs.
     pub id: String,
-    /// The end of its certificate, in Unix seconds.
-    pub ends_s: i64,
+    /// When its certificate expires, in Unix seconds.
+    pub expires_s: i64,
     /// Signs certificates with its key.
     pub issuer: Issuer<'static, KeyPair>,
 }
@@ -50,12 +50,10 @@ impl OwnCa {
         let key =
             key.ok_or("tls.key has no usable key: convert it by `openssl pkcs8 -topk8 -nocrypt`")?;
         if *cert.public_key().subject_public_key.data != *key.der_bytes() {
-            return Err(
-                "tls.key does not belong to tls.crt: write the two that were made together",
-            );
+            return Err("tls.key does not belong to tls.crt: provide a matching pair");
         }
         let mut params = CertificateParams::default();
-        params.distinguished_name = name(cert.subject()).ok_or(
+        params.distinguished_name = copy_subject(cert.subject()).ok_or(
             "the subject of tls.crt has an attribute twice, or in a rare form: issue a simpler one",
         )?;
         let ids = cert.extensions().iter().filter_map(|it| match it.parsed_extension() {
@@ -67,7 +65,7 @@ impl OwnCa {
         }
         Ok(Self {
             id: names::hash(&der),
-            ends_s: cert.validity().not_after.timestamp(),
+            expires_s: cert.validity().not_after.timestamp(),
             issuer: Issuer::new(params, key),
         })
     }
@@ -76,16 +74,20 @@ impl OwnCa {
 fn check(now_s: i64, cert: &X509Certificate<'_>) -> Result<(), &'static str> {
     let constraints = cert.basic_constraints().ok().flatten().map(|it| it.value);
     let Some(constraints) = constraints.filter(|it| it.ca) else {
-        return Err("tls.crt is no CA: write a certificate that may sign others");
+        return Err("tls.crt is not a CA: provide a certificate that can sign others");
     };
     if constraints.path_len_constraint == Some(0) {
-        return Err("tls.crt may sign no further CA (its path length is 0): issue one that may");
+        return Err(
+            "tls.crt cannot sign an intermediate CA (its path length is 0): issue one with a \
+             longer path length",
+        );
     }
     if cert.key_usage().ok().flatten().is_some_and(|usage| !usage.value.key_cert_sign()) {
         return Err("tls.crt may not sign certificates: issue one with the key usage keyCertSign");
     }
     if cert.name_constraints().ok().flatten().is_some() {
-        return Err("tls.crt is limited to some names, and members have others: issue one without");
+        return Err("tls.crt has name constraints, which members' names would violate: issue one \
+             without them");
     }
     let validity = cert.validity();
     if now_s < validity.not_before.timestamp() || now_s >= validity.not_after.timestamp() {
@@ -96,7 +98,7 @@ fn check(now_s: i64, cert: &X509Certificate<'_>) -> Result<(), &'static str> {
 
 /// Copies the name byte by byte, as issued certificates must contain it; `None` if that is
 /// impossible.
-fn name(subject: &X509Name<'_>) -> Option<DistinguishedName> {
+fn copy_subject(subject: &X509Name<'_>) -> Option<DistinguishedName> {
     let (mut name, mut known) = (DistinguishedName::new(), BTreeSet::new());
     for part in subject.iter_rdn() {
         let mut attributes = part.iter();
@@ -123,10 +125,10 @@ mod tests {
     use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose};
 
     use super::*;
-    use crate::certs::{self, Terms};
+    use crate::certs::{self, CertLifetime};
 
     const NOW_S: i64 = 1_790_000_000;
-    const TERMS: Terms = Terms { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
+    const TERMS: CertLifetime = CertLifetime { valid_s: 90 * 86_400, renew_before_s: 30 * 86_400 };
 
     fn ca(change: impl FnOnce(&mut CertificateParams)) -> (String, String) {
         let mut params = CertificateParams::default();
@@ -151,7 +153,8 @@ mod tests {
     fn the_clusters_ca_names_its_issuer_exactly() {
         let own =
             ca(|params| params.key_identifier_method = KeyIdMethod::PreSpecified(vec![7; 20]));
-        let below = certs::signed_authority(NOW_S, "web.demo", &read(&own).unwrap()).unwrap();
+        let below =
+            certs::create_signed_authority(NOW_S, "web.demo", &read(&own).unwrap()).unwrap();
         let [own, below] = [&own.0, &below.cert]
             .map(|pem| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
         let (_, own) = x509_parser::parse_x509_certificate(&own).unwrap();
@@ -166,24 +169,24 @@ mod tests {
         assert_eq!(ids.collect::<Vec<_>>(), [vec![7; 20]]);
         assert!(below.is_ca() && below.validity().not_after <= own.validity().not_after);
         let authority =
-            certs::signed_authority(NOW_S, "web.demo", &read(&ca(|_| ())).unwrap()).unwrap();
+            certs::create_signed_authority(NOW_S, "web.demo", &read(&ca(|_| ())).unwrap()).unwrap();
         let issued = certs::issue(NOW_S, &authority, ("web.demo", "a"), TERMS).unwrap();
         assert_eq!(
             issued.cert.matches("BEGIN CERTIFICATE").count(),
             2,
-            "people trust the CA above"
+            "the chain includes the CA, for clients that trust only the user's CA"
         );
     }
 
     #[test]
-    fn a_ca_that_would_be_refused_later_is_refused_now() {
+    fn unusable_ca_is_refused_before_signing() {
         let day = |days: i64| {
             let seconds = u64::try_from(NOW_S + days * 86_400).unwrap();
             rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(seconds)
         };
         let other = ca(|_| ());
         for (own, part) in [
-            (ca(|params| params.is_ca = IsCa::NoCa), "is no CA"),
+            (ca(|params| params.is_ca = IsCa::NoCa), "is not a CA"),
             (ca(|it| it.is_ca = IsCa::Ca(BasicConstraints::Constrained(0))), "path length is 0"),
             (ca(|it| it.key_usages = vec![KeyUsagePurpose::CrlSign]), "keyCertSign"),
             (ca(|it| it.not_after = day(-1)), "not valid now"),

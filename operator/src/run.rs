@@ -1,4 +1,4 @@
-//! The operator as a whole: CRDs, lease, controllers and listener, and how it ends.
+//! Starts the operator's parts (CRD check, lease, controllers and listener) and shuts them down.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::control::ADMIN_PORT;
 use crate::crd::{CacheCluster, CacheMember, CachePool, CachePrefetch, CachePurge, CacheSite};
 use crate::health::{self, Readiness};
-use crate::lease::{Election, LOOK_EVERY};
+use crate::lease::{Election, RENEW_INTERVAL};
 use crate::metrics::OperatorMetrics;
 use crate::plan::Op;
 use crate::resources::platform::Platform;
@@ -30,7 +30,7 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// How the operator runs.
 #[derive(clap::Args, Debug)]
-pub struct Options {
+pub struct OperatorOptions {
     /// Address for /livez, /readyz and /metrics
     #[arg(long, env = "SHOAL_OPERATOR_LISTEN", default_value = "0.0.0.0:8081")]
     listen: SocketAddr,
@@ -69,13 +69,13 @@ pub enum RunError {
         source: std::io::Error,
     },
     /// The metrics cannot be registered.
-    #[error("figures: {0}")]
+    #[error("metrics: {0}")]
     Metrics(#[from] prometheus::Error),
     /// Another operator may have the lease now.
     #[error("the lease was lost; another operator may act now")]
     LostLease,
     /// A task ended unexpectedly.
-    #[error("a part of the operator ended; its log says why")]
+    #[error("a task of the operator ended unexpectedly; see the log")]
     Ended,
 }
 
@@ -83,7 +83,7 @@ pub enum RunError {
 ///
 /// # Errors
 /// When it cannot start, or must not continue.
-pub async fn run(mut options: Options) -> Result<(), RunError> {
+pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
     let system = |what: &'static str| move |source| RunError::System { what, source };
     let tasks = Tasks::new();
     let signals = Signals::listen(&tasks).map_err(system("signals"))?;
@@ -111,7 +111,7 @@ pub async fn run(mut options: Options) -> Result<(), RunError> {
         Election::new(client.clone(), &options.lease_namespace, &options.lease, &identity);
     let acting = async {
         let _ = ready.wait_for(Option::is_none).await;
-        if !lead(&client, &options, &mut election).await {
+        if !become_leader(&client, &options, &mut election).await {
             return RunError::LostLease;
         }
         metrics.leading.set(1);
@@ -120,8 +120,8 @@ pub async fn run(mut options: Options) -> Result<(), RunError> {
         let (port, identity) = (options.admin_port, identity.clone());
         let context = Context::new(client.clone(), metrics.clone(), port, platform, identity);
         controller::start(&tasks, &Arc::new(context), &options.namespaces);
-        while election.turn().await {
-            tokio::time::sleep(LOOK_EVERY).await;
+        while election.acquire_or_renew().await {
+            tokio::time::sleep(RENEW_INTERVAL).await;
         }
         RunError::LostLease
     };
@@ -136,12 +136,12 @@ pub async fn run(mut options: Options) -> Result<(), RunError> {
         tracing::warn!("some tasks did not end in time");
     }
     if ended.is_ok() {
-        election.let_go().await;
+        election.release().await;
     }
     ended
 }
 
-/// Checks the CRDs again and again, and stores whether the operator can work.
+/// Checks the CRDs periodically, and publishes whether the operator is ready.
 async fn watch_definitions(
     client: Client,
     namespaces: Vec<String>,
@@ -155,7 +155,7 @@ async fn watch_definitions(
                 "the API server has no {}; apply deploy/crds, or let the chart do it",
                 missing.join(", ")
             )),
-            Err(error) => Some(format!("the API server does not say what it has: {error}")),
+            Err(error) => Some(format!("cannot check the API server's CRDs: {error}")),
         };
         metrics.definitions.set(i64::from(why.is_none()));
         if let Some(why) = why.as_ref().filter(|why| readiness.borrow().as_ref() != Some(*why)) {
@@ -194,15 +194,19 @@ async fn missing_definitions(
 
 /// Waits for the lease; returns false if it was lost again. An operator of version 0.1.0 may still
 /// hold the lease that all operators shared then: its successor waits for it too.
-async fn lead(client: &Client, options: &Options, election: &mut Election) -> bool {
-    while !election.turn().await {
-        tokio::time::sleep(LOOK_EVERY).await;
+async fn become_leader(
+    client: &Client,
+    options: &OperatorOptions,
+    election: &mut Election,
+) -> bool {
+    while !election.acquire_or_renew().await {
+        tokio::time::sleep(RENEW_INTERVAL).await;
     }
     let prefix = format!("{}-", options.lease);
     let mut former = Election::new(client.clone(), &options.lease_namespace, LEASE, "");
     while options.lease != LEASE && former.is_held_by(&prefix).await {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if !election.turn().await {
+        tokio::time::sleep(RENEW_INTERVAL).await;
+        if !election.acquire_or_renew().await {
             return false;
         }
     }
@@ -214,7 +218,7 @@ async fn assigns_users(client: &Client) -> bool {
     match client.list_api_groups().await {
         Ok(all) => all.groups.iter().any(|group| group.name == "security.openshift.io"),
         Err(error) => {
-            tracing::warn!(%error, "the API server does not list its groups; it is taken for no OpenShift");
+            tracing::warn!(%error, "cannot list API groups; assuming this is not OpenShift");
             false
         }
     }

@@ -1,6 +1,6 @@
-//! PURE. Versions of the operator and of members. They work together if they are at most one minor
-//! version apart, as during an upgrade. Others are reported and not refused: an upgrade by two
-//! minor versions that is half done needs an operator that continues.
+//! PURE. Compares the versions of the operator and of members. They work together if they are at
+//! most one minor version apart, as during an upgrade. A larger skew is reported but not refused,
+//! because the operator must be able to finish a half-done upgrade by two minor versions.
 
 /// This version: that of the crates, unless the build sets `SHOAL_VERSION`.
 pub const VERSION: &str = match option_env!("SHOAL_VERSION") {
@@ -9,7 +9,7 @@ pub const VERSION: &str = match option_env!("SHOAL_VERSION") {
 };
 
 /// Most minor versions between the operator and members.
-const APART_MAX: u64 = 1;
+const MINOR_SKEW_MAX: u64 = 1;
 
 /// Describes a member whose version is too far from the operator's version `own`, and the remedy.
 /// Versions that are not `MAJOR.MINOR...` are ignored.
@@ -18,7 +18,7 @@ pub fn skew<'a>(
     members: impl IntoIterator<Item = (&'a String, &'a String)>,
 ) -> Option<String> {
     let (major, minor) = parse(own)?;
-    let is_far = |(m, n): (u64, u64)| m != major || n.abs_diff(minor) > APART_MAX;
+    let is_far = |(m, n): (u64, u64)| m != major || n.abs_diff(minor) > MINOR_SKEW_MAX;
     let (name, version) =
         members.into_iter().find(|(_, version)| parse(version).is_some_and(is_far))?;
     let first = if parse(version) < parse(own) { "the members" } else { "the operator" };
@@ -31,7 +31,7 @@ pub fn skew<'a>(
 /// The lowest version. One that is not `MAJOR.MINOR...` is lower than all others.
 pub fn lowest<'a>(versions: impl Iterator<Item = &'a String>) -> Option<&'a String> {
     versions.min_by_key(|version| {
-        // The commit after the version has no order.
+        // Build metadata after `+` does not affect the order.
         let plain = version.split('+').next().unwrap_or_default();
         let (release, early) = plain.split_once('-').unwrap_or((plain, ""));
         let patch = release.split('.').nth(2).and_then(|patch| patch.parse::<u64>().ok());
@@ -48,13 +48,13 @@ fn parse(version: &str) -> Option<(u64, u64)> {
 mod tests {
     use super::*;
 
-    fn told(own: &str, member: &str) -> Option<String> {
+    fn skew_message(own: &str, member: &str) -> Option<String> {
         let (name, version) = ("edge-x".to_owned(), member.to_owned());
         skew(own, [(&name, &version)])
     }
 
     #[test]
-    fn ten_is_above_nine() {
+    fn versions_are_compared_numerically() {
         let of = |all: &[&str]| {
             let all: Vec<String> = all.iter().map(|&it| it.to_owned()).collect();
             lowest(all.iter()).cloned()
@@ -66,14 +66,14 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_fine_and_others_are_told_with_the_remedy() {
+    fn skew_above_one_minor_version_is_reported_with_a_remedy() {
         for (own, member) in [("0.2.0", "0.1.9"), ("0.2.0", "0.3.0-rc.1"), ("1.4.0", "v1.4.7")] {
-            assert_eq!(told(own, member), None, "{own} {member}");
+            assert_eq!(skew_message(own, member), None, "{own} {member}");
         }
-        assert_eq!(told("0.2.0", "latest"), None, "no version that anybody could compare");
-        let old = told("0.3.0", "0.1.0").unwrap();
+        assert_eq!(skew_message("0.2.0", "latest"), None, "not a comparable version");
+        let old = skew_message("0.3.0", "0.1.0").unwrap();
         assert!(old.contains("edge-x is of version 0.1.0") && old.contains("upgrade the members"));
-        assert!(told("0.1.0", "0.3.0").unwrap().contains("upgrade the operator"));
-        assert!(told("1.0.0", "0.9.0").is_some(), "another major version");
+        assert!(skew_message("0.1.0", "0.3.0").unwrap().contains("upgrade the operator"));
+        assert!(skew_message("1.0.0", "0.9.0").is_some(), "another major version");
     }
 }

@@ -1,4 +1,4 @@
-//! The operator's binary says what it is, and prints its definitions, completions and man pages.
+//! Tests the operator's command line: version, help, CRDs, completions and man pages.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -18,7 +18,7 @@ fn text(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn version_and_help_are_given() {
+fn version_and_help_are_printed() {
     let version = operator(&["--version"]);
     assert!(version.status.success());
     assert_eq!(text(&version.stdout), concat!("shoal-operator ", env!("CARGO_PKG_VERSION"), "\n"));
@@ -49,7 +49,7 @@ fn bad_usage_is_refused() {
 }
 
 #[test]
-fn it_has_completions_and_man_pages() {
+fn completions_and_man_pages_are_generated() {
     let operator = env!("CARGO_BIN_EXE_shoal-operator");
     let offered = |line: &[&str]| pages::offered(operator, line);
     assert_eq!(offered(&["shoal-operator", "cr"]), ["crds"]);

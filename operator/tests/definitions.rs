@@ -1,4 +1,4 @@
-//! The definitions as they are committed, and what a definition must have.
+//! Checks that the committed CRDs match the types, and that every CRD is complete and documented.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -23,7 +23,7 @@ fn committed(definition: &CustomResourceDefinition) -> String {
 }
 
 #[test]
-fn the_committed_definitions_are_those_of_the_types() {
+fn committed_crds_match_the_types() {
     let write = std::env::var_os("SHOAL_WRITE_CRDS").is_some();
     let mut names = Vec::new();
     for definition in all() {
@@ -36,7 +36,7 @@ fn the_committed_definitions_are_those_of_the_types() {
         let found = std::fs::read_to_string(&path).unwrap_or_default();
         assert!(
             found == committed(&definition),
-            "deploy/crds/{name} differs from operator/src/crd; write it anew with \
+            "deploy/crds/{name} differs from operator/src/crd; regenerate it with \
              SHOAL_WRITE_CRDS=1 cargo test --workspace --locked --test definitions"
         );
         names.push(name);
@@ -46,11 +46,11 @@ fn the_committed_definitions_are_those_of_the_types() {
         (name.ends_with(".yaml") && name != "kustomization.yaml" && !names.contains(&name))
             .then_some(name)
     });
-    assert_eq!(others.collect::<Vec<_>>(), Vec::<String>::new(), "definitions of no type");
+    assert_eq!(others.collect::<Vec<_>>(), Vec::<String>::new(), "CRD files without a Rust type");
 }
 
 #[test]
-fn a_definition_is_small_and_explained() {
+fn every_crd_is_small_and_documented() {
     for definition in all() {
         let kind = definition.spec.names.kind.clone();
         assert!(yaml(&definition).unwrap().len() < DEFINITION_BYTES_MAX, "{kind} is too long");
@@ -67,13 +67,13 @@ fn a_definition_is_small_and_explained() {
             "type",
             "{kind}"
         );
-        let mut silent = Vec::new();
+        let mut undocumented = Vec::new();
         for part in ["spec", "status"] {
-            unexplained(&properties[part], &mut vec![part.to_owned()], &mut silent);
+            collect_undocumented(&properties[part], &mut vec![part.to_owned()], &mut undocumented);
         }
-        assert_eq!(silent, Vec::<String>::new(), "{kind}: fields that explain nothing");
+        assert_eq!(undocumented, Vec::<String>::new(), "{kind}: fields without a description");
         for (rule, message) in rules(&value) {
-            assert!(message.len() > 20, "{kind}: {rule} says no remedy: {message:?}");
+            assert!(message.len() > 20, "{kind}: {rule} has no remedy: {message:?}");
         }
     }
 }
@@ -98,11 +98,11 @@ fn manifests_have_the_current_definitions() {
 /// What a receiver of traces may be stands in three places: the node's keys, CacheCluster and the
 /// chart. That node and API server take the same values, `tests/apiserver` shows.
 #[test]
-fn a_cache_cluster_has_the_nodes_keys_of_traces() {
+fn cache_cluster_has_the_nodes_tracing_keys() {
     let page = include_str!("../../docs/configuration.md");
-    let told = page.lines().filter_map(|line| line.strip_prefix("| `telemetry.otlp."));
+    let reported = page.lines().filter_map(|line| line.strip_prefix("| `telemetry.otlp."));
     let told: BTreeSet<String> =
-        told.filter_map(|line| line.split('`').next()).map(str::to_owned).collect();
+        reported.filter_map(|line| line.split('`').next()).map(str::to_owned).collect();
     let cluster = all().into_iter().find(|d| d.spec.names.kind == "CacheCluster").unwrap();
     let schema = cluster.spec.versions[0].schema.clone().unwrap().open_api_v3_schema.unwrap();
     let schema = serde_json::to_value(schema).unwrap();
@@ -125,9 +125,10 @@ fn a_cache_cluster_has_the_nodes_keys_of_traces() {
     assert_eq!((&values["ratio"]["minimum"], &values["ratio"]["maximum"]), (&0.into(), &1.into()));
 }
 
-/// Each option of the manual is in `config`, or the operator sets it: by a field of its own, or always alike.
+/// Each option in the manual is either in `config` or set by the operator, from a dedicated field
+/// or to a fixed value.
 #[test]
-fn every_option_can_be_set_or_is_the_operators() {
+fn every_option_is_settable_or_managed_by_the_operator() {
     const OPERATORS: [&str; 12] = [
         "node.",
         "cluster.",
@@ -151,23 +152,27 @@ fn every_option_can_be_set_or_is_the_operators() {
         })
         .collect();
     assert!(rows.len() > 30, "{rows:?}");
-    for (key, variable, _) in options::KNOWN {
+    for (key, variable, _) in options::SUPPORTED_OPTIONS {
         assert!(rows.contains(&(key, variable)), "{key} and {variable} are not in the manual");
     }
-    let known = |key: &str| options::KNOWN.iter().any(|(own, ..)| *own == key);
+    let known = |key: &str| options::SUPPORTED_OPTIONS.iter().any(|(own, ..)| *own == key);
     let set = |key: &str| OPERATORS.iter().any(|prefix| key.starts_with(prefix));
     let missing: Vec<_> = rows.iter().filter(|(key, _)| !known(key) && !set(key)).collect();
     assert!(missing.is_empty(), "add them to operator/src/crd/options.rs: {missing:?}");
 }
 
-fn unexplained(schema: &serde_json::Value, path: &mut Vec<String>, silent: &mut Vec<String>) {
+fn collect_undocumented(
+    schema: &serde_json::Value,
+    path: &mut Vec<String>,
+    undocumented: &mut Vec<String>,
+) {
     for (name, field) in schema["properties"].as_object().into_iter().flatten() {
         path.push(name.clone());
         if field["description"].as_str().unwrap_or_default().is_empty() {
-            silent.push(path.join("."));
+            undocumented.push(path.join("."));
         }
-        unexplained(field, path, silent);
-        unexplained(&field["items"], path, silent);
+        collect_undocumented(field, path, undocumented);
+        collect_undocumented(&field["items"], path, undocumented);
         path.pop();
     }
 }

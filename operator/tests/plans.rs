@@ -1,5 +1,5 @@
-//! Plans as pages to read: each file in `tests/plans/` says what is so and what is wanted, and the
-//! plan that follows. `SHOAL_WRITE_PLANS=1` writes the plans anew.
+//! Golden tests for plans: each file in `tests/plans/` holds an observed state, a desired state,
+//! and the resulting plan. `SHOAL_WRITE_PLANS=1` regenerates the plans.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,14 +9,14 @@ use std::path::Path;
 use serde::Deserialize;
 use shoal_operator::plan::{Plan, facts, pool, supers};
 
-/// What begins the plan in a file.
+/// Separates the input from the plan in a file.
 const MARK: &str = "\nplan:\n";
 
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
 enum Case {
-    Pool { pool: pool::Wanted, nodes: pool::Observed },
-    Cluster { wanted: facts::Wanted, observed: facts::Observed },
+    Pool { pool: pool::DesiredPool, nodes: pool::ObservedPool },
+    Cluster { wanted: facts::DesiredTier, observed: facts::ObservedTier },
 }
 
 fn plan(case: &Case) -> Plan {
@@ -35,7 +35,7 @@ fn written(plan: &Plan) -> String {
 }
 
 #[test]
-fn plans_are_as_written() {
+fn plans_match_the_golden_files() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/plans");
     let write = std::env::var_os("SHOAL_WRITE_PLANS").is_some();
     let mut names: Vec<_> =

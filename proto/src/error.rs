@@ -108,12 +108,12 @@ impl From<Status> for RpcError {
         let detail = v1::ErrorDetail::decode(status.details()).unwrap_or_default();
         let named = ErrorKind::ALL.iter().find(|(_, name, _)| *name == detail.kind);
         // A status without our detail comes from the transport: lost connection or missed deadline.
-        let kind = named.map_or_else(|| kind_of(status.code()), |(kind, ..)| *kind);
+        let kind = named.map_or_else(|| kind_from_code(status.code()), |(kind, ..)| *kind);
         Self { kind, message: status.message().to_owned(), address: detail.address }
     }
 }
 
-fn kind_of(code: Code) -> ErrorKind {
+fn kind_from_code(code: Code) -> ErrorKind {
     match code {
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => ErrorKind::Invalid,
         Code::NotFound => ErrorKind::NotFound,
@@ -139,11 +139,11 @@ mod tests {
     #[test]
     fn earlier_releases_retry_a_busy_member() {
         let status = Status::from(RpcError::new(ErrorKind::Busy, "why"));
-        assert_eq!(kind_of(status.code()), ErrorKind::Retry);
+        assert_eq!(kind_from_code(status.code()), ErrorKind::Retry);
     }
 
     #[test]
-    fn a_transport_error_is_worth_a_retry() {
+    fn transport_error_is_retryable() {
         let lost = RpcError::from(Status::unknown("connection reset"));
         assert_eq!(lost.kind, ErrorKind::Retry);
     }

@@ -146,12 +146,12 @@ impl From<&ObjectId> for ObjectRef {
 
 impl ChunkHash {
     /// Hashes the bytes of a chunk.
-    pub fn of(chunk: &[u8]) -> Self {
+    pub fn from_chunk(chunk: &[u8]) -> Self {
         Self(*blake3::hash(chunk).as_bytes())
     }
 }
 
-/// A member's number: random, stored in its data directory, never reused.
+/// A member's id: random, stored in its data directory, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct NodeId(pub u64);
 
@@ -161,11 +161,12 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// The number of a fill lease: 64 random bits, unique in the cluster for practical purposes.
+/// The id of a fill lease: 64 random bits, unique in the cluster for practical purposes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaseId(pub u64);
 
-/// The name of a cluster, drawn when the cluster is founded. Members refuse data of other clusters.
+/// The name of a cluster, generated when the cluster is founded. Members refuse data of other
+/// clusters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(String);
 
@@ -200,7 +201,7 @@ mod tests {
 
     #[test]
     fn hashes_round_trip_through_text() {
-        let hash = ChunkHash::of(b"shoal");
+        let hash = ChunkHash::from_chunk(b"shoal");
         assert_eq!(hash.to_string().parse(), Ok(hash));
         assert_eq!("00".parse::<ChunkHash>(), Err(IdError::Hex { what: "chunk hash" }));
     }

@@ -1,5 +1,5 @@
-//! PURE. The names of log levels, for all programs. The filter behind them takes a word that it does not
-//! know for the name of a module, and then logs nothing else.
+//! PURE. Parses the names of log levels, for all programs. Without this check, `tracing`'s filter
+//! would treat an unknown word as a module name, and log nothing else.
 
 /// Names of levels as people write them, and as the filter knows them.
 const LEVELS: [(&str, &str); 15] = [
@@ -20,7 +20,7 @@ const LEVELS: [(&str, &str); 15] = [
     ("5", "trace"),
 ];
 
-/// Modules that log and whose names look like words.
+/// Modules that log and whose names look like plain words.
 const MODULES: [&str; 8] = ["h2", "hyper", "kube", "openraft", "rustls", "shoal", "tonic", "tower"];
 
 /// The format of a log level, for messages.
@@ -36,18 +36,18 @@ pub fn parse_levels(text: &str) -> Option<String> {
 }
 
 fn parse_directive(directive: &str) -> Option<String> {
-    // Filters by span have a grammar of their own.
+    // Span filters have their own grammar.
     if directive.contains('[') {
         return Some(directive.to_owned());
     }
     if let Some((module, level)) = directive.split_once('=') {
-        return Some(format!("{}={}", module.trim(), level_named(level.trim())?));
+        return Some(format!("{}={}", module.trim(), find_level(level.trim())?));
     }
     let is_module = MODULES.contains(&directive) || directive.contains(['_', ':']);
-    level_named(directive).or(is_module.then_some(directive)).map(str::to_owned)
+    find_level(directive).or(is_module.then_some(directive)).map(str::to_owned)
 }
 
-fn level_named(word: &str) -> Option<&'static str> {
+fn find_level(word: &str) -> Option<&'static str> {
     LEVELS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word)).map(|(_, level)| *level)
 }
 

@@ -82,7 +82,7 @@ pub const SESSION_LEASE_MS: u32 = 6_000;
 pub const HEARTBEAT_MS: u32 = 500;
 /// How long a member waits for its welcome, and again for its view, in milliseconds.
 pub const WELCOME_DEADLINE_MS: u64 = 5_000;
-/// How long a super-node lets a member wait for its turn to be welcomed, in milliseconds.
+/// How long a super-node lets a member wait for a permit to start its session, in milliseconds.
 pub const WELCOME_WAIT_MS: u64 = 3_000;
 /// Duration of a fill lease without renewal, in milliseconds.
 pub const FILL_LEASE_MS: u32 = 10_000;

@@ -20,8 +20,9 @@ pub use crate::wire::v1::{Freshness, Header, Labels};
 const FUTURE_MS_MAX: u64 = 2_000;
 
 impl Freshness {
-    /// `current_age` (RFC 9111 section 4.2.3) at `now_ms`, in milliseconds. A response from the future
-    /// was dated by another clock. Its age is unknown, so it counts as expired by that difference.
+    /// `current_age` (RFC 9111 section 4.2.3) at `now_ms`, in milliseconds. A response dated in the
+    /// future was dated by another clock. Its age is unknown, so it counts as expired by that
+    /// difference.
     pub fn age_ms(&self, now_ms: u64) -> u64 {
         let resident_ms = match self.response_time_ms.saturating_sub(now_ms) {
             0..=FUTURE_MS_MAX => now_ms.saturating_sub(self.response_time_ms),
@@ -60,7 +61,7 @@ pub struct ObjectHead {
     pub length: Option<u64>,
     /// Bytes in every chunk but the last.
     pub chunk_size: u32,
-    /// Freshness facts.
+    /// The inputs of the freshness calculation.
     pub freshness: Freshness,
     /// Index position of the fill: later fences that match the object apply to it.
     pub fence_position: u64,
@@ -75,12 +76,12 @@ impl ObjectHead {
     }
 }
 
-/// The facts of an object that a revalidation replaces.
+/// The fields of an object that a revalidation replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Refresh {
     /// The complete new header list.
     pub headers: Vec<Header>,
-    /// New freshness facts.
+    /// The new freshness.
     pub freshness: Freshness,
     /// Index position of the revalidation: later fences that match the object apply to it.
     pub fence_position: u64,
@@ -123,7 +124,7 @@ impl Manifest {
         &self.head
     }
 
-    /// The head for callers that keep it.
+    /// The head as a shared pointer, for callers that keep it.
     pub fn shared_head(&self) -> Arc<ObjectHead> {
         Arc::clone(&self.head)
     }
@@ -234,7 +235,7 @@ mod tests {
 
     fn manifest(length: u64) -> Manifest {
         let count = chunk_count(length, limits::CHUNK_BYTES_MIN);
-        let hashes = (0..count).map(|i| ChunkHash::of(&i.to_le_bytes())).collect();
+        let hashes = (0..count).map(|i| ChunkHash::from_chunk(&i.to_le_bytes())).collect();
         Manifest::new(head(), length, hashes).unwrap()
     }
 
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_round_trips_and_keeps_its_name() {
+    fn manifest_round_trips_and_keeps_its_id() {
         let m = manifest(300_000);
         let back = Manifest::try_from(v1::Manifest::from(&m)).unwrap();
         assert_eq!(back, m);
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_revalidation_renames_the_manifest_and_keeps_the_object() {
+    fn revalidation_changes_the_manifest_id_but_not_the_object_id() {
         let m = manifest(300_000);
         let fresher = Freshness { lifetime_ms: 1, ..Freshness::default() };
         let refresh = Refresh { freshness: fresher, fence_position: 9, ..Refresh::default() };
@@ -270,7 +271,7 @@ mod tests {
     fn hashes_must_match_the_length() {
         assert!(Manifest::new(head(), 300_000, Vec::new()).is_err());
         let announced = ObjectHead { length: Some(5), ..head() };
-        assert!(Manifest::new(announced, 4, vec![ChunkHash::of(b"four")]).is_err());
+        assert!(Manifest::new(announced, 4, vec![ChunkHash::from_chunk(b"four")]).is_err());
     }
 
     #[test]

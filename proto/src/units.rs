@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_for_people() {
+    fn sizes_are_formatted_with_binary_units() {
         let shown = [(0, "0 B"), (1023, "1023 B"), (1024, "1 KiB"), (1600, "1.5 KiB")];
         for (bytes, text) in shown {
             assert_eq!(format_size(bytes), text);

@@ -65,10 +65,10 @@ fn wall_us() -> u64 {
 }
 
 /// How far the system's clock is at least ahead of another one, in milliseconds; negative if it is
-/// behind. The other clock showed `theirs_ms` at some moment since `asked`.
-pub fn measure_skew_ms(asked: Instant, theirs_ms: u64) -> i64 {
+/// behind. The other clock showed `theirs_ms` at some moment after `requested_at`.
+pub fn measure_skew_ms(requested_at: Instant, theirs_ms: u64) -> i64 {
     let now_ms = wall_ms();
-    let took_ms = u64::try_from(since(asked).as_millis()).unwrap_or(u64::MAX);
+    let took_ms = u64::try_from(since(requested_at).as_millis()).unwrap_or(u64::MAX);
     let own_ms = theirs_ms.clamp(now_ms.saturating_sub(took_ms), now_ms);
     own_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)
 }

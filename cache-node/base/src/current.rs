@@ -48,10 +48,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_a_value_keeps_it() {
+    fn reader_keeps_its_value_after_replacement() {
         let current = Current::new(1);
-        let had = current.get();
+        let old_value = current.get();
         current.set(2);
-        assert_eq!((*had, *current.get(), current.with(|value| *value)), (1, 2, 2));
+        assert_eq!((*old_value, *current.get(), current.with(|value| *value)), (1, 2, 2));
     }
 }

@@ -19,7 +19,7 @@ const KEPT_MAX: usize = 64;
 /// Longest text of a line, in bytes.
 const TEXT_BYTES_MAX: usize = 400;
 /// Lines from other crates are ignored. All of Shoal's crate names begin with this.
-const OWN: &str = "shoal";
+const CRATE_PREFIX: &str = "shoal";
 
 /// A log line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,11 +36,11 @@ pub struct LogLine {
 }
 
 #[derive(Debug)]
-struct Recent(VecDeque<LogLine>);
+struct RecentLog(VecDeque<LogLine>);
 
-static RECENT: Mutex<Recent> = Mutex::new(Recent(VecDeque::new()));
+static RECENT: Mutex<RecentLog> = Mutex::new(RecentLog(VecDeque::new()));
 
-impl Recent {
+impl RecentLog {
     fn push(&mut self, at_ms: u64, level: &str, text: String) {
         if let Some(last) = self.0.back_mut().filter(|last| last.text == text) {
             (last.at_ms, last.times) = (at_ms, last.times + 1);
@@ -74,10 +74,10 @@ impl<S: Subscriber> Layer<S> for RecentLines {
             Level::INFO => "info",
             _ => return,
         };
-        if !metadata.target().starts_with(OWN) {
+        if !metadata.target().starts_with(CRATE_PREFIX) {
             return;
         }
-        let mut line = Line::default();
+        let mut line = LineVisitor::default();
         event.record(&mut line);
         let text = line.text();
         let mut recent = RECENT.lock();
@@ -86,12 +86,12 @@ impl<S: Subscriber> Layer<S> for RecentLines {
 }
 
 #[derive(Default)]
-struct Line {
+struct LineVisitor {
     message: String,
     details: String,
 }
 
-impl Line {
+impl LineVisitor {
     fn text(self) -> String {
         let mut text = self.message + &self.details;
         if text.len() > TEXT_BYTES_MAX {
@@ -103,7 +103,7 @@ impl Line {
     }
 }
 
-impl Visit for Line {
+impl Visit for LineVisitor {
     fn record_str(&mut self, field: &Field, value: &str) {
         self.record_debug(field, &format_args!("{value}"));
     }
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_note_are_kept_and_repeated_ones_are_counted() {
+    fn own_lines_from_info_up_are_kept_and_repeats_are_counted() {
         let subscriber = tracing_subscriber::registry().with(RecentLines { now_ms: || 1 });
         tracing::subscriber::with_default(subscriber, || {
             tracing::info!(term = 7, name = "super-0", "leads");
@@ -135,19 +135,19 @@ mod tests {
         });
         let kept = recent();
         let texts: Vec<_> =
-            kept.iter().map(|of| (of.level.as_str(), of.text.as_str(), of.times)).collect();
+            kept.iter().map(|line| (line.level.as_str(), line.text.as_str(), line.times)).collect();
         assert_eq!(texts, [("info", "leads term=7 name=super-0", 1), ("warn", "lost count=2", 2)]);
     }
 
     #[test]
-    fn neither_their_number_nor_their_length_grows() {
-        let mut recent = Recent(VecDeque::new());
+    fn number_and_length_of_lines_are_bounded() {
+        let mut recent = RecentLog(VecDeque::new());
         for at in 0..1_000 {
             recent.push(at, "info", format!("line {at}"));
         }
         assert_eq!(recent.0.len(), KEPT_MAX);
         assert_eq!(recent.0.back().map(|last| last.text.as_str()), Some("line 999"));
-        let long = Line { message: "ü".repeat(TEXT_BYTES_MAX), details: String::new() };
+        let long = LineVisitor { message: "ü".repeat(TEXT_BYTES_MAX), details: String::new() };
         assert_eq!(long.text().len(), TEXT_BYTES_MAX + "…".len());
     }
 }

@@ -76,7 +76,7 @@ pub fn make_folder(folder: &Path) -> Result<(), FileError> {
 ///
 /// # Errors
 /// When the operating system refuses.
-pub fn write_whole(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
+pub fn write_atomically(path: &Path, content: &[u8], mode: u32) -> Result<(), FileError> {
     let refused = |error| FileError::refused("write", path, error);
     let temporary = temporary_path(path);
     let mut options = OpenOptions::new();
@@ -117,7 +117,7 @@ fn sync_folder_of(path: &Path) -> io::Result<()> {
     File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// The temporary file that [`write_whole`] renames to `path`.
+/// The temporary file that [`write_atomically`] renames to `path`.
 pub fn temporary_path(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".tmp");
@@ -157,24 +157,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_replaced_whole_and_leaves_nothing_behind() {
+    fn file_is_replaced_atomically_without_leftovers() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("secret");
-        write_whole(&path, b"first, and long", SECRET_MODE).unwrap();
-        write_whole(&path, b"second", SECRET_MODE).unwrap();
+        write_atomically(&path, b"first, and long", SECRET_MODE).unwrap();
+        write_atomically(&path, b"second", SECRET_MODE).unwrap();
         assert_eq!(read_small(&path).unwrap().as_deref(), Some("second"));
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     }
 
     #[test]
-    fn a_missing_file_is_no_error() {
+    fn missing_file_is_not_an_error() {
         let folder = tempfile::tempdir().unwrap();
         assert!(read_small(&folder.path().join("none")).unwrap().is_none());
     }
 
     #[test]
-    fn a_folder_has_one_process() {
+    fn locked_folder_cannot_be_locked_again() {
         let folder = tempfile::tempdir().unwrap();
         let held = FolderLock::take(folder.path()).unwrap();
         let refused = FolderLock::take(folder.path()).unwrap_err().to_string();
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_the_way_is_named() {
+    fn error_names_the_file_that_blocks_a_folder() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("taken");
         fs::write(&path, "").unwrap();

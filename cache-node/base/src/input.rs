@@ -36,13 +36,13 @@ pub enum InputError {
     /// A line is not UTF-8.
     #[error("line {0} is not UTF-8; save the file as UTF-8")]
     Encoding(usize),
-    /// The path begins with `~`, and it is unknown where that is.
+    /// The path begins with `~`, and that home directory is unknown.
     #[error("begins with ~, which is another user's home or unknown here; write the whole path")]
     Home,
 }
 
-/// Reads the file at `path`, which may begin with `~`, or standard input for `-`. The bytes need not be
-/// valid UTF-8: lines of a list are judged one by one.
+/// Reads the file at `path`, which may begin with `~`, or standard input for `-`. The bytes need
+/// not be valid UTF-8: the lines of a list are validated one by one.
 ///
 /// # Errors
 /// When it cannot be read, is longer than `bytes_max`, or is damaged UTF-16.
@@ -98,8 +98,8 @@ pub fn decode(mut bytes: Vec<u8>) -> Result<Vec<u8>, InputError> {
     Ok(bytes)
 }
 
-/// Whether the bytes are UTF-16, and if so, whether the lower byte is first. Without a mark, two ASCII
-/// characters show it.
+/// Whether UTF-16 bytes are little-endian; `None` if they are not UTF-16. Without a byte order
+/// mark, the first two characters must be ASCII.
 pub fn utf16_order(bytes: &[u8]) -> Option<bool> {
     match bytes {
         _ if bytes.starts_with(UTF16_LE_MARK) => Some(true),
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_the_same_however_it_was_saved() {
+    fn all_encodings_decode_to_the_same_text() {
         let text = "größe = 1\r\nb = \"𝄞\"\r\n";
         let marked = format!("\u{feff}{text}");
         for (form, bytes) in [

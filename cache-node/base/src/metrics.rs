@@ -5,8 +5,8 @@
 //! Names follow the Prometheus conventions: `shoal_` prefix, base units, `_total` for counters.
 
 /// Defines a struct of metrics with a function `new` that registers them. A metric's comment is its
-/// help text. Where a metric has one label, several fields can be its series for single values. What
-/// follows `and` are no metrics: these fields begin empty.
+/// help text. If a metric has one label, several fields can each hold the series of one label
+/// value. The fields after `and` are not metrics and start with their default value.
 macro_rules! metrics {
     (
         $(#[$doc:meta])*
@@ -59,10 +59,10 @@ use std::time::Duration;
 use prometheus::{Gauge, Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec};
 
 pub use index::IndexMetrics;
-pub use labels::{PerRefusal, PerTier, Refusal, StaleReason, StatusClass, Tier};
+pub use labels::{AdminRefusal, PerRefusal, PerSource, ResponseSource, StaleReason, StatusClass};
 pub use machine::{CertificateMetrics, DiskMetrics, MemberMetrics};
 pub use registry::Metrics;
-pub use sites::{SiteFigures, SiteMetrics};
+pub use sites::{SiteCounters, SiteMetrics};
 pub use store::StoreMetrics;
 pub use transfer::TransferMetrics;
 
@@ -79,11 +79,11 @@ metrics! {
     /// Metrics of the edge.
     pub struct EdgeMetrics {
         /// Requests answered, by the source of the response.
-        requests: PerTier = counters("shoal_edge_requests_total", "tier");
+        requests: PerSource = counters("shoal_edge_requests_total", "tier");
         /// Body bytes sent to clients, by their source.
-        response_bytes: PerTier = counters("shoal_edge_response_bytes_total", "tier");
+        response_bytes: PerSource = counters("shoal_edge_response_bytes_total", "tier");
         /// Seconds from a request's arrival to its response head, by the source of the response.
-        first_byte_seconds: PerTier<Histogram> =
+        first_byte_seconds: PerSource<Histogram> =
             histograms("shoal_edge_first_byte_seconds", "tier", &FIRST_BYTE_S);
         /// Responses with a status of 500 or more that Shoal generated itself.
         errors: IntCounter = counter("shoal_edge_errors_total");
@@ -114,45 +114,51 @@ impl EdgeMetrics {
 
     /// Counts a response from `tier` whose head was ready after `took`. Returns the counters for
     /// the bytes of its body.
-    pub fn answered(&self, site: Option<&str>, tier: Tier, status: u16, took: Duration) -> Sent {
-        self.requests.of(tier).inc();
-        self.first_byte_seconds.of(tier).observe(took.as_secs_f64());
+    pub fn record_response(
+        &self,
+        site: Option<&str>,
+        tier: ResponseSource,
+        status: u16,
+        took: Duration,
+    ) -> BodyByteCounters {
+        self.requests.get(tier).inc();
+        self.first_byte_seconds.get(tier).observe(took.as_secs_f64());
         let class = StatusClass::from(status);
         // Health checks have no site.
         if class == StatusClass::ServerError && site.is_some() {
             self.server_errors.inc();
         }
-        let of_site = self.sites.as_ref().zip(site).and_then(|(sites, name)| {
-            sites.with(name, |figures| {
-                figures.requests.of(tier).inc();
-                figures.responses[class as usize].inc();
-                figures.response_bytes.of(tier).clone()
+        let site_bytes = self.sites.as_ref().zip(site).and_then(|(sites, name)| {
+            sites.with(name, |counters| {
+                counters.requests.get(tier).inc();
+                counters.responses[class as usize].inc();
+                counters.response_bytes.get(tier).clone()
             })
         });
-        Sent { all: self.response_bytes.of(tier).clone(), of_site }
+        BodyByteCounters { all: self.response_bytes.get(tier).clone(), site: site_bytes }
     }
 
-    /// Counts a stale response, in addition to [`EdgeMetrics::answered`].
+    /// Counts a stale response, in addition to [`EdgeMetrics::record_response`].
     pub fn count_stale(&self, site: &str, reason: StaleReason) {
         self.stale_responses.inc();
         if let Some(sites) = &self.sites {
-            sites.with(site, |figures| figures.stale_responses[reason as usize].inc());
+            sites.with(site, |counters| counters.stale_responses[reason as usize].inc());
         }
     }
 }
 
 /// Counts the bytes of one response body.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct BodyByteCounters {
     all: IntCounter,
-    of_site: Option<IntCounter>,
+    site: Option<IntCounter>,
 }
 
-impl Sent {
+impl BodyByteCounters {
     /// Counts further body bytes.
     pub fn add(&self, bytes: u64) {
         self.all.inc_by(bytes);
-        if let Some(of_site) = &self.of_site {
+        if let Some(of_site) = &self.site {
             of_site.inc_by(bytes);
         }
     }
@@ -194,7 +200,7 @@ metrics! {
             counters("shoal_origin_limited_total", "limit");
     } and {
         sites: Option<SiteMetrics>,
-        site: Option<Arc<SiteFigures>>,
+        site: Option<Arc<SiteCounters>>,
     }
 }
 
@@ -207,13 +213,13 @@ impl OriginMetrics {
 
     /// The metrics for requests of one site.
     #[must_use]
-    pub fn of(&self, site: &str) -> Self {
-        let figures = self.sites.as_ref().and_then(|sites| sites.of(site));
-        Self { site: figures, ..self.clone() }
+    pub fn for_site(&self, site: &str) -> Self {
+        let counters = self.sites.as_ref().and_then(|sites| sites.get(site));
+        Self { site: counters, ..self.clone() }
     }
 
     /// Counts a request to an origin.
-    pub fn asked(&self) {
+    pub fn count_request(&self) {
         self.count(&self.requests, 1, |site| &site.origin_requests);
     }
 
@@ -239,19 +245,19 @@ impl OriginMetrics {
     }
 
     /// Counts received body bytes.
-    pub fn received(&self, bytes: u64) {
+    pub fn count_received_bytes(&self, bytes: u64) {
         self.count(&self.bytes, bytes, |site| &site.origin_bytes);
     }
 
     /// Counts a failed request or an interrupted response.
-    pub fn failed(&self) {
+    pub fn count_failure(&self) {
         self.count(&self.failures, 1, |site| &site.origin_failures);
     }
 
-    fn count(&self, all: &IntCounter, by: u64, of_site: fn(&SiteFigures) -> &IntCounter) {
+    fn count(&self, all: &IntCounter, by: u64, site_counter: fn(&SiteCounters) -> &IntCounter) {
         all.inc_by(by);
         if let Some(site) = &self.site {
-            of_site(site).inc_by(by);
+            site_counter(site).inc_by(by);
         }
     }
 }

@@ -14,17 +14,17 @@ const PAIRS_MAX: usize = 4_096;
 
 /// The pairs of peer and kind that were logged.
 #[derive(Debug)]
-pub struct Refusals<P, K>(Mutex<HashSet<(P, K)>>);
+pub struct LoggedRefusals<P, K>(Mutex<HashSet<(P, K)>>);
 
-impl<P, K> Default for Refusals<P, K> {
+impl<P, K> Default for LoggedRefusals<P, K> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<P: Eq + Hash, K: Eq + Hash> Refusals<P, K> {
+impl<P: Eq + Hash, K: Eq + Hash> LoggedRefusals<P, K> {
     /// Returns true for the first refusal of `kind` to `peer`, which should be logged.
-    pub fn first(&self, peer: P, kind: K) -> bool {
+    pub fn is_first(&self, peer: P, kind: K) -> bool {
         let mut logged = self.0.lock();
         if logged.len() >= PAIRS_MAX {
             logged.clear();
@@ -38,19 +38,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_peer_and_kind_is_told_once() {
-        let refusals = Refusals::default();
-        assert!(refusals.first("a", 1));
-        assert!(!refusals.first("a", 1));
-        assert!(refusals.first("a", 2));
-        assert!(refusals.first("b", 1));
+    fn each_peer_and_kind_is_logged_once() {
+        let refusals = LoggedRefusals::default();
+        assert!(refusals.is_first("a", 1));
+        assert!(!refusals.is_first("a", 1));
+        assert!(refusals.is_first("a", 2));
+        assert!(refusals.is_first("b", 1));
     }
 
     #[test]
     fn a_flood_of_peers_is_bounded() {
-        let refusals = Refusals::default();
+        let refusals = LoggedRefusals::default();
         for peer in 0..3 * PAIRS_MAX {
-            refusals.first(peer, ());
+            refusals.is_first(peer, ());
         }
         assert!(refusals.0.lock().len() <= PAIRS_MAX);
     }

@@ -3,8 +3,8 @@
 //! Window and frame sizes are set explicitly: hyper's defaults halve the throughput of a single
 //! stream. Every call has a deadline; see [`with_deadline`].
 
-mod door;
 mod lane;
+mod listener;
 mod probe;
 mod record;
 mod refusals;
@@ -23,15 +23,15 @@ use tonic::transport::{Endpoint, Server};
 use tonic::{Request, Response, Status};
 use tower_layer::{Identity, Stack};
 
-pub use door::{Door, serve_at};
-pub use lane::{Caller, Calling, LANE, Lane, LaneEnd, Patience, ServesLanes};
-pub use probe::refused;
+pub use lane::{LANE, Lane, LaneCaller, LaneConnector, LaneEnd, ReceiveWatermark, ServesLanes};
+pub use listener::{ClusterListener, serve_at};
+pub use probe::probe_certificate_refusal;
 pub use record::Channel;
-pub use refusals::Refusals;
+pub use refusals::RefusalRecorder;
 pub use unbuffered::{UnbufferedStream, respond_unbuffered};
 
 use crate::tls::{Security, claims_name};
-use record::{Recording, Side};
+use record::{RecordingLayer, Side};
 
 /// Flow-control window of a stream, in bytes.
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -53,12 +53,12 @@ pub const MESSAGE_BYTES_MAX: usize = RPC_MESSAGE_BYTES_MAX;
 #[derive(Clone, Debug)]
 pub struct Channels {
     security: Security,
-    open: Arc<Mutex<Open>>,
+    open: Arc<Mutex<ChannelCache>>,
 }
 
 /// Channels by address and name, all opened with the same identity.
 #[derive(Debug, Default)]
-struct Open {
+struct ChannelCache {
     generation: u64,
     channels: HashMap<(String, String), Channel>,
 }
@@ -80,13 +80,13 @@ impl Channels {
     ///
     /// # Errors
     /// `Invalid` when the address is malformed.
-    pub fn to(&self, address: &str, name: &str) -> Result<Channel, RpcError> {
+    pub fn channel_to(&self, address: &str, name: &str) -> Result<Channel, RpcError> {
         let at = (address.to_owned(), name.to_owned());
         let mut open = self.open.lock();
         let generation = self.security.generation();
         if open.generation != generation {
             // Running calls keep their channel.
-            *open = Open { generation, channels: HashMap::new() };
+            *open = ChannelCache { generation, channels: HashMap::new() };
         }
         if let Some(channel) = open.channels.get(&at) {
             return Ok(channel.clone());
@@ -126,16 +126,16 @@ impl Channels {
 }
 
 /// The layers of every member's server.
-type Layers = Stack<Recording, Identity>;
+type Layers = Stack<RecordingLayer, Identity>;
 
 /// A server's services behind its layers.
 pub type MemberRouter = Router<Layers>;
 
 /// Creates a gRPC server for [`serve_at`], to which services can be added. Refused calls are
 /// counted and logged.
-pub fn server(refusals: Refusals) -> Server<Layers> {
+pub fn server(refusals: RefusalRecorder) -> Server<Layers> {
     Server::builder()
-        .layer(Recording(refusals))
+        .layer(RecordingLayer(refusals))
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
@@ -146,7 +146,7 @@ pub fn server(refusals: Refusals) -> Server<Layers> {
 
 /// Whether `address` refuses connections, which means that no process listens there. A connection,
 /// a time-out and an unknown name all return false.
-pub async fn refuses(address: &str, deadline: Duration) -> bool {
+pub async fn refuses_connections(address: &str, deadline: Duration) -> bool {
     let connected = tokio::time::timeout(deadline, tokio::net::TcpStream::connect(address)).await;
     matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
 }

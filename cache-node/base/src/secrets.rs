@@ -27,7 +27,7 @@ const ENDINGS: [&str; 9] =
 /// What is wrong with a file. A closed list, so that no content gets into a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[expect(missing_docs, reason = "the messages describe the variants")]
-pub enum Fault {
+pub enum SecretFault {
     /// The operating system's error message.
     #[error("cannot be read ({0}); give the path of a readable file")]
     Unreadable(String),
@@ -78,14 +78,14 @@ pub struct SecretError {
     path: PathBuf,
     /// Counted from 1; `None` if the fault is not on a single line.
     line: Option<usize>,
-    fault: Fault,
+    fault: SecretFault,
 }
 
 impl SecretError {
     /// The fault alone, without the file's name.
     pub fn reason(&self) -> String {
         match &self.fault {
-            Fault::Unreadable(reason) => reason.clone(),
+            SecretFault::Unreadable(reason) => reason.clone(),
             fault => fault.to_string(),
         }
     }
@@ -112,8 +112,8 @@ impl SecretFile {
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         let failed = |fault| SecretError { path: path.to_owned(), line: None, fault };
         let bytes = input::read_bytes(path, FILE_BYTES_MAX).map_err(|error| match error {
-            InputError::TooLong(_) => failed(Fault::TooLong),
-            error => failed(Fault::Unreadable(error.to_string())),
+            InputError::TooLong(_) => failed(SecretFault::TooLong),
+            error => failed(SecretFault::Unreadable(error.to_string())),
         })?;
         Ok(Self { path: path.to_owned(), bytes })
     }
@@ -153,17 +153,17 @@ impl SecretFile {
     ///
     /// # Errors
     /// When the file is empty or contains more than one word.
-    pub fn word(&self) -> Result<&str, SecretError> {
+    pub fn single_word(&self) -> Result<&str, SecretError> {
         let word = std::str::from_utf8(&self.bytes).ok().map(input::trim);
         if word == Some("") {
-            return Err(self.error(None, Fault::Empty));
+            return Err(self.error(None, SecretFault::Empty));
         }
-        let right = word.filter(|word| word.bytes().all(|byte| byte.is_ascii_graphic()));
-        right.ok_or_else(|| self.error(None, Fault::NoWord))
+        let valid = word.filter(|word| word.bytes().all(|byte| byte.is_ascii_graphic()));
+        valid.ok_or_else(|| self.error(None, SecretFault::NoWord))
     }
 
     /// Creates an error about this file.
-    pub fn error(&self, line: Option<usize>, fault: Fault) -> SecretError {
+    pub fn error(&self, line: Option<usize>, fault: SecretFault) -> SecretError {
         SecretError { path: self.path.clone(), line, fault }
     }
 }
@@ -191,8 +191,8 @@ pub fn bearer(
         }
         (None, _) => return Ok(None),
     };
-    let value = HeaderValue::from_str(&format!("Bearer {}", found.word()?));
-    let mut value = value.map_err(|_| found.error(None, Fault::NoWord))?;
+    let value = HeaderValue::from_str(&format!("Bearer {}", found.single_word()?));
+    let mut value = value.map_err(|_| found.error(None, SecretFault::NoWord))?;
     value.set_sensitive(true);
     Ok(Some(value))
 }

@@ -2,9 +2,9 @@
 //!
 //! | signal | effect |
 //! |---|---|
-//! | SIGTERM, SIGINT | the first one stops in order, the second one stops at once |
+//! | SIGTERM, SIGINT | the first one stops gracefully, the second one stops at once |
 //! | SIGHUP | reopens log files and reloads files that may have changed |
-//! | SIGHUP after the terminal was closed | stops in order |
+//! | SIGHUP after the terminal was closed | stops gracefully |
 //!
 //! If standard output or standard error is a file, it is reopened by name as well, so that
 //! logrotate only needs to send SIGHUP.
@@ -28,10 +28,10 @@ const HANG_UP_BIT: u64 = 1;
 /// Requests to stop or to reload. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Signals {
-    /// Stop in order.
+    /// Stop gracefully.
     pub stop: CancellationToken,
     /// Stop without waiting for running work.
-    pub hurry: CancellationToken,
+    pub force_stop: CancellationToken,
     reloads: watch::Sender<u64>,
 }
 
@@ -79,15 +79,15 @@ impl Signals {
             let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
             tracing::info!("the parent process is gone, stopping");
             signals.stop.cancel();
-            signals.hurry.cancel();
+            signals.force_stop.cancel();
         })?;
         Ok(())
     }
 
-    fn end(&self, signal: &'static str) {
+    fn request_stop(&self, signal: &'static str) {
         if self.stop.is_cancelled() {
             tracing::info!(signal, "stopping at once");
-            self.hurry.cancel();
+            self.force_stop.cancel();
         } else {
             tracing::info!(signal, "stopping");
             self.stop.cancel();
@@ -108,11 +108,11 @@ impl Listener {
     async fn run(mut self, signals: Signals) {
         loop {
             tokio::select! {
-                Some(()) = self.terminate.recv() => signals.end("SIGTERM"),
-                Some(()) = self.interrupt.recv() => signals.end("SIGINT"),
+                Some(()) = self.terminate.recv() => signals.request_stop("SIGTERM"),
+                Some(()) = self.interrupt.recv() => signals.request_stop("SIGINT"),
                 Some(()) = self.hang_up.recv() => {
                     if self.terminal && !has_terminal() {
-                        signals.end("SIGHUP");
+                        signals.request_stop("SIGHUP");
                     } else {
                         self.outputs.iter().for_each(Output::reopen);
                         signals.reload();
@@ -146,13 +146,13 @@ struct Output {
 
 impl Output {
     fn find() -> Vec<Self> {
-        let output = Self::behind(&io::stdout(), 1, dup2_stdout);
-        let error = Self::behind(&io::stderr(), 2, dup2_stderr);
+        let output = Self::from_descriptor(&io::stdout(), 1, dup2_stdout);
+        let error = Self::from_descriptor(&io::stderr(), 2, dup2_stderr);
         output.into_iter().chain(error).collect()
     }
 
     /// The file behind a descriptor; `None` if it is not a file or was renamed.
-    fn behind(
+    fn from_descriptor(
         stream: &impl AsFd,
         number: u8,
         replace: fn(File) -> rustix::io::Result<()>,
@@ -187,18 +187,18 @@ mod tests {
         let path = folder.path().join("log");
         let file = File::create(&path).unwrap();
         let number = std::os::fd::AsRawFd::as_raw_fd(&file);
-        let find = || Output::behind(&file, u8::try_from(number).unwrap(), |_| Ok(()));
+        let find = || Output::from_descriptor(&file, u8::try_from(number).unwrap(), |_| Ok(()));
         assert_eq!(find().unwrap().path, path);
         fs::remove_file(&path).unwrap();
         assert!(find().is_none());
     }
 
     #[tokio::test]
-    async fn the_first_signal_stops_and_the_second_hurries() {
+    async fn first_signal_stops_gracefully_and_second_forces_the_stop() {
         let signals = Signals::default();
-        signals.end("SIGTERM");
-        assert!(signals.stop.is_cancelled() && !signals.hurry.is_cancelled());
-        signals.end("SIGTERM");
-        assert!(signals.hurry.is_cancelled());
+        signals.request_stop("SIGTERM");
+        assert!(signals.stop.is_cancelled() && !signals.force_stop.is_cancelled());
+        signals.request_stop("SIGTERM");
+        assert!(signals.force_stop.is_cancelled());
     }
 }

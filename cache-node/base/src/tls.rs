@@ -28,7 +28,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-pub use refused::{Reason, Refused};
+pub use refused::{CertificateFault, CertificateRefusal};
 pub use served::{HTTP1, ServedError, ServedTls};
 
 use crate::current::Current;
@@ -84,8 +84,9 @@ pub struct IdentityError {
 }
 
 impl IdentityError {
-    /// The error for a file that cannot be read, or has the wrong content.
-    fn of(key: &'static str) -> impl Fn(SecretError) -> Self {
+    /// Returns a function that creates the error for an unreadable or invalid file of configuration
+    /// key `key`.
+    fn for_key(key: &'static str) -> impl Fn(SecretError) -> Self {
         move |error| Self { key, message: format!("{error}; expected a readable PEM file") }
     }
 }
@@ -103,11 +104,11 @@ pub enum Security {
 pub struct MemberIdentity {
     /// The files.
     pub files: TlsFiles,
-    current: Current<Loaded>,
+    current: Current<LoadedIdentity>,
 }
 
-/// The identity in use, and the TLS settings made of it.
-struct Loaded {
+/// The identity in use, and the TLS settings built from it.
+struct LoadedIdentity {
     /// Counts the accepted sets of files.
     generation: u64,
     pem: Pem,
@@ -125,7 +126,7 @@ struct Pem {
 
 impl Pem {
     fn read(files: &TlsFiles) -> Result<Self, IdentityError> {
-        let read = |key, path| SecretFile::read(path).map_err(IdentityError::of(key));
+        let read = |key, path| SecretFile::read(path).map_err(IdentityError::for_key(key));
         Ok(Self {
             ca: read(CA, &files.ca)?,
             cert: read(CERT, &files.cert)?,
@@ -133,11 +134,11 @@ impl Pem {
         })
     }
 
-    /// Makes the settings for both sides of a connection, which shows that the files can be used.
-    fn load(self, generation: u64) -> Result<Loaded, IdentityError> {
+    /// Builds the client and server settings, which also validates the files.
+    fn load(self, generation: u64) -> Result<LoadedIdentity, IdentityError> {
         let unusable = |error| self.unusable(&error);
         let (roots, chain) = (self.roots()?, self.chain()?);
-        let key = self.key.private_key().map_err(IdentityError::of(KEY))?;
+        let key = self.key.private_key().map_err(IdentityError::for_key(KEY))?;
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider());
         let server = ServerConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
@@ -151,19 +152,19 @@ impl Pem {
             .with_root_certificates(roots)
             .with_client_auth_cert(chain, key)
             .map_err(unusable)?;
-        Ok(Loaded { generation, pem: self, server, client })
+        Ok(LoadedIdentity { generation, pem: self, server, client })
     }
 
     fn roots(&self) -> Result<Arc<RootCertStore>, IdentityError> {
         let mut roots = RootCertStore::empty();
-        for certificate in self.ca.certificates().map_err(IdentityError::of(CA))? {
+        for certificate in self.ca.certificates().map_err(IdentityError::for_key(CA))? {
             roots.add(certificate).map_err(|_| self.invalid_ca())?;
         }
         Ok(Arc::new(roots))
     }
 
     fn chain(&self) -> Result<Vec<CertificateDer<'static>>, IdentityError> {
-        self.cert.certificates().map_err(IdentityError::of(CERT))
+        self.cert.certificates().map_err(IdentityError::for_key(CERT))
     }
 
     fn invalid_ca(&self) -> IdentityError {
@@ -225,7 +226,7 @@ impl Security {
         Ok(Self::Mutual(Arc::new(MemberIdentity { files: files.clone(), current })))
     }
 
-    fn loaded(&self) -> Option<Arc<Loaded>> {
+    fn loaded(&self) -> Option<Arc<LoadedIdentity>> {
         match self {
             Self::Insecure => None,
             Self::Mutual(member) => Some(member.current.get()),
@@ -281,7 +282,7 @@ fn provider() -> Arc<CryptoProvider> {
 }
 
 /// The member's name in its certificate.
-pub fn name_of(certificate: &CertificateDer<'_>) -> Option<String> {
+pub fn member_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let end_entity = webpki::EndEntityCert::try_from(certificate).ok()?;
     let suffix = format!(".{NODE_SUFFIX}");
     end_entity.valid_dns_names().find_map(|name| name.strip_suffix(&suffix).map(str::to_owned))

@@ -1,5 +1,5 @@
-//! PURE. A map that remembers the newest entries, in two generations: dropping the older one costs
-//! nothing, however many entries come.
+//! PURE. A bounded map that keeps the newest entries in two generations. It evicts by dropping the
+//! older generation, so it needs no per-entry bookkeeping.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -7,7 +7,7 @@ use std::hash::Hash;
 /// Fewest calls of [`Generations::sweep`] between two passes over all entries.
 const SWEEP_CALLS_MIN: usize = 256;
 
-/// Between `MAX` and twice as many entries, once so many came.
+/// Once filled, holds between `MAX` and `2 * MAX` entries.
 pub(crate) struct Generations<K, V, const MAX: usize> {
     younger: HashMap<K, V>,
     older: HashMap<K, V>,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_entries_is_bounded_and_the_newest_stay() {
+    fn map_is_bounded_and_keeps_newest_entries() {
         let mut map = Generations::<_, _, 100>::default();
         for n in 0..350 {
             map.insert(n, n);

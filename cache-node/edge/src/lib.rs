@@ -1,21 +1,21 @@
-//! Serves clients: a request's way from the listener to the bytes of its response.
+//! Serves clients: handles a request from the listener to the last byte of its response.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`edge`] | HTTP towards clients |
-//! | [`fetch`] | the read path: store, peers, origin; `fetch/read.rs` shows it from top to bottom |
-//! | [`origin`] | HTTP towards origins |
-//! | `splice` | bodies that the kernel sends without a copy |
-//! | `generations`, `locks` | a bounded map; locks by key |
-//! | `silence`, `socket` | a limit for silence; TCP connections with or without TLS |
+//! | [`edge`] | the HTTP server for clients |
+//! | [`fetch`] | the read path: store, peers, origin; start at `fetch/read.rs` |
+//! | [`origin`] | the HTTP client for origins |
+//! | `splice` | zero-copy sending of bodies |
+//! | `generations`, `locks` | a bounded map; per-key locks |
+//! | `silence`, `socket` | an idle timeout; TCP connections with or without TLS |
 
 pub mod edge;
 pub mod fetch;
 pub mod origin;
 
 mod generations;
+mod idle_timer;
 mod locks;
-mod silence;
 mod socket;
 mod splice;
 

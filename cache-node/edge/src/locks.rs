@@ -1,5 +1,5 @@
-//! Locks by key, for work that is done once for all who need it at the same time. A lock exists for as
-//! long as somebody holds it or waits for it, and passes on what its last holder has found out.
+//! Per-key locks, which let concurrent callers share one piece of work. A lock exists while a task
+//! holds it or waits for it, and its value passes one holder's result to the next.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 
-/// Locks of keys `K`, each with a value that begins as the default.
+/// One lock per key `K`, each guarding a value that starts as `T::default()`.
 pub(crate) struct Locks<K, T = ()>(Mutex<HashMap<K, Weak<AsyncMutex<T>>>>);
 
 impl<K, T> Default for Locks<K, T> {

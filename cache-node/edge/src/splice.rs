@@ -1,13 +1,13 @@
-//! Parts of a response's body that the kernel sends without a copy through this process.
+//! Zero-copy sending of response bodies with `splice`.
 //!
-//! hyper writes a response's head and body in order, and knows bodies as bytes only. For a part that
-//! the kernel sends it gets a placeholder of the same length. When the placeholder comes out on the
-//! client's connection, the part is sent instead, through a pipe.
+//! hyper writes a response's head and body in order, and accepts bodies only as bytes. For a
+//! zero-copy part, hyper therefore gets a placeholder of the same length. When hyper writes the
+//! placeholder to the client's connection, the real part is sent through a pipe instead.
 //!
-//! Invariants: a placeholder is recognised by its address, and its bytes never leave; parts are sent in
-//! the order in which they were queued, and a placeholder of another length than the part that is due
-//! ends the connection. Only for HTTP/1 without TLS: there hyper hands every piece of a body over as it
-//! got it. A pipe is empty whenever nobody sends.
+//! Invariants: a placeholder is recognised by its address, and its bytes are never sent. Parts are
+//! sent in queue order; a placeholder whose length differs from the next part's closes the
+//! connection. This works only for HTTP/1 without TLS, where hyper passes body buffers through
+//! unchanged. A pipe is empty between sends.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -26,10 +26,10 @@ use shoal_proto::limits::CHUNK_BYTES_MAX;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Most bytes in a pipe. Clients rarely have room for more at once.
+/// Pipe capacity in bytes. Clients can rarely accept more at once.
 const PIPE_BYTES: usize = 256 * 1024;
 
-/// What stands for other bytes. It is never written to, so it needs no memory.
+/// The placeholder bytes. They are never written to, so they use no physical memory.
 static PLACEHOLDER: LazyLock<Bytes> = LazyLock::new(|| vec![0; CHUNK_BYTES_MAX as usize].into());
 
 thread_local! {
@@ -37,44 +37,45 @@ thread_local! {
     static PIPE: RefCell<Option<Pipe>> = const { RefCell::new(None) };
 }
 
-/// The parts that are due on one connection.
+/// The parts waiting to be sent on one connection.
 #[derive(Clone, Default)]
-pub(crate) struct PartQueue(Arc<Inner>);
+pub(crate) struct PartQueue(Arc<PartQueueState>);
 
 #[derive(Default)]
-struct Inner {
-    /// Spares other responses the lock.
-    waits: AtomicBool,
-    parts: Mutex<VecDeque<Part>>,
+struct PartQueueState {
+    /// Whether any part is queued. Lets other responses skip the lock.
+    has_parts: AtomicBool,
+    parts: Mutex<VecDeque<QueuedPart>>,
 }
 
-struct Part {
+struct QueuedPart {
     pages: Pages,
     /// The bytes that have not been sent yet.
     left: Range<usize>,
 }
 
 impl PartQueue {
-    /// Queues the bytes `part` of `pages`, and returns what the response's body has in their place.
+    /// Queues the range `part` of `pages`, and returns the placeholder to put into the response
+    /// body.
     pub(crate) fn push(&self, pages: Pages, part: Range<usize>) -> Bytes {
         let placeholder = PLACEHOLDER.slice(..part.len());
         if !placeholder.is_empty() {
-            self.0.parts.lock().push_back(Part { pages, left: part });
-            self.0.waits.store(true, Ordering::Release);
+            self.0.parts.lock().push_back(QueuedPart { pages, left: part });
+            self.0.has_parts.store(true, Ordering::Release);
         }
         placeholder
     }
 
     /// The number of `pieces` before the first placeholder; `None` if there is no placeholder.
     pub(crate) fn find(&self, pieces: &[IoSlice<'_>]) -> Option<usize> {
-        if !self.0.waits.load(Ordering::Acquire) {
+        if !self.0.has_parts.load(Ordering::Acquire) {
             return None;
         }
         let addresses = PLACEHOLDER.as_ptr_range();
         pieces.iter().position(|piece| !piece.is_empty() && addresses.contains(&piece.as_ptr()))
     }
 
-    /// Sends what a placeholder of `length` bytes stands for, as far as the client has room for it.
+    /// Sends the part behind a placeholder of `length` bytes, as far as the socket accepts it.
     pub(crate) fn poll_send(
         &self,
         to: &TcpStream,
@@ -93,19 +94,22 @@ impl PartQueue {
     fn send(&self, to: &TcpStream, length: usize) -> io::Result<usize> {
         let mut parts = self.0.parts.lock();
         let Some(part) = parts.front_mut().filter(|part| part.left.len() == length) else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "another part is due"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the placeholder does not match the next queued part",
+            ));
         };
         let sent = part.send(to)?;
         if part.left.is_empty() {
             parts.pop_front();
-            self.0.waits.store(!parts.is_empty(), Ordering::Release);
+            self.0.has_parts.store(!parts.is_empty(), Ordering::Release);
         }
         Ok(sent)
     }
 }
 
-impl Part {
-    /// Sends as much as the client has room for; fails if that is nothing.
+impl QueuedPart {
+    /// Sends as much as the socket accepts; fails if it accepts nothing.
     fn send(&mut self, to: &TcpStream) -> io::Result<usize> {
         let start = self.left.start;
         while !self.left.is_empty() {
@@ -122,7 +126,7 @@ impl Part {
         Ok(self.left.start - start)
     }
 
-    /// Sends what a pipe can hold, or less if the client has no room for it.
+    /// Sends up to one pipe's capacity, or less if the client's socket accepts less.
     fn send_some(&self, to: &TcpStream) -> io::Result<usize> {
         PIPE.with_borrow_mut(|kept| {
             let pipe = kept.take().map_or_else(Pipe::new, Ok);
@@ -130,14 +134,15 @@ impl Part {
                 self.pages.lend(self.left.clone(), &pipe.writer).map(|lent| (pipe, lent))
             });
             let Ok((pipe, lent)) = lent else {
-                // The system has no pipe, or does not lend memory: it copies.
+                // No pipe is available, or the kernel cannot map the pages into it: fall back to
+                // copying.
                 return Ok(rustix::io::write(to, &self.pages.bytes()[self.left.clone()])?);
             };
             let more =
                 if lent < self.left.len() { SpliceFlags::MORE } else { SpliceFlags::empty() };
             let sent = splice(&pipe.reader, None, to, None, lent, SpliceFlags::NONBLOCK | more);
-            // What is left in it must never reach another client.
-            if pipe.empty(lent - sent.unwrap_or(0)) {
+            // Bytes left in the pipe must never reach another client.
+            if pipe.discard(lent - sent.unwrap_or(0)) {
                 *kept = Some(pipe);
             }
             Ok(sent?)
@@ -149,8 +154,8 @@ impl Part {
 struct Pipe {
     reader: PipeReader,
     writer: PipeWriter,
-    /// Takes what a client has no room for.
-    nowhere: File,
+    /// Receives the bytes that the client's socket did not accept.
+    dev_null: File,
 }
 
 impl Pipe {
@@ -158,13 +163,13 @@ impl Pipe {
         let (reader, writer) = io::pipe()?;
         // A smaller pipe works as well.
         let _ = fcntl_setpipe_size(&writer, PIPE_BYTES);
-        Ok(Self { reader, writer, nowhere: File::options().write(true).open("/dev/null")? })
+        Ok(Self { reader, writer, dev_null: File::options().write(true).open("/dev/null")? })
     }
 
     /// Drops the last `rest` bytes in the pipe; returns false if that fails.
-    fn empty(&self, rest: usize) -> bool {
+    fn discard(&self, rest: usize) -> bool {
         rest == 0
-            || splice(&self.reader, None, &self.nowhere, None, rest, SpliceFlags::NONBLOCK)
+            || splice(&self.reader, None, &self.dev_null, None, rest, SpliceFlags::NONBLOCK)
                 == Ok(rest)
     }
 }

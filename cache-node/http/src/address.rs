@@ -46,8 +46,8 @@ pub fn may_be_origin(address: IpAddr) -> bool {
     !special && !address.is_multicast() && !METADATA.contains(&address)
 }
 
-/// The one spelling of an authority or a host: lower case, and IPv6 addresses in their short form with
-/// brackets (RFC 5952).
+/// The canonical spelling of an authority or a host: lower case, and IPv6 addresses in their short
+/// form with brackets (RFC 5952).
 pub(super) fn canonical(authority: &str) -> Cow<'_, str> {
     let (address, port) = match authority.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((address, port)) => (address, port),
@@ -87,7 +87,7 @@ pub(super) fn host_is_valid(pattern: &str) -> bool {
 pub(super) fn parse_origin(text: &str) -> Result<OriginUrl, &'static str> {
     const WRITE: &str = "write http:// or https://, a host and, where needed, a port";
     let (scheme, rest) = text.split_once("://").ok_or(WRITE)?;
-    let (scheme, own_port) = match scheme.to_ascii_lowercase().as_str() {
+    let (scheme, default_port) = match scheme.to_ascii_lowercase().as_str() {
         "http" => (Scheme::HTTP, 80),
         "https" => (Scheme::HTTPS, 443),
         _ => return Err(WRITE),
@@ -110,7 +110,7 @@ pub(super) fn parse_origin(text: &str) -> Result<OriginUrl, &'static str> {
     let authority = match parsed.port_u16() {
         Some(0) => return Err("write a port from 1 to 65535"),
         None if parsed.as_str() != parsed.host() => return Err("write a port from 1 to 65535"),
-        Some(port) if port == own_port => parsed.host().parse().map_err(|_| WRITE)?,
+        Some(port) if port == default_port => parsed.host().parse().map_err(|_| WRITE)?,
         _ => parsed,
     };
     Ok(OriginUrl { scheme, authority })
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_has_one_spelling() {
+    fn hosts_are_canonicalised() {
         for (written, one) in [
             ("Docs.Test", "docs.test"),
             ("Docs.Test:8080", "docs.test:8080"),
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn some_addresses_are_no_origins() {
+    fn special_addresses_are_refused_as_origins() {
         for refused in [
             "169.254.169.254",
             "169.254.0.1",

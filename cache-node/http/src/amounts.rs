@@ -12,7 +12,7 @@ use serde::de::{Deserialize, Deserializer, Error, Unexpected, Visitor};
 use shoal_proto::units::{parse_duration, parse_size};
 
 /// The largest number up to which floats are exact.
-const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
+const EXACT_FLOAT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Whether the setting with this name is a time or a size, and therefore accepts a unit.
 pub(super) fn takes_unit(key: &str) -> bool {
@@ -23,7 +23,7 @@ pub(super) fn takes_unit(key: &str) -> bool {
 pub(super) trait Unit {
     /// The format, for messages.
     const EXPECTED: &'static str;
-    /// Parses a text; `None` if it is no whole number of the unit.
+    /// Parses a text; `None` if it is not a whole number of the unit.
     fn parse(text: &str) -> Option<u64>;
 }
 
@@ -59,23 +59,23 @@ impl Unit for Bytes {
 }
 
 /// The types of settings that contain amounts.
-pub(super) trait Holds<U>: Sized {
+pub(super) trait AmountSetting<U>: Sized {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error>;
 }
 
-impl<U: Unit> Holds<U> for u64 {
+impl<U: Unit> AmountSetting<U> for u64 {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Amount::<U>::deserialize(from).map(|amount| amount.0)
     }
 }
 
-impl<U: Unit> Holds<U> for Option<u64> {
+impl<U: Unit> AmountSetting<U> for Option<u64> {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Option::<Amount<U>>::deserialize(from).map(|amount| amount.map(|amount| amount.0))
     }
 }
 
-impl<U: Unit> Holds<U> for BTreeMap<String, u64> {
+impl<U: Unit> AmountSetting<U> for BTreeMap<String, u64> {
     fn read<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let amounts = BTreeMap::<String, Amount<U>>::deserialize(from)?;
         Ok(amounts.into_iter().map(|(name, amount)| (name, amount.0)).collect())
@@ -83,19 +83,23 @@ impl<U: Unit> Holds<U> for BTreeMap<String, u64> {
 }
 
 /// Reads a setting in seconds.
-pub(super) fn seconds<'de, D: Deserializer<'de>, T: Holds<Seconds>>(
+pub(super) fn seconds<'de, D: Deserializer<'de>, T: AmountSetting<Seconds>>(
     from: D,
 ) -> Result<T, D::Error> {
     T::read(from)
 }
 
 /// Reads a setting in milliseconds.
-pub(super) fn millis<'de, D: Deserializer<'de>, T: Holds<Millis>>(from: D) -> Result<T, D::Error> {
+pub(super) fn millis<'de, D: Deserializer<'de>, T: AmountSetting<Millis>>(
+    from: D,
+) -> Result<T, D::Error> {
     T::read(from)
 }
 
 /// Reads a setting in bytes.
-pub(super) fn bytes<'de, D: Deserializer<'de>, T: Holds<Bytes>>(from: D) -> Result<T, D::Error> {
+pub(super) fn bytes<'de, D: Deserializer<'de>, T: AmountSetting<Bytes>>(
+    from: D,
+) -> Result<T, D::Error> {
     T::read(from)
 }
 
@@ -126,9 +130,9 @@ impl<U: Unit> Visitor<'_> for AmountVisitor<U> {
         self.visit_u64(read)
     }
 
-    /// Some programs write all numbers with a point.
+    /// Accepts whole floats: some programs write all numbers with a decimal point.
     fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
-        if number.fract() != 0.0 || !(0.0..=WHOLE_MAX).contains(&number) {
+        if number.fract() != 0.0 || !(0.0..=EXACT_FLOAT_MAX).contains(&number) {
             return Err(E::invalid_value(Unexpected::Float(number), &self));
         }
         self.visit_u64(number as u64)
@@ -200,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_amount_is_explained_in_the_words_of_users() {
+    fn invalid_amount_error_shows_the_expected_format() {
         for (key, value, expected) in [
             ("connect_timeout_ms", json!("3 parsecs"), "milliseconds such as 3000"),
             ("connect_timeout_ms", json!(-1), "milliseconds such as 3000"),

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::choices::Wrong;
+use crate::options::InvalidSetting;
 use crate::site::Site;
 use crate::{amounts, date};
 
@@ -77,7 +77,7 @@ impl BudgetConfig {
     }
 
     /// Checks the ranges of all keys.
-    pub(crate) fn check(&self) -> Result<(), Wrong> {
+    pub(crate) fn check(&self) -> Result<(), InvalidSetting> {
         let keys = [
             (self.concurrent_requests, 1..=1_000_000, "write concurrent_requests as 1 to 1000000"),
             (self.requests_per_s, 1..=1_000_000, "write requests_per_s as 1 to 1000000"),
@@ -100,7 +100,8 @@ impl BudgetConfig {
         }
     }
 
-    /// For how many milliseconds a response to a request that [`speaks_for_cluster`] pauses its upstream.
+    /// How long a response pauses its upstream, in milliseconds. Only for requests that pass
+    /// [`is_anonymous_read`].
     pub fn pause_ms(&self, status: StatusCode, headers: &HeaderMap, now_ms: u64) -> Option<u64> {
         if !matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
             return None;
@@ -115,9 +116,9 @@ impl BudgetConfig {
     }
 }
 
-/// Whether a limit that the origin applies to this request is the cluster's: the request is a read, and
-/// nothing in it identifies a client. Unknown headers count as credentials, since they may be API keys.
-pub fn speaks_for_cluster(site: &Site, method: &Method, target: &str, headers: &HeaderMap) -> bool {
+/// Whether the request is a read in which nothing identifies a client, so that a rate limit on it
+/// applies to the whole cluster. Unknown headers count as credentials, since they may be API keys.
+pub fn is_anonymous_read(site: &Site, method: &Method, target: &str, headers: &HeaderMap) -> bool {
     let is_from_browser = |name: &HeaderName| {
         name.as_str().starts_with("sec-") || BROWSER_HEADERS.contains(&name.as_str())
     };

@@ -64,7 +64,7 @@ pub fn preconditions(request: &HeaderMap, stored: &ObjectHead) -> Preconditions 
 /// Evaluates `If-Match`, or else `If-Unmodified-Since`.
 fn is_expected_version(request: &HeaderMap, stored: &ObjectHead) -> bool {
     if request.contains_key(IF_MATCH) {
-        let strongly = |tag: Tag<'_>| tag.matches_strongly(stored_tag(stored));
+        let strongly = |tag: EntityTag<'_>| tag.matches_strongly(stored_tag(stored));
         return any_tag(request, &IF_MATCH, strongly);
     }
     // RFC 9110 section 13.1.4: ignored if either value is not a date.
@@ -74,7 +74,7 @@ fn is_expected_version(request: &HeaderMap, stored: &ObjectHead) -> bool {
 
 fn not_modified(request: &HeaderMap, stored: &ObjectHead) -> bool {
     if request.contains_key(IF_NONE_MATCH) {
-        let matches = |tag: Tag<'_>| tag.matches_weakly(stored_tag(stored));
+        let matches = |tag: EntityTag<'_>| tag.matches_weakly(stored_tag(stored));
         return any_tag(request, &IF_NONE_MATCH, matches);
     }
     let Some(since) = single_date(request, &IF_MODIFIED_SINCE) else { return false };
@@ -106,37 +106,40 @@ fn unchanged_since(value: &HeaderValue, stored: &ObjectHead) -> bool {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tag<'a> {
+pub(super) enum EntityTag<'a> {
     Any,
     Strong(&'a [u8]),
     Weak(&'a [u8]),
 }
 
-impl Tag<'_> {
+impl EntityTag<'_> {
     /// Weak comparison (RFC 9110 section 8.8.3.2). `*` matches any stored response.
-    pub(super) fn matches_weakly(self, stored: Option<Tag<'_>>) -> bool {
+    pub(super) fn matches_weakly(self, stored: Option<EntityTag<'_>>) -> bool {
         match (self, stored) {
-            (Tag::Any, _) => true,
-            (Tag::Strong(a) | Tag::Weak(a), Some(Tag::Strong(b) | Tag::Weak(b))) => a == b,
+            (EntityTag::Any, _) => true,
+            (
+                EntityTag::Strong(a) | EntityTag::Weak(a),
+                Some(EntityTag::Strong(b) | EntityTag::Weak(b)),
+            ) => a == b,
             _ => false,
         }
     }
 
-    fn matches_strongly(self, stored: Option<Tag<'_>>) -> bool {
+    fn matches_strongly(self, stored: Option<EntityTag<'_>>) -> bool {
         match (self, stored) {
-            (Tag::Any, _) => true,
-            (Tag::Strong(a), Some(Tag::Strong(b))) => a == b,
+            (EntityTag::Any, _) => true,
+            (EntityTag::Strong(a), Some(EntityTag::Strong(b))) => a == b,
             _ => false,
         }
     }
 }
 
-pub(super) fn stored_tag(stored: &ObjectHead) -> Option<Tag<'_>> {
+pub(super) fn stored_tag(stored: &ObjectHead) -> Option<EntityTag<'_>> {
     only_tag(stored.header("etag")?)
 }
 
 /// Parses a value that consists of a single entity-tag.
-pub(super) fn only_tag(value: &[u8]) -> Option<Tag<'_>> {
+pub(super) fn only_tag(value: &[u8]) -> Option<EntityTag<'_>> {
     let (tag, rest) = parse_tag(value)?;
     rest.is_empty().then_some(tag)
 }
@@ -151,7 +154,7 @@ fn single_date(request: &HeaderMap, name: &HeaderName) -> Option<u64> {
 }
 
 /// Parses an `entity-tag` (RFC 9110 section 8.8.3) and returns the remaining text.
-fn parse_tag(text: &[u8]) -> Option<(Tag<'_>, &[u8])> {
+fn parse_tag(text: &[u8]) -> Option<(EntityTag<'_>, &[u8])> {
     let (opaque, weak) = match text.strip_prefix(b"W/") {
         Some(rest) => (rest, true),
         None => (text, false),
@@ -163,19 +166,19 @@ fn parse_tag(text: &[u8]) -> Option<(Tag<'_>, &[u8])> {
     if !tag.iter().all(legal) {
         return None;
     }
-    Some((if weak { Tag::Weak(tag) } else { Tag::Strong(tag) }, rest))
+    Some((if weak { EntityTag::Weak(tag) } else { EntityTag::Strong(tag) }, rest))
 }
 
 /// Whether `matches` accepts any entity-tag in a list. The rest of a malformed line is ignored.
 pub(super) fn any_tag(
     request: &HeaderMap,
     name: &HeaderName,
-    matches: impl Fn(Tag<'_>) -> bool,
+    matches: impl Fn(EntityTag<'_>) -> bool,
 ) -> bool {
     request.get_all(name).iter().any(|line| {
         let mut rest = line.as_bytes().trim_ascii();
         if rest == b"*" {
-            return matches(Tag::Any);
+            return matches(EntityTag::Any);
         }
         while !rest.is_empty() {
             let Some((tag, after)) = parse_tag(rest) else { return false };
@@ -232,11 +235,11 @@ pub fn validators(stored: &ObjectHead) -> HeaderMap {
 /// Tags are compared weakly, like `If-None-Match`: a server that compresses sends `W/"x"` with a
 /// 200 and `"x"` with a 304. The stored response then keeps its weak tag, since `"x"` identifies
 /// other bytes.
-pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Header>> {
-    let then = stored.iter().find(|header| header.name == "etag");
-    let then = then.and_then(|header| only_tag(&header.value));
+pub fn merge_not_modified(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Header>> {
+    let stored_etag = stored.iter().find(|header| header.name == "etag");
+    let then = stored_etag.and_then(|header| only_tag(&header.value));
     let now = not_modified.get(ETAG).and_then(|value| only_tag(value.as_bytes()));
-    let strong = matches!(now, Some(Tag::Strong(_)));
+    let strong = matches!(now, Some(EntityTag::Strong(_)));
     let modified = stored.iter().find(|header| header.name == "last-modified");
     let is_other = match (then, now, modified, not_modified.get(LAST_MODIFIED)) {
         (Some(then), Some(_), ..) => !then.matches_weakly(now),
@@ -246,11 +249,12 @@ pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Head
     if is_other {
         return None;
     }
-    let (named, had) = (digest::stated(not_modified), digest::stated(&hop::from_stored(stored)));
-    if !had.is_empty() && named.iter().any(|digest| !had.contains(digest)) {
+    let (named, stored_digests) =
+        (digest::stated(not_modified), digest::stated(&hop::from_stored(stored)));
+    if !stored_digests.is_empty() && named.iter().any(|digest| !stored_digests.contains(digest)) {
         return None;
     }
-    let stays_weak = strong && matches!(then, Some(Tag::Weak(_)));
+    let stays_weak = strong && matches!(then, Some(EntityTag::Weak(_)));
     let is_fixed = |name: &HeaderName| NOT_UPDATED.contains(name) || DIGESTS.contains(name);
     let updated = |name: &HeaderName| !(is_fixed(name) || stays_weak && name == ETAG);
     let replaced = |name: &str| {
@@ -259,7 +263,7 @@ pub fn refreshed(stored: &[Header], not_modified: &HeaderMap) -> Option<Vec<Head
     let kept = stored.iter().filter(|header| !replaced(&header.name)).cloned();
     let new = not_modified.iter().filter(|(name, _)| updated(name)).map(hop::stored);
     let new = new.map(|header| match header.name.as_str() {
-        "vary" => Header { value: vary::joined(stored, &header.value).into(), ..header },
+        "vary" => Header { value: vary::merge_vary(stored, &header.value).into(), ..header },
         _ => header,
     });
     Some(kept.chain(new).collect())

@@ -37,7 +37,7 @@ fn request(lines: &[(&'static str, &str)]) -> HeaderMap {
 
 #[test]
 fn if_none_match_compares_weakly_through_lists() {
-    for (tag, asked, expected) in [
+    for (tag, condition, expected) in [
         ("\"1\"", "\"1\"", true),
         ("\"1\"", "W/\"1\"", true),
         ("W/\"1\"", "\"1\"", true),
@@ -55,15 +55,16 @@ fn if_none_match_compares_weakly_through_lists() {
         ("1", "\"1\"", false),
         ("1", "1", false),
     ] {
-        let found = not_modified(&request(&[("if-none-match", asked)]), &stored(&[("etag", tag)]));
-        assert_eq!(found, expected, "{asked} of {tag}");
+        let found =
+            not_modified(&request(&[("if-none-match", condition)]), &stored(&[("etag", tag)]));
+        assert_eq!(found, expected, "{condition} of {tag}");
     }
     let lines = [("if-none-match", "\"0\""), ("if-none-match", "\"1\"")];
     assert!(not_modified(&request(&lines), &stored(&[("etag", "\"1\"")])));
 }
 
 #[test]
-fn if_none_match_hides_if_modified_since() {
+fn if_none_match_overrides_if_modified_since() {
     let held = stored(&[("etag", "\"1\""), ("last-modified", MODIFIED)]);
     let with = |tag| request(&[("if-none-match", tag), ("if-modified-since", LATER)]);
     assert!(!not_modified(&with("\"2\""), &held));
@@ -74,7 +75,7 @@ fn if_none_match_hides_if_modified_since() {
 
 #[test]
 fn if_modified_since_compares_dates() {
-    let asks = |since| request(&[("if-modified-since", since)]);
+    let request_since = |since| request(&[("if-modified-since", since)]);
     for (lines, since, expected) in [
         (&[("last-modified", MODIFIED)][..], MODIFIED, true),
         (&[("last-modified", MODIFIED)], LATER, true),
@@ -85,7 +86,11 @@ fn if_modified_since_compares_dates() {
         (&[], MODIFIED, true),
         (&[], EARLIER, false),
     ] {
-        assert_eq!(not_modified(&asks(since), &stored(lines)), expected, "{since} {lines:?}");
+        assert_eq!(
+            not_modified(&request_since(since), &stored(lines)),
+            expected,
+            "{since} {lines:?}"
+        );
     }
     let twice = request(&[("if-modified-since", LATER), ("if-modified-since", LATER)]);
     assert!(!not_modified(&twice, &stored(&[("last-modified", MODIFIED)])));
@@ -102,7 +107,7 @@ fn only_a_success_becomes_304_or_412() {
 
 /// RFC 9110 section 13.2.2.
 #[test]
-fn preconditions_have_an_order() {
+fn preconditions_are_evaluated_in_rfc_order() {
     use Preconditions::{Failed, Hold, NotModified};
     let strong = stored(&[("etag", "\"1\""), ("last-modified", MODIFIED)]);
     let weak = stored(&[("etag", "W/\"1\""), ("last-modified", MODIFIED)]);
@@ -136,7 +141,7 @@ fn preconditions_have_an_order() {
 }
 
 #[test]
-fn a_range_is_cut_from_what_the_client_has_a_part_of() {
+fn if_range_requires_a_matching_strong_validator() {
     let strong = stored(&[("etag", "\"1\""), ("last-modified", EARLIER), ("date", MODIFIED)]);
     let weak = stored(&[("etag", "W/\"1\""), ("last-modified", MODIFIED), ("date", MODIFIED)]);
     for (held, lines, expected) in [
@@ -159,7 +164,7 @@ fn a_range_is_cut_from_what_the_client_has_a_part_of() {
 }
 
 #[test]
-fn validators_go_out_as_they_came() {
+fn validators_are_sent_unchanged() {
     let held = stored(&[("etag", "W/\"1\""), ("last-modified", MODIFIED)]);
     let sent = validators(&held);
     assert_eq!(sent["if-none-match"], "W/\"1\"");
@@ -194,7 +199,7 @@ fn a_304_replaces_field_by_field() {
         ("x-new", "new"),
         ("date", LATER),
     ]);
-    let headers = refreshed(&held.headers, &fresh).unwrap();
+    let headers = merge_not_modified(&held.headers, &fresh).unwrap();
     let mut lines: Vec<_> = headers
         .iter()
         .map(|header| format!("{}: {}", header.name, String::from_utf8_lossy(&header.value)))
@@ -219,22 +224,23 @@ fn a_304_replaces_field_by_field() {
 #[test]
 fn a_304_for_another_version_updates_nothing() {
     let held = stored(&[("etag", "\"1\"")]);
-    assert!(refreshed(&held.headers, &request(&[("etag", "\"2\"")])).is_none());
-    assert!(refreshed(&held.headers, &request(&[("etag", "W/\"2\"")])).is_none());
+    assert!(merge_not_modified(&held.headers, &request(&[("etag", "\"2\"")])).is_none());
+    assert!(merge_not_modified(&held.headers, &request(&[("etag", "W/\"2\"")])).is_none());
     let dated = stored(&[("last-modified", MODIFIED), ("vary", "Accept, Cookie")]);
     let later = request(&[("last-modified", "Fri, 01 Jan 2100 00:00:00 GMT")]);
-    assert!(refreshed(&dated.headers, &later).is_none());
-    let narrower = refreshed(&dated.headers, &request(&[("vary", "accept, Origin")])).unwrap();
+    assert!(merge_not_modified(&dated.headers, &later).is_none());
+    let narrower =
+        merge_not_modified(&dated.headers, &request(&[("vary", "accept, Origin")])).unwrap();
     assert_eq!(hop::from_stored(&narrower)["vary"], "Accept, Cookie, Origin");
-    assert!(refreshed(&held.headers, &HeaderMap::new()).is_some());
-    assert!(refreshed(&[], &request(&[("etag", "\"2\"")])).is_some());
+    assert!(merge_not_modified(&held.headers, &HeaderMap::new()).is_some());
+    assert!(merge_not_modified(&[], &request(&[("etag", "\"2\"")])).is_some());
 }
 
 #[test]
 fn a_304_is_compared_weakly_and_leaves_a_weak_tag_weak() {
     let tag_after = |then: &str, now: &str| {
         let held = stored(&[("etag", then)]);
-        let headers = refreshed(&held.headers, &request(&[("etag", now)]))?;
+        let headers = merge_not_modified(&held.headers, &request(&[("etag", now)]))?;
         let tag = headers.iter().find(|header| header.name == "etag").unwrap();
         Some(String::from_utf8(tag.value.to_vec()).unwrap())
     };
@@ -245,7 +251,7 @@ fn a_304_is_compared_weakly_and_leaves_a_weak_tag_weak() {
 }
 
 #[test]
-fn a_304_made_here_is_lean() {
+fn generated_304_has_only_the_required_headers() {
     let held = stored(&[
         ("etag", "\"1\""),
         ("cache-control", "max-age=1"),
@@ -260,7 +266,7 @@ fn a_304_made_here_is_lean() {
 
 proptest::proptest! {
     #[test]
-    fn any_tags_are_survived(asked in "[W/\"a, *]{0,24}", tag in "[W/\"a, *]{0,8}") {
+    fn arbitrary_tags_do_not_panic(asked in "[W/\"a, *]{0,24}", tag in "[W/\"a, *]{0,8}") {
         let held = stored(&[("etag", &tag)]);
         let lines = request(&[("if-none-match", &asked), ("if-match", &asked), ("if-range", &asked)]);
         not_modified(&lines, &held);

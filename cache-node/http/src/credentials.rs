@@ -16,12 +16,12 @@ use percent_encoding::percent_decode_str;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::choices::Wrong;
 use super::hosts::HostList;
+use super::options::InvalidSetting;
 use super::rights::Access;
-use super::rights::credentials::without;
+use super::rights::credentials::without_credentials;
 use super::site::{OriginUrl, SiteConfig};
-use super::upstream::Resource;
+use super::upstream::ResourceKind;
 use super::upstream::routes::DOCKER_HUB;
 pub use identity::CloudIdentity;
 pub(super) use identity::check_identity_routing;
@@ -42,7 +42,7 @@ const PULL_SECRET: &str = ".dockerconfigjson";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scheme {
-    /// Not at all.
+    /// The site does not log in.
     #[default]
     None,
     /// User and password, as `user:password` in the secret.
@@ -66,7 +66,7 @@ pub struct CredentialsConfig {
     /// The node's cloud identity that is used instead of a secret: `aws`, `google` or `azure`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity: Option<CloudIdentity>,
-    /// Whether everybody who reaches this site may read what the credentials open.
+    /// Whether every client of this site may read the content that the credentials give access to.
     pub everyone_may_read: bool,
     /// Whether the credentials also read listings of objects, tags and repositories.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -128,9 +128,9 @@ pub struct Credentials {
     /// The name of the secret, or the identity, for each registry that clients select.
     registries: BTreeMap<String, (String, Option<CloudIdentity>)>,
     paths: AllowedPaths,
-    /// These only find out whether content is public, so a refusal is no fault.
+    /// These credentials only test whether content is public, so a refusal is not an error.
     pub is_guest: bool,
-    /// Clients need no right of their own.
+    /// Clients need no permission of their own.
     is_open: bool,
 }
 
@@ -144,7 +144,7 @@ pub struct LoginFacts<'a> {
     /// Its headers.
     pub headers: &'a HeaderMap,
     /// What the target stands for.
-    pub resource: Resource,
+    pub resource: ResourceKind,
     /// It has a body.
     pub has_body: bool,
     /// The origin has confirmed that the client may read the target.
@@ -154,7 +154,7 @@ pub struct LoginFacts<'a> {
 impl Credentials {
     /// The credentials for the registry `name`, which the site lists as `pattern`. With `is_own`, it is
     /// at the site's own origin.
-    pub(super) fn of_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
+    pub(super) fn for_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
         let registries = BTreeMap::new();
         let exact = self.registries.get(name);
         match exact.or_else(|| self.registries.get(pattern)) {
@@ -166,7 +166,7 @@ impl Credentials {
                 is_for_wildcard: exact.is_none(),
                 ..self.clone()
             },
-            // What anybody may read at one registry, anybody may at the others.
+            // Anonymous tokens give access to nothing private, so they apply to all registries.
             None if is_own || self.is_anonymous() => Self { registries, ..self.clone() },
             None => Self { token_hosts: self.token_hosts.clone(), ..Self::default() },
         }
@@ -175,7 +175,7 @@ impl Credentials {
     /// The credentials for clients that cannot bring their own: anonymous tokens, unless everybody may use
     /// the secret.
     pub(super) fn for_anonymous_clients(&self) -> Self {
-        if self.are_open() || self.is_anonymous() {
+        if self.is_open_to_all() || self.is_anonymous() {
             return self.clone();
         }
         Self { scheme: Scheme::Registry, token_hosts: self.token_hosts.clone(), ..Self::default() }
@@ -187,31 +187,32 @@ impl Credentials {
         self.token_hosts.contains(host) || (is_docker_hubs && self.is_anonymous())
     }
 
-    /// A registry's tokens for anybody, from the token servers that the site names.
-    pub fn of_guest(site: &SiteConfig) -> Self {
+    /// Credentials for anonymous registry tokens, from the token servers that the site lists.
+    pub fn for_guest(site: &SiteConfig) -> Self {
         let token_hosts = HostList::read(&site.credentials.token_hosts).unwrap_or_default();
         Self { scheme: Scheme::Registry, token_hosts, is_guest: true, ..Self::default() }
     }
 
-    /// Whether these are a registry's tokens for anybody.
+    /// Whether these credentials request anonymous registry tokens.
     pub fn is_anonymous(&self) -> bool {
         self.scheme == Scheme::Registry && self.secret.is_empty() && self.identity.is_none()
     }
 
-    /// Whether everybody may read what a secret opens.
-    pub fn are_open(&self) -> bool {
+    /// Whether every client may read the content that the secret gives access to.
+    pub fn is_open_to_all(&self) -> bool {
         self.scheme != Scheme::None && self.is_open && !self.is_anonymous()
     }
 
     /// Whether these credentials may read a target, within `credentials.paths`. A secret reads content only: tokens, settings and
     /// listings are made for the account that requests them.
-    pub fn may_read(&self, target: &str, resource: Resource) -> bool {
+    pub fn may_read(&self, target: &str, resource: ResourceKind) -> bool {
         let is_content = match resource {
-            Resource::Content => true,
-            Resource::Listing => self.listings,
-            Resource::Control | Resource::Other => false,
+            ResourceKind::Content => true,
+            ResourceKind::Listing => self.listings,
+            ResourceKind::Control | ResourceKind::Other => false,
         };
-        // Clients begin with this request, and bring a token of their own if it is refused.
+        // Registry clients begin with this request, and fetch a token of their own if it is
+        // refused.
         let is_ping = self.scheme == Scheme::Registry && target.split('?').next() == Some("/v2/");
         // The keys of objects are UTF-8, and no other target can be signed.
         let is_signable =
@@ -226,18 +227,18 @@ impl Credentials {
         self.registries.keys().map(String::as_str)
     }
 
-    /// Whether these credentials take the place of a client's own, once the client's right is
-    /// confirmed.
-    pub fn replace_clients(&self) -> bool {
+    /// Whether these credentials replace a client's own after the origin has authorised the client.
+    pub fn replaces_client_credentials(&self) -> bool {
         self.scheme != Scheme::None && !self.is_open && !self.is_anonymous()
     }
 
     /// Whether a request to the site's origin gets these credentials.
     ///
     /// With `everyone_may_read`, a client's own credentials are left alone. With `access =
-    /// "origin"`, only requests of clients whose right was confirmed get the site's, instead of the
-    /// client's. Anonymous tokens open nothing private: clients without credentials get them.
-    pub fn are_for(&self, login: LoginFacts<'_>) -> bool {
+    /// "origin"`, only requests of authorised clients get the site's credentials, instead of the
+    /// client's. Anonymous tokens give access to nothing private, so clients without credentials
+    /// get them.
+    pub fn applies_to(&self, login: LoginFacts<'_>) -> bool {
         if self.scheme == Scheme::None || !self.may_read(login.target, login.resource) {
             return false;
         }
@@ -245,9 +246,9 @@ impl Credentials {
             && !login.has_body
             && !request::overrides_method(login.target, login.headers)
             && !request::impersonates(login.target);
-        let presigned = without(login.target).len() < login.target.len();
+        let presigned = without_credentials(login.target).len() < login.target.len();
         let has_own = login.headers.contains_key(AUTHORIZATION) || presigned;
-        let allowed = match self.replace_clients() {
+        let allowed = match self.replaces_client_credentials() {
             true => login.confirmed,
             false => !has_own,
         };
@@ -258,14 +259,14 @@ impl Credentials {
 pub(super) fn read_credentials(
     config: &CredentialsConfig,
     access: Access,
-) -> Result<Credentials, Wrong> {
+) -> Result<Credentials, InvalidSetting> {
     let CredentialsConfig { scheme, secret, region, service, .. } = config;
-    let no = |value: &str, remedy| Err((value.to_owned(), remedy));
+    let refuse = |value: &str, remedy| Err((value.to_owned(), remedy));
     identity::check_identities(config)?;
     let has_registries = !config.registries.is_empty() || !config.registry_identities.is_empty();
     match (*scheme == Scheme::None, secret.is_empty()) {
         (true, true) if !has_registries && !config.paths.is_empty() => {
-            return no(
+            return refuse(
                 "paths",
                 "credentials.paths limits credentials: write scheme and secret too",
             );
@@ -275,7 +276,7 @@ pub(super) fn read_credentials(
             return Ok(Credentials { token_hosts, ..Credentials::default() });
         }
         (true, false) => {
-            return no("scheme = \"none\"", "write the scheme: basic, bearer, registry or s3");
+            return refuse("scheme = \"none\"", "write the scheme: basic, bearer, registry or s3");
         }
         _ => {}
     }
@@ -284,12 +285,12 @@ pub(super) fn read_credentials(
     if has_no_account && !is_anonymous {
         let remedy = "name the secret: a file in node.secrets_dir of every node; or set \
                       credentials.identity";
-        return no("secret = \"\"", remedy);
+        return refuse("secret = \"\"", remedy);
     }
     let names = config.registries.values().chain((!secret.is_empty()).then_some(secret));
     if names.into_iter().any(|name| !is_plain_name(name)) {
         // Not shown: it may be the secret itself.
-        return no(
+        return refuse(
             "secret",
             "write the name of a file in node.secrets_dir, not a path and not the secret itself: 1 \
              to 63 letters, digits, '-', '_' or '.', not beginning with '.'",
@@ -300,7 +301,7 @@ pub(super) fn read_credentials(
         (1..=SCOPE_BYTES_MAX).contains(&text.len()) && text.chars().all(plain)
     };
     if let Some(wrong) = [region, service].into_iter().find(|text| !is_scope(text)) {
-        return no(wrong, "write region and service as in \"us-east-1\" and \"s3\"");
+        return refuse(wrong, "write region and service as in \"us-east-1\" and \"s3\"");
     }
     check_readers(config, access, !is_anonymous || has_registries)?;
     let secrets = config.registries.iter().map(|(name, secret)| (name, (secret.clone(), None)));
@@ -326,7 +327,7 @@ fn check_readers(
     config: &CredentialsConfig,
     access: Access,
     has_account: bool,
-) -> Result<(), Wrong> {
+) -> Result<(), InvalidSetting> {
     let remedy = match (access, config.everyone_may_read) {
         (Access::Shared, false) if has_account => {
             "say who may read what these credentials open: access = \"origin\" (clients whom the \
@@ -342,8 +343,8 @@ fn check_readers(
     Err((format!("everyone_may_read = {}", config.everyone_may_read), remedy))
 }
 
-/// A name that leads to no other directory, and to none of the hidden files that Kubernetes keeps
-/// beside mounted secrets.
+/// Whether a name is a plain file name: not a path, and not one of the hidden files that Kubernetes
+/// keeps beside mounted secrets.
 pub(super) fn is_plain_name(name: &str) -> bool {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     (1..=SECRET_NAME_BYTES_MAX).contains(&name.len())
@@ -365,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_says_who_may_read_what_its_credentials_open() {
+    fn credentials_require_exactly_one_access_setting() {
         use Scheme::{Basic, Registry};
         let read =
             |scheme, secret, access, open| read_credentials(&config(scheme, secret, open), access);
@@ -390,21 +391,25 @@ mod tests {
             let sites = crate::site::Sites::new(vec![toml::from_str(&text).unwrap()]);
             sites.map(|sites| sites.get("a").unwrap())
         };
-        let asks = "access = \"origin\"";
-        let site = read("\"GHCR.io\" = \"hub\"", asks).unwrap();
+        let origin_access = "access = \"origin\"";
+        let site = read("\"GHCR.io\" = \"hub\"", origin_access).unwrap();
         for (target, scheme, secret) in [
             ("/v2/", Scheme::None, ""),
             ("/v2/?ns=ghcr.io", Scheme::Registry, "hub"),
             ("/v2/?ns=own.test:5000", Scheme::None, ""),
         ] {
-            let there = site.clone().at(target);
-            assert_eq!((there.credentials.scheme, &*there.credentials.secret), (scheme, secret));
-            assert_eq!(there.credentials.replace_clients(), scheme == Scheme::Registry, "{target}");
+            let routed = site.clone().for_target(target);
+            assert_eq!((routed.credentials.scheme, &*routed.credentials.secret), (scheme, secret));
+            assert_eq!(
+                routed.credentials.replaces_client_credentials(),
+                scheme == Scheme::Registry,
+                "{target}"
+            );
         }
         for (registries, more, part) in [
             ("\"ghcr.io\" = \"hub\"", "", "say who may read"),
-            ("\"quay.io\" = \"hub\"", asks, "that the site's registries list"),
-            ("\"ghcr.io\" = \"../hub\"", asks, "not a path"),
+            ("\"quay.io\" = \"hub\"", origin_access, "that the site's registries list"),
+            ("\"ghcr.io\" = \"../hub\"", origin_access, "not a path"),
         ] {
             let refused = format!("{:?}", read(registries, more).unwrap_err());
             assert!(refused.contains(part), "{refused}");
@@ -435,19 +440,29 @@ mod tests {
         }
     }
 
-    /// Whoever may read must not write or delete by the site's credentials, and a client's own
-    /// request is judged by its own.
+    /// Read access must not allow writes or deletes with the site's credentials, and a request with
+    /// its own credentials keeps them.
     #[test]
-    fn only_reads_without_credentials_of_their_own_get_the_sites() {
+    fn site_credentials_apply_only_to_permitted_reads() {
         let open = read_credentials(&config(Scheme::S3, "key", true), Access::Shared).unwrap();
-        let asking = read_credentials(&config(Scheme::S3, "key", false), Access::Origin).unwrap();
-        let anybody =
+        let origin_access =
+            read_credentials(&config(Scheme::S3, "key", false), Access::Origin).unwrap();
+        let anonymous =
             read_credentials(&config(Scheme::Registry, "", false), Access::Origin).unwrap();
         let (plain, mut own) = (HeaderMap::new(), HeaderMap::new());
         own.insert(AUTHORIZATION, "Basic eA==".parse().unwrap());
         let signed = "/a?X-Amz-Signature=12&X-Amz-Expires=9";
-        // Method, target, headers, body, confirmed; then for an open site, and with a question.
-        for (method, target, headers, has_body, confirmed, of_open, of_asking) in [
+        // Method, target, headers, body, confirmed; then the result for an open site and for
+        // `access = "origin"`.
+        for (
+            method,
+            target,
+            headers,
+            has_body,
+            confirmed,
+            applies_if_open,
+            applies_if_origin_access,
+        ) in [
             (Method::GET, "/a", &plain, false, false, true, false),
             (Method::HEAD, "/a", &plain, false, false, true, false),
             (Method::GET, "/%e9", &plain, false, true, false, false),
@@ -464,17 +479,18 @@ mod tests {
                 method: &method,
                 target,
                 headers,
-                resource: Resource::Content,
+                resource: ResourceKind::Content,
                 has_body,
                 confirmed,
             };
-            assert_eq!(open.are_for(login), of_open, "{login:?}");
-            assert_eq!(asking.are_for(login), of_asking, "{login:?}");
-            assert!(!Credentials::default().are_for(login));
-            // A client without credentials is asked for with anonymous tokens, also to learn its right.
+            assert_eq!(open.applies_to(login), applies_if_open, "{login:?}");
+            assert_eq!(origin_access.applies_to(login), applies_if_origin_access, "{login:?}");
+            assert!(!Credentials::default().applies_to(login));
+            // Requests without credentials get anonymous tokens, and so do their authorisation
+            // checks.
             let reads = !has_body && [Method::GET, Method::HEAD].contains(&method);
             let has_own = std::ptr::eq(headers, &own) || target == signed;
-            assert_eq!(anybody.are_for(login), reads && !has_own, "{login:?}");
+            assert_eq!(anonymous.applies_to(login), reads && !has_own, "{login:?}");
         }
     }
 }

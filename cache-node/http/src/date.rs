@@ -79,7 +79,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_survived(bytes: Vec<u8>, text in "[a-zA-Z0-9:, -]{0,40}", any: String) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>, text in "[a-zA-Z0-9:, -]{0,40}", any: String) {
             parse(&bytes);
             parse(text.as_bytes());
             parse(any.as_bytes());

@@ -9,16 +9,16 @@ pub type Sha256 = [u8; 32];
 
 /// A SHA-256 digest in a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Digest {
+pub struct UrlDigest {
     /// What the URL stands for.
-    pub kind: Kind,
+    pub kind: DigestKind,
     /// The digest.
     pub sha256: Sha256,
 }
 
 /// What a URL with a digest stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum DigestKind {
     /// `/v2/<name>/blobs/sha256:<hex>`.
     Blob,
     /// `/v2/<name>/manifests/sha256:<hex>`.
@@ -29,7 +29,7 @@ pub enum Kind {
     Lfs,
 }
 
-impl Kind {
+impl DigestKind {
     /// The kind's name in keys.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -41,8 +41,8 @@ impl Kind {
     }
 }
 
-/// The SHA-256 digests that the headers of a whole response name for its body: as registries, as model
-/// hubs, and as RFC 9530 writes them.
+/// The SHA-256 digests of the body in the headers of a whole response, in the formats of
+/// registries, model hubs and RFC 9530.
 pub fn stated(head: &impl HeaderLookup) -> Vec<Sha256> {
     let text = |name| head.value(name).and_then(|value| std::str::from_utf8(value).ok());
     let listed = head.value("repr-digest").and_then(|value| {
@@ -55,10 +55,10 @@ pub fn stated(head: &impl HeaderLookup) -> Vec<Sha256> {
             _ => None,
         }
     });
-    // The others are about the content without its encoding.
+    // The other headers describe the content without its encoding.
     let plain = |name| text(name).filter(|_| !is_encoded(head));
-    let registrys = plain("docker-content-digest").and_then(read_prefixed);
-    [listed, registrys, linked(head)].into_iter().flatten().collect()
+    let docker_digest = plain("docker-content-digest").and_then(read_prefixed);
+    [listed, docker_digest, linked(head)].into_iter().flatten().collect()
 }
 
 /// The SHA-256 that `X-Linked-Etag` names for a body without a content coding.
@@ -93,7 +93,7 @@ mod tests {
 
     #[test]
     fn digests_are_read_from_headers() {
-        // That of nothing.
+        // The digest of the empty body.
         const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
         const BASE64: &str = "47DEQpj8HBSa+/TImW+5JCeuQeRkm5NMpJWZG3hSuFU=";
         let expected = read_hex(HEX).unwrap();

@@ -9,7 +9,7 @@ use http::{HeaderMap, HeaderName};
 use sfv::{BareItem, ListEntry};
 
 use super::hop::members;
-use super::rules::{ClientDirectives, Rules};
+use super::rules::{CachingRules, ClientDirectives};
 use super::surrogate;
 
 /// The directives of a response for a shared cache. Times are in seconds.
@@ -41,26 +41,28 @@ pub struct ResponseDirectives {
     /// 9213 section 2.2).
     pub targeted: bool,
     /// `max_age` is a setting of the site.
-    pub is_sites_lifetime: bool,
+    pub is_site_ttl: bool,
 }
 
 impl ResponseDirectives {
     /// Reads the directives of a response and applies the site's rules.
-    pub fn of(headers: &HeaderMap, rules: &Rules) -> Self {
+    pub fn from_headers(headers: &HeaderMap, rules: &CachingRules) -> Self {
         let mut found = Self::stated(headers, rules);
         if rules.forced_ttl_s.is_some() {
             found = Self {
                 max_age: rules.forced_ttl_s,
                 targeted: true,
-                is_sites_lifetime: true,
+                is_site_ttl: true,
                 allows_authorized: found.allows_authorized,
                 stale_while_revalidate: found.stale_while_revalidate,
                 stale_if_error: found.stale_if_error,
                 ..Self::default()
             };
-        } else if found.is_silent() && (found.targeted || !headers.contains_key(EXPIRES)) {
+        } else if found.has_no_caching_directive()
+            && (found.targeted || !headers.contains_key(EXPIRES))
+        {
             found.max_age = rules.default_ttl_s;
-            found.is_sites_lifetime = found.max_age.is_some();
+            found.is_site_ttl = found.max_age.is_some();
         }
         let windows = (rules.stale_while_revalidate_s, rules.stale_if_error_s);
         found.stale_while_revalidate = found.stale_while_revalidate.or(windows.0);
@@ -69,19 +71,19 @@ impl ResponseDirectives {
     }
 
     /// Whether the response neither states a lifetime nor forbids caching.
-    fn is_silent(&self) -> bool {
+    fn has_no_caching_directive(&self) -> bool {
         let forbidden = self.no_store || self.no_cache || self.private;
         !forbidden && self.s_maxage.or(self.max_age).is_none()
     }
 
-    fn stated(headers: &HeaderMap, rules: &Rules) -> Self {
+    fn stated(headers: &HeaderMap, rules: &CachingRules) -> Self {
         // RFC 9213 section 2.2: the first field that is present and well-formed applies.
         if let Some(targeted) = rules.targeted.iter().find_map(|name| targeted(headers, name)) {
             return targeted;
         }
         let mut found = Self::default();
-        let whole = for_each(headers, |directive| found.add(directive));
-        if !whole {
+        let quotes_closed = for_each(headers, |directive| found.add(directive));
+        if !quotes_closed {
             // RFC 9111 section 4.2.1 encourages caches to treat unclear freshness as stale.
             found.s_maxage = found.s_maxage.map(|_| 0);
             found.max_age = Some(0);
@@ -93,7 +95,7 @@ impl ResponseDirectives {
     }
 
     fn add(&mut self, (name, value): Directive<'_>) {
-        let is_plain = value == Value::Absent;
+        let is_plain = value == DirectiveValue::Absent;
         match name.to_ascii_lowercase().as_slice() {
             b"no-store" => self.no_store = true,
             b"no-cache" => self.no_cache = true,
@@ -107,7 +109,7 @@ impl ResponseDirectives {
             }
             b"public" => self.allows_authorized |= is_plain,
             b"s-maxage" => {
-                self.allows_authorized |= matches!(value, Value::Seconds(_));
+                self.allows_authorized |= matches!(value, DirectiveValue::Seconds(_));
                 merge(&mut self.s_maxage, value);
             }
             b"max-age" => merge(&mut self.max_age, value),
@@ -137,15 +139,15 @@ pub struct RequestDirectives {
 
 impl RequestDirectives {
     /// Reads the directives that the site honours.
-    pub fn of(headers: &HeaderMap, listens: ClientDirectives) -> Self {
-        if listens == ClientDirectives::Ignore {
+    pub fn from_headers(headers: &HeaderMap, honoured: ClientDirectives) -> Self {
+        if honoured == ClientDirectives::Ignore {
             return Self::default();
         }
-        let all = listens == ClientDirectives::All;
+        let all = honoured == ClientDirectives::All;
         let mut found = Self::default();
         for_each(headers, |(name, value)| match name.to_ascii_lowercase().as_slice() {
             b"only-if-cached" => found.only_if_cached = true,
-            b"max-stale" if value == Value::Absent => found.max_stale = Some(u64::MAX),
+            b"max-stale" if value == DirectiveValue::Absent => found.max_stale = Some(u64::MAX),
             b"max-stale" => merge(&mut found.max_stale, value),
             b"no-cache" if all => found.no_cache = true,
             b"no-store" if all => found.no_store = true,
@@ -163,14 +165,14 @@ impl RequestDirectives {
 }
 
 /// Adds a value; contradictory and malformed ones result in 0 (RFC 9111 section 4.2.1).
-fn merge(kept: &mut Option<u64>, value: Value) {
-    let seconds = if let Value::Seconds(seconds) = value { seconds } else { 0 };
+fn merge(kept: &mut Option<u64>, value: DirectiveValue) {
+    let seconds = if let DirectiveValue::Seconds(seconds) = value { seconds } else { 0 };
     *kept = Some(if kept.is_none_or(|before| before == seconds) { seconds } else { 0 });
 }
 
 /// The value of a directive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Value {
+enum DirectiveValue {
     Absent,
     /// `delta-seconds` (RFC 9111 section 1.2.2), with or without quotes; saturating.
     Seconds(u64),
@@ -178,7 +180,7 @@ enum Value {
 }
 
 /// A directive's name and value.
-type Directive<'a> = (&'a [u8], Value);
+type Directive<'a> = (&'a [u8], DirectiveValue);
 
 /// Parses `delta-seconds`: digits only, saturating.
 pub(super) fn delta_seconds(text: &[u8]) -> Option<u64> {
@@ -192,18 +194,18 @@ pub(super) fn delta_seconds(text: &[u8]) -> Option<u64> {
 /// Calls `found` for each directive in all `Cache-Control` lines. Returns false if a line ends
 /// within a quoted string.
 fn for_each(headers: &HeaderMap, mut found: impl FnMut(Directive<'_>)) -> bool {
-    let mut whole = true;
+    let mut quotes_closed = true;
     for (piece, closed) in
-        headers.get_all(CACHE_CONTROL).iter().flat_map(|line| pieces(line.as_bytes(), b','))
+        headers.get_all(CACHE_CONTROL).iter().flat_map(|line| split_unquoted(line.as_bytes(), b','))
     {
-        whole &= closed;
+        quotes_closed &= closed;
         parse_piece(piece.trim_ascii()).into_iter().for_each(&mut found);
     }
-    whole
+    quotes_closed
 }
 
 /// Splits a text at a separator outside quotes. Also yields whether all quotes of a piece were closed.
-pub fn pieces(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], bool)> {
+pub fn split_unquoted(text: &[u8], separator: u8) -> impl Iterator<Item = (&[u8], bool)> {
     let mut rest = text;
     std::iter::from_fn(move || {
         let text = Some(rest).filter(|rest| !rest.is_empty())?;
@@ -227,11 +229,11 @@ fn parse_piece(piece: &[u8]) -> Option<Directive<'_>> {
     let end = piece.iter().position(|byte| !is_token(*byte)).unwrap_or(piece.len());
     let (name, rest) = piece.split_at(end);
     let value = match rest {
-        [] => Value::Absent,
+        [] => DirectiveValue::Absent,
         [b'=', b'"', text @ .., b'"'] | [b'=', text @ ..] => {
-            delta_seconds(text).map_or(Value::Other, Value::Seconds)
+            delta_seconds(text).map_or(DirectiveValue::Other, DirectiveValue::Seconds)
         }
-        _ => Value::Other,
+        _ => DirectiveValue::Other,
     };
     (!name.is_empty()).then_some((name, value))
 }
@@ -250,23 +252,24 @@ fn targeted(headers: &HeaderMap, name: &HeaderName) -> Option<ResponseDirectives
     for (name, member) in &members {
         let item = if let ListEntry::Item(item) = member { Some(&item.bare_item) } else { None };
         let (is_set, value) = match item {
-            Some(BareItem::Boolean(is_set)) => (*is_set, Value::Absent),
-            Some(BareItem::Integer(number)) => {
-                (true, u64::try_from(*number).map_or(Value::Other, Value::Seconds))
-            }
-            _ => (true, Value::Other),
+            Some(BareItem::Boolean(is_set)) => (*is_set, DirectiveValue::Absent),
+            Some(BareItem::Integer(number)) => (
+                true,
+                u64::try_from(*number).map_or(DirectiveValue::Other, DirectiveValue::Seconds),
+            ),
+            _ => (true, DirectiveValue::Other),
         };
-        let is_right = match name.as_str() {
+        let has_valid_type = match name.as_str() {
             "no-store" | "must-understand" | "proxy-revalidate" | "must-revalidate" | "public" => {
-                value == Value::Absent
+                value == DirectiveValue::Absent
             }
             "s-maxage" | "max-age" | "stale-while-revalidate" | "stale-if-error" => {
-                matches!(value, Value::Seconds(_))
+                matches!(value, DirectiveValue::Seconds(_))
             }
             // `no-cache` and `private` may have field names, which are treated like the plain form.
             _ => true,
         };
-        if !is_right {
+        if !has_valid_type {
             return None;
         }
         if is_set {

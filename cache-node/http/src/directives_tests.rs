@@ -13,7 +13,7 @@ fn headers(name: &'static str, lines: &[&str]) -> HeaderMap {
 }
 
 fn response(lines: &[&str]) -> ResponseDirectives {
-    ResponseDirectives::of(&headers("cache-control", lines), &Rules::default())
+    ResponseDirectives::from_headers(&headers("cache-control", lines), &CachingRules::default())
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn seconds_are_exact_and_saturate() {
 }
 
 #[test]
-fn quoted_text_is_no_directive() {
+fn quoted_text_is_not_parsed_as_directives() {
     let read = response(&["ext=\"max-age=100, no-store, \\\", private\", s-maxage=7"]);
     assert_eq!(read.max_age, None);
     assert!(!read.no_store && !read.private);
@@ -59,7 +59,7 @@ fn quoted_text_is_no_directive() {
 }
 
 #[test]
-fn an_open_quote_takes_all_freshness_away() {
+fn unclosed_quote_makes_the_response_stale() {
     let read = response(&["max-age=100, s-maxage=50, stale-if-error=9, public, x=\"no-store"]);
     assert_eq!((read.max_age, read.s_maxage, read.stale_if_error), (Some(0), Some(0), None));
     assert!(!read.allows_authorized);
@@ -68,7 +68,7 @@ fn an_open_quote_takes_all_freshness_away() {
 }
 
 #[test]
-fn what_restricts_counts_however_written() {
+fn restrictive_directives_apply_even_if_malformed() {
     for line in ["no-store", "No-Store", "no-store=x", "no-store;", "no-store max-age=5"] {
         assert!(response(&[line]).no_store, "{line}");
     }
@@ -85,7 +85,7 @@ fn what_restricts_counts_however_written() {
 }
 
 #[test]
-fn what_permits_counts_only_when_well_formed() {
+fn permissive_directives_apply_only_if_well_formed() {
     for line in ["public", "Public", "s-maxage=5", "s-maxage=0", "must-revalidate"] {
         assert!(response(&[line]).allows_authorized, "{line}");
     }
@@ -108,7 +108,7 @@ fn cdn_cache_control_overrides_both_ways_or_not_at_all() {
         ("max-age=60, no-store=?0", Some(60), false),
         ("max-age=60;x=1, unknown=(a b)", Some(60), false),
         ("max-age=999999999999999", Some(999_999_999_999_999), false),
-        // Ignored as a whole: Cache-Control holds.
+        // The field is ignored as a whole, so `Cache-Control` applies.
         ("", Some(1), true),
         ("max-age=60,", Some(1), true),
         ("max-age=\"60\"", Some(1), true),
@@ -121,58 +121,59 @@ fn cdn_cache_control_overrides_both_ways_or_not_at_all() {
     ] {
         let mut both = headers("cache-control", &["max-age=1, no-store"]);
         both.insert("cdn-cache-control", HeaderValue::from_str(cdn).unwrap());
-        let read = ResponseDirectives::of(&both, &Rules::default());
+        let read = ResponseDirectives::from_headers(&both, &CachingRules::default());
         assert_eq!((read.max_age, read.no_store), (max_age, no_store), "{cdn:?}");
         assert_eq!(read.targeted, max_age != Some(1), "{cdn:?}");
     }
     let lines = headers("cdn-cache-control", &["max-age=60", "private=\"x\", s-maxage=9"]);
-    let read = ResponseDirectives::of(&lines, &Rules::default());
+    let read = ResponseDirectives::from_headers(&lines, &CachingRules::default());
     assert!(read.private && read.allows_authorized);
     assert_eq!((read.max_age, read.s_maxage), (Some(60), Some(9)));
 }
 
 #[test]
-fn requests_have_directives_of_their_own() {
-    let asked = headers("cache-control", &["No-Cache, min-fresh=5, max-age=0", "only-if-cached"]);
-    let read = RequestDirectives::of(&asked, ClientDirectives::All);
+fn request_directives_are_read_as_far_as_the_site_honours_them() {
+    let request = headers("cache-control", &["No-Cache, min-fresh=5, max-age=0", "only-if-cached"]);
+    let read = RequestDirectives::from_headers(&request, ClientDirectives::All);
     assert!(read.no_cache && read.only_if_cached && !read.no_store);
     assert_eq!((read.max_age, read.min_fresh), (Some(0), Some(5)));
     let none = RequestDirectives::default();
-    assert_eq!(RequestDirectives::of(&HeaderMap::new(), ClientDirectives::All), none);
-    assert_eq!(RequestDirectives::of(&asked, ClientDirectives::Ignore), none);
-    let safe = RequestDirectives::of(&asked, ClientDirectives::Safe);
+    assert_eq!(RequestDirectives::from_headers(&HeaderMap::new(), ClientDirectives::All), none);
+    assert_eq!(RequestDirectives::from_headers(&request, ClientDirectives::Ignore), none);
+    let safe = RequestDirectives::from_headers(&request, ClientDirectives::Safe);
     assert_eq!(safe, RequestDirectives { only_if_cached: true, ..none });
 }
 
 #[test]
-fn requests_may_put_up_with_stale_responses() {
-    let of = |line| {
-        RequestDirectives::of(&headers("cache-control", &[line]), ClientDirectives::Safe).max_stale
+fn max_stale_is_parsed() {
+    let max_stale = |line| {
+        RequestDirectives::from_headers(&headers("cache-control", &[line]), ClientDirectives::Safe)
+            .max_stale
     };
-    assert_eq!(of("max-stale"), Some(u64::MAX));
-    assert_eq!(of("max-stale=5"), Some(5));
-    assert_eq!(of("max-stale=x"), Some(0));
-    assert_eq!(of("max-age=5"), None);
+    assert_eq!(max_stale("max-stale"), Some(u64::MAX));
+    assert_eq!(max_stale("max-stale=5"), Some(5));
+    assert_eq!(max_stale("max-stale=x"), Some(0));
+    assert_eq!(max_stale("max-age=5"), None);
 }
 
 #[test]
-fn pragma_counts_where_cache_control_is_absent() {
-    let of = |lines: &[(&'static str, &str)], listens| {
+fn pragma_applies_only_without_cache_control() {
+    let no_cache = |lines: &[(&'static str, &str)], honoured| {
         let mut headers = HeaderMap::new();
         for (name, value) in lines {
             headers.append(*name, HeaderValue::from_str(value).unwrap());
         }
-        RequestDirectives::of(&headers, listens).no_cache
+        RequestDirectives::from_headers(&headers, honoured).no_cache
     };
     let pragma = ("pragma", "foo, No-Cache");
-    assert!(of(&[pragma], ClientDirectives::All));
-    assert!(!of(&[pragma, ("cache-control", "foo")], ClientDirectives::All));
-    assert!(!of(&[pragma], ClientDirectives::Safe));
+    assert!(no_cache(&[pragma], ClientDirectives::All));
+    assert!(!no_cache(&[pragma, ("cache-control", "foo")], ClientDirectives::All));
+    assert!(!no_cache(&[pragma], ClientDirectives::Safe));
 }
 
 proptest::proptest! {
     #[test]
-    fn any_value_is_survived(
+    fn arbitrary_values_do_not_panic(
         bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..60),
         text in "[a-z=,\"\\\\ 0-9-]{0,40}",
     ) {
@@ -181,13 +182,13 @@ proptest::proptest! {
             let mut headers = HeaderMap::new();
             headers.append("cache-control", value.clone());
             headers.append("cdn-cache-control", value);
-            ResponseDirectives::of(&headers, &Rules::default());
-            RequestDirectives::of(&headers, ClientDirectives::All);
+            ResponseDirectives::from_headers(&headers, &CachingRules::default());
+            RequestDirectives::from_headers(&headers, ClientDirectives::All);
         }
     }
 
     #[test]
-    fn quoting_hides_everything(inner in "[a-z=, 0-9-]{0,40}") {
+    fn quoted_text_never_sets_a_directive(inner in "[a-z=, 0-9-]{0,40}") {
         let hidden = response(&[&format!("ext=\"{inner}\"")]);
         proptest::prop_assert_eq!(hidden, ResponseDirectives::default());
     }

@@ -11,7 +11,7 @@ use http::uri::Scheme;
 use percent_encoding::percent_decode_str;
 
 use super::address::{host_is_valid, parse_origin};
-use super::doors::Range;
+use super::client_features::IpRange;
 use super::site::OriginUrl;
 
 /// A forward proxy.
@@ -57,7 +57,7 @@ enum ExemptHosts {
     All,
     /// A name and all names below it.
     Domain(String),
-    Addresses(Range),
+    Addresses(IpRange),
 }
 
 impl ProxyExemption {
@@ -75,7 +75,9 @@ impl ProxyExemption {
         let is_named = match &self.hosts {
             ExemptHosts::All => true,
             ExemptHosts::Domain(domain) => is_in_domain(host, domain),
-            ExemptHosts::Addresses(range) => host.parse().is_ok_and(|address| range.has(address)),
+            ExemptHosts::Addresses(range) => {
+                host.parse().is_ok_and(|address| range.contains(address))
+            }
         };
         is_named && self.port.is_none_or(|own| own == port)
     }
@@ -87,7 +89,7 @@ impl ExemptHosts {
             return Some(Self::All);
         }
         let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
-        if let Some(range) = Range::read(bare.unwrap_or(text)) {
+        if let Some(range) = IpRange::parse(bare.unwrap_or(text)) {
             return Some(Self::Addresses(range));
         }
         let domain = text.strip_prefix("*.").unwrap_or(text).trim_matches('.');

@@ -3,13 +3,14 @@
 use http::{HeaderMap, StatusCode};
 
 use super::directives::ResponseDirectives;
-use super::rules::Rules;
+use super::rules::CachingRules;
 
 /// The setting or header that determined a response's lifetime, and its value.
-pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &Rules) -> (String, String) {
-    let rules = rules.of_status(status);
-    let own = Rules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
-    let stated = ResponseDirectives::of(headers, &own);
+pub fn lifetime(headers: &HeaderMap, status: StatusCode, rules: &CachingRules) -> (String, String) {
+    let rules = rules.for_status(status);
+    let without_site_ttl =
+        CachingRules { default_ttl_s: None, forced_ttl_s: None, ..rules.clone().into_owned() };
+    let stated = ResponseDirectives::from_headers(headers, &without_site_ttl);
     let field = match rules.targeted.iter().find(|name| headers.contains_key(*name)) {
         Some(name) if stated.targeted => name.as_str(),
         _ => "cache-control",
@@ -43,9 +44,9 @@ mod tests {
 
     #[test]
     fn a_lifetime_has_one_source() {
-        let plain = Rules::default();
-        let timed = Rules { default_ttl_s: Some(9), ..Rules::default() };
-        let forced = Rules { forced_ttl_s: Some(7), ..Rules::default() };
+        let plain = CachingRules::default();
+        let timed = CachingRules { default_ttl_s: Some(9), ..CachingRules::default() };
+        let forced = CachingRules { forced_ttl_s: Some(7), ..CachingRules::default() };
         for (text, rules, source, value) in [
             ("cache-control: max-age=5, s-maxage=6", &plain, "s-maxage in cache-control", "6"),
             ("cache-control: max-age=5", &plain, "max-age in cache-control", "5"),

@@ -1,9 +1,9 @@
-//! PURE. Redirects of an origin that are followed inside the cache: where they lead, what the next host
-//! learns of the request, and which headers the client's response has.
+//! PURE. Follows an origin's redirects inside the cache: resolves the target, selects the request
+//! headers for the next host, and builds the headers of the client's response.
 //!
-//! Invariants: only hosts that the site lists are contacted, and `https` never leads to `http`. Another
-//! host gets neither credentials nor cookies. No header of the response names the place that a redirect
-//! led to, which may be signed.
+//! Invariants: only hosts that the site lists are contacted, and `https` never leads to `http`.
+//! Another host gets neither credentials nor cookies. No response header reveals the redirect's
+//! target URL, which may be signed.
 
 use http::header::{
     AGE, ALT_SVC, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_LOCATION, CONTENT_RANGE, DATE, ETAG,
@@ -16,15 +16,15 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use percent_encoding::{CONTROLS, percent_encode};
 
 use super::address::parse_origin;
-use super::conditional::{Tag, any_tag, only_tag};
+use super::conditional::{EntityTag, any_tag, only_tag};
 use super::directives::ResponseDirectives;
-use super::forwarded::Front;
-use super::freshness::{Times, explicit_lifetime_ms};
+use super::forwarded::ClientEndpoint;
+use super::freshness::{ExchangeTimes, explicit_lifetime_ms};
 use super::hash::add_part;
 use super::hop::{self, conditional};
 use super::invalidate::{relative, split_reference};
 use super::redirect::members;
-use super::rules::{Lifetimes, Rules};
+use super::rules::{CachingRules, LifetimeMode};
 use super::site::{OriginUrl, Site};
 use super::{links, target, upstream};
 
@@ -36,11 +36,12 @@ pub(crate) const LINKED_ETAG: HeaderName = HeaderName::from_static("x-linked-eta
 /// The length of that file in bytes.
 const LINKED_SIZE: HeaderName = HeaderName::from_static("x-linked-size");
 
-/// What another host learns of a request, besides its conditions.
-const TOLD_ELSEWHERE: [&str; 4] = ["accept", "accept-encoding", "accept-language", "user-agent"];
+/// Request headers that are forwarded to other hosts, besides conditions.
+const FORWARDED_TO_OTHER_HOSTS: [&str; 4] =
+    ["accept", "accept-encoding", "accept-language", "user-agent"];
 
-/// Headers of the last response that are about the place it came from.
-const OF_THE_PLACE: [HeaderName; 8] = [
+/// Headers of the final response that describe its host or URL, and are therefore removed.
+const HOST_SPECIFIC: [HeaderName; 8] = [
     ALT_SVC,
     CONTENT_LOCATION,
     LINK,
@@ -63,20 +64,22 @@ const CACHING: [HeaderName; 5] = [AGE, CACHE_CONTROL, DATE, EXPIRES, PRAGMA];
 
 /// Where a request goes.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Place {
+pub struct RequestDestination {
     /// The host, unless it is one of the site's own origins.
-    pub elsewhere: Option<OriginUrl>,
+    pub other_host: Option<OriginUrl>,
     /// Path and query, which may contain a signature.
     pub target: String,
 }
 
-impl std::fmt::Debug for Place {
+impl std::fmt::Debug for RequestDestination {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Place").field("elsewhere", &self.elsewhere).finish_non_exhaustive()
+        f.debug_struct("RequestDestination")
+            .field("other_host", &self.other_host)
+            .finish_non_exhaustive()
     }
 }
 
-/// Where a response came from, which says what its entity-tag is valid for.
+/// Where a response came from, which determines the URL that its entity-tag is valid for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ContentSource {
     /// The requested URL.
@@ -91,87 +94,98 @@ pub enum ContentSource {
 }
 
 impl ContentSource {
-    /// The source of the final `answer` from `place`. `linked` is the entity-tag that a redirect of the
-    /// site's own origin named.
+    /// The source of the final `response` from `destination`. `linked` is the entity-tag that a
+    /// redirect of the site's own origin named.
     pub fn new(
         site: &Site,
-        place: &Place,
+        destination: &RequestDestination,
         linked: Option<&HeaderValue>,
-        answer: &HeaderMap,
+        response: &HeaderMap,
     ) -> Self {
         if let Some(linked) = linked {
-            return if answer.get(ETAG) == Some(linked) { Self::Requested } else { Self::Linked };
+            return if response.get(ETAG) == Some(linked) { Self::Requested } else { Self::Linked };
         }
         let mut hasher = blake3::Hasher::new();
-        let host = place.elsewhere.as_ref().map(ToString::to_string).unwrap_or_default();
+        let host = destination.other_host.as_ref().map(ToString::to_string).unwrap_or_default();
         add_part(&mut hasher, host.as_bytes());
-        add_part(&mut hasher, site.identity.resource(&place.target).as_bytes());
+        add_part(&mut hasher, site.identity.resource(&destination.target).as_bytes());
         Self::Redirected(*hasher.finalize().as_bytes())
     }
 }
 
-/// What a response says about where the content is.
+/// Whether a response redirects, and where to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Leads {
-    /// Here: the response is no redirect.
-    Here,
-    /// To a place that the site follows.
-    To(Place),
-    /// To this host, which the site does not follow.
+pub enum RedirectOutcome {
+    /// The response is not a redirect.
+    NotRedirect,
+    /// A redirect to a destination that the site follows.
+    Follow(RequestDestination),
+    /// A redirect to this host, which the site does not follow.
     Unlisted(String),
 }
 
 /// Whether any redirect of the site may be followed.
-pub fn is_on(site: &Site) -> bool {
+pub fn is_enabled(site: &Site) -> bool {
     upstream::follows_own_redirects(site) || !site.follow.is_empty()
 }
 
-/// Where a response from `from` leads.
-pub fn leads(site: &Site, from: &Place, status: StatusCode, headers: &HeaderMap) -> Leads {
-    // Servers copy the raw bytes of a request into it.
+/// Resolves the redirect, if any, in a response from `from`.
+pub fn resolve_redirect(
+    site: &Site,
+    from: &RequestDestination,
+    status: StatusCode,
+    headers: &HeaderMap,
+) -> RedirectOutcome {
+    // Servers copy raw request bytes into `Location`.
     let encode = |location: &HeaderValue| percent_encode(location.as_bytes(), CONTROLS).to_string();
     let location = headers.get(LOCATION).map(encode);
     let Some(location) = location.filter(|_| matches!(status.as_u16(), 301..=303 | 307 | 308))
     else {
-        return Leads::Here;
+        return RedirectOutcome::NotRedirect;
     };
-    let before = from.elsewhere.as_ref().map_or(site.scheme(), |origin| &origin.scheme);
+    let before = from.other_host.as_ref().map_or(site.scheme(), |origin| &origin.scheme);
     let (scheme, authority, path) = split_reference(&location);
     let Some(authority) = authority else {
-        let own = from.elsewhere.is_none().then(|| site.authority().as_str());
+        let own = from.other_host.is_none().then(|| site.authority().as_str());
         return match own.filter(|own| !follows(site, own, true)) {
-            Some(unlisted) => Leads::Unlisted(unlisted.to_owned()),
-            None => Leads::To(Place {
-                elsewhere: from.elsewhere.clone(),
+            Some(unlisted) => RedirectOutcome::Unlisted(unlisted.to_owned()),
+            None => RedirectOutcome::Follow(RequestDestination {
+                other_host: from.other_host.clone(),
                 target: relative(path, &from.target),
             }),
         };
     };
     let scheme = scheme.unwrap_or(before.as_str());
     let Ok(origin) = parse_origin(&format!("{scheme}://{authority}")) else {
-        return Leads::Unlisted("an address that no origin may have".to_owned());
+        return RedirectOutcome::Unlisted("an address that no origin may have".to_owned());
     };
     let is_own = site.origins().any(|own| *own == origin);
-    let falls = *before == Scheme::HTTPS && origin.scheme == Scheme::HTTP;
-    if falls || !follows(site, origin.authority.as_str(), is_own) {
-        return Leads::Unlisted(origin.to_string());
+    let is_downgrade = *before == Scheme::HTTPS && origin.scheme == Scheme::HTTP;
+    if is_downgrade || !follows(site, origin.authority.as_str(), is_own) {
+        return RedirectOutcome::Unlisted(origin.to_string());
     }
     let target = target::with_slash(path).into_owned();
     // A path that another host chose gets no credentials, even at the site's own origin.
-    let is_trusted = is_own && from.elsewhere.is_none();
-    Leads::To(Place { elsewhere: (!is_trusted).then_some(origin), target })
+    let is_trusted = is_own && from.other_host.is_none();
+    RedirectOutcome::Follow(RequestDestination {
+        other_host: (!is_trusted).then_some(origin),
+        target,
+    })
 }
 
 /// The other host to which a response sends its client past the cache. Sites without a preset or
 /// `follow` have none: their redirects usually lead to other pages, not to their own content.
 pub fn find_bypass(site: &Site, status: StatusCode, headers: &HeaderMap) -> Option<OriginUrl> {
-    if !status.is_redirection() || !(is_on(site) || site.preset.is_some()) {
+    if !status.is_redirection() || !(is_enabled(site) || site.preset.is_some()) {
         return None;
     }
-    let from = Place { elsewhere: None, target: "/".to_owned() };
-    let Leads::Unlisted(url) = leads(site, &from, status, headers) else { return None };
-    let front = Front { address: None, secure: false, authority: "" };
-    let stays = site.rewrite_redirects && links::lead(site, front, url.as_bytes()).is_some();
+    let from = RequestDestination { other_host: None, target: "/".to_owned() };
+    let RedirectOutcome::Unlisted(url) = resolve_redirect(site, &from, status, headers) else {
+        return None;
+    };
+    let front = ClientEndpoint { address: None, secure: false, authority: "" };
+    let stays =
+        site.rewrite_redirects && links::rewrite_reference(site, front, url.as_bytes()).is_some();
     parse_origin(&url).ok().filter(|origin| !stays && !site.is_own_origin(origin))
 }
 
@@ -191,9 +205,9 @@ pub fn linked_tag(redirect: &HeaderMap) -> Option<HeaderValue> {
     }
 }
 
-/// The status and length with which a redirect itself answers a request, since it names the content's
-/// entity-tag or length.
-pub fn answer_of_redirect(
+/// The status and length of a response that can be built from the redirect alone, because the
+/// redirect names the content's entity-tag or length.
+pub fn response_from_redirect(
     method: &Method,
     request: &HeaderMap,
     redirect: &HeaderMap,
@@ -201,7 +215,7 @@ pub fn answer_of_redirect(
     if let Some(tag) = linked_tag(redirect) {
         let tag = only_tag(tag.as_bytes());
         if request.contains_key(IF_MATCH)
-            && !any_tag(request, &IF_MATCH, |of| Some(of) == tag || of == Tag::Any)
+            && !any_tag(request, &IF_MATCH, |of| Some(of) == tag || of == EntityTag::Any)
         {
             return Some((StatusCode::PRECONDITION_FAILED, Some(0)));
         }
@@ -213,13 +227,13 @@ pub fn answer_of_redirect(
     (*method == Method::HEAD).then_some((StatusCode::OK, Some(length)))
 }
 
-/// The headers of a request that follows a redirect; `leaves`: to another host. Conditions that name the
-/// entity-tag of the redirect mean nothing to the next host, so that they are evaluated here.
-pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, leaves: bool) -> HeaderMap {
+/// The headers of a request that follows a redirect, to another host if `changes_host`. Conditions
+/// on the redirect's entity-tag mean nothing to the next host, so they are evaluated here.
+pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, changes_host: bool) -> HeaderMap {
     let mut headers = request.clone();
-    if leaves {
+    if changes_host {
         headers = HeaderMap::new();
-        for name in conditional().chain(TOLD_ELSEWHERE) {
+        for name in conditional().chain(FORWARDED_TO_OTHER_HOSTS) {
             let value = request.get(name).cloned();
             headers.extend(value.map(|value| (HeaderName::from_static(name), value)));
         }
@@ -236,15 +250,15 @@ pub fn next_headers(request: &HeaderMap, redirect: &HeaderMap, leaves: bool) -> 
     headers
 }
 
-/// The headers of the client's response: the redirect identifies the content and says how long its URL
-/// stands for it, `answer` describes the content.
-pub fn joined(
+/// Builds the headers of the client's response. The redirect supplies the content's identity and
+/// lifetime; the final `response` supplies the headers that describe the body.
+pub fn merge_headers(
     (status, redirect): (StatusCode, &HeaderMap),
-    answer: &HeaderMap,
-    rules: &Rules,
+    response: &HeaderMap,
+    rules: &CachingRules,
 ) -> HeaderMap {
-    let mut headers = answer.clone();
-    OF_THE_PLACE.iter().for_each(|name| drop(headers.remove(name)));
+    let mut headers = response.clone();
+    HOST_SPECIFIC.iter().for_each(|name| drop(headers.remove(name)));
     let is_identity = |name: &HeaderName| {
         rules.tags.contains(name) || IDENTITY.iter().any(|start| name.as_str().starts_with(start))
     };
@@ -265,14 +279,14 @@ pub fn joined(
         headers.extend(values.map(|value| (name.clone(), value)));
     }
     if redirect.contains_key(VARY) {
-        let all = [redirect.get(VARY), answer.get(VARY)].into_iter().flatten();
+        let all = [redirect.get(VARY), response.get(VARY)].into_iter().flatten();
         let all: Vec<&[u8]> = all.map(HeaderValue::as_bytes).collect();
         hop::set(&mut headers, VARY, all.join(&b", "[..]));
     }
-    let stricter = stricter_limit(status, redirect, answer, rules);
+    let stricter = stricter_limit(status, redirect, response, rules);
     for name in CACHING.iter().chain(&rules.targeted) {
         headers.remove(name);
-        let source = if stricter.is_some() { answer } else { redirect };
+        let source = if stricter.is_some() { response } else { redirect };
         let is_kept = stricter.is_none() || [AGE, DATE].contains(name);
         let value = source.get(name).filter(|_| is_kept);
         headers.extend(value.map(|value| (name.clone(), value.clone())));
@@ -281,9 +295,9 @@ pub fn joined(
     headers
 }
 
-/// The links to other pages of a listing in the final `answer` from `place`, if that is the site's own
-/// origin. Without them, clients take the first page for the whole listing.
-pub fn page_links(place: &Place, answer: &HeaderMap) -> Vec<String> {
+/// The links to other pages of a listing in the final `response` from `destination`, if that is the
+/// site's own origin. Without them, clients mistake the first page for the whole listing.
+pub fn page_links(destination: &RequestDestination, response: &HeaderMap) -> Vec<String> {
     let resolve = |link: &[u8]| {
         let (url, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
         let lower = parameters.to_ascii_lowercase();
@@ -291,12 +305,12 @@ pub fn page_links(place: &Place, answer: &HeaderMap) -> Vec<String> {
         let is_page = relations.split(['"', ' ']).any(|name| PAGE_RELATIONS.contains(&name));
         // The client would resolve it against the URL that it has requested.
         let url = match split_reference(url) {
-            (None, None, path) => relative(path, &place.target),
+            (None, None, path) => relative(path, &destination.target),
             _ => url.to_owned(),
         };
         is_page.then(|| format!("<{url}>{parameters}"))
     };
-    let lines = answer.get_all(LINK).iter().filter(|_| place.elsewhere.is_none());
+    let lines = response.get_all(LINK).iter().filter(|_| destination.other_host.is_none());
     lines.flat_map(|line| members(line.as_bytes())).filter_map(resolve).collect()
 }
 
@@ -310,70 +324,76 @@ pub fn add_links(headers: &mut HeaderMap, links: &[String]) {
     }
 }
 
-/// The `Cache-Control` of the client's response where the last host limits its use more strictly than the
-/// redirect; `None` if the redirect's own headers decide.
+/// The `Cache-Control` of the client's response if the last host limits its use more strictly than
+/// the redirect; `None` if the redirect's own headers apply.
 ///
-/// A temporary redirect that says nothing of caching may lead elsewhere the next time, however long the
-/// content there lasts. The last host never sees the client's credentials, so that its `public` does not
-/// count.
+/// A temporary redirect without caching headers may lead elsewhere the next time, however long the
+/// content stays fresh. The last host never sees the client's credentials, so its `public` is
+/// ignored.
 fn stricter_limit(
     status: StatusCode,
     redirect: &HeaderMap,
     answer: &HeaderMap,
-    rules: &Rules,
+    rules: &CachingRules,
 ) -> Option<HeaderValue> {
-    let stores_private = rules.lifetimes != Lifetimes::Stated;
-    let rules = Rules { targeted: rules.targeted.clone(), ..Rules::default() };
+    let stores_private = rules.lifetimes != LifetimeMode::Stated;
+    let rules = CachingRules { targeted: rules.targeted.clone(), ..CachingRules::default() };
     // `None` is no limit.
     let limit = |headers: &HeaderMap| {
-        let said = ResponseDirectives::of(headers, &rules);
-        if said.no_store || (said.private && !stores_private) {
-            return Some(Limit::Store);
+        let directives = ResponseDirectives::from_headers(headers, &rules);
+        if directives.no_store || (directives.private && !stores_private) {
+            return Some(ReuseLimit::Store);
         }
-        if said.private {
-            return Some(Limit::Private);
+        if directives.private {
+            return Some(ReuseLimit::Private);
         }
         // Only `Expires` without `Date` needs the time of receipt, and received heads have a `Date`.
-        let times = Times { request_ms: 0, response_ms: 0 };
+        let times = ExchangeTimes { request_ms: 0, response_ms: 0 };
         let lifetime_ms = explicit_lifetime_ms(headers, times, &rules);
-        if said.no_cache { Some(Limit::Reuse) } else { lifetime_ms.map(Limit::LifetimeMs) }
+        if directives.no_cache {
+            Some(ReuseLimit::Reuse)
+        } else {
+            lifetime_ms.map(ReuseLimit::LifetimeMs)
+        }
     };
     let is_permanent =
         matches!(status, StatusCode::MOVED_PERMANENTLY | StatusCode::PERMANENT_REDIRECT);
     let (redirect, answer) = (limit(redirect), limit(answer)?);
-    let counts = match redirect {
+    let is_stricter = match redirect {
         Some(redirect) => answer < redirect,
-        None => is_permanent || answer <= Limit::LifetimeMs(0),
+        None => is_permanent || answer <= ReuseLimit::LifetimeMs(0),
     };
-    counts.then(|| match answer {
-        Limit::Store => HeaderValue::from_static("no-store"),
-        Limit::Private => HeaderValue::from_static("private, no-cache"),
-        Limit::Reuse => HeaderValue::from_static("no-cache"),
-        Limit::LifetimeMs(ms) => HeaderValue::from_str(&format!("max-age={}", ms / 1_000))
+    is_stricter.then(|| match answer {
+        ReuseLimit::Store => HeaderValue::from_static("no-store"),
+        ReuseLimit::Private => HeaderValue::from_static("private, no-cache"),
+        ReuseLimit::Reuse => HeaderValue::from_static("no-cache"),
+        ReuseLimit::LifetimeMs(ms) => HeaderValue::from_str(&format!("max-age={}", ms / 1_000))
             .unwrap_or(HeaderValue::from_static("no-cache")),
     })
 }
 
 /// How far a response may be used, the strictest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Limit {
+enum ReuseLimit {
     /// It may not be stored for others.
     Store,
     /// It is stored only because the origin authorises each client, and is validated for each use.
     Private,
     /// It is validated for each use.
     Reuse,
-    /// So long after it was made, in milliseconds.
+    /// It is fresh for this many milliseconds.
     LifetimeMs(u64),
 }
 
-/// Whether a host has refused what a redirect promised, as with an expired signature.
+/// Whether the target host of a redirect has refused the request, for example because a signature
+/// has expired.
 pub fn is_refusal(status: StatusCode) -> bool {
     matches!(status.as_u16(), 400 | 401 | 403 | 410)
 }
 
-/// The headers of an error of another host. The rest may quote the signed request, as S3 does.
-pub fn headers_of_error(headers: &HeaderMap) -> HeaderMap {
+/// The headers to keep from another host's error response. All others may quote the signed request,
+/// as S3's do.
+pub fn error_headers(headers: &HeaderMap) -> HeaderMap {
     let kept = [CONTENT_RANGE, DATE, RETRY_AFTER].into_iter();
     kept.filter_map(|name| headers.get(&name).map(|value| (name.clone(), value.clone()))).collect()
 }

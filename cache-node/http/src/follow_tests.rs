@@ -1,4 +1,4 @@
-//! Where redirects lead, and what each side sees of it.
+//! Tests of redirect resolution, and of the headers that the next host and the client receive.
 
 use std::sync::Arc;
 
@@ -20,25 +20,39 @@ fn headers(lines: &[(&str, &str)]) -> HeaderMap {
 }
 
 /// Where a response leads, as text.
-fn led(site: &Site, from: &Place, status: u16, location: &str) -> String {
+fn describe_redirect(
+    site: &Site,
+    from: &RequestDestination,
+    status: u16,
+    location: &str,
+) -> String {
     let status = StatusCode::from_u16(status).unwrap();
-    match leads(site, from, status, &headers(&[("location", location)])) {
-        Leads::Here => "here".to_owned(),
-        Leads::To(Place { elsewhere: None, target }) => target,
-        Leads::To(Place { elsewhere: Some(origin), target }) => format!("{origin} {target}"),
-        Leads::Unlisted(host) => format!("not {host}"),
+    match resolve_redirect(site, from, status, &headers(&[("location", location)])) {
+        RedirectOutcome::NotRedirect => "here".to_owned(),
+        RedirectOutcome::Follow(RequestDestination { other_host: None, target }) => target,
+        RedirectOutcome::Follow(RequestDestination { other_host: Some(origin), target }) => {
+            format!("{origin} {target}")
+        }
+        RedirectOutcome::Unlisted(host) => format!("not {host}"),
     }
 }
 
 #[test]
 fn only_listed_hosts_are_followed() {
     let site = site("origin = \"https://o.test\"\nfollow = [\"*.cdn.test\", \"127.0.0.1\"]");
-    let from = Place { elsewhere: None, target: "/a/b?c".to_owned() };
+    let from = RequestDestination { other_host: None, target: "/a/b?c".to_owned() };
     for status in [301, 302, 303, 307, 308] {
-        assert_eq!(led(&site, &from, status, "https://x.cdn.test/y"), "https://x.cdn.test /y");
+        assert_eq!(
+            describe_redirect(&site, &from, status, "https://x.cdn.test/y"),
+            "https://x.cdn.test /y"
+        );
     }
     for status in [200, 201, 300, 304, 305, 404] {
-        assert_eq!(led(&site, &from, status, "https://x.cdn.test/y"), "here", "{status}");
+        assert_eq!(
+            describe_redirect(&site, &from, status, "https://x.cdn.test/y"),
+            "here",
+            "{status}"
+        );
     }
     for (location, expected) in [
         ("//x.cdn.test:443?sig=1#part", "https://x.cdn.test /?sig=1"),
@@ -60,23 +74,29 @@ fn only_listed_hosts_are_followed() {
         ("https://o.test/elsewhere", "not https://o.test"),
         ("next?u=https://x.cdn.test/", "not o.test"),
     ] {
-        assert_eq!(led(&site, &from, 302, location), expected, "{location}");
+        assert_eq!(describe_redirect(&site, &from, 302, location), expected, "{location}");
     }
     let there = OriginUrl { scheme: Scheme::HTTPS, authority: "x.cdn.test".parse().unwrap() };
-    let there = Place { elsewhere: Some(there), target: "/p/q?sig".to_owned() };
-    assert_eq!(led(&site, &there, 302, "r?s"), "https://x.cdn.test /p/r?s");
-    assert_eq!(led(&site, &there, 302, "//y.cdn.test/r"), "https://y.cdn.test /r");
-    assert_eq!(led(&site, &there, 302, "http://x.cdn.test/r"), "not http://x.cdn.test");
+    let there = RequestDestination { other_host: Some(there), target: "/p/q?sig".to_owned() };
+    assert_eq!(describe_redirect(&site, &there, 302, "r?s"), "https://x.cdn.test /p/r?s");
+    assert_eq!(describe_redirect(&site, &there, 302, "//y.cdn.test/r"), "https://y.cdn.test /r");
+    assert_eq!(
+        describe_redirect(&site, &there, 302, "http://x.cdn.test/r"),
+        "not http://x.cdn.test"
+    );
     assert!(!format!("{there:?}").contains("sig"), "a target may be signed");
 }
 
 #[test]
-fn a_model_hub_is_followed_to_itself() {
+fn model_hub_redirects_to_its_own_origin_are_followed() {
     let site = site("origin = \"http://o.test:81\"\nmodel_hub = true");
-    let from = Place { elsewhere: None, target: "/a/resolve/main/b".to_owned() };
-    assert_eq!(led(&site, &from, 307, "/api/resolve-cache/b?x"), "/api/resolve-cache/b?x");
-    assert_eq!(led(&site, &from, 307, "http://O.test:81/c"), "/c");
-    assert_eq!(led(&site, &from, 307, "http://o.test/c"), "not http://o.test");
+    let from = RequestDestination { other_host: None, target: "/a/resolve/main/b".to_owned() };
+    assert_eq!(
+        describe_redirect(&site, &from, 307, "/api/resolve-cache/b?x"),
+        "/api/resolve-cache/b?x"
+    );
+    assert_eq!(describe_redirect(&site, &from, 307, "http://O.test:81/c"), "/c");
+    assert_eq!(describe_redirect(&site, &from, 307, "http://o.test/c"), "not http://o.test");
 }
 
 #[test]
@@ -91,8 +111,11 @@ fn other_hosts_get_no_credentials() {
         ("if-range", "\"1\""),
     ]);
     let nothing = HeaderMap::new();
-    let told = next_headers(&request, &nothing, true);
-    assert_eq!(told, headers(&[("accept", "*/*"), ("range", "bytes=5-"), ("if-range", "\"1\"")]));
+    let forwarded = next_headers(&request, &nothing, true);
+    assert_eq!(
+        forwarded,
+        headers(&[("accept", "*/*"), ("range", "bytes=5-"), ("if-range", "\"1\"")])
+    );
     assert_eq!(next_headers(&request, &nothing, false), request);
 }
 
@@ -108,7 +131,7 @@ fn conditions_are_evaluated_where_their_tag_is_known() {
     assert_eq!(next(&dated), headers(&dated));
 
     let answer = |method: Method, lines: &[(&str, &str)], redirect: &HeaderMap| {
-        answer_of_redirect(&method, &headers(lines), redirect)
+        response_from_redirect(&method, &headers(lines), redirect)
             .map(|(status, length)| (status.as_u16(), length))
     };
     let same = [("if-none-match", "\"0\", W/\"1\"")];
@@ -125,7 +148,7 @@ fn conditions_are_evaluated_where_their_tag_is_known() {
 }
 
 #[test]
-fn the_redirect_identifies_and_the_last_response_describes() {
+fn identity_headers_come_from_the_redirect_and_others_from_the_final_response() {
     let redirect = headers(&[
         ("location", "https://cdn.test/x?sig=secret"),
         ("etag", "W/\"text\""),
@@ -160,24 +183,25 @@ fn the_redirect_identifies_and_the_last_response_describes() {
         ("docker-content-digest", "sha256:1"),
         ("vary", "origin, accept"),
     ]);
-    let rules = Rules::default();
-    assert_eq!(joined((StatusCode::FOUND, &redirect), &answer, &rules), expected);
+    let rules = CachingRules::default();
+    assert_eq!(merge_headers((StatusCode::FOUND, &redirect), &answer, &rules), expected);
     // Without a tag for the file, that of the last response identifies it.
-    let plain = joined((StatusCode::FOUND, &headers(&[("etag", "\"text\"")])), &answer, &rules);
+    let plain =
+        merge_headers((StatusCode::FOUND, &headers(&[("etag", "\"text\"")])), &answer, &rules);
     assert_eq!(plain["etag"], "\"cdn\"");
     let cookie = headers(&[("set-cookie", "user=1")]);
-    let personal = joined((StatusCode::FOUND, &cookie), &answer, &rules);
+    let personal = merge_headers((StatusCode::FOUND, &cookie), &answer, &rules);
     assert_eq!(personal.get_all(SET_COOKIE).iter().collect::<Vec<_>>(), ["user=1"]);
 }
 
 #[test]
-fn the_stricter_of_both_limits_holds() {
+fn stricter_cache_limit_of_redirect_and_response_applies() {
     for (status, redirect, answer, expected) in [
         (302, "", "public, max-age=90", ""),
         (302, "", "private, max-age=90", "no-store"),
         (302, "", "no-cache", "no-cache"),
         (302, "", "max-age=0", "max-age=0"),
-        // `public` of a host that never saw the client's credentials does not count.
+        // `public` is ignored from a host that never saw the client's credentials.
         (301, "", "public, max-age=90", "max-age=90"),
         (308, "", "s-maxage=90", "max-age=90"),
         (301, "", "", ""),
@@ -188,13 +212,17 @@ fn the_stricter_of_both_limits_holds() {
         (301, "private", "public, max-age=30", "private"),
         (302, "max-age=60", "no-store", "no-store"),
     ] {
-        let of = |text: &str| match text {
+        let cache_control = |text: &str| match text {
             "" => HeaderMap::new(),
             _ => headers(&[("cache-control", text)]),
         };
         let status = StatusCode::from_u16(status).unwrap();
-        let joined = joined((status, &of(redirect)), &of(answer), &Rules::default());
-        assert_eq!(joined, of(expected), "{status} {redirect:?} {answer:?}");
+        let joined = merge_headers(
+            (status, &cache_control(redirect)),
+            &cache_control(answer),
+            &CachingRules::default(),
+        );
+        assert_eq!(joined, cache_control(expected), "{status} {redirect:?} {answer:?}");
     }
 }
 
@@ -203,12 +231,12 @@ fn links_to_other_pages_survive_redirects_within_the_origin() {
     let links = "<https://hub.test/t?c=2,3>; rel=\"next\", <?c=0>; rel=\"first prev\", \
                  </x?sig=secret>; rel=self, <4>; REL=last, nonsense";
     let answer = headers(&[("link", links)]);
-    let place = Place { elsewhere: None, target: "/new/t?c=1".to_owned() };
+    let place = RequestDestination { other_host: None, target: "/new/t?c=1".to_owned() };
     let mut joined = headers(&[("link", "</a>; rel=a")]);
     add_links(&mut joined, &page_links(&place, &answer));
     let expected = "<https://hub.test/t?c=2,3>; rel=\"next\", </new/t?c=0>; rel=\"first prev\", \
                     </new/4>; REL=last, </a>; rel=a";
     assert_eq!(joined, headers(&[("link", expected)]));
     let elsewhere = Some(parse_origin("https://cdn.test").unwrap());
-    assert!(page_links(&Place { elsewhere, ..place }, &answer).is_empty());
+    assert!(page_links(&RequestDestination { other_host, ..place }, &answer).is_empty());
 }

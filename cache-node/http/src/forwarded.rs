@@ -12,9 +12,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::choices::Wrong;
-use super::doors::{Range, read_ranges};
+use super::client_features::{IpRange, read_ranges};
 use super::hop;
+use super::options::InvalidSetting;
 
 const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -50,18 +50,18 @@ pub struct ForwardedConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ForwardedRules {
     send: ForwardedHeaders,
-    trust: Vec<Range>,
+    trust: Vec<IpRange>,
     shared_address: bool,
 }
 
-pub(super) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules, Wrong> {
+pub(super) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules, InvalidSetting> {
     let trust = read_ranges(&config.trust)?;
     Ok(ForwardedRules { send: config.send, trust, shared_address: config.shared_address })
 }
 
 /// How a client reached a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Front<'a> {
+pub struct ClientEndpoint<'a> {
     /// The address of the client's connection.
     pub address: Option<IpAddr>,
     /// The client used `https`.
@@ -70,7 +70,7 @@ pub struct Front<'a> {
     pub authority: &'a str,
 }
 
-impl Front<'_> {
+impl ClientEndpoint<'_> {
     /// `http` or `https`.
     pub fn scheme(&self) -> &'static str {
         if self.secure { "https" } else { "http" }
@@ -80,24 +80,28 @@ impl Front<'_> {
 impl ForwardedRules {
     /// Whether the origin learns scheme and host from these headers, so that both belong to the
     /// cache key.
-    pub fn is_on(&self) -> bool {
+    pub fn is_enabled(&self) -> bool {
         self.send != ForwardedHeaders::None
     }
 
     /// How the client reached the site: as observed on its connection, or as stated by a trusted
     /// proxy.
-    pub fn front<'a>(&self, headers: &'a HeaderMap, seen: Front<'a>) -> Front<'a> {
-        let trusts = |address| self.trust.iter().any(|range| range.has(address));
-        if self.trust.is_empty() || !seen.address.is_some_and(trusts) {
-            return seen;
+    pub fn client_endpoint<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        observed: ClientEndpoint<'a>,
+    ) -> ClientEndpoint<'a> {
+        let trusts = |address| self.trust.iter().any(|range| range.contains(address));
+        if self.trust.is_empty() || !observed.address.is_some_and(trusts) {
+            return observed;
         }
         let secure = match first(headers, &PROTO) {
             Some(scheme) if scheme.eq_ignore_ascii_case("https") => true,
             Some(scheme) if scheme.eq_ignore_ascii_case("http") => false,
-            _ => seen.secure,
+            _ => observed.secure,
         };
         let named = first(headers, &HOST).filter(|host| is_authority(host));
-        Front { secure, authority: named.unwrap_or(seen.authority), ..seen }
+        ClientEndpoint { secure, authority: named.unwrap_or(observed.authority), ..observed }
     }
 
     /// Adds the site's headers about the client to a request for an origin. `client` are the
@@ -107,10 +111,10 @@ impl ForwardedRules {
         &self,
         mut headers: HeaderMap,
         client: &HeaderMap,
-        front: Front<'_>,
+        front: ClientEndpoint<'_>,
         shared: bool,
     ) -> HeaderMap {
-        if !self.is_on() {
+        if !self.is_enabled() {
             return headers;
         }
         for name in [FOR, PROTO, HOST, FORWARDED] {
@@ -140,7 +144,7 @@ impl ForwardedRules {
 
     /// Restores the headers written by [`ForwardedRules::headers`], so that a client cannot
     /// override them.
-    pub fn keep(&self, from: &HeaderMap, to: &mut HeaderMap) {
+    pub fn restore(&self, from: &HeaderMap, to: &mut HeaderMap) {
         let names: &[HeaderName] = match self.send {
             ForwardedHeaders::None => &[],
             ForwardedHeaders::XForwarded => &[FOR, PROTO, HOST],
@@ -170,7 +174,7 @@ fn appended(client: &HeaderMap, name: &HeaderName, member: &str) -> Vec<u8> {
 }
 
 /// Formats a `Forwarded` element; values that are not tokens are quoted (RFC 7239 section 4).
-fn element(address: Option<IpAddr>, front: Front<'_>) -> String {
+fn element(address: Option<IpAddr>, front: ClientEndpoint<'_>) -> String {
     let mut pairs = Vec::with_capacity(3);
     match address {
         Some(IpAddr::V4(address)) => pairs.push(format!("for={address}")),
@@ -193,14 +197,14 @@ mod tests {
         read_forwarded(&toml::from_str(text).unwrap()).unwrap()
     }
 
-    fn front(address: &str) -> Front<'static> {
-        Front { address: address.parse().ok(), secure: false, authority: "a.test:8080" }
+    fn front(address: &str) -> ClientEndpoint<'static> {
+        ClientEndpoint { address: address.parse().ok(), secure: false, authority: "a.test:8080" }
     }
 
     /// The headers that the origin receives for a client's headers, as `name: value` lines.
     fn sent(rules: &ForwardedRules, client: &str, address: &str, shared: bool) -> Vec<String> {
         let client = headers(client);
-        let front = rules.front(&client, front(address));
+        let front = rules.client_endpoint(&client, front(address));
         let sent = rules.headers(client.clone(), &client, front, shared);
         let mut lines: Vec<_> = sent
             .iter()
@@ -211,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_changes_unless_a_site_asks() {
+    fn headers_are_unchanged_by_default() {
         let client = "x-forwarded-for: 1.1.1.1 | accept: a/b";
         let lines = sent(&ForwardedRules::default(), client, "192.0.2.7", false);
         assert_eq!(lines, ["accept: a/b", "x-forwarded-for: 1.1.1.1"]);
     }
 
     #[test]
-    fn an_origin_gets_the_list_and_what_is_seen_here() {
+    fn x_forwarded_appends_the_address_and_replaces_scheme_and_host() {
         let rules = rules("send = \"x-forwarded\"");
         let client = "x-forwarded-for: 1.1.1.1 | x-forwarded-proto: https | \
                       x-forwarded-host: evil.test | forwarded: for=2.2.2.2";
@@ -229,14 +233,14 @@ mod tests {
     }
 
     #[test]
-    fn a_site_may_have_clients_named_in_shared_requests() {
+    fn shared_address_adds_the_client_to_shared_requests() {
         let rules = rules("send = \"x-forwarded\"\nshared_address = true");
         let lines = sent(&rules, "x-forwarded-for: 1.1.1.1", "192.0.2.7", true);
         assert_eq!(lines[0], "x-forwarded-for: 1.1.1.1, 192.0.2.7");
     }
 
     #[test]
-    fn forwarded_is_one_more_element() {
+    fn forwarded_header_gets_one_more_element() {
         let rules = rules("send = \"forwarded\"");
         let client = "forwarded: for=1.1.1.1 | x-forwarded-for: 2.2.2.2";
         let own = "proto=http;host=\"a.test:8080\"";
@@ -248,28 +252,28 @@ mod tests {
     }
 
     #[test]
-    fn only_trusted_proxies_say_how_a_client_came() {
+    fn only_trusted_proxies_can_set_scheme_and_host() {
         let rules = rules("trust = [\"10.0.0.0/8\"]");
-        let said = headers("x-forwarded-proto: HTTPS, http | x-forwarded-host: www.test, x");
-        let of = |headers: &HeaderMap, address| {
-            let found = rules.front(headers, front(address));
+        let claimed = headers("x-forwarded-proto: HTTPS, http | x-forwarded-host: www.test, x");
+        let scheme_and_host = |headers: &HeaderMap, address| {
+            let found = rules.client_endpoint(headers, front(address));
             (found.scheme(), found.authority.to_owned())
         };
-        assert_eq!(of(&said, "10.1.2.3"), ("https", "www.test".to_owned()));
-        assert_eq!(of(&said, "192.0.2.7"), ("http", "a.test:8080".to_owned()));
+        assert_eq!(scheme_and_host(&claimed, "10.1.2.3"), ("https", "www.test".to_owned()));
+        assert_eq!(scheme_and_host(&claimed, "192.0.2.7"), ("http", "a.test:8080".to_owned()));
         let nonsense = headers("x-forwarded-proto: gopher | x-forwarded-host: a/b");
-        assert_eq!(of(&nonsense, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
+        assert_eq!(scheme_and_host(&nonsense, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
         let user = headers("x-forwarded-host: u@www.test");
-        assert_eq!(of(&user, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
+        assert_eq!(scheme_and_host(&user, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
     }
 
     #[test]
-    fn a_client_cannot_take_away_what_is_told_of_it() {
+    fn connection_header_cannot_remove_forwarded_headers() {
         let rules = rules("send = \"x-forwarded\"");
         let client = headers("connection: x-forwarded-for, x-forwarded-proto");
-        let asked = rules.headers(client.clone(), &client, front("192.0.2.7"), false);
-        let mut sent = hop::pass_headers(&asked);
-        rules.keep(&asked, &mut sent);
+        let with_forwarded = rules.headers(client.clone(), &client, front("192.0.2.7"), false);
+        let mut sent = hop::pass_headers(&with_forwarded);
+        rules.restore(&with_forwarded, &mut sent);
         assert_eq!(
             (&sent[&FOR], &sent[&PROTO]),
             (&"192.0.2.7".parse().unwrap(), &"http".parse().unwrap())

@@ -10,19 +10,20 @@ use shoal_proto::Freshness;
 
 use super::date;
 use super::directives::{ResponseDirectives, delta_seconds};
-use super::rights::Version;
-use super::rules::{Lifetimes, Rules, UnclearAge};
+use super::rights::ContentVersion;
+use super::rules::{CachingRules, LifetimeMode, UnclearAge};
 
 const SECOND_MS: u64 = 1_000;
-/// Lifetime of a response that the origin confirms for each use: 30 days, for all members that do
-/// not know the site's settings. No origin can state it, since it is not in whole seconds.
+/// Lifetime of a response that the origin confirms for each use. Members that do not know the
+/// site's settings treat it as 30 days. No origin can state this value, since it is not in whole
+/// seconds.
 const PER_USE_LIFETIME_MS: u64 = 30 * 86_400 * SECOND_MS + 1;
 /// Lifetime of content that never changes: ten years.
 const IMMUTABLE_LIFETIME_MS: u64 = 10 * 365 * 86_400 * SECOND_MS;
 
 /// When a request was sent and its response head was received, in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Times {
+pub struct ExchangeTimes {
     /// When the request was sent to the origin.
     pub request_ms: u64,
     /// When the response head was received.
@@ -30,13 +31,13 @@ pub struct Times {
 }
 
 /// Computes the freshness facts of a response.
-pub fn freshness(headers: &HeaderMap, times: Times, rules: &Rules) -> Freshness {
-    let directives = ResponseDirectives::of(headers, rules);
+pub fn freshness(headers: &HeaderMap, times: ExchangeTimes, rules: &CachingRules) -> Freshness {
+    let directives = ResponseDirectives::from_headers(headers, rules);
     let window = |seconds: Option<u64>| seconds.unwrap_or(0).saturating_mul(SECOND_MS);
     let stated = Freshness {
         response_time_ms: times.response_ms,
         // The site's own lifetimes count from the receipt.
-        initial_age_ms: match directives.is_sites_lifetime {
+        initial_age_ms: match directives.is_site_ttl {
             true => 0,
             false => initial_age_ms(headers, times, rules.unclear_age),
         },
@@ -57,11 +58,11 @@ pub fn freshness(headers: &HeaderMap, times: Times, rules: &Rules) -> Freshness 
     };
     let is_ever_fresh = !stated.validate_always && stated.lifetime_ms > 0;
     match rules.lifetimes {
-        Lifetimes::Immutable => unchanging(IMMUTABLE_LIFETIME_MS, false),
-        Lifetimes::Confirmed if !is_ever_fresh && Version::is_named_in(headers) => {
+        LifetimeMode::Immutable => unchanging(IMMUTABLE_LIFETIME_MS, false),
+        LifetimeMode::Confirmed if !is_ever_fresh && ContentVersion::is_named_in(headers) => {
             unchanging(PER_USE_LIFETIME_MS, true)
         }
-        Lifetimes::Confirmed | Lifetimes::Stated => stated,
+        LifetimeMode::Confirmed | LifetimeMode::Stated => stated,
     }
 }
 
@@ -72,8 +73,12 @@ pub fn is_confirmed_per_use(stored: &Freshness) -> bool {
 
 /// The `freshness_lifetime` stated by the origin (RFC 9111 section 4.2.1): `s-maxage`, else
 /// `max-age`, else `Expires` minus `Date`.
-pub fn explicit_lifetime_ms(headers: &HeaderMap, times: Times, rules: &Rules) -> Option<u64> {
-    let directives = ResponseDirectives::of(headers, rules);
+pub fn explicit_lifetime_ms(
+    headers: &HeaderMap,
+    times: ExchangeTimes,
+    rules: &CachingRules,
+) -> Option<u64> {
+    let directives = ResponseDirectives::from_headers(headers, rules);
     if let Some(seconds) = directives.s_maxage.or(directives.max_age) {
         return Some(seconds.saturating_mul(SECOND_MS));
     }
@@ -93,7 +98,7 @@ pub fn explicit_lifetime_ms(headers: &HeaderMap, times: Times, rules: &Rules) ->
 
 /// `corrected_age_value` (RFC 9111 section 4.2.3), used as `corrected_initial_age`. The alternative
 /// `apparent_age` would treat an origin's slow clock as age.
-fn initial_age_ms(headers: &HeaderMap, times: Times, unclear: UnclearAge) -> u64 {
+fn initial_age_ms(headers: &HeaderMap, times: ExchangeTimes, unclear: UnclearAge) -> u64 {
     let delay_ms = times.response_ms.saturating_sub(times.request_ms);
     let mut lines = headers.get_all(AGE).iter();
     let Some(value) = lines.next().map(HeaderValue::as_bytes) else { return delay_ms };
@@ -121,7 +126,7 @@ mod tests {
 
     /// Sun, 06 Nov 1994 08:49:37 GMT.
     const NOW_MS: u64 = 784_111_777_000;
-    const TIMES: Times = Times { request_ms: NOW_MS - 250, response_ms: NOW_MS };
+    const TIMES: ExchangeTimes = ExchangeTimes { request_ms: NOW_MS - 250, response_ms: NOW_MS };
 
     fn headers(lines: &[(&str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
@@ -133,7 +138,8 @@ mod tests {
     }
 
     fn lifetime_s(lines: &[(&str, &str)]) -> Option<u64> {
-        explicit_lifetime_ms(&headers(lines), TIMES, &Rules::default()).map(|ms| ms / SECOND_MS)
+        explicit_lifetime_ms(&headers(lines), TIMES, &CachingRules::default())
+            .map(|ms| ms / SECOND_MS)
     }
 
     #[test]
@@ -202,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclear_age_is_stale_where_the_site_wants_it() {
+    fn malformed_age_is_stale_if_the_site_configures_it() {
         for (ages, clear) in [
             (&["20"][..], true),
             (&["020"], true),
@@ -225,7 +231,7 @@ mod tests {
         let facts = freshness(
             &headers(&[("cache-control", control), ("age", "10")]),
             TIMES,
-            &Rules::default(),
+            &CachingRules::default(),
         );
         assert_eq!(
             facts,
@@ -252,15 +258,19 @@ mod tests {
             ("s-maxage=1", false, true),
         ] {
             let facts =
-                freshness(&headers(&[("cache-control", control)]), TIMES, &Rules::default());
+                freshness(&headers(&[("cache-control", control)]), TIMES, &CachingRules::default());
             assert_eq!((facts.validate_always, facts.never_stale), (validate_always, never_stale));
         }
     }
 
     #[test]
-    fn what_has_no_lifetime_is_confirmed_or_never_changes() {
-        let of = |lifetimes, lines: &[(&str, &str)]| {
-            freshness(&headers(lines), TIMES, &Rules { lifetimes, ..Rules::default() })
+    fn confirmed_and_immutable_modes_set_their_own_lifetimes() {
+        let freshness_in_mode = |lifetimes, lines: &[(&str, &str)]| {
+            freshness(
+                &headers(lines),
+                TIMES,
+                &CachingRules { lifetimes, ..CachingRules::default() },
+            )
         };
         let (tag, day) = (("etag", "\"1\""), ("cache-control", "max-age=86400"));
         for (lines, per_use) in [
@@ -270,20 +280,20 @@ mod tests {
             (&[tag, day], false),
             (&[], false),
         ] {
-            let found = of(Lifetimes::Confirmed, lines);
+            let found = freshness_in_mode(LifetimeMode::Confirmed, lines);
             assert_eq!(is_confirmed_per_use(&found), per_use, "{lines:?}");
-            assert!(!is_confirmed_per_use(&of(Lifetimes::Stated, lines)));
-            let immutable = of(Lifetimes::Immutable, lines);
+            assert!(!is_confirmed_per_use(&freshness_in_mode(LifetimeMode::Stated, lines)));
+            let immutable = freshness_in_mode(LifetimeMode::Immutable, lines);
             assert!(immutable.is_fresh(NOW_MS + IMMUTABLE_LIFETIME_MS - 1), "{lines:?}");
         }
         let month = ("cache-control", "max-age=2592000");
-        assert!(!is_confirmed_per_use(&of(Lifetimes::Confirmed, &[tag, month])));
+        assert!(!is_confirmed_per_use(&freshness_in_mode(LifetimeMode::Confirmed, &[tag, month])));
     }
 
     #[test]
     fn a_sites_lifetime_counts_from_the_receipt() {
-        let rules = Rules { default_ttl_s: Some(5), ..Rules::default() };
-        let forced = Rules { forced_ttl_s: Some(5), ..Rules::default() };
+        let rules = CachingRules { default_ttl_s: Some(5), ..CachingRules::default() };
+        let forced = CachingRules { forced_ttl_s: Some(5), ..CachingRules::default() };
         let (old, stated) = (("age", "900"), ("cache-control", "max-age=5"));
         for (rules, lines, is_fresh) in [
             (&rules, &[old][..], true),
@@ -297,17 +307,17 @@ mod tests {
 
     #[test]
     fn a_site_can_allow_stale_responses_despite_s_maxage() {
-        let rules = Rules { stale_despite_s_maxage: true, ..Rules::default() };
+        let rules = CachingRules { stale_despite_s_maxage: true, ..CachingRules::default() };
         let never_stale = |value, rules| {
             freshness(&headers(&[("cache-control", value)]), TIMES, rules).never_stale
         };
-        let usual = Rules::default();
+        let usual = CachingRules::default();
         assert!(never_stale("s-maxage=1", &usual) && !never_stale("s-maxage=1", &rules));
         assert!(never_stale("s-maxage=1, must-revalidate", &rules));
     }
 
     #[test]
-    fn a_targeted_field_silences_expires() {
+    fn targeted_field_overrides_expires() {
         let lines = [("cdn-cache-control", "public"), ("expires", "Sun, 06 Nov 2094 08:49:37 GMT")];
         assert_eq!(lifetime_s(&lines), None);
     }

@@ -3,7 +3,8 @@
 use blake3::Hasher;
 use shoal_proto::ObjectKey;
 
-/// Adds a part behind its length, so that other parts never result in the same hash.
+/// Adds a part with a length prefix, so that different sequences of parts never hash the same
+/// bytes.
 pub(super) fn add_part(hasher: &mut Hasher, part: &[u8]) {
     hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
 }

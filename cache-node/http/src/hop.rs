@@ -17,7 +17,7 @@ const HOP: u8 = 1;
 /// Reveals the client's address; not forwarded to origins.
 const CLIENT: u8 = 1 << 1;
 /// Generated for the request to the origin, or handled here (`Expect`).
-const REMADE: u8 = 1 << 2;
+const REGENERATED: u8 = 1 << 2;
 /// Changes the response of some origins without being in the cache key: a common means of cache
 /// poisoning.
 const OVERRIDE: u8 = 1 << 3;
@@ -42,15 +42,15 @@ static SPECIAL: [(&str, u8); 58] = [
     ("cdn-cache-control", NO_TRAILER | KEPT),
     ("connection", HOP | FIXED),
     ("content-encoding", NO_TRAILER | KEPT),
-    ("content-length", REMADE | NO_TRAILER | FIXED),
+    ("content-length", REGENERATED | NO_TRAILER | FIXED),
     ("content-range", NO_TRAILER | FIXED),
     ("content-type", NO_TRAILER | KEPT),
     ("cookie", NO_TRAILER),
     ("date", NO_TRAILER | FIXED | KEPT),
-    ("expect", REMADE | NO_TRAILER | FIXED),
+    ("expect", REGENERATED | NO_TRAILER | FIXED),
     ("expires", NO_TRAILER | KEPT),
     ("forwarded", CLIENT),
-    ("host", REMADE | NO_TRAILER | FIXED),
+    ("host", REGENERATED | NO_TRAILER | FIXED),
     ("http2-settings", HOP),
     ("if-match", NO_TRAILER | FIXED | CONDITION),
     ("if-modified-since", NO_TRAILER | FIXED | CONDITION),
@@ -123,7 +123,7 @@ impl HeaderLookup for Vec<Header> {
 pub fn pass_headers(client: &HeaderMap) -> HeaderMap {
     let mut headers = client.clone();
     strip(&mut headers);
-    remove(&mut headers, REMADE | CLIENT);
+    remove(&mut headers, REGENERATED | CLIENT);
     join_lines(&mut headers);
     headers
 }
@@ -178,7 +178,7 @@ pub fn keep_trailers(trailers: &mut HeaderMap) {
 fn strip(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = members(headers, &CONNECTION)
         .filter_map(|name| HeaderName::from_bytes(name).ok())
-        .filter(|name| !with(KEPT).any(|kept| name == kept))
+        .filter(|name| !names_with(KEPT).any(|kept| name == kept))
         .collect();
     named.iter().for_each(|name| drop(headers.remove(name)));
     remove(headers, HOP);
@@ -186,22 +186,22 @@ fn strip(headers: &mut HeaderMap) {
 
 /// Removes the headers with any of these properties.
 fn remove(headers: &mut HeaderMap, properties: u8) {
-    with(properties).for_each(|name| drop(headers.remove(name)));
+    names_with(properties).for_each(|name| drop(headers.remove(name)));
 }
 
 /// The headers with any of these properties.
-fn with(properties: u8) -> impl Iterator<Item = &'static str> {
-    SPECIAL.iter().filter(move |(_, of)| of & properties != 0).map(|(name, _)| *name)
+fn names_with(properties: u8) -> impl Iterator<Item = &'static str> {
+    SPECIAL.iter().filter(move |(_, flags)| flags & properties != 0).map(|(name, _)| *name)
 }
 
 /// The conditions of a request, and its range.
 pub(super) fn conditional() -> impl Iterator<Item = &'static str> {
-    with(CONDITION)
+    names_with(CONDITION)
 }
 
 /// Whether a site may change the header.
 pub(super) fn may_change(name: &HeaderName) -> bool {
-    !with(FIXED).any(|fixed| name == fixed)
+    !names_with(FIXED).any(|fixed| name == fixed)
 }
 
 /// Sets a header to a text that is always a valid value.
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn connection_takes_what_it_names_and_no_more() {
+    fn headers_named_in_connection_are_removed_except_protected_ones() {
         let mut found = headers(&[
             ("connection", "a, B ,close,,not a name"),
             ("connection", "cache-control, set-cookie, vary"),
@@ -305,9 +305,9 @@ mod tests {
     }
 
     #[test]
-    fn hop_by_hop_headers_end_here() {
+    fn hop_by_hop_headers_are_removed() {
         let mut found = HeaderMap::new();
-        for name in with(HOP) {
+        for name in names_with(HOP) {
             found.insert(name, HeaderValue::from_static("x"));
         }
         found.insert("content-length", HeaderValue::from_static("5"));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn cookies_set_stay_apart() {
+    fn set_cookie_lines_are_not_joined() {
         let mut found =
             headers(&[("set-cookie", "a"), ("set-cookie", "b"), ("x", "1"), ("x", "2")]);
         keep_end_to_end(&mut found);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_headers_come_back_as_they_were() {
+    fn stored_headers_round_trip() {
         let mut before = headers(&[("x-a", "1"), ("etag", "W/\"1\""), ("x-empty", "")]);
         before.insert("x-latin", HeaderValue::from_bytes(b"\xe9").unwrap());
         assert_eq!(from_stored(&to_stored(&before)), before);

@@ -1,7 +1,7 @@
 //! PURE. Lists of host names and wildcards that a site allows.
 
 use super::address::{canonical, host_is_valid};
-use super::choices::{Wrong, read_list};
+use super::options::{InvalidSetting, read_list};
 use super::site::host_of;
 
 /// Most hosts in one list.
@@ -16,7 +16,7 @@ impl HostList {
     ///
     /// # Errors
     /// When one is invalid, or there are too many: the name, and the remedy.
-    pub fn read(hosts: &[String]) -> Result<Self, Wrong> {
+    pub fn read(hosts: &[String]) -> Result<Self, InvalidSetting> {
         if hosts.len() > HOSTS_MAX {
             return Err((format!("{} hosts", hosts.len()), "name at most 64 hosts"));
         }
@@ -45,7 +45,7 @@ impl HostList {
 mod tests {
     use super::*;
 
-    fn list(hosts: &[&str]) -> Result<HostList, Wrong> {
+    fn list(hosts: &[&str]) -> Result<HostList, InvalidSetting> {
         HostList::read(&hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())
     }
 

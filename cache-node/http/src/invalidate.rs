@@ -54,9 +54,9 @@ fn resolve(reference: &str, site: &Site, client_authority: &str, base: &str) -> 
     let is_named = |known: &Scheme| scheme.is_none_or(|s| s.eq_ignore_ascii_case(known.as_str()));
     let scheme =
         [site.scheme(), &Scheme::HTTP, &Scheme::HTTPS].into_iter().find(|s| is_named(s))?;
-    let named = without_own_port(authority, scheme).to_ascii_lowercase();
+    let named = without_default_port(authority, scheme).to_ascii_lowercase();
     // The client's host name is accepted with both schemes, since the origin may use another one.
-    let clients = without_own_port(client_authority, scheme).to_ascii_lowercase();
+    let clients = without_default_port(client_authority, scheme).to_ascii_lowercase();
     let origins = scheme == site.scheme() && named == site.authority().as_str();
     (named == clients || origins).then(|| target::with_slash(path).into_owned())
 }
@@ -75,7 +75,7 @@ pub(super) fn relative(reference: &str, base: &str) -> String {
 }
 
 /// Removes the default port of `scheme`.
-pub(super) fn without_own_port<'a>(authority: &'a str, scheme: &Scheme) -> &'a str {
+pub(super) fn without_default_port<'a>(authority: &'a str, scheme: &Scheme) -> &'a str {
     let port = if *scheme == Scheme::HTTPS { ":443" } else { ":80" };
     authority.strip_suffix(port).unwrap_or(authority)
 }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn locations_count_at_the_same_origin_only() {
+    fn only_same_origin_locations_are_invalidated() {
         for (location, found) in [
             ("/c?d#e", Some("/c?d")),
             ("//c/d", None),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn both_headers_count() {
+    fn location_and_content_location_are_both_invalidated() {
         let mut headers = HeaderMap::new();
         headers.insert(LOCATION, HeaderValue::from_static("/c"));
         headers.insert(CONTENT_LOCATION, HeaderValue::from_static("/d"));

@@ -11,9 +11,9 @@ use http::header::COOKIE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::ObjectKey;
 
-use super::choices::glob_matches;
-use super::digest::Digest;
+use super::digest::UrlDigest;
 use super::hash::{add_part, to_key};
+use super::options::glob_matches;
 use super::rights::credentials::IdentityRules;
 use super::site::Site;
 use super::{hop, target, upstream};
@@ -41,23 +41,23 @@ impl KeyRules {
     /// target, so these parameters cannot change what other clients receive.
     pub fn target<'a>(&self, target: &'a str) -> Cow<'a, str> {
         match self.bare.as_ref().map(|rules| rules.resource(target)) {
-            Some(Cow::Owned(bare)) => Cow::Owned(self.counted(&bare).into_owned()),
-            Some(Cow::Borrowed(bare)) => self.counted(bare),
-            None => self.counted(target),
+            Some(Cow::Owned(bare)) => Cow::Owned(self.filter_query(&bare).into_owned()),
+            Some(Cow::Borrowed(bare)) => self.filter_query(bare),
+            None => self.filter_query(target),
         }
     }
 
-    fn counted<'a>(&self, target: &'a str) -> Cow<'a, str> {
+    fn filter_query<'a>(&self, target: &'a str) -> Cow<'a, str> {
         let plain = self.query.is_none() && self.ignore.is_empty() && !self.sort;
         let Some((path, query)) = target.split_once('?').filter(|_| !plain) else {
             return Cow::Borrowed(target);
         };
-        let counts = |pair: &&str| {
+        let is_in_key = |pair: &&str| {
             let name = parameter(pair);
             let named = self.query.as_ref().is_none_or(|names| names.contains(&*name));
             named && !self.ignore.iter().any(|glob| glob_matches(glob, &name))
         };
-        let mut pairs: Vec<&str> = query.split('&').filter(counts).collect();
+        let mut pairs: Vec<&str> = query.split('&').filter(is_in_key).collect();
         if self.sort {
             pairs.sort_by_cached_key(|pair| parameter(pair).into_owned());
         }
@@ -78,7 +78,7 @@ impl KeyRules {
     }
 
     /// Whether all requests for a URL have the same key.
-    pub fn is_of_url(&self) -> bool {
+    pub fn depends_only_on_url(&self) -> bool {
         self.headers.is_empty() && self.cookies.is_empty() && !self.scheme
     }
 
@@ -92,7 +92,7 @@ impl KeyRules {
         headers: &HeaderMap,
         secure: bool,
     ) -> ObjectKey {
-        if self.is_of_url() {
+        if self.depends_only_on_url() {
             return url;
         }
         let mut hasher = blake3::Hasher::new_keyed(secret);
@@ -116,7 +116,7 @@ impl KeyRules {
 
 /// The normalised name of a query parameter.
 fn parameter(pair: &str) -> Cow<'_, str> {
-    target::normal(pair.split('=').next().unwrap_or(pair))
+    target::normalize(pair.split('=').next().unwrap_or(pair))
 }
 
 /// The value of the first cookie with this name.
@@ -147,16 +147,16 @@ pub fn request_key(
     site: &Site,
     client_authority: &str,
     target: &str,
-    digest: Option<Digest>,
+    digest: Option<UrlDigest>,
 ) -> ObjectKey {
     let domain = domain(site, target);
-    spelled_key(secret, (domain, site), client_authority, &target::normal(target), digest)
+    key_for_spelling(secret, (domain, site), client_authority, &target::normalize(target), digest)
 }
 
 /// The key of the content that a redirect leads to, below the key of the requested URL.
-pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, place: &[u8; 32]) -> ObjectKey {
+pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, destination: &[u8; 32]) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
-    to_key(hasher.update(b"shoal redirected v1").update(key.as_bytes()).update(place))
+    to_key(hasher.update(b"shoal redirected v1").update(key.as_bytes()).update(destination))
 }
 
 /// The key of an error that is stored beside the content under `key`.
@@ -167,12 +167,13 @@ pub fn error_key(secret: &[u8; 32], key: &ObjectKey) -> ObjectKey {
 /// Separates the keys of content that is stored under different rules, so that a change of the rules
 /// cannot publish it.
 fn domain(site: &Site, target: &str) -> &'static [u8] {
-    if site.asks_origin() {
+    if site.origin_authorizes() {
         PRIVATE
-    } else if site.credentials.are_open()
+    } else if site.credentials.is_open_to_all()
         && !site.credentials.may_read(target, upstream::resource(site, target))
     {
-        // Release 0.1 read such URLs with the site's credentials, as did the site before a limit.
+        // Release 0.1 read such URLs with the site's credentials, as did the site itself before
+        // their use was limited.
         b"shoal closed v1"
     } else if upstream::has_adapter(site) {
         // Release 0.1 stored private responses for these sites.
@@ -191,15 +192,16 @@ pub fn purged_keys(
     client_authority: &str,
     target: &str,
 ) -> Vec<ObjectKey> {
-    let normal = target::normal(target);
+    let normal = target::normalize(target);
     let mut spellings = vec![normal.clone().into_owned()];
     spellings.extend(target::earlier_spellings(&normal));
     spellings.extend([target.to_owned(), normal.replace("%2A", "*")]);
     let mut seen = HashSet::new();
-    let former = (if site.asks_origin() { PRIVATE } else { SHARED }, site);
+    let former = (if site.origin_authorizes() { PRIVATE } else { SHARED }, site);
     let digest = upstream::former_key_digest(site, target);
-    let keys =
-        spellings.iter().map(|text| spelled_key(secret, former, client_authority, text, digest));
+    let keys = spellings
+        .iter()
+        .map(|text| key_for_spelling(secret, former, client_authority, text, digest));
     let current = object_key(secret, site, client_authority, target);
     std::iter::once(current).chain(keys).filter(|key| seen.insert(*key)).collect()
 }
@@ -213,33 +215,33 @@ pub fn keys_of_all_versions(
     target: &str,
 ) -> Vec<ObjectKey> {
     let mut keys = purged_keys(secret, site, client_authority, target);
-    if site.asks_origin() || upstream::former_key_digest(site, target).is_some() {
-        keys.push(spelled_key(secret, (SHARED, site), client_authority, target, None));
+    if site.origin_authorizes() || upstream::former_key_digest(site, target).is_some() {
+        keys.push(key_for_spelling(secret, (SHARED, site), client_authority, target, None));
     }
     keys
 }
 
 /// The key under which release 0.1 may have stored `target`; `None` if that is the current key, or
 /// if purges do not cover it.
-pub fn earlier_key(
+pub fn legacy_key(
     secret: &[u8; 32],
     site: &Site,
     client_authority: &str,
     target: &str,
 ) -> Option<ObjectKey> {
-    let normal = target::normal(target);
+    let normal = target::normalize(target);
     let is_known = normal != target
         && target::earlier_spellings(&normal).iter().any(|spelling| spelling == target)
         && domain(site, target) == SHARED;
-    is_known.then(|| spelled_key(secret, (SHARED, site), client_authority, target, None))
+    is_known.then(|| key_for_spelling(secret, (SHARED, site), client_authority, target, None))
 }
 
-fn spelled_key(
+fn key_for_spelling(
     secret: &[u8; 32],
     (domain, site): (&[u8], &Site),
     client_authority: &str,
     target: &str,
-    digest: Option<Digest>,
+    digest: Option<UrlDigest>,
 ) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(domain);
@@ -275,40 +277,47 @@ mod tests {
     }
 
     #[test]
-    fn the_key_is_what_the_origin_can_tell_apart() {
-        let own = site("a", "origin");
-        let key = |host, target| object_key(&SECRET, &own, host, target);
+    fn keys_differ_only_if_the_origin_can_distinguish_the_requests() {
+        let origin_host_site = site("a", "origin");
+        let key = |host, target| object_key(&SECRET, &origin_host_site, host, target);
         assert_eq!(key("edge1:8080", "/x?q=1"), key("edge2", "/x?q=1"));
         for other in ["/x", "/x?q=2", "/X?q=1", "/x?q=1&", "//x?q=1", "/x?Q=1", "/x%3Fq=1"] {
             assert_ne!(key("edge", "/x?q=1"), key("edge", other), "{other}");
         }
         assert_eq!(key("edge", "/x?q=1"), key("edge", "/%78?%71=1"));
-        let asked = site("a", "client");
-        let key = |host| object_key(&SECRET, &asked, host, "/x");
+        let client_host_site = site("a", "client");
+        let key = |host| object_key(&SECRET, &client_host_site, host, "/x");
         assert_ne!(key("edge1"), key("edge2"));
         assert_eq!(key("Edge1:80"), key("edge1:80"));
     }
 
     fn rules(text: &str) -> KeyRules {
-        super::super::choices::read_key(&toml::from_str(text).unwrap()).unwrap()
+        super::super::options::read_key(&toml::from_str(text).unwrap()).unwrap()
     }
 
     #[test]
-    fn parameters_that_do_not_count_reach_nobody() {
-        let of = |text: &str, target: &str| rules(text).target(target).into_owned();
-        assert_eq!(of("", "/a?b=1&a=2&"), "/a?b=1&a=2&");
-        assert_eq!(of("query = \"none\"", "/a?b=1"), "/a");
-        assert_eq!(of("query = [\"v\", \"w\"]", "/a?x=1&v=2&v=1&w"), "/a?v=2&v=1&w");
-        assert_eq!(of("query = [\"v\"]", "/a?x=1"), "/a");
+    fn parameters_outside_the_key_are_removed_from_the_target() {
+        let filtered = |text: &str, target: &str| rules(text).target(target).into_owned();
+        assert_eq!(filtered("", "/a?b=1&a=2&"), "/a?b=1&a=2&");
+        assert_eq!(filtered("query = \"none\"", "/a?b=1"), "/a");
+        assert_eq!(filtered("query = [\"v\", \"w\"]", "/a?x=1&v=2&v=1&w"), "/a?v=2&v=1&w");
+        assert_eq!(filtered("query = [\"v\"]", "/a?x=1"), "/a");
         let ignore = "ignore = [\"utm_*\", \"fbclid\"]\nsort = true";
-        assert_eq!(of(ignore, "/a?utm_source=x&b=2&a=9&a=1&fbclid=z"), "/a?a=9&a=1&b=2");
-        assert_eq!(of(ignore, "/a"), "/a");
-        assert_eq!(of(ignore, "/a?%75tm_source=x&%62=2&a=9"), "/a?a=9&%62=2", "as it was sent");
-        assert_eq!(of("query = [\"größe\"]", "/a?gr%c3%b6%c3%9fe=1&x=2"), "/a?gr%c3%b6%c3%9fe=1");
+        assert_eq!(filtered(ignore, "/a?utm_source=x&b=2&a=9&a=1&fbclid=z"), "/a?a=9&a=1&b=2");
+        assert_eq!(filtered(ignore, "/a"), "/a");
+        assert_eq!(
+            filtered(ignore, "/a?%75tm_source=x&%62=2&a=9"),
+            "/a?a=9&%62=2",
+            "as it was sent"
+        );
+        assert_eq!(
+            filtered("query = [\"größe\"]", "/a?gr%c3%b6%c3%9fe=1&x=2"),
+            "/a?gr%c3%b6%c3%9fe=1"
+        );
     }
 
     #[test]
-    fn headers_cookies_and_scheme_count_where_they_are_named() {
+    fn key_includes_only_configured_headers_cookies_and_scheme() {
         let mut headers = HeaderMap::new();
         headers.insert("x-tenant", HeaderValue::from_static("a"));
         headers.insert(COOKIE, HeaderValue::from_static("lang=de; theme=dark"));
@@ -340,29 +349,40 @@ mod tests {
         let key =
             |site: &Site, target: &str| object_key(&SECRET, site, "edge", &site.key.target(target));
         let hex = "ab".repeat(32);
-        let of = |name: &str, kind: &str| format!("/v2/{name}/{kind}/sha256:{hex}");
+        let digest_url = |name: &str, kind: &str| format!("/v2/{name}/{kind}/sha256:{hex}");
         let shared = site("digests = true\naccess = \"origin\"");
         for plain in [site(""), site("digests = true")] {
-            assert_ne!(key(&plain, &of("a", "blobs")), key(&plain, &of("b", "blobs")));
+            assert_ne!(
+                key(&plain, &digest_url("a", "blobs")),
+                key(&plain, &digest_url("b", "blobs"))
+            );
         }
         let purged = purged_keys(&SECRET, &site("model_hub = true"), "edge", "/a");
         assert_eq!(purged[1..], [key(&site(""), "/a")], "what release 0.1 stored is only purged");
-        assert_eq!(key(&shared, &of("a", "blobs")), key(&shared, &of("b", "blobs")));
-        assert_ne!(key(&shared, &of("a", "blobs")), key(&shared, &of("a", "manifests")));
+        assert_eq!(
+            key(&shared, &digest_url("a", "blobs")),
+            key(&shared, &digest_url("b", "blobs"))
+        );
+        assert_ne!(
+            key(&shared, &digest_url("a", "blobs")),
+            key(&shared, &digest_url("a", "manifests"))
+        );
         assert_ne!(key(&shared, "/v2/a/manifests/1"), key(&shared, "/v2/b/manifests/1"));
     }
 
     #[test]
-    fn credentials_are_in_no_key_and_private_content_in_no_shared_one() {
+    fn keys_omit_credentials_and_separate_private_content() {
         let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\naccess = \"origin\"";
-        let asks = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
-        let key = |target| object_key(&SECRET, &asks, "edge", &asks.key.target(target));
+        let private_site =
+            Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
+        let key =
+            |target| object_key(&SECRET, &private_site, "edge", &private_site.key.target(target));
         assert_eq!(key("/x?X-Amz-Signature=1&v=2"), key("/x?v=2&X-Amz-Signature=3"));
         assert_ne!(key("/x?v=1"), key("/x?v=2"));
         let open = site("a", "origin");
         assert_ne!(key("/x"), object_key(&SECRET, &open, "edge", "/x"));
         let purged_by_first_builds = object_key(&SECRET, &open, "edge", "/x");
-        let keys = keys_of_all_versions(&SECRET, &asks, "edge", "/x");
+        let keys = keys_of_all_versions(&SECRET, &private_site, "edge", "/x");
         assert_eq!(keys, [key("/x"), purged_by_first_builds]);
         assert_eq!(open.key.target("/x?token=1"), "/x?token=1");
     }
@@ -372,7 +392,7 @@ mod tests {
         let site = site("a", "origin");
         let purged = |target| purged_keys(&SECRET, &site, "edge", target);
         let own = |target| object_key(&SECRET, &site, "edge", target);
-        let earlier = |target| spelled_key(&SECRET, (SHARED, &site), "edge", target, None);
+        let earlier = |target| key_for_spelling(&SECRET, (SHARED, &site), "edge", target, None);
         assert_eq!(purged("/x-y?q=1"), [own("/x-y?q=1")], "one key for most");
         for named in ["/é%2f", "/%c3%a9%2F", "/%C3%A9%2F"] {
             let found = purged(named);
@@ -383,7 +403,7 @@ mod tests {
         }
         assert!(purged("/~me").contains(&earlier("/%7Eme")));
         assert!(purged("/a%2A").contains(&own("/a*")) && !purged("/a*").contains(&own("/a%2A")));
-        let read = |target| earlier_key(&SECRET, &site, "edge", target);
+        let read = |target| legacy_key(&SECRET, &site, "edge", target);
         assert_eq!(read("/@a%2fb"), Some(earlier("/@a%2fb")));
         assert_eq!(read("/é"), Some(earlier("/é")));
         for target in ["/a", "/@a%2Fb", "/~me", "/a*", "/%61"] {
@@ -392,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn sites_secrets_and_borders_between_parts_matter() {
+    fn key_depends_on_site_secret_and_part_boundaries() {
         let a = object_key(&SECRET, &site("a", "client"), "b", "/c");
         assert_ne!(a, object_key(&SECRET, &site("b", "client"), "b", "/c"));
         assert_ne!(a, object_key(&[8; 32], &site("a", "client"), "b", "/c"));

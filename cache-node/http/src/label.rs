@@ -50,14 +50,14 @@ pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged
 
 /// Adds the labels by which purges match an object under other names than its own: `urls`, the keys
 /// of its URL that differ from the object's key, and the path as release 0.1 spelled it. Every
-/// version purges a URL by its key and by [`of_variants`] of that key.
+/// version purges a URL by its key and by the [`variants_label`] of that key.
 pub fn add_aliases(
     mut labels: Labels,
     secret: &[u8; 32],
     site: &str,
     (target, urls): (&str, &[ObjectKey]),
 ) -> Labels {
-    let mut aliases: Vec<u64> = urls.iter().map(|url| of_variants(secret, site, url)).collect();
+    let mut aliases: Vec<u64> = urls.iter().map(|url| variants_label(secret, site, url)).collect();
     let path = plain_path(target);
     let unencoded = target::unencoded(&path);
     if unencoded != path {
@@ -76,7 +76,7 @@ pub fn add_aliases(
 }
 
 /// The label shared by all variants of a URL that have their own keys.
-pub fn of_variants(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
+pub fn variants_label(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
     label(secret, VARIANT, site, &url.to_string())
 }
 
@@ -92,13 +92,13 @@ pub fn without_tags(mut headers: Vec<Header>, tags: &[HeaderName]) -> Vec<Header
 /// encode.
 pub fn path_labels(secret: &[u8; 32], site: &str, path: &str) -> Vec<u64> {
     let path = plain_path(path);
-    let label = |path: &str| of_spelled_path(secret, site, path);
+    let label = |path: &str| spelled_path_label(secret, site, path);
     let mut labels = vec![label(&path), label(&target::unencoded(&path))];
     labels.dedup();
     labels
 }
 
-fn of_spelled_path(secret: &[u8; 32], site: &str, path: &str) -> u64 {
+fn spelled_path_label(secret: &[u8; 32], site: &str, path: &str) -> u64 {
     let deepest = prefixes(path).last().unwrap_or("/");
     // Below the deepest level that has its own label, that label matches everything.
     let deep = path.ends_with('/') && path.len() > deepest.len();
@@ -146,7 +146,7 @@ fn add_tag(labels: &mut Labels, tag: &str, label: u64) {
 
 /// The normalised path without the query.
 fn plain_path(target: &str) -> Cow<'_, str> {
-    target::with_slash(target::normal_path(target))
+    target::with_slash(target::normalize_path(target))
 }
 
 fn label(secret: &[u8; 32], kind: u8, site: &str, text: &str) -> u64 {
@@ -170,7 +170,7 @@ mod tests {
     const SECRET: [u8; 32] = [7; 32];
 
     fn tags() -> Vec<HeaderName> {
-        crate::rules::Rules::default().tags
+        crate::rules::CachingRules::default().tags
     }
 
     fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {
@@ -181,7 +181,7 @@ mod tests {
         headers
     }
 
-    fn of(target: &str) -> Vec<u64> {
+    fn label_hashes(target: &str) -> Vec<u64> {
         labels(&SECRET, "docs", target, (&HeaderMap::new(), &tags())).hashes
     }
 
@@ -191,21 +191,21 @@ mod tests {
 
     #[test]
     fn a_path_has_its_prefixes_and_itself() {
-        let found = of("/a/b/c.html?q=/x/");
+        let found = label_hashes("/a/b/c.html?q=/x/");
         assert_eq!(found, [path("/"), path("/a/"), path("/a/b/"), path("/a/b/c.html")]);
         for other in ["/a", "/a/b", "/b/", "/a/b/c.html/", "/x/", "/a/b/c"] {
             assert!(!found.contains(&path(other)), "{other}");
         }
-        assert!(of("/a/b/").contains(&path("/a/b/")));
-        assert_eq!(of("/"), [path("/")]);
+        assert!(label_hashes("/a/b/").contains(&path("/a/b/")));
+        assert_eq!(label_hashes("/"), [path("/")]);
     }
 
     #[test]
-    fn one_path_has_one_spelling() {
-        assert_eq!(of("/%61/%2fb%7e"), of("/a/%2Fb~"));
-        assert_ne!(of("/a/%2fb"), of("/a//b"));
-        assert_eq!(of("/100%/%zz/%"), of("/100%/%zz/%"));
-        assert_eq!(of("/d/café/x"), of("/d/caf%c3%a9/x"));
+    fn all_spellings_of_a_path_have_the_same_labels() {
+        assert_eq!(label_hashes("/%61/%2fb%7e"), label_hashes("/a/%2Fb~"));
+        assert_ne!(label_hashes("/a/%2fb"), label_hashes("/a//b"));
+        assert_eq!(label_hashes("/100%/%zz/%"), label_hashes("/100%/%zz/%"));
+        assert_eq!(label_hashes("/d/café/x"), label_hashes("/d/caf%c3%a9/x"));
     }
 
     /// The label that release 0.1 used for a path with unencoded characters.
@@ -241,37 +241,37 @@ mod tests {
     }
 
     #[test]
-    fn too_many_tags_are_covered_by_all() {
+    fn object_with_too_many_tags_matches_every_tag() {
         let many = |count: usize| (0..count).map(|n| format!("t{n} ")).collect::<String>();
-        let of = |text: &str| {
+        let labels_for_tags = |text: &str| {
             let found = headers(&[("surrogate-key", text)]);
             labels(&SECRET, "docs", "/a", (&found, &tags()))
         };
-        assert!(!of(&many(TAGS_MAX)).every_tag);
-        assert!(of(&many(3 * TAGS_MAX)).every_tag);
-        assert!(of(&"x".repeat(TAG_BYTES_MAX + 1)).every_tag);
+        assert!(!labels_for_tags(&many(TAGS_MAX)).every_tag);
+        assert!(labels_for_tags(&many(3 * TAGS_MAX)).every_tag);
+        assert!(labels_for_tags(&"x".repeat(TAG_BYTES_MAX + 1)).every_tag);
     }
 
     #[test]
     fn variants_are_found_by_their_url() {
         let (url, other) = (ObjectKey::new([1; 32]), ObjectKey::new([2; 32]));
-        let of = |labels| add_aliases(labels, &SECRET, "docs", ("/a", &[url]));
-        let found = of(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
-        assert!(found.hashes.contains(&of_variants(&SECRET, "docs", &url)));
-        assert!(!found.hashes.contains(&of_variants(&SECRET, "docs", &other)));
+        let with_aliases = |labels| add_aliases(labels, &SECRET, "docs", ("/a", &[url]));
+        let found = with_aliases(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
+        assert!(found.hashes.contains(&variants_label(&SECRET, "docs", &url)));
+        assert!(!found.hashes.contains(&variants_label(&SECRET, "docs", &other)));
         assert!(!found.every_tag);
-        let full = of(Labels { hashes: vec![1; LABELS_MAX], every_tag: false });
+        let full = with_aliases(Labels { hashes: vec![1; LABELS_MAX], every_tag: false });
         assert_eq!((full.hashes.len(), full.every_tag), (LABELS_MAX, true));
     }
 
     proptest! {
         #[test]
-        fn whatever_lies_under_a_prefix_carries_its_label(
+        fn every_path_under_a_prefix_has_its_label(
             above in prop::collection::vec("[a-z%]{0,3}", 0..25),
             below in "[a-z/]{0,20}",
         ) {
             let prefix: String = above.iter().map(|part| format!("/{part}")).collect::<String>() + "/";
-            let found = of(&format!("{prefix}{below}"));
+            let found = label_hashes(&format!("{prefix}{below}"));
             prop_assert!(found.contains(&path(&prefix)), "{}", prefix);
             prop_assert!(found.len() <= LABELS_MAX);
         }

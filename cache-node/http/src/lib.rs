@@ -8,7 +8,7 @@
 //! | module | purpose |
 //! |---|---|
 //! | [`site`] | sites: origins, host names and settings, validated |
-//! | [`blank`] | removes members of JSON documents while they stream |
+//! | [`json_filter`] | removes members of JSON documents while they stream |
 //! | [`budget`] | limits for requests to origins, and pauses after `Retry-After` |
 //! | [`address`] | the addresses that an origin may have |
 //! | [`egress`] | which proxy a request to an origin goes through |
@@ -20,8 +20,8 @@
 //! | `codings` | content codings that a client accepts |
 //! | [`hop`] | headers that are forwarded and stored |
 //! | [`rules`] | a site's choices where the RFCs allow several behaviours |
-//! | [`choices`] | a site's optional settings: keys, lifetimes, headers, paths |
-//! | [`doors`] | the method `PURGE`, and upgrades to other protocols |
+//! | [`options`] | a site's optional settings: keys, lifetimes, headers, paths |
+//! | [`client_features`] | the method `PURGE`, and upgrades to other protocols |
 //! | [`forwarded`] | tells origins how clients reached a site |
 //! | [`follow`] | follows redirects inside the cache |
 //! | [`upstream`] | what is specific to registries, model hubs and object stores |
@@ -29,7 +29,7 @@
 //! | [`directives`] | parses `Cache-Control` and targeted fields |
 //! | [`surrogate`] | parses `Surrogate-Control` |
 //! | [`freshness`] | lifetime and age |
-//! | [`bounds`] | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
+//! | [`ttl_bounds`] | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
 //! | `hash` | keyed hashes of several parts |
 //! | [`explain`] | explains where a lifetime comes from |
 //! | [`storable`] | decides which responses may be stored |
@@ -47,10 +47,10 @@
 //! | [`rights`] | who decides which clients may read stored content |
 //! | [`digest`] | SHA-256 digests in URLs and headers |
 //! | [`credentials`] | a site's own credentials for its origin |
-//! | [`named`] | finds the site and key of a URL |
+//! | [`resolved_url`] | finds the site and key of a URL |
 //! | [`invalidate`] | finds what an unsafe request invalidates |
 //! | [`redact`] | removes secrets from URLs for logs and traces |
-//! | [`raw`] | accepts request targets that the URI parser refuses |
+//! | [`raw_target`] | accepts request targets that the URI parser refuses |
 //!
 //! Where the RFCs leave a choice, Shoal uses no heuristic freshness, does not store `Set-Cookie`
 //! unless the site allows it, and honours only the client directives that cost the origin nothing,
@@ -58,17 +58,14 @@
 
 pub mod address;
 mod amounts;
-pub mod blank;
-pub mod bounds;
 pub mod budget;
-pub mod choices;
+pub mod client_features;
 mod codings;
 pub mod conditional;
 pub mod credentials;
 pub mod date;
 pub mod digest;
 pub mod directives;
-pub mod doors;
 pub mod egress;
 pub mod explain;
 pub mod follow;
@@ -80,18 +77,20 @@ mod headers_tests;
 pub mod hop;
 pub mod hosts;
 pub mod invalidate;
+pub mod json_filter;
 pub mod key;
 pub mod label;
 pub mod links;
-pub mod named;
+pub mod options;
 pub mod ownership;
 pub mod parts;
 pub mod presets;
 mod query;
 pub mod range;
-pub mod raw;
+pub mod raw_target;
 pub mod redact;
 pub mod redirect;
+pub mod resolved_url;
 pub mod resume;
 pub mod rights;
 pub mod rules;
@@ -100,6 +99,7 @@ pub mod site;
 pub mod storable;
 pub mod surrogate;
 pub mod target;
+pub mod ttl_bounds;
 pub mod upstream;
 pub mod validation;
 pub mod vary;

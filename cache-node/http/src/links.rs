@@ -1,11 +1,11 @@
-//! PURE. Links that lead through the cache. Package indexes name files on other hosts by absolute
-//! URLs; a site lists these hosts, and clients get links of the form
-//! `http://CACHE/.shoal/https/files.example.com/a/b`. Requests that come back by them are ordinary
-//! requests of the site, whose origin is the host that they name.
+//! PURE. Rewrites links so that clients fetch them through the cache. Package indexes name files on
+//! other hosts by absolute URLs; a site lists these hosts, and clients get links of the form
+//! `http://CACHE/.shoal/https/files.example.com/a/b`. Requests for such links are ordinary requests
+//! of the site, with the named host as their origin.
 //!
 //! Invariants: only listed hosts are ever named or requested. Paths, queries and fragments of links
-//! stay, and so does every byte that belongs to no link. All spellings of a target lead to the same
-//! host, since they share one cache key. A port stands behind `~`, which no client encodes.
+//! are unchanged, as is every byte outside a link. All spellings of a target lead to the same host,
+//! since they share one cache key. A port follows `~`, which no client encodes.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -19,18 +19,18 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::address::parse_origin;
-use super::choices::Wrong;
 use super::credentials;
-use super::forwarded::Front;
+use super::forwarded::ClientEndpoint;
 use super::hash::add_part;
 use super::hop::{self, HeaderLookup};
 use super::hosts::HostList;
-use super::invalidate::without_own_port;
+use super::invalidate::without_default_port;
+use super::options::InvalidSetting;
 use super::site::{OriginUrl, Site};
 use super::target;
 use super::upstream::packages;
 
-/// The path of links to other hosts, which scheme, host and the host's path follow.
+/// The path prefix of rewritten links; scheme, host and the original path follow it.
 const PREFIX: &str = "/.shoal/";
 /// Slashes in front of the host's path.
 const SLASHES: usize = 4;
@@ -57,7 +57,7 @@ pub struct LinkHosts {
 }
 
 impl LinkHosts {
-    pub(super) fn read(hosts: &[String]) -> Result<Self, Wrong> {
+    pub(super) fn read(hosts: &[String]) -> Result<Self, InvalidSetting> {
         const WRITE: &str = "write a host name, \"*.example.com\" or \"HOST:PORT\"";
         let mut by_port: BTreeMap<Option<u16>, Vec<String>> = BTreeMap::new();
         for host in hosts {
@@ -96,7 +96,7 @@ impl LinkHosts {
 /// The host that a request to `target` goes to, with the path and query there; `None` for the
 /// site's own.
 pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str>)> {
-    if site.links.is_empty() || site.is_elsewhere() {
+    if site.links.is_empty() || site.is_other_host() {
         return None;
     }
     if let Some((name, rest)) = packages::checksum_database(site, target) {
@@ -107,39 +107,39 @@ pub fn route<'a>(site: &Site, target: &'a str) -> Option<(OriginUrl, Cow<'a, str
     let path = target.split('?').next()?;
     let end = path.match_indices('/').nth(SLASHES - 1).map_or(path.len(), |(at, _)| at);
     let (start, rest) = target.split_at(end);
-    let start = target::normal(start);
+    let start = target::normalize(start);
     let (scheme, host) = start.strip_prefix(PREFIX)?.split_once('/')?;
     let origin = parse_origin(&format!("{scheme}://{}", host.replacen('~', ":", 1))).ok()?;
     let is_listed = site.links.contains(&origin.scheme, &origin.authority);
     is_listed.then(|| (origin, target::with_slash(rest)))
 }
 
-/// Removes a client's credentials from a request that leaves the site's own origins: clients mean them
-/// for the host that they know.
+/// Removes a client's credentials from a request to a linked host: the client meant them for the
+/// site's own origin.
 pub fn withhold_credentials(site: &Site, target: &str, headers: &mut HeaderMap) {
     if route(site, target).is_some() {
         site.identity.remove_headers(headers);
     }
 }
 
-/// Makes a `Location` absolute that another host sent without scheme or host: clients would look for
-/// it at the site's own origin.
-pub fn complete(origin: &OriginUrl, headers: &mut HeaderMap) {
+/// Makes a linked host's relative `Location` absolute; clients would otherwise resolve it against
+/// the site's own origin.
+pub fn make_location_absolute(origin: &OriginUrl, headers: &mut HeaderMap) {
     let Some(location) = headers.get(LOCATION).map(HeaderValue::as_bytes) else { return };
     let start = match location {
         [b'/', b'/', ..] => format!("{}:", origin.scheme),
         [b'/', ..] => origin.to_string(),
         _ => return,
     };
-    let whole = [start.as_bytes(), location].concat();
-    hop::set(headers, LOCATION, whole);
+    let absolute = [start.as_bytes(), location].concat();
+    hop::set(headers, LOCATION, absolute);
 }
 
-/// Leads a reference to the cache if it names an origin of the site or a listed host: what replaces
-/// scheme and host, and the rest of the reference.
-pub(super) fn lead<'a>(
+/// Rewrites a reference that names an origin of the site or a listed host. Returns the replacement
+/// for its scheme and host, and the rest of the reference.
+pub(super) fn rewrite_reference<'a>(
     site: &Site,
-    front: Front<'_>,
+    front: ClientEndpoint<'_>,
     reference: &'a [u8],
 ) -> Option<(String, &'a [u8])> {
     let slashes = reference.windows(2).position(|text| text == b"//")?;
@@ -160,7 +160,7 @@ pub(super) fn lead<'a>(
         authority => format!("{}://{authority}", front.scheme()),
     };
     let is_own = |origin: &OriginUrl| {
-        let named = without_own_port(authority, &origin.scheme);
+        let named = without_default_port(authority, &origin.scheme);
         // A reference without a scheme has that of any origin.
         let same = slashes == 0 || origin.scheme == scheme;
         same && named.eq_ignore_ascii_case(origin.authority.as_str())
@@ -172,7 +172,7 @@ pub(super) fn lead<'a>(
     if site.links.is_empty() || authority.contains('@') {
         return None;
     }
-    let authority = without_own_port(authority, &scheme).to_ascii_lowercase();
+    let authority = without_default_port(authority, &scheme).to_ascii_lowercase();
     let authority: Authority = authority.parse().ok()?;
     let listed = site.links.contains(&scheme, &authority);
     let host = authority.as_str().replacen(':', "~", 1);
@@ -188,14 +188,17 @@ pub fn rewrites_documents(site: &Site) -> bool {
 /// requests no encoding.
 pub fn requests_gzip(site: &Site, method: &Method, target: &str, headers: &HeaderMap) -> bool {
     // Some servers declare an archive's own compression as its encoding.
-    let is_archive =
-        || [".gz", ".tgz", ".crate"].iter().any(|end| target::normal_path(target).ends_with(end));
-    // Permissions and digests name the bytes as they are sent, and a quoted secret must stay visible.
-    let needs_own_bytes =
-        site.asks_origin() || site.digests || site.credentials.scheme != credentials::Scheme::None;
+    let is_archive = || {
+        [".gz", ".tgz", ".crate"].iter().any(|end| target::normalize_path(target).ends_with(end))
+    };
+    // Permissions and digests refer to the bytes as sent, and a secret that the response quotes
+    // must stay detectable.
+    let needs_own_bytes = site.origin_authorizes()
+        || site.digests
+        || site.credentials.scheme != credentials::Scheme::None;
     rewrites_documents(site)
         && method == Method::GET
-        && !site.is_elsewhere()
+        && !site.is_other_host()
         && !needs_own_bytes
         && !headers.contains_key(RANGE)
         && !is_archive()
@@ -219,9 +222,9 @@ pub fn is_document(site: &Site, status: u16, head: &dyn HeaderLookup) -> bool {
         || packages::unquoted_type(site).is_some_and(|kind| kind.as_bytes() == named)
 }
 
-/// Adapts a document's headers to its rewritten links. Its tag becomes another one, which changes
-/// with the hosts that links name; ranges and digests of the origin's bytes end here.
-pub fn adapt(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+/// Adapts a document's headers to its rewritten links: derives a new entity-tag that depends on the
+/// link hosts, and removes the headers for ranges and digests of the original bytes.
+pub fn adapt_headers(site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
     for name in DIGESTS.iter().chain([&ACCEPT_RANGES, &CONTENT_LENGTH]) {
         headers.remove(name);
     }
@@ -238,28 +241,28 @@ pub fn adapt(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
         Some(tag) => headers.insert(ETAG, tag),
         None => headers.remove(ETAG),
     };
-    // By its date alone, a copy with other links would count as current.
+    // Otherwise a copy with other links could be validated by its date alone.
     headers.remove(LAST_MODIFIED);
 }
 
 /// Rewrites the links of one document, piece by piece. A link follows a quote, or in YAML a space.
 #[derive(Debug)]
-pub struct Rewriter {
+pub struct LinkRewriter {
     site: Arc<Site>,
     secure: bool,
     authority: String,
-    /// The end of what has come, where a link may have begun.
+    /// The tail of the input, held back because a link may begin in it.
     held: Vec<u8>,
 }
 
-impl Rewriter {
-    /// For a client that reached the site by `front`.
-    pub fn new(site: Arc<Site>, front: Front<'_>) -> Self {
+impl LinkRewriter {
+    /// Creates the rewriter for a client that reached the site at `front`.
+    pub fn new(site: Arc<Site>, front: ClientEndpoint<'_>) -> Self {
         let (secure, authority) = (front.secure, front.authority.to_owned());
         Self { site, secure, authority, held: Vec::new() }
     }
 
-    /// Takes the next piece, and returns what is complete of the document.
+    /// Processes the next piece and returns the output that is ready.
     pub fn push(&mut self, piece: &[u8]) -> Vec<u8> {
         self.held.extend_from_slice(piece);
         let complete = self.held.len().saturating_sub(START_BYTES_MAX);
@@ -271,9 +274,10 @@ impl Rewriter {
         self.write(self.held.len())
     }
 
-    /// Writes what has come up to `complete`, and the links that begin before it.
+    /// Rewrites the buffered input up to `complete`, including links that begin before it.
     fn write(&mut self, complete: usize) -> Vec<u8> {
-        let front = Front { address: None, secure: self.secure, authority: &self.authority };
+        let front =
+            ClientEndpoint { address: None, secure: self.secure, authority: &self.authority };
         let mut written = Vec::with_capacity(complete + START_BYTES_MAX);
         let (mut from, is_unquoted) = (0, packages::unquoted_type(&self.site).is_some());
         while from < complete {
@@ -283,8 +287,8 @@ impl Rewriter {
             written.extend_from_slice(&self.held[from..link]);
             from = link;
             let start = &self.held[link..self.held.len().min(link + START_BYTES_MAX)];
-            if let Some((led, length)) = lead_text(&self.site, front, start) {
-                written.extend_from_slice(led.as_bytes());
+            if let Some((replacement, length)) = rewrite_link_start(&self.site, front, start) {
+                written.extend_from_slice(replacement.as_bytes());
                 from += length;
             }
         }
@@ -295,18 +299,22 @@ impl Rewriter {
     }
 }
 
-/// What replaces the start of the link with which a text begins, and the length of that start. In JSON,
-/// slashes may be escaped.
-fn lead_text(site: &Site, front: Front<'_>, text: &[u8]) -> Option<(String, usize)> {
+/// If `text` begins with a link to rewrite, returns the replacement and the length that it
+/// replaces. In JSON, slashes may be escaped.
+fn rewrite_link_start(
+    site: &Site,
+    front: ClientEndpoint<'_>,
+    text: &[u8],
+) -> Option<(String, usize)> {
     let begins = |start: &&&[u8]| {
         text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start))
     };
     if !STARTS.iter().find(begins)?.contains(&b'\\') {
-        let (led, rest) = lead(site, front, text)?;
-        return Some((led, text.len() - rest.len()));
+        let (replacement, rest) = rewrite_reference(site, front, text)?;
+        return Some((replacement, text.len() - rest.len()));
     }
     let plain: Vec<u8> = text.iter().copied().filter(|byte| *byte != b'\\').collect();
-    let (led, rest) = lead(site, front, &plain)?;
+    let (led, rest) = rewrite_reference(site, front, &plain)?;
     // Both slashes before the host were escaped.
     Some((led.replace('/', r"\/"), plain.len() - rest.len() + 2))
 }

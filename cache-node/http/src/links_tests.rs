@@ -1,4 +1,4 @@
-//! Links in documents and headers, and the requests that come back by them.
+//! Tests of link rewriting in documents and headers, and of the routing of rewritten links.
 
 use proptest::prelude::*;
 
@@ -13,11 +13,12 @@ fn site(links: &str) -> Arc<Site> {
 }
 
 const HOSTS: &str = "\"files.test\", \"*.cdn.test\", \"127.0.0.1:8081\", \"port.test:443\"";
-const CLIENT: Front<'_> = Front { address: None, secure: false, authority: "cache.test:8080" };
+const CLIENT: ClientEndpoint<'_> =
+    ClientEndpoint { address: None, secure: false, authority: "cache.test:8080" };
 
-/// The document that arrives in pieces of so many bytes, rewritten.
+/// Rewrites a document that arrives in pieces of `piece` bytes.
 fn rewritten(links: &str, document: &str, piece: usize) -> String {
-    let mut rewriter = Rewriter::new(site(links), CLIENT);
+    let mut rewriter = LinkRewriter::new(site(links), CLIENT);
     let mut written = Vec::new();
     for piece in document.as_bytes().chunks(piece) {
         written.extend(rewriter.push(piece));
@@ -28,8 +29,8 @@ fn rewritten(links: &str, document: &str, piece: usize) -> String {
 }
 
 #[test]
-fn links_to_listed_hosts_lead_back_and_arrive_there() {
-    for (link, led, origin, target) in [
+fn links_to_listed_hosts_are_rewritten_and_routed() {
+    for (link, new_link, origin, target) in [
         (
             "https://files.test/p/a-1.whl#sha256=ab",
             "/.shoal/https/files.test/p/a-1.whl#sha256=ab",
@@ -50,10 +51,10 @@ fn links_to_listed_hosts_lead_back_and_arrive_there() {
         ("https://port.test/x", "/.shoal/https/port.test/x", "https://port.test", "/x"),
     ] {
         let document = format!("<a href=\"{link}\">x</a>");
-        let expected = format!("<a href=\"http://cache.test:8080{led}\">x</a>");
+        let expected = format!("<a href=\"http://cache.test:8080{new_link}\">x</a>");
         assert_eq!(rewritten(HOSTS, &document, 1_000), expected);
         let site = site(HOSTS);
-        let requested = led.split('#').next().unwrap();
+        let requested = new_link.split('#').next().unwrap();
         for spelling in [requested.to_owned(), requested.replace(".shoal", "%2Eshoal")] {
             let (found, rest) = route(&site, &spelling).unwrap();
             assert_eq!((&*found.to_string(), &*rest), (origin, target), "{spelling}");
@@ -62,19 +63,19 @@ fn links_to_listed_hosts_lead_back_and_arrive_there() {
 }
 
 #[test]
-fn links_to_the_own_origin_lead_back() {
+fn links_to_the_sites_origin_are_rewritten() {
     let json = r#"{"tarball":"http://index.test:81/a/-/a-1.tgz","more":'//index.test:81/b'}"#;
-    let led = json.replace("http://index.test:81", "http://cache.test:8080");
-    let led = led.replace("'//index.test:81", "'http://cache.test:8080");
+    let expected = json.replace("http://index.test:81", "http://cache.test:8080");
+    let led = expected.replace("'//index.test:81", "'http://cache.test:8080");
     assert_eq!(rewritten(HOSTS, json, 1_000), led);
 }
 
 #[test]
 fn slashes_may_be_escaped() {
     let json = r#"{"a":"https:\/\/files.test\/p\/a?b#c","b":"http:\/\/index.test:81","c":"\/\/a.cdn.test\/"}"#;
-    let led = r#"{"a":"http:\/\/cache.test:8080\/.shoal\/https\/files.test\/p\/a?b#c","b":"http:\/\/cache.test:8080","c":"http:\/\/cache.test:8080\/.shoal\/http\/a.cdn.test\/"}"#;
+    let expected = r#"{"a":"http:\/\/cache.test:8080\/.shoal\/https\/files.test\/p\/a?b#c","b":"http:\/\/cache.test:8080","c":"http:\/\/cache.test:8080\/.shoal\/http\/a.cdn.test\/"}"#;
     for piece in [1, 7, 1_000] {
-        assert_eq!(rewritten(HOSTS, json, piece), led);
+        assert_eq!(rewritten(HOSTS, json, piece), expected);
     }
 }
 
@@ -104,7 +105,7 @@ fn everything_else_in_a_document_stays() {
 
 proptest! {
     #[test]
-    fn pieces_may_end_anywhere(
+    fn output_does_not_depend_on_piece_boundaries(
         parts in prop::collection::vec(0..8_usize, 0..60),
         piece in 1..400_usize,
     ) {
@@ -141,7 +142,7 @@ fn only_listed_hosts_are_requested() {
 }
 
 #[test]
-fn wrong_hosts_are_refused() {
+fn invalid_hosts_are_refused() {
     for wrong in ["*", "http://files.test", "files.test:", "files.test:0", "a.test:b", "[::1]:80"] {
         let refused = LinkHosts::read(&[wrong.to_owned()]).unwrap_err();
         assert!(refused.1.contains("HOST:PORT"), "{wrong}: {refused:?}");
@@ -184,8 +185,8 @@ fn documents_are_known_by_their_type() {
 }
 
 #[test]
-fn a_documents_tag_changes_with_what_its_links_name() {
-    let adapted = |links: &str, front: Front<'_>, tag: &'static str| {
+fn document_etag_depends_on_link_hosts_and_client_endpoint() {
+    let adapted = |links: &str, front: ClientEndpoint<'_>, tag: &'static str| {
         let mut headers = headers(&[
             ("etag", tag),
             ("last-modified", "Thu, 01 Jan 2026 00:00:00 GMT"),
@@ -193,7 +194,7 @@ fn a_documents_tag_changes_with_what_its_links_name() {
             ("content-digest", "sha-256=:x:"),
             ("vary", "accept"),
         ]);
-        adapt(&site(links), front, &mut headers);
+        adapt_headers(&site(links), front, &mut headers);
         for gone in ["last-modified", "accept-ranges", "content-digest"] {
             assert!(!headers.contains_key(gone), "{gone}");
         }
@@ -205,13 +206,13 @@ fn a_documents_tag_changes_with_what_its_links_name() {
     assert_eq!(adapted(HOSTS, CLIENT, "W/\"ab\""), own);
     let others = [
         adapted("\"files.test\"", CLIENT, "\"ab\""),
-        adapted(HOSTS, Front { secure: true, ..CLIENT }, "\"ab\""),
-        adapted(HOSTS, Front { authority: "other.test", ..CLIENT }, "\"ab\""),
+        adapted(HOSTS, ClientEndpoint { secure: true, ..CLIENT }, "\"ab\""),
+        adapted(HOSTS, ClientEndpoint { authority: "other.test", ..CLIENT }, "\"ab\""),
         adapted(HOSTS, CLIENT, "\"cd\""),
     ];
     assert!(!others.contains(&own), "{others:?}");
     let mut malformed = headers(&[("etag", "ab")]);
-    adapt(&site(HOSTS), CLIENT, &mut malformed);
+    adapt_headers(&site(HOSTS), CLIENT, &mut malformed);
     assert!(malformed.is_empty());
 }
 
@@ -226,7 +227,7 @@ fn a_path_in_location_belongs_to_the_host_that_sent_it() {
     ] {
         let mut headers = HeaderMap::new();
         headers.insert(LOCATION, HeaderValue::from_static(sent));
-        complete(&origin, &mut headers);
+        make_location_absolute(&origin, &mut headers);
         assert_eq!(headers[LOCATION], whole);
     }
 }

@@ -23,7 +23,7 @@ use shoal_proto::limits::{CHUNK_BYTES_MAX, OBJECT_BYTES_MAX};
 use shoal_proto::{Freshness, Header, ObjectHead, ObjectKey};
 
 use super::hash::{add_part, to_key};
-use super::resume::{self, Continues, ResponseHead};
+use super::resume::{self, Continuation, ResponseHead};
 use super::{hop, range};
 
 /// Shortest body that is stored in parts, in bytes; shorter ones are filled as a whole.
@@ -53,7 +53,7 @@ pub enum InParts {
 
 /// One part of a large object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct ObjectPart {
     /// The index of the part.
     pub number: u32,
     /// Length of the whole body in bytes.
@@ -66,9 +66,9 @@ pub struct Part {
     pub cut: Option<Range<u64>>,
 }
 
-impl Part {
+impl ObjectPart {
     /// Describes a part of the object with this head, which is an outline or has a length.
-    pub fn of(head: &ObjectHead, number: u32) -> Option<Self> {
+    pub fn from_head(head: &ObjectHead, number: u32) -> Option<Self> {
         let total = total(head).or(head.length)?;
         let tag = head.header("etag").filter(|tag| is_strong(tag))?.clone();
         let modified = head.header("last-modified").cloned();
@@ -167,16 +167,20 @@ pub fn outline(total: u64, tag: &[u8]) -> Bytes {
 /// The first range to request from an origin for a client's `Range`, while nothing is known of the
 /// object: the part with the first requested byte, or the first part if that byte depends on the
 /// length. `None` if the client needs the whole body or its `Range` is malformed.
-pub fn first_question(asked: Option<&HeaderValue>) -> Option<Range<u64>> {
-    let asked = asked?.as_bytes();
+pub fn first_range_to_request(range_header: Option<&HeaderValue>) -> Option<Range<u64>> {
+    let asked = range_header?.as_bytes();
     // Evaluate the range as if the body had the greatest length.
     let wanted = match range::select(Some(asked), Some(OBJECT_BYTES_MAX)) {
-        range::Part::Whole => return None,
-        range::Part::Bytes(range) if range == (0..OBJECT_BYTES_MAX) => return None,
-        range::Part::Bytes(range) if range.end < OBJECT_BYTES_MAX || !is_suffix(asked) => {
+        range::RangeSelection::Whole => return None,
+        range::RangeSelection::Bytes(range) if range == (0..OBJECT_BYTES_MAX) => return None,
+        range::RangeSelection::Bytes(range)
+            if range.end < OBJECT_BYTES_MAX || !is_suffix(asked) =>
+        {
             range.start
         }
-        range::Part::Bytes(_) | range::Part::Several(_) | range::Part::Unsatisfiable => 0,
+        range::RangeSelection::Bytes(_)
+        | range::RangeSelection::Several(_)
+        | range::RangeSelection::Unsatisfiable => 0,
     };
     let start = wanted / PART_BYTES * PART_BYTES;
     Some(start..start + PART_BYTES)
@@ -188,7 +192,7 @@ fn is_suffix(range: &[u8]) -> bool {
 }
 
 /// The `Range` header that requests these bytes.
-pub fn question(part: &Range<u64>) -> HeaderMap {
+pub fn range_header(part: &Range<u64>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     hop::set(&mut headers, RANGE, format!("bytes={}-{}", part.start, part.end - 1));
     headers
@@ -196,19 +200,20 @@ pub fn question(part: &Range<u64>) -> HeaderMap {
 
 /// Checks the response to a first range request. Returns the received range and the length of the
 /// whole body; `None` if the response is inconsistent or has no strong validator.
-pub fn first_answer(
-    asked: &Range<u64>,
+pub fn check_first_response(
+    requested: &Range<u64>,
     (status, headers, length): ResponseHead<'_>,
 ) -> Option<(Range<u64>, u64)> {
-    let (part, total) = received(headers, length)?;
-    let is_asked = part == (asked.start..asked.end.min(total));
+    let (part, total) = received_range(headers, length)?;
+    let is_requested = part == (requested.start..requested.end.min(total));
     let has_strong_tag = headers.get(ETAG).is_some_and(|tag| is_strong(tag.as_bytes()));
-    (status == StatusCode::PARTIAL_CONTENT && is_asked && has_strong_tag).then_some((part, total))
+    (status == StatusCode::PARTIAL_CONTENT && is_requested && has_strong_tag)
+        .then_some((part, total))
 }
 
 /// Reads the range and the length of the whole body from a `206` response to a client's own
 /// `Range`. `None` unless both are stated once and match the length of the received body.
-pub fn received(headers: &HeaderMap, length: Option<u64>) -> Option<(Range<u64>, u64)> {
+pub fn received_range(headers: &HeaderMap, length: Option<u64>) -> Option<(Range<u64>, u64)> {
     let mut stated = headers.get_all(CONTENT_RANGE).iter();
     let (range, total) = range::parse_content_range(stated.next()?.as_bytes())?;
     let fits = length.is_none_or(|length| length == range.end - range.start);
@@ -227,19 +232,23 @@ pub fn within(range: &Range<u64>, total: u64) -> Range<u32> {
 
 /// How many bytes precede `wanted` in a response that may contain more; `None` unless it contains all
 /// of `wanted`, of the version `whole`.
-pub fn offset_in(answer: ResponseHead<'_>, whole: &ObjectHead, wanted: &Range<u64>) -> Option<u64> {
+pub fn offset_in(
+    response: ResponseHead<'_>,
+    whole: &ObjectHead,
+    wanted: &Range<u64>,
+) -> Option<u64> {
     let total = whole.length?;
-    let sent = match answer.0 {
-        StatusCode::PARTIAL_CONTENT => received(answer.1, answer.2)?.0,
+    let sent = match response.0 {
+        StatusCode::PARTIAL_CONTENT => received_range(response.1, response.2)?.0,
         _ => 0..total,
     };
-    let is_same = resume::continues(whole, &sent, answer) != Continues::No;
+    let is_same = resume::check_continuation(whole, &sent, response) != Continuation::Mismatch;
     let offset = wanted.start.checked_sub(sent.start)?;
     (is_same && wanted.end.min(total) <= sent.end).then_some(offset)
 }
 
 /// The headers of a response for the bytes `range`, derived from a response with more bytes.
-pub fn headers_of(response: &HeaderMap, range: &Range<u64>, total: u64) -> HeaderMap {
+pub fn range_response_headers(response: &HeaderMap, range: &Range<u64>, total: u64) -> HeaderMap {
     let mut headers = whole_headers(response);
     hop::set(&mut headers, CONTENT_RANGE, range::content_range(range, total));
     headers
@@ -256,16 +265,16 @@ pub fn whole_headers(partial: &HeaderMap) -> HeaderMap {
 
 /// Whether the response to a request for `range`, which begins with `part`, contains exactly that
 /// range of the same version.
-pub fn brings(
-    (part, range): (&Part, &Range<u64>),
-    answer: ResponseHead<'_>,
+pub fn is_response_for(
+    (part, range): (&ObjectPart, &Range<u64>),
+    response: ResponseHead<'_>,
     head: ObjectHead,
 ) -> bool {
-    let one = |name| answer.1.get_all(name).iter().count() <= 1;
-    let is_range = match resume::continues(&part.whole(head), range, answer) {
-        Continues::AtOffset => true,
-        Continues::FromStart => *range == (0..part.total),
-        Continues::No => false,
+    let one = |name| response.1.get_all(name).iter().count() <= 1;
+    let is_range = match resume::check_continuation(&part.whole(head), range, response) {
+        Continuation::AtOffset => true,
+        Continuation::FromStart => *range == (0..part.total),
+        Continuation::Mismatch => false,
     };
     one(ETAG) && one(LAST_MODIFIED) && one(CONTENT_RANGE) && is_range
 }
@@ -305,7 +314,7 @@ mod tests {
         }
     }
 
-    fn answer(range: &str, tag: &'static str) -> HeaderMap {
+    fn response_headers(range: &str, tag: &'static str) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(ETAG, HeaderValue::from_static(tag));
         headers.insert(CONTENT_RANGE, HeaderValue::from_str(range).unwrap());
@@ -315,15 +324,18 @@ mod tests {
     #[test]
     fn parts_cover_the_whole_and_have_keys_of_their_own() {
         let whole = head("\"1\"", Some(10 * MIB + 5));
-        let part = |number| Part::of(&whole, number).unwrap();
+        let part = |number| ObjectPart::from_head(&whole, number).unwrap();
         assert_eq!(part(0).range(), 0..MIB);
         assert_eq!(part(10).range(), 10 * MIB..10 * MIB + 5);
-        assert!(Part::of(&whole, 11).is_none(), "beyond the end");
-        assert!(Part::of(&head("W/\"1\"", Some(MIB)), 0).is_none(), "no strong validator");
-        assert!(Part::of(&head("\"1\"", None), 0).is_none(), "no length");
+        assert!(ObjectPart::from_head(&whole, 11).is_none(), "beyond the end");
+        assert!(
+            ObjectPart::from_head(&head("W/\"1\"", Some(MIB)), 0).is_none(),
+            "no strong validator"
+        );
+        assert!(ObjectPart::from_head(&head("\"1\"", None), 0).is_none(), "no length");
         let (secret, url) = ([7; 32], ObjectKey::new([9; 32]));
-        let other = Part::of(&head("\"2\"", Some(10 * MIB + 5)), 0).unwrap();
-        let longer = Part::of(&head("\"1\"", Some(10 * MIB + 6)), 0).unwrap();
+        let other = ObjectPart::from_head(&head("\"2\"", Some(10 * MIB + 5)), 0).unwrap();
+        let longer = ObjectPart::from_head(&head("\"1\"", Some(10 * MIB + 6)), 0).unwrap();
         let keys = [part(0), part(1), other, longer].map(|part| part.key(&secret, &url));
         let all: std::collections::HashSet<_> = keys.iter().collect();
         assert_eq!(all.len(), 4);
@@ -334,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_see_the_whole_and_origins_mark_nothing() {
+    fn outline_converts_to_the_head_of_the_whole_object() {
         let plain = head("\"1\"", Some(5));
         assert_eq!((total(&plain), whole(&plain)), (None, plain.clone()));
         let headers = marked(plain.headers.clone(), Some(77));
@@ -342,35 +354,42 @@ mod tests {
         assert_eq!(total(&outline), Some(77));
         assert_eq!(whole(&outline), ObjectHead { length: Some(77), ..plain.clone() });
         assert_eq!(marked(outline.headers, None), plain.headers);
-        assert_eq!(Part::of(&whole(&plain), 0).unwrap().total, 5);
+        assert_eq!(ObjectPart::from_head(&whole(&plain), 0).unwrap().total, 5);
     }
 
     #[test]
-    fn the_first_question_is_for_one_part() {
-        let of = |range: &str| first_question(Some(&HeaderValue::from_str(range).unwrap()));
+    fn first_request_is_for_one_part() {
+        let of = |range: &str| first_range_to_request(Some(&HeaderValue::from_str(range).unwrap()));
         let part = |number: u64| Some(number * MIB..(number + 1) * MIB);
         assert_eq!(of("bytes=0-99"), part(0));
         assert_eq!(of(&format!("bytes={}-{}", 3 * MIB + 7, 9 * MIB)), part(3));
         assert_eq!(of(&format!("bytes={}-", 3 * MIB)), part(3));
-        assert_eq!(of("bytes=-500"), part(0), "where that is shows when the length is known");
+        assert_eq!(
+            of("bytes=-500"),
+            part(0),
+            "a suffix cannot be located before the length is known"
+        );
         assert_eq!(of("bytes= -500"), part(0));
         assert_eq!(of("bytes=5-6,99-100,-7"), part(0));
         assert_eq!(of("bytes=0-"), None, "everything");
         assert_eq!(of("bytes=9-1"), None, "not understood");
         assert_eq!(of("bytes=99999999999999999999-"), part(0), "beyond every end");
-        assert_eq!(first_question(None), None);
-        assert_eq!(question(&(0..MIB))[RANGE], "bytes=0-1048575");
+        assert_eq!(first_range_to_request(None), None);
+        assert_eq!(range_header(&(0..MIB))[RANGE], "bytes=0-1048575");
     }
 
     #[test]
-    fn only_the_exact_answer_counts() {
-        let asked = MIB..2 * MIB;
+    fn first_response_must_match_the_request_exactly() {
+        let requested = MIB..2 * MIB;
         let of = |range: &str, tag, length| {
-            first_answer(&asked, (StatusCode::PARTIAL_CONTENT, &answer(range, tag), length))
+            check_first_response(
+                &requested,
+                (StatusCode::PARTIAL_CONTENT, &response_headers(range, tag), length),
+            )
         };
         let whole = "bytes 1048576-2097151/9000000";
-        assert_eq!(of(whole, "\"1\"", Some(MIB)), Some((asked.clone(), 9_000_000)));
-        assert_eq!(of(whole, "\"1\"", None), Some((asked.clone(), 9_000_000)));
+        assert_eq!(of(whole, "\"1\"", Some(MIB)), Some((requested.clone(), 9_000_000)));
+        assert_eq!(of(whole, "\"1\"", None), Some((requested.clone(), 9_000_000)));
         let last = "bytes 1048576-1048580/1048581";
         assert_eq!(of(last, "\"1\"", Some(5)), Some((MIB..MIB + 5, MIB + 5)));
         for (range, tag, length) in [
@@ -385,14 +404,14 @@ mod tests {
         ] {
             assert_eq!(of(range, tag, length), None, "{range} {tag} {length:?}");
         }
-        let headers = answer(whole, "\"1\"");
-        assert_eq!(first_answer(&asked, (StatusCode::OK, &headers, Some(MIB))), None);
+        let headers = response_headers(whole, "\"1\"");
+        assert_eq!(check_first_response(&requested, (StatusCode::OK, &headers, Some(MIB))), None);
         assert!(whole_headers(&headers).get(CONTENT_RANGE).is_none());
     }
 
     #[test]
     fn a_response_to_a_clients_range_is_cut_into_whole_parts() {
-        let of = |range: &str, length| received(&answer(range, "\"1\""), length);
+        let of = |range: &str, length| received_range(&response_headers(range, "\"1\""), length);
         assert_eq!(of("bytes 5-9/10", Some(5)), Some((5..10, 10)));
         assert_eq!(of("bytes 5-9/10", None), Some((5..10, 10)));
         for (range, length) in
@@ -407,19 +426,23 @@ mod tests {
         assert_eq!(within(&(MIB + 1..3 * MIB - 1), total), 2..2);
         assert_eq!(within(&(5..9), total), 1..1);
         assert_eq!(within(&(9 * MIB + 1..total), total), 10..10);
-        let part = headers_of(&answer("bytes 5-9/10", "\"1\""), &(6..8), 10);
+        let part = range_response_headers(&response_headers("bytes 5-9/10", "\"1\""), &(6..8), 10);
         assert_eq!(part[CONTENT_RANGE], "bytes 6-7/10");
         assert_eq!(part[ETAG], "\"1\"");
     }
 
     #[test]
-    fn a_part_comes_of_its_own_version_alone() {
+    fn part_is_accepted_only_from_its_own_version() {
         let total = 9 * MIB;
-        let part = Part::of(&head("\"1\"", Some(total)), 1).unwrap();
+        let part = ObjectPart::from_head(&head("\"1\"", Some(total)), 1).unwrap();
         let right = "bytes 1048576-2097151/9437184";
         let of = |status, range: &str, tag| {
             let own = head("\"1\"", Some(MIB));
-            brings((&part, &part.range()), (status, &answer(range, tag), Some(MIB)), own)
+            is_response_for(
+                (&part, &part.range()),
+                (status, &response_headers(range, tag), Some(MIB)),
+                own,
+            )
         };
         assert!(of(StatusCode::PARTIAL_CONTENT, right, "\"1\""));
         assert!(!of(StatusCode::PARTIAL_CONTENT, right, "\"2\""));
@@ -430,13 +453,13 @@ mod tests {
 
     #[test]
     fn a_cut_part_has_a_key_for_its_range() {
-        let part = Part::of(&head("\"1\"", Some(2 * MIB - 5)), 1).unwrap();
+        let part = ObjectPart::from_head(&head("\"1\"", Some(2 * MIB - 5)), 1).unwrap();
         assert_eq!(part.cut_to(&(7..MIB + 9)).unwrap().range(), MIB..MIB + 9);
         for all_or_nothing in [0..MIB, MIB..2 * MIB - 5, 0..u64::MAX] {
             assert_eq!(part.cut_to(&all_or_nothing), None, "{all_or_nothing:?}");
         }
         let cuts = [0..MIB + 9, 0..MIB + 8, MIB + 1..MIB + 9].map(|it| part.cut_to(&it).unwrap());
-        let key = |part: &Part| part.key(&[7; 32], &ObjectKey::new([9; 32]));
+        let key = |part: &ObjectPart| part.key(&[7; 32], &ObjectKey::new([9; 32]));
         let keys: std::collections::HashSet<_> = cuts.iter().chain([&part]).map(key).collect();
         assert_eq!(keys.len(), 4);
     }
@@ -453,7 +476,7 @@ mod tests {
             (403, "\"1\"", 15..20, None),
         ] {
             let length = Some(if status == 206 { 10 } else { 100 });
-            let headers = answer("bytes 10-19/100", tag);
+            let headers = response_headers("bytes 10-19/100", tag);
             let answer = (StatusCode::from_u16(status).unwrap(), &headers, length);
             assert_eq!(offset_in(answer, &whole, &wanted), expected, "{status} {tag} {wanted:?}");
         }
@@ -461,7 +484,7 @@ mod tests {
 
     proptest::proptest! {
         #[test]
-        fn any_headers_are_survived(range: String, tag in "[ -~]{0,9}", length: Option<u64>) {
+        fn arbitrary_headers_do_not_panic(range: String, tag in "[ -~]{0,9}", length: Option<u64>) {
             let mut headers = HeaderMap::new();
             if let Ok(value) = HeaderValue::from_str(&range) {
                 headers.insert(CONTENT_RANGE, value);
@@ -470,7 +493,7 @@ mod tests {
                 headers.insert(ETAG, value);
             }
             let status = StatusCode::PARTIAL_CONTENT;
-            if let Some((part, total)) = first_answer(&(0..PART_BYTES), (status, &headers, length)) {
+            if let Some((part, total)) = check_first_response(&(0..PART_BYTES), (status, &headers, length)) {
                 proptest::prop_assert!(part.start == 0 && part.end <= total);
             }
         }

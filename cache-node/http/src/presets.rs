@@ -12,7 +12,7 @@ pub const MERGED_TABLES: [&str; 2] = ["rights", "ttl"];
 
 /// A kind of upstream.
 #[derive(Debug)]
-pub struct Preset {
+pub struct SitePreset {
     /// Its name, as in `preset = "pypi"`.
     pub name: &'static str,
     /// Its keys, as TOML.
@@ -22,16 +22,16 @@ pub struct Preset {
 }
 
 /// All presets, sorted by name.
-static PRESETS: LazyLock<Vec<Preset>> = LazyLock::new(|| {
+static PRESETS: LazyLock<Vec<SitePreset>> = LazyLock::new(|| {
     let read = |table: &'static str| {
         let (name, table) = table.strip_prefix('[')?.split_once("]\n# ")?;
         let (client, keys) = table.split_once('\n')?;
-        Some(Preset { name, keys, client })
+        Some(SitePreset { name, keys, client })
     };
     include_str!("presets.toml").split("\n\n").filter_map(read).collect()
 });
 
-impl Preset {
+impl SitePreset {
     /// Finds a preset by name.
     ///
     /// # Errors
@@ -50,7 +50,7 @@ impl Preset {
     }
 
     /// The keys that earlier releases filled in, one table per version of the preset.
-    pub fn earlier(&self) -> Vec<toml::Table> {
+    pub fn earlier_versions(&self) -> Vec<toml::Table> {
         let all = toml::from_str::<BTreeMap<String, _>>(include_str!("presets-earlier.toml"));
         all.unwrap_or_default().remove(self.name).unwrap_or_default()
     }
@@ -63,9 +63,9 @@ impl Preset {
     }
 }
 
-/// The hosts of a site that names none: the site's own name, and the host of its origin, which
-/// clients name that use the cache as a proxy.
-pub fn usual_hosts(name: &str, origin: &str) -> Vec<String> {
+/// The hosts of a site that configures none: the site's own name, and the host of its origin, which
+/// clients send if they use the cache as a proxy.
+pub fn default_hosts(name: &str, origin: &str) -> Vec<String> {
     let mut hosts = vec![name.to_ascii_lowercase(), origin_host(origin).to_ascii_lowercase()];
     hosts.dedup();
     hosts
@@ -78,10 +78,10 @@ fn origin_host(origin: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use super::super::site::{SiteConfig, Sites, find_futile};
+    use super::super::site::{SiteConfig, Sites, lint_site};
     use super::*;
 
-    fn read(preset: &Preset) -> SiteConfig {
+    fn read(preset: &SitePreset) -> SiteConfig {
         let own = format!("name = \"a\"\nhosts = [\"a\"]\npreset = {:?}\n", preset.name);
         let origin = if preset.origin().is_none() { "origin = \"http://o.test\"\n" } else { "" };
         toml::from_str(&format!("{own}{origin}{}", preset.keys)).unwrap()
@@ -93,7 +93,7 @@ mod tests {
         for preset in &*PRESETS {
             let site = read(preset);
             assert!(site.origin.starts_with("http"), "{}", preset.name);
-            assert_eq!(find_futile(&site), [], "{}", preset.name);
+            assert_eq!(lint_site(&site), [], "{}", preset.name);
             Sites::new(vec![site]).unwrap();
             let client = preset.client("http://cache:8080/", "http://o.test:81");
             assert!(client.contains("http://cache:8080"), "{client}");
@@ -101,7 +101,7 @@ mod tests {
         }
     }
 
-    /// What never changes is kept, and what moves is asked for again.
+    /// Immutable files get a long lifetime, and indexes are revalidated.
     #[test]
     fn files_are_kept_and_indexes_validated() {
         for (preset, file, index) in [
@@ -129,10 +129,10 @@ mod tests {
             ("registry", "/v2/library/a/manifests/sha256:ab", "/v2/library/a/tags/list"),
             ("pypi", "/.shoal/https/files.pythonhosted.org/packages/a.whl", "/simple/a/"),
         ] {
-            let sites = Sites::new(vec![read(Preset::find(preset).unwrap())]).unwrap();
-            let lifetime = |path| sites.get("a").unwrap().at(path).rules.default_ttl_s;
+            let sites = Sites::new(vec![read(SitePreset::find(preset).unwrap())]).unwrap();
+            let lifetime = |path| sites.get("a").unwrap().for_target(path).rules.default_ttl_s;
             assert_eq!((lifetime(file), lifetime(index)), (Some(31_536_000), None), "{preset}");
-            let ttl = |path| sites.get("a").unwrap().at(path).ttl.clone();
+            let ttl = |path| sites.get("a").unwrap().for_target(path).ttl.clone();
             assert_eq!((ttl(file).max_s, ttl(index).max_s), (None, Some(9)), "{preset}");
             for ttl in [ttl(file), ttl(index)] {
                 assert_eq!(
@@ -145,20 +145,20 @@ mod tests {
 
     #[test]
     fn apt_sends_only_the_sites_repository_to_the_cache() {
-        let line = Preset::find("apt").unwrap().client("http://cache", "http://o.test:81");
+        let line = SitePreset::find("apt").unwrap().client("http://cache", "http://o.test:81");
         assert!(line.contains("Proxy::o.test \"http://cache/\""), "{line}");
     }
 
     #[test]
-    fn an_unknown_preset_is_answered_with_the_list() {
-        let refused = Preset::find("dockerhub").unwrap_err();
+    fn unknown_preset_error_lists_all_presets() {
+        let refused = SitePreset::find("dockerhub").unwrap_err();
         assert!(refused.contains("pypi, registry, s3"), "{refused}");
     }
 
     #[test]
-    fn hosts_are_the_site_s_name_and_the_origin_s() {
-        assert_eq!(usual_hosts("hub", "https://huggingface.co"), ["hub", "huggingface.co"]);
-        assert_eq!(usual_hosts("Hub", "http://127.0.0.1:80/"), ["hub", "127.0.0.1"]);
-        assert_eq!(usual_hosts("pypi.org", "https://PyPI.org"), ["pypi.org"]);
+    fn default_hosts_are_site_name_and_origin_host() {
+        assert_eq!(default_hosts("hub", "https://huggingface.co"), ["hub", "huggingface.co"]);
+        assert_eq!(default_hosts("Hub", "http://127.0.0.1:80/"), ["hub", "127.0.0.1"]);
+        assert_eq!(default_hosts("pypi.org", "https://PyPI.org"), ["pypi.org"]);
     }
 }

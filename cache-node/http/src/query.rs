@@ -96,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_a_word_or_a_list() {
+    fn query_setting_is_a_keyword_or_a_list() {
         let read = |value: Value| serde_json::from_value::<QueryConfig>(value);
         for written in [json!("all"), json!("none"), json!([]), json!(["v", "lang"])] {
             let read = read(written.clone()).unwrap();

@@ -25,7 +25,7 @@ const S3_CHECKSUM: &str = "x-amz-checksum-";
 
 /// The response to a `Range` header.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum RangeSelection {
     /// The whole body, with the stored status.
     Whole,
     /// These bytes, with `206`.
@@ -37,26 +37,30 @@ pub enum Part {
 }
 
 /// Evaluates `range` for a body of `length` bytes.
-pub fn select(range: Option<&[u8]>, length: Option<u64>) -> Part {
-    let (Some(range), Some(length)) = (range, length) else { return Part::Whole };
-    let Some(asked) = parse(range) else { return Part::Whole };
+pub fn select(range: Option<&[u8]>, length: Option<u64>) -> RangeSelection {
+    let (Some(range), Some(length)) = (range, length) else { return RangeSelection::Whole };
+    let Some(specs) = parse(range) else { return RangeSelection::Whole };
     let mut wanted: Vec<Range<u64>> = Vec::new();
-    for one in &asked {
+    for one in &specs {
         match one {
-            Asked::From { first, last } if *first < length => {
+            RangeSpec::From { first, last } if *first < length => {
                 let end = last.map_or(length, |last| last.saturating_add(1).min(length));
                 add(&mut wanted, *first..end);
             }
             // `Content-Range` cannot describe an empty body, so it is sent whole.
-            Asked::Suffix(1..) | Asked::From { first: 0, .. } if length == 0 => return Part::Whole,
-            Asked::Suffix(count @ 1..) => add(&mut wanted, length.saturating_sub(*count)..length),
-            Asked::From { .. } | Asked::Suffix(0) => {}
+            RangeSpec::Suffix(1..) | RangeSpec::From { first: 0, .. } if length == 0 => {
+                return RangeSelection::Whole;
+            }
+            RangeSpec::Suffix(count @ 1..) => {
+                add(&mut wanted, length.saturating_sub(*count)..length)
+            }
+            RangeSpec::From { .. } | RangeSpec::Suffix(0) => {}
         }
     }
     if wanted.len() > 1 {
-        return Part::Several(wanted);
+        return RangeSelection::Several(wanted);
     }
-    wanted.pop().map_or(Part::Unsatisfiable, Part::Bytes)
+    wanted.pop().map_or(RangeSelection::Unsatisfiable, RangeSelection::Bytes)
 }
 
 /// Adds a range and merges it with those that it overlaps or nearly touches.
@@ -64,22 +68,22 @@ fn add(wanted: &mut Vec<Range<u64>>, mut new: Range<u64>) {
     let near = |a: &Range<u64>, b: &Range<u64>| {
         a.start <= b.end.saturating_add(GAP_BYTES) && b.start <= a.end.saturating_add(GAP_BYTES)
     };
-    let mut place = wanted.len();
+    let mut insert_at = wanted.len();
     while let Some(at) = wanted.iter().position(|known| near(known, &new)) {
         let known = wanted.remove(at);
         new = known.start.min(new.start)..known.end.max(new.end);
-        place = at.min(place);
+        insert_at = at.min(insert_at);
     }
-    wanted.insert(place.min(wanted.len()), new);
+    wanted.insert(insert_at.min(wanted.len()), new);
 }
 
-enum Asked {
+enum RangeSpec {
     From { first: u64, last: Option<u64> },
     Suffix(u64),
 }
 
 /// Parses all ranges of a header, at least one; `None` if any is malformed.
-fn parse(text: &[u8]) -> Option<Vec<Asked>> {
+fn parse(text: &[u8]) -> Option<Vec<RangeSpec>> {
     let text = std::str::from_utf8(text).ok().filter(|text| text.len() <= RANGE_BYTES_MAX)?;
     let (unit, set) = text.split_once('=')?;
     if !unit.eq_ignore_ascii_case("bytes") {
@@ -87,15 +91,15 @@ fn parse(text: &[u8]) -> Option<Vec<Asked>> {
     }
     let blank = |c| matches!(c, ' ' | '\t');
     let members = set.split(',').map(|member| member.trim_matches(blank));
-    let asked: Option<Vec<_>> =
+    let specs: Option<Vec<_>> =
         members.filter(|member| !member.is_empty()).map(parse_one).collect();
-    asked.filter(|asked| (1..=RANGES_MAX).contains(&asked.len()))
+    specs.filter(|asked| (1..=RANGES_MAX).contains(&asked.len()))
 }
 
-fn parse_one(text: &str) -> Option<Asked> {
+fn parse_one(text: &str) -> Option<RangeSpec> {
     let (first, last) = text.split_once('-')?;
     if first.is_empty() {
-        return Some(Asked::Suffix(position(last)?));
+        return Some(RangeSpec::Suffix(position(last)?));
     }
     let first = position(first)?;
     let last = if last.is_empty() { None } else { Some(position(last)?) };
@@ -103,7 +107,7 @@ fn parse_one(text: &str) -> Option<Asked> {
     if last.is_some_and(|last| last < first) {
         return None;
     }
-    Some(Asked::From { first, last })
+    Some(RangeSpec::From { first, last })
 }
 
 fn position(digits: &str) -> Option<u64> {
@@ -137,9 +141,9 @@ pub fn parse_content_range(value: &[u8]) -> Option<(Range<u64>, u64)> {
 
 /// Whether an origin's `Content-Range` is exactly the requested range of a body of `length` bytes.
 /// A looser check could store wrong bytes.
-pub fn answers(content_range: Option<&[u8]>, asked: &Range<u64>, length: u64) -> bool {
-    let answered = content_range.and_then(parse_content_range);
-    answered.is_some_and(|(range, whole)| range == *asked && whole == length)
+pub fn matches_request(content_range: Option<&[u8]>, requested: &Range<u64>, length: u64) -> bool {
+    let received = content_range.and_then(parse_content_range);
+    received.is_some_and(|(range, whole)| range == *requested && whole == length)
 }
 
 /// Removes the digests of a whole body from the headers of a part of it.
@@ -169,61 +173,73 @@ mod tests {
     #[test]
     fn one_range_is_selected_exactly() {
         for (range, length, part) in [
-            ("bytes=0-0", 10, Part::Bytes(0..1)),
-            ("bytes=2-5", 10, Part::Bytes(2..6)),
-            ("Bytes=2-5", 10, Part::Bytes(2..6)),
-            ("bytes=2-", 10, Part::Bytes(2..10)),
-            ("bytes=0-", 10, Part::Bytes(0..10)),
-            ("bytes=9-99999999999999999999999", 10, Part::Bytes(9..10)),
-            ("bytes=-3", 10, Part::Bytes(7..10)),
-            ("bytes=-30", 10, Part::Bytes(0..10)),
-            ("bytes=10-", 10, Part::Unsatisfiable),
-            ("bytes=10-20", 10, Part::Unsatisfiable),
-            ("bytes=99999999999999999999999-", 10, Part::Unsatisfiable),
-            ("bytes=-0", 10, Part::Unsatisfiable),
-            ("bytes=0-", 0, Part::Whole),
-            ("bytes=0-99", 0, Part::Whole),
-            ("bytes=1-", 0, Part::Unsatisfiable),
-            ("bytes=-5", 0, Part::Whole),
-            ("bytes=0-1,", 10, Part::Bytes(0..2)),
-            ("bytes= 0-1", 10, Part::Bytes(0..2)),
+            ("bytes=0-0", 10, RangeSelection::Bytes(0..1)),
+            ("bytes=2-5", 10, RangeSelection::Bytes(2..6)),
+            ("Bytes=2-5", 10, RangeSelection::Bytes(2..6)),
+            ("bytes=2-", 10, RangeSelection::Bytes(2..10)),
+            ("bytes=0-", 10, RangeSelection::Bytes(0..10)),
+            ("bytes=9-99999999999999999999999", 10, RangeSelection::Bytes(9..10)),
+            ("bytes=-3", 10, RangeSelection::Bytes(7..10)),
+            ("bytes=-30", 10, RangeSelection::Bytes(0..10)),
+            ("bytes=10-", 10, RangeSelection::Unsatisfiable),
+            ("bytes=10-20", 10, RangeSelection::Unsatisfiable),
+            ("bytes=99999999999999999999999-", 10, RangeSelection::Unsatisfiable),
+            ("bytes=-0", 10, RangeSelection::Unsatisfiable),
+            ("bytes=0-", 0, RangeSelection::Whole),
+            ("bytes=0-99", 0, RangeSelection::Whole),
+            ("bytes=1-", 0, RangeSelection::Unsatisfiable),
+            ("bytes=-5", 0, RangeSelection::Whole),
+            ("bytes=0-1,", 10, RangeSelection::Bytes(0..2)),
+            ("bytes= 0-1", 10, RangeSelection::Bytes(0..2)),
             // Malformed: the whole body is sent.
-            ("bytes=5-2", 10, Part::Whole),
-            ("bytes=0-1,5-2", 10, Part::Whole),
-            ("bytes=,", 10, Part::Whole),
-            ("bytes=0 -1", 10, Part::Whole),
-            ("bytes=-", 10, Part::Whole),
-            ("bytes=", 10, Part::Whole),
-            ("bytes=a-b", 10, Part::Whole),
-            ("bytes=+1-2", 10, Part::Whole),
-            ("bytes=--1", 10, Part::Whole),
-            ("bytes 0-1", 10, Part::Whole),
-            ("seconds=0-1", 10, Part::Whole),
-            ("", 10, Part::Whole),
+            ("bytes=5-2", 10, RangeSelection::Whole),
+            ("bytes=0-1,5-2", 10, RangeSelection::Whole),
+            ("bytes=,", 10, RangeSelection::Whole),
+            ("bytes=0 -1", 10, RangeSelection::Whole),
+            ("bytes=-", 10, RangeSelection::Whole),
+            ("bytes=", 10, RangeSelection::Whole),
+            ("bytes=a-b", 10, RangeSelection::Whole),
+            ("bytes=+1-2", 10, RangeSelection::Whole),
+            ("bytes=--1", 10, RangeSelection::Whole),
+            ("bytes 0-1", 10, RangeSelection::Whole),
+            ("seconds=0-1", 10, RangeSelection::Whole),
+            ("", 10, RangeSelection::Whole),
         ] {
             assert_eq!(select(Some(range.as_bytes()), Some(length)), part, "{range} of {length}");
         }
-        assert_eq!(select(None, Some(10)), Part::Whole);
-        assert_eq!(select(Some(b"bytes=0-1"), None), Part::Whole, "length not known");
+        assert_eq!(select(None, Some(10)), RangeSelection::Whole);
+        assert_eq!(select(Some(b"bytes=0-1"), None), RangeSelection::Whole, "length not known");
         let long = format!("bytes=0-{}", "0".repeat(RANGE_BYTES_MAX));
-        assert_eq!(select(Some(long.as_bytes()), Some(10)), Part::Whole);
+        assert_eq!(select(Some(long.as_bytes()), Some(10)), RangeSelection::Whole);
     }
 
     #[test]
     fn several_ranges_are_kept_apart_or_become_one() {
-        let of = |range: &str| select(Some(range.as_bytes()), Some(1000));
-        let several = |ranges: &[Range<u64>]| Part::Several(ranges.to_vec());
-        assert_eq!(of("bytes=0-9, 500-509 ,-10"), several(&[0..10, 500..510, 990..1000]));
-        assert_eq!(of("bytes=500-509,0-9"), several(&[500..510, 0..10]), "in the order asked for");
-        assert_eq!(of("bytes=0-9,2000-"), Part::Bytes(0..10), "what lies beyond is left out");
-        assert_eq!(of("bytes=2000-,3000-"), Part::Unsatisfiable);
-        assert_eq!(of("bytes=0-9,90-99"), Part::Bytes(0..100), "near");
-        assert_eq!(of("bytes=0-9,91-99"), several(&[0..10, 91..100]), "not so near");
-        assert_eq!(of("bytes=0-9,500-509,5-600"), Part::Bytes(0..601));
-        assert_eq!(of("bytes=0-,0-,0-,0-"), Part::Bytes(0..1000), "nothing is sent twice");
+        let select_range = |range: &str| select(Some(range.as_bytes()), Some(1000));
+        let several = |ranges: &[Range<u64>]| RangeSelection::Several(ranges.to_vec());
+        assert_eq!(select_range("bytes=0-9, 500-509 ,-10"), several(&[0..10, 500..510, 990..1000]));
+        assert_eq!(
+            select_range("bytes=500-509,0-9"),
+            several(&[500..510, 0..10]),
+            "in the order asked for"
+        );
+        assert_eq!(
+            select_range("bytes=0-9,2000-"),
+            RangeSelection::Bytes(0..10),
+            "what lies beyond is left out"
+        );
+        assert_eq!(select_range("bytes=2000-,3000-"), RangeSelection::Unsatisfiable);
+        assert_eq!(select_range("bytes=0-9,90-99"), RangeSelection::Bytes(0..100), "near");
+        assert_eq!(select_range("bytes=0-9,91-99"), several(&[0..10, 91..100]), "not so near");
+        assert_eq!(select_range("bytes=0-9,500-509,5-600"), RangeSelection::Bytes(0..601));
+        assert_eq!(
+            select_range("bytes=0-,0-,0-,0-"),
+            RangeSelection::Bytes(0..1000),
+            "nothing is sent twice"
+        );
         let many = |count: usize| format!("bytes={}", vec!["0-1"; count].join(","));
-        assert_eq!(of(&many(RANGES_MAX)), Part::Bytes(0..2));
-        assert_eq!(of(&many(RANGES_MAX + 1)), Part::Whole);
+        assert_eq!(select_range(&many(RANGES_MAX)), RangeSelection::Bytes(0..2));
+        assert_eq!(select_range(&many(RANGES_MAX + 1)), RangeSelection::Whole);
     }
 
     #[test]
@@ -233,9 +249,9 @@ mod tests {
     }
 
     #[test]
-    fn an_origins_answer_must_be_what_was_asked() {
-        let asked = 4..10;
-        assert!(answers(Some(b"bytes 4-9/10"), &asked, 10));
+    fn content_range_must_match_the_requested_range() {
+        let requested = 4..10;
+        assert!(matches_request(Some(b"bytes 4-9/10"), &requested, 10));
         for bad in [
             "bytes 4-8/10",
             "bytes 3-9/10",
@@ -250,14 +266,14 @@ mod tests {
             "bytes 4-18446744073709551615/10",
             "",
         ] {
-            assert!(!answers(Some(bad.as_bytes()), &asked, 10), "{bad}");
+            assert!(!matches_request(Some(bad.as_bytes()), &requested, 10), "{bad}");
         }
-        assert!(!answers(None, &asked, 10));
+        assert!(!matches_request(None, &requested, 10));
     }
 
     proptest::proptest! {
         #[test]
-        fn any_bytes_are_survived_and_parts_lie_within(
+        fn selected_ranges_lie_within_the_body_for_any_input(
             bytes: Vec<u8>,
             text in "(bytes=)?[0-9,= -]{0,24}",
             sets in "bytes=([0-9]{0,3}-[0-9]{0,3},){1,8}",
@@ -265,8 +281,8 @@ mod tests {
         ) {
             for range in [&bytes[..], text.as_bytes(), sets.as_bytes()] {
                 let parts = match select(Some(range), Some(length)) {
-                    Part::Bytes(part) => vec![part],
-                    Part::Several(parts) => parts,
+                    RangeSelection::Bytes(part) => vec![part],
+                    RangeSelection::Several(parts) => parts,
                     _ => vec![],
                 };
                 let sent: u64 = parts.iter().map(|part| part.end - part.start).sum();
@@ -274,16 +290,16 @@ mod tests {
                 for part in parts {
                     proptest::prop_assert!(part.start < part.end && part.end <= length);
                 }
-                answers(Some(range), &(0..1), length);
+                matches_request(Some(range), &(0..1), length);
             }
         }
 
         #[test]
-        fn what_is_described_is_recognised(first in 0u64..1000, more in 1u64..1000, rest: u32) {
+        fn content_range_round_trips(first in 0u64..1000, more in 1u64..1000, rest: u32) {
             let range = first..first + more;
             let length = range.end + u64::from(rest);
             let text = content_range(&range, length);
-            proptest::prop_assert!(answers(Some(text.as_bytes()), &range, length));
+            proptest::prop_assert!(matches_request(Some(text.as_bytes()), &range, length));
         }
     }
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode_str;
 
-use super::choices::glob_matches;
+use super::options::glob_matches;
 
 /// How many layers of percent-encoding are removed. A value with more layers counts as a secret.
 const DECODINGS_MAX: usize = 4;
@@ -63,7 +63,7 @@ pub fn redact_quoted(value: &str, extra_names: &[String]) -> String {
     parts.collect::<Vec<_>>().join("\"")
 }
 
-/// The built-in names of secret parameters, and these.
+/// The built-in names of secret parameters, plus a site's extra names.
 #[derive(Clone, Copy)]
 struct SecretNames<'a>(&'a [String]);
 
@@ -82,8 +82,10 @@ impl SecretNames<'_> {
 
     fn redact_pair(self, pair: &str, is_secret: bool) -> Cow<'_, str> {
         match split_pair(pair) {
-            (name, _) if self.is_inside(name) => Cow::Borrowed("*"),
-            (name, Some(value)) if is_secret || self.contains(name) || self.is_inside(value) => {
+            (name, _) if self.has_embedded_secret(name) => Cow::Borrowed("*"),
+            (name, Some(value))
+                if is_secret || self.contains(name) || self.has_embedded_secret(value) =>
+            {
                 Cow::Owned(format!("{name}=*"))
             }
             _ => Cow::Borrowed(pair),
@@ -104,7 +106,7 @@ impl SecretNames<'_> {
     }
 
     /// Whether `text` contains a URL's password, a JWT, or a secret parameter or JSON member.
-    fn is_inside(self, text: &str) -> bool {
+    fn has_embedded_secret(self, text: &str) -> bool {
         let Some(text) = decode(text) else { return true };
         let has_user = text
             .rsplit_once('@')

@@ -10,7 +10,7 @@
 use http::header::{CONTENT_LOCATION, LINK, LOCATION, REFRESH};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::forwarded::Front;
+use super::forwarded::ClientEndpoint;
 use super::invalidate::split_reference;
 use super::site::Site;
 use super::{links, upstream};
@@ -23,7 +23,7 @@ pub fn may_rewrite(site: &Site, name: &str) -> bool {
 }
 
 /// Rewrites references to the site's origins in a response.
-pub fn rewrite(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+pub fn rewrite(site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
     for name in [LOCATION, CONTENT_LOCATION] {
         change(headers, &name, |value| rewrite_url(site, front, value));
     }
@@ -40,7 +40,7 @@ pub fn rewrite(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
     }
 }
 
-fn rewrite_links(site: &Site, front: Front<'_>, links: &[u8]) -> Vec<u8> {
+fn rewrite_links(site: &Site, front: ClientEndpoint<'_>, links: &[u8]) -> Vec<u8> {
     let rewrite_link = |link: &[u8]| {
         let link = link.strip_prefix(b"<")?;
         let (url, rest) = link.split_at(link.iter().position(|byte| *byte == b'>')?);
@@ -51,7 +51,7 @@ fn rewrite_links(site: &Site, front: Front<'_>, links: &[u8]) -> Vec<u8> {
     links.collect::<Vec<_>>().join(&b", "[..])
 }
 
-/// The members of a list, whose commas within `<>` and quotes separate nothing.
+/// Splits a list at commas, except inside `<>` and quotes.
 pub(crate) fn members(list: &[u8]) -> Vec<&[u8]> {
     let (mut closing, mut start, mut members) = (None, 0, Vec::new());
     for (at, byte) in list.iter().enumerate() {
@@ -89,10 +89,11 @@ fn find_url(refresh: &[u8]) -> Option<usize> {
     Some(at + usize::from(quoted))
 }
 
-/// Leads a reference to the cache if [`links::lead`] does, and to the same upstream there; `None` if it
-/// stays as it is.
-fn rewrite_url(site: &Site, front: Front<'_>, reference: &[u8]) -> Option<Vec<u8>> {
-    let led = site.rewrite_redirects.then(|| links::lead(site, front, reference)).flatten();
+/// Rewrites a reference with [`links::rewrite_reference`], and makes it select the same upstream at
+/// the cache; `None` if it is unchanged.
+fn rewrite_url(site: &Site, front: ClientEndpoint<'_>, reference: &[u8]) -> Option<Vec<u8>> {
+    let led =
+        site.rewrite_redirects.then(|| links::rewrite_reference(site, front, reference)).flatten();
     let led = led.map(|(start, rest)| [start.as_bytes(), rest].concat());
     if !upstream::routes_by_query(site) {
         return led;
@@ -121,17 +122,18 @@ mod tests {
         Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap().get("a").unwrap()
     }
 
-    fn led(name: HeaderName, value: &str, front: Front<'_>, more: &str) -> String {
+    fn rewritten(name: HeaderName, value: &str, front: ClientEndpoint<'_>, more: &str) -> String {
         let mut headers = HeaderMap::new();
         headers.insert(&name, value.parse().unwrap());
         rewrite(&site(more), front, &mut headers);
         headers[&name].to_str().unwrap().to_owned()
     }
 
-    const CLIENT: Front<'_> = Front { address: None, secure: true, authority: "edge.test:8443" };
+    const CLIENT: ClientEndpoint<'_> =
+        ClientEndpoint { address: None, secure: true, authority: "edge.test:8443" };
 
     #[test]
-    fn what_names_an_origin_leads_back() {
+    fn references_to_an_origin_are_rewritten_to_the_cache() {
         for (reference, path) in [
             ("http://o.test:81/a/?b#c", "/a/?b#c"),
             ("HTTP://O.Test:81/a//b", "/a//b"),
@@ -142,15 +144,15 @@ mod tests {
             ("https://p.test:443/a", "/a"),
         ] {
             let expected = format!("https://edge.test:8443{path}");
-            assert_eq!(led(LOCATION, reference, CLIENT, ""), expected, "{reference}");
-            assert_eq!(led(CONTENT_LOCATION, reference, CLIENT, ""), expected, "{reference}");
-            let refresh = led(REFRESH, &format!("5; URL=\"{reference}\""), CLIENT, "");
+            assert_eq!(rewritten(LOCATION, reference, CLIENT, ""), expected, "{reference}");
+            assert_eq!(rewritten(CONTENT_LOCATION, reference, CLIENT, ""), expected, "{reference}");
+            let refresh = rewritten(REFRESH, &format!("5; URL=\"{reference}\""), CLIENT, "");
             assert_eq!(refresh, format!("5; URL=\"{expected}\""));
         }
     }
 
     #[test]
-    fn anything_else_stays() {
+    fn other_references_are_unchanged() {
         for reference in [
             "/a",
             "a//o.test:81/b",
@@ -166,20 +168,20 @@ mod tests {
             "ftp://o.test:81/a",
             "",
         ] {
-            assert_eq!(led(LOCATION, reference, CLIENT, ""), reference);
+            assert_eq!(rewritten(LOCATION, reference, CLIENT, ""), reference);
         }
-        assert_eq!(led(REFRESH, "5", CLIENT, ""), "5");
+        assert_eq!(rewritten(REFRESH, "5", CLIENT, ""), "5");
         let own = "http://o.test:81/a";
-        assert_eq!(led(LOCATION, own, CLIENT, "rewrite_redirects = false"), own);
+        assert_eq!(rewritten(LOCATION, own, CLIENT, "rewrite_redirects = false"), own);
     }
 
     #[test]
-    fn pages_of_a_model_hub_lead_back() {
+    fn pagination_links_of_a_model_hub_are_rewritten() {
         let links =
             "<http://o.test:81/api/x?cursor=a,b>; rel=\"next\", <http://other.test/>; rel=up";
         let back = links.replace("http://o.test:81", "https://edge.test:8443");
-        assert_eq!(led(LINK, links, CLIENT, "model_hub = true"), back);
-        assert_eq!(led(LINK, links, CLIENT, ""), links);
+        assert_eq!(rewritten(LINK, links, CLIENT, "model_hub = true"), back);
+        assert_eq!(rewritten(LINK, links, CLIENT, ""), links);
     }
 
     #[test]
@@ -199,15 +201,15 @@ mod tests {
             let full = |text: &str| text.replace("CACHE", "https://edge.test:8443");
             let mut headers = HeaderMap::new();
             headers.insert(&name, HeaderValue::from_bytes(full(reference).as_bytes()).unwrap());
-            rewrite(&site.clone().at(target), CLIENT, &mut headers);
+            rewrite(&site.clone().for_target(target), CLIENT, &mut headers);
             assert_eq!(headers[&name].as_bytes(), full(expected).as_bytes(), "{reference}");
         }
     }
 
     #[test]
     fn a_client_that_named_no_host_gets_a_path() {
-        let unnamed = Front { authority: "", ..CLIENT };
-        assert_eq!(led(LOCATION, "http://o.test:81/a", unnamed, ""), "/a");
-        assert_eq!(led(LOCATION, "http://o.test:81?b", unnamed, ""), "/?b");
+        let unnamed = ClientEndpoint { authority: "", ..CLIENT };
+        assert_eq!(rewritten(LOCATION, "http://o.test:81/a", unnamed, ""), "/a");
+        assert_eq!(rewritten(LOCATION, "http://o.test:81?b", unnamed, ""), "/?b");
     }
 }

@@ -14,7 +14,7 @@ use shoal_proto::ObjectHead;
 use super::{hop, range};
 
 /// Most consecutive requests without progress before the transfer is abandoned.
-const FRUITLESS_MAX: u32 = 4;
+const STALLED_REQUESTS_MAX: u32 = 4;
 /// Most requests for the rest of one body.
 const REQUESTS_MAX: u32 = 16;
 /// Pause before the second request without progress, in milliseconds; quadruples with each further
@@ -27,24 +27,24 @@ const FINISH_SHARE: u64 = 10;
 
 /// Limits the requests for the rest of an interrupted body.
 #[derive(Debug, Default)]
-pub struct Attempts {
-    fruitless: u32,
+pub struct ResumeAttempts {
+    stalled_requests: u32,
     requests: u32,
 }
 
-impl Attempts {
+impl ResumeAttempts {
     /// The pause before the next request; `None` if the transfer must be abandoned. `progressed`
     /// tells whether bytes were received since the last request.
-    pub fn next(&mut self, progressed: bool) -> Option<Duration> {
-        self.fruitless = if progressed { 0 } else { self.fruitless };
-        if self.fruitless == FRUITLESS_MAX || self.requests == REQUESTS_MAX {
+    pub fn next_delay(&mut self, progressed: bool) -> Option<Duration> {
+        self.stalled_requests = if progressed { 0 } else { self.stalled_requests };
+        if self.stalled_requests == STALLED_REQUESTS_MAX || self.requests == REQUESTS_MAX {
             return None;
         }
-        let pause_ms = match self.fruitless {
+        let pause_ms = match self.stalled_requests {
             0 => 0,
             fruitless => PAUSE_MS << (2 * (fruitless - 1)),
         };
-        self.fruitless += 1;
+        self.stalled_requests += 1;
         self.requests += 1;
         Some(Duration::from_millis(pause_ms))
     }
@@ -64,13 +64,13 @@ pub fn is_transient(status: StatusCode) -> bool {
 
 /// Where a response continues the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Continues {
+pub enum Continuation {
     /// At the requested offset.
     AtOffset,
     /// At the beginning; the bytes received before must be compared.
     FromStart,
-    /// Nowhere: the response is an error or another version.
-    No,
+    /// The response does not continue the object: it is an error or another version.
+    Mismatch,
 }
 
 /// The headers that request the bytes `part` of an object. Empty if that is the whole object, or if
@@ -100,14 +100,14 @@ pub fn range_header(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
 pub type ResponseHead<'a> = (StatusCode, &'a HeaderMap, Option<u64>);
 
 /// Checks whether the response to a request for `part` continues the object.
-pub fn continues(
+pub fn check_continuation(
     head: &ObjectHead,
     part: &Range<u64>,
     (status, headers, length): ResponseHead<'_>,
-) -> Continues {
+) -> Continuation {
     let same = |name: http::HeaderName| {
-        let then = head.header(name.as_str()).map(|value| value.as_ref());
-        then == headers.get(&name).map(HeaderValue::as_bytes)
+        let stored_value = head.header(name.as_str()).map(|value| value.as_ref());
+        stored_value == headers.get(&name).map(HeaderValue::as_bytes)
     };
     // RFC 9110 section 15.3.7: a partial response may omit its encoding and, after `If-Range`,
     // `Last-Modified`. A strong entity-tag identifies the bytes without them.
@@ -115,27 +115,30 @@ pub fn continues(
     let is_part = status == StatusCode::PARTIAL_CONTENT && !headers.contains_key(CONTENT_ENCODING);
     let same_version = same(ETAG) && (same(LAST_MODIFIED) || undated);
     if !same_version || !(is_part || same(CONTENT_ENCODING)) {
-        return Continues::No;
+        return Continuation::Mismatch;
     }
     match (status, head.length) {
         (StatusCode::PARTIAL_CONTENT, Some(whole)) => {
-            let answered = headers.get(CONTENT_RANGE).map(HeaderValue::as_bytes);
+            let content_range = headers.get(CONTENT_RANGE).map(HeaderValue::as_bytes);
             let rest = part.start..part.end.min(whole);
             let length_fits = length.is_none_or(|length| length == rest.end - rest.start);
-            if range::answers(answered, &rest, whole) && length_fits {
-                Continues::AtOffset
+            if range::matches_request(content_range, &rest, whole) && length_fits {
+                Continuation::AtOffset
             } else {
-                Continues::No
+                Continuation::Mismatch
             }
         }
-        (status, then) if status.as_u16() == head.status && length == then => Continues::FromStart,
-        _ => Continues::No,
+        (status, then) if status.as_u16() == head.status && length == then => {
+            Continuation::FromStart
+        }
+        _ => Continuation::Mismatch,
     }
 }
 
 /// Whether a complete response has the same bytes as the object (RFC 9110 section 8.8.1).
-pub fn same_version(head: &ObjectHead, answer: ResponseHead<'_>) -> bool {
-    strong_tag(head).is_some() && continues(head, &(0..u64::MAX), answer) == Continues::FromStart
+pub fn same_version(head: &ObjectHead, response: ResponseHead<'_>) -> bool {
+    strong_tag(head).is_some()
+        && check_continuation(head, &(0..u64::MAX), response) == Continuation::FromStart
 }
 
 /// The object's entity-tag, if it is a strong validator.
@@ -168,7 +171,7 @@ mod tests {
         }
     }
 
-    fn answer(tag: &'static str, range: Option<&'static str>) -> HeaderMap {
+    fn response_headers(tag: &'static str, range: Option<&'static str>) -> HeaderMap {
         let mut headers = HeaderMap::new();
         headers.insert(ETAG, HeaderValue::from_static(tag));
         headers.extend(range.map(|range| (CONTENT_RANGE, HeaderValue::from_static(range))));
@@ -177,12 +180,12 @@ mod tests {
 
     #[test]
     fn a_broken_body_is_continued_a_few_times() {
-        let mut attempts = Attempts::default();
-        let pauses: Vec<_> = std::iter::from_fn(|| attempts.next(false)).collect();
+        let mut attempts = ResumeAttempts::default();
+        let pauses: Vec<_> = std::iter::from_fn(|| attempts.next_delay(false)).collect();
         assert_eq!(pauses, [0, 100, 400, 1600].map(Duration::from_millis));
-        assert_eq!(attempts.next(true), Some(Duration::ZERO), "bytes came meanwhile");
-        let mut attempts = Attempts::default();
-        let all = std::iter::from_fn(|| attempts.next(true)).count();
+        assert_eq!(attempts.next_delay(true), Some(Duration::ZERO), "progress resets the delay");
+        let mut attempts = ResumeAttempts::default();
+        let all = std::iter::from_fn(|| attempts.next_delay(true)).count();
         assert_eq!(all, REQUESTS_MAX as usize, "an origin that breaks off again and again");
     }
 
@@ -207,23 +210,27 @@ mod tests {
         let modified = "Tue, 01 Dec 2026 10:00:00 GMT";
         let mut whole = head("\"1\"");
         whole.headers.push(Header { name: "last-modified".into(), value: modified.into() });
-        let mut headers = answer("\"1\"", Some("bytes 400-999/1000"));
-        let of = |headers: &HeaderMap| {
-            continues(&whole, &(400..1000), (StatusCode::PARTIAL_CONTENT, headers, Some(600)))
+        let mut headers = response_headers("\"1\"", Some("bytes 400-999/1000"));
+        let check = |headers: &HeaderMap| {
+            check_continuation(
+                &whole,
+                &(400..1000),
+                (StatusCode::PARTIAL_CONTENT, headers, Some(600)),
+            )
         };
-        assert_eq!(of(&headers), Continues::AtOffset);
+        assert_eq!(check(&headers), Continuation::AtOffset);
         headers.insert(LAST_MODIFIED, HeaderValue::from_static(modified));
-        assert_eq!(of(&headers), Continues::AtOffset);
+        assert_eq!(check(&headers), Continuation::AtOffset);
         let other = HeaderValue::from_static("Tue, 01 Dec 2026 10:00:01 GMT");
         headers.insert(LAST_MODIFIED, other);
-        assert_eq!(of(&headers), Continues::No, "another version under the same tag");
+        assert_eq!(check(&headers), Continuation::Mismatch, "another version under the same tag");
     }
 
     #[test]
-    fn the_rest_is_asked_for_under_a_strong_tag_alone() {
-        let asked = headers(&head("\"1\""), &(400..1000));
-        assert_eq!(asked[RANGE], "bytes=400-");
-        assert_eq!(asked[IF_RANGE], "\"1\"");
+    fn range_is_requested_only_with_a_strong_etag() {
+        let request = headers(&head("\"1\""), &(400..1000));
+        assert_eq!(request[RANGE], "bytes=400-");
+        assert_eq!(request[IF_RANGE], "\"1\"");
         assert!(headers(&head("W/\"1\""), &(400..1000)).is_empty());
         assert!(headers(&head("\"1\""), &(0..1000)).is_empty());
         assert_eq!(headers(&head("\"1\""), &(0..256))[RANGE], "bytes=0-255");
@@ -233,26 +240,36 @@ mod tests {
 
     #[test]
     fn only_the_exact_rest_of_the_same_version_continues() {
-        let of = |status, tag, range, length| {
-            continues(&head("\"1\""), &(400..1000), (status, &answer(tag, range), length))
+        let check = |status, tag, range, length| {
+            check_continuation(
+                &head("\"1\""),
+                &(400..1000),
+                (status, &response_headers(tag, range), length),
+            )
         };
         let partial = StatusCode::PARTIAL_CONTENT;
         let rest = Some("bytes 400-999/1000");
-        assert_eq!(of(partial, "\"1\"", rest, Some(600)), Continues::AtOffset);
-        assert_eq!(of(partial, "\"2\"", rest, Some(600)), Continues::No);
-        assert_eq!(of(partial, "\"1\"", rest, Some(599)), Continues::No);
-        assert_eq!(of(partial, "\"1\"", Some("bytes 401-999/1000"), Some(599)), Continues::No);
-        assert_eq!(of(partial, "\"1\"", None, Some(600)), Continues::No);
-        let hole = answer("\"1\"", Some("bytes 400-499/1000"));
+        assert_eq!(check(partial, "\"1\"", rest, Some(600)), Continuation::AtOffset);
+        assert_eq!(check(partial, "\"2\"", rest, Some(600)), Continuation::Mismatch);
+        assert_eq!(check(partial, "\"1\"", rest, Some(599)), Continuation::Mismatch);
+        assert_eq!(
+            check(partial, "\"1\"", Some("bytes 401-999/1000"), Some(599)),
+            Continuation::Mismatch
+        );
+        assert_eq!(check(partial, "\"1\"", None, Some(600)), Continuation::Mismatch);
+        let hole = response_headers("\"1\"", Some("bytes 400-499/1000"));
         let hole = (partial, &hole, Some(100));
-        assert_eq!(continues(&head("\"1\""), &(400..500), hole), Continues::AtOffset);
-        assert_eq!(continues(&head("\"1\""), &(400..501), hole), Continues::No);
-        assert_eq!(of(StatusCode::OK, "\"1\"", None, Some(1000)), Continues::FromStart);
-        assert_eq!(of(StatusCode::OK, "\"1\"", None, Some(999)), Continues::No);
-        assert_eq!(of(StatusCode::NOT_FOUND, "\"1\"", None, Some(1000)), Continues::No);
-        let mut encoded = answer("\"1\"", rest);
+        assert_eq!(check_continuation(&head("\"1\""), &(400..500), hole), Continuation::AtOffset);
+        assert_eq!(check_continuation(&head("\"1\""), &(400..501), hole), Continuation::Mismatch);
+        assert_eq!(check(StatusCode::OK, "\"1\"", None, Some(1000)), Continuation::FromStart);
+        assert_eq!(check(StatusCode::OK, "\"1\"", None, Some(999)), Continuation::Mismatch);
+        assert_eq!(check(StatusCode::NOT_FOUND, "\"1\"", None, Some(1000)), Continuation::Mismatch);
+        let mut encoded = response_headers("\"1\"", rest);
         encoded.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         let encoded = (partial, &encoded, Some(600));
-        assert_eq!(continues(&head("\"1\""), &(400..1000), encoded), Continues::No);
+        assert_eq!(
+            check_continuation(&head("\"1\""), &(400..1000), encoded),
+            Continuation::Mismatch
+        );
     }
 }

@@ -1,22 +1,23 @@
-//! PURE. Who decides which clients may read stored content.
+//! PURE. Access control: which clients may read stored content.
 //!
-//! With `access = "origin"` the origin does: **a client gets stored bytes only if the origin's final
-//! answer to that client's own request names exactly these bytes.** [`may_serve`] decides that.
+//! With `access = "origin"` the origin decides: **a client gets stored bytes only if the origin's
+//! final response to that client's own request identifies exactly these bytes.** [`may_serve`]
+//! applies this rule.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`credentials`] | which headers and parameters say who a client is |
-//! | `claim` | whom and what a remembered permission covers |
-//! | `probe` | the client's own request, made cheap, and what its status means |
-//! | `permission` | the bytes that an answer names, and the decision |
-//! | [`public`] | what the origin has shown to everybody, for outages |
+//! | [`credentials`] | which headers and parameters identify a client |
+//! | `claim` | the client and URLs that a cached permission covers |
+//! | `probe` | a cheap version of the client's request, and the meaning of its status |
+//! | `permission` | the version that a response identifies, and the access decision |
+//! | [`public`] | records of anonymously readable content, for outages |
 //! | [`headers`] | which headers of private content reach which client |
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::amounts;
-use super::rules::Lifetimes;
+use super::rules::LifetimeMode;
 
 mod claim;
 pub mod credentials;
@@ -25,9 +26,11 @@ mod permission;
 mod probe;
 pub mod public;
 
-pub use claim::{Claim, Right, ScopeClaim};
-pub use permission::{Basis, ContentPlace, Decision, Permission, Version, may_serve};
-pub use probe::{Probe, ProbeResult, shared_basis, validator};
+pub use claim::{AccessClaim, PermissionKey, ScopeClaim};
+pub use permission::{
+    AccessDecision, ContentLocator, ContentVersion, Permission, PermissionBasis, may_serve,
+};
+pub use probe::{AuthProbe, ProbeResult, shared_basis, validator};
 
 /// Who decides which clients may read what is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
@@ -43,22 +46,22 @@ pub enum Access {
 
 impl Access {
     /// How lifetimes are determined where this access applies.
-    pub(super) fn lifetimes(self) -> Lifetimes {
+    pub(super) fn lifetimes(self) -> LifetimeMode {
         match self {
-            Self::Shared => Lifetimes::Stated,
-            Self::Origin => Lifetimes::Confirmed,
+            Self::Shared => LifetimeMode::Stated,
+            Self::Origin => LifetimeMode::Confirmed,
         }
     }
 }
 
-/// What a client with a remembered right gets while the origin cannot be asked.
+/// What a client with a cached permission gets while the origin is unreachable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Unreachable {
+pub enum OutagePolicy {
     /// An error, once the origin's decision has expired.
     #[default]
     Refuse,
-    /// What the origin has shown to clients without credentials.
+    /// Content that the origin has served to clients without credentials.
     Public,
     /// Also what the client itself was allowed to read before.
     Allow,
@@ -73,7 +76,7 @@ pub struct RightsConfig {
     pub remember_s: u64,
     /// What stays available while the origin fails: nothing (`refuse`), what it has shown to
     /// anonymous clients (`public`), or also what the client could read before (`allow`).
-    pub unreachable: Unreachable,
+    pub unreachable: OutagePolicy,
     /// Usually harmless request headers by which this origin identifies clients.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub credential_headers: Vec<String>,
@@ -92,7 +95,7 @@ impl Default for RightsConfig {
     fn default() -> Self {
         Self {
             remember_s: 300,
-            unreachable: Unreachable::Refuse,
+            unreachable: OutagePolicy::Refuse,
             credential_headers: Vec::new(),
             credential_parameters: Vec::new(),
             harmless_headers: Vec::new(),

@@ -9,7 +9,7 @@ use http::{HeaderName, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::choices::{SetCookie, Wrong, header_name, read_list};
+use super::options::{InvalidSetting, SetCookie, header_name, read_list};
 
 /// Most targeted fields of a site.
 const TARGETED_MAX: usize = 8;
@@ -48,12 +48,12 @@ pub enum ClientDirectives {
 
 /// How the lifetime of a response is determined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lifetimes {
+pub enum LifetimeMode {
     /// As the origin states it.
     #[default]
     Stated,
-    /// The same. What has no lifetime is stored for all nodes, and confirmed by the origin for each
-    /// use (see [`super::freshness::is_confirmed_per_use`]).
+    /// As the origin states it. A response without a lifetime is stored for all nodes, and
+    /// confirmed by the origin for each use (see [`super::freshness::is_confirmed_per_use`]).
     Confirmed,
     /// The URL names the content's digest: it never changes.
     Immutable,
@@ -61,7 +61,7 @@ pub enum Lifetimes {
 
 /// A site's caching rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rules {
+pub struct CachingRules {
     /// Targeted fields; the first that is present and well-formed applies.
     pub targeted: Vec<HeaderName>,
     /// How a malformed `Age` is treated.
@@ -79,17 +79,17 @@ pub struct Rules {
     pub stale_while_revalidate_s: Option<u64>,
     /// `stale-if-error` in seconds, if the origin does not send it.
     pub stale_if_error_s: Option<u64>,
-    /// Whether `s-maxage` leaves the windows for stale responses open.
+    /// Whether responses with `s-maxage` may be served stale.
     pub stale_despite_s_maxage: bool,
     /// How responses with `Set-Cookie` are handled.
     pub set_cookie: SetCookie,
     /// Response headers that contain tags.
     pub tags: Vec<HeaderName>,
     /// How lifetimes are determined.
-    pub lifetimes: Lifetimes,
+    pub lifetimes: LifetimeMode,
 }
 
-impl Default for Rules {
+impl Default for CachingRules {
     fn default() -> Self {
         Self {
             targeted: TARGETED.into_iter().map(HeaderName::from_static).collect(),
@@ -103,33 +103,33 @@ impl Default for Rules {
             stale_despite_s_maxage: false,
             set_cookie: SetCookie::default(),
             tags: TAGS.into_iter().map(HeaderName::from_static).collect(),
-            lifetimes: Lifetimes::default(),
+            lifetimes: LifetimeMode::default(),
         }
     }
 }
 
-/// The default for [`Rules::targeted`] as configured.
+/// The default for [`CachingRules::targeted`] as configured.
 pub(super) fn targeted() -> Vec<String> {
     TARGETED.into_iter().map(str::to_owned).collect()
 }
 
-/// The default for [`Rules::tags`] as configured.
+/// The default for [`CachingRules::tags`] as configured.
 pub(super) fn tags() -> Vec<String> {
     TAGS.into_iter().map(str::to_owned).collect()
 }
 
 /// Validates the configured field names.
-pub(super) fn read_targeted(names: &[String]) -> Result<Vec<HeaderName>, Wrong> {
+pub(super) fn read_targeted(names: &[String]) -> Result<Vec<HeaderName>, InvalidSetting> {
     const WRITE: &str = "name at most 8 response fields other than Cache-Control";
     let read = |name: &str| header_name(name).filter(|name| name != http::header::CACHE_CONTROL);
     read_list(names, (TARGETED_MAX, "names"), WRITE, read)
 }
 
-impl Rules {
+impl CachingRules {
     /// The rules for responses with this status. Errors have their own lifetimes. Redirects and
     /// other statuses without heuristic freshness get no default lifetime, since a `Location` may
     /// be signed for one client.
-    pub fn of_status(&self, status: StatusCode) -> Cow<'_, Self> {
+    pub fn for_status(&self, status: StatusCode) -> Cow<'_, Self> {
         let timed = self.default_ttl_s.or(self.forced_ttl_s).is_some();
         let error = status.is_client_error() || status.is_server_error();
         if !error && self.default_ttl_s.is_some() && !is_heuristically_cacheable(status) {
@@ -139,8 +139,8 @@ impl Rules {
             return Cow::Borrowed(self);
         }
         let class = format!("{}xx", status.as_u16() / 100);
-        let of_class = || self.negative_ttl_s.get(&class);
-        let default_ttl_s = self.negative_ttl_s.get(status.as_str()).or_else(of_class).copied();
+        let class_ttl = || self.negative_ttl_s.get(&class);
+        let default_ttl_s = self.negative_ttl_s.get(status.as_str()).or_else(class_ttl).copied();
         Cow::Owned(Self { default_ttl_s, forced_ttl_s: None, ..self.clone() })
     }
 
@@ -161,7 +161,11 @@ mod tests {
 
     #[test]
     fn a_default_lifetime_is_for_heuristically_cacheable_statuses() {
-        let rules = Rules { default_ttl_s: Some(60), forced_ttl_s: Some(9), ..Rules::default() };
+        let rules = CachingRules {
+            default_ttl_s: Some(60),
+            forced_ttl_s: Some(9),
+            ..CachingRules::default()
+        };
         for (status, default) in [
             (200, Some(60)),
             (203, Some(60)),
@@ -179,7 +183,7 @@ mod tests {
             (404, None),
             (503, None),
         ] {
-            let of_status = rules.of_status(StatusCode::from_u16(status).unwrap());
+            let of_status = rules.for_status(StatusCode::from_u16(status).unwrap());
             assert_eq!(of_status.default_ttl_s, default, "{status}");
             let error = status >= 400;
             assert_eq!(of_status.forced_ttl_s, Some(9).filter(|_| !error), "{status}");
@@ -197,6 +201,6 @@ mod tests {
         assert_eq!(read(&["a", "b c"]), Err("b c".to_owned()));
         assert_eq!(read(&["Cache-Control"]), Err("Cache-Control".to_owned()));
         assert!(read(&["a"; TARGETED_MAX + 1]).is_err());
-        assert_eq!(read_targeted(&targeted()).unwrap(), Rules::default().targeted);
+        assert_eq!(read_targeted(&targeted()).unwrap(), CachingRules::default().targeted);
     }
 }

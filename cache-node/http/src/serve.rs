@@ -27,7 +27,7 @@ pub enum OnHit {
 
 /// How a request to the origin failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OriginTrouble {
+pub enum OriginFailure {
     /// No response, or an interrupted one.
     Unreachable,
     /// A response with this status code.
@@ -63,7 +63,7 @@ pub fn is_ever_fresh(stored: &Freshness) -> bool {
 /// Whether a response that was fetched for one request may also answer another one. `waited` means
 /// that the other request arrived before the response; then any lifetime is enough, since the origin
 /// would have given that request nothing younger.
-pub fn answers_others(head: &ObjectHead, waited: bool, now_ms: u64) -> bool {
+pub fn may_answer_other_request(head: &ObjectHead, waited: bool, now_ms: u64) -> bool {
     head.freshness.is_fresh(now_ms) || (waited && is_ever_fresh(&head.freshness))
 }
 
@@ -73,9 +73,9 @@ pub fn wants_origin(client: &RequestDirectives) -> bool {
     client.no_cache || client.no_store
 }
 
-/// Whether a stored response may answer a client with these directives and conditions. If the client
-/// wants a younger response or, by `If-Match`, another version, it gets the origin's own answer (RFC 9111
-/// section 4.3.2).
+/// Whether a stored response may answer a client with these directives and conditions. If the
+/// client wants a younger response or, by `If-Match`, another version, its request goes to the
+/// origin (RFC 9111 section 4.3.2).
 pub fn is_accepted(
     stored: &ObjectHead,
     (client, conditions): (&RequestDirectives, &HeaderMap),
@@ -101,13 +101,13 @@ fn staleness_ms(stored: &Freshness, now_ms: u64) -> u64 {
 /// Whether a stored response may be served although its validation failed: only within
 /// `stale-if-error` (RFC 5861 section 4), if the origin is unreachable or reports a temporary
 /// failure.
-pub fn may_serve_stale_on_error(stored: &Freshness, trouble: OriginTrouble, now_ms: u64) -> bool {
-    let counts = match trouble {
-        OriginTrouble::Unreachable => true,
-        OriginTrouble::Status(status) => StatusCode::from_u16(status).is_ok_and(is_transient),
+pub fn may_serve_stale_on_error(stored: &Freshness, failure: OriginFailure, now_ms: u64) -> bool {
+    let is_temporary = match failure {
+        OriginFailure::Unreachable => true,
+        OriginFailure::Status(status) => StatusCode::from_u16(status).is_ok_and(is_transient),
     };
     let allowed = !stored.never_stale && is_ever_fresh(stored);
-    counts && allowed && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
+    is_temporary && allowed && staleness_ms(stored, now_ms) < stored.stale_if_error_ms
 }
 
 #[cfg(test)]
@@ -150,9 +150,9 @@ mod tests {
     }
 
     #[test]
-    fn an_absent_origin_needs_stale_if_error_too() {
+    fn unreachable_origin_allows_stale_only_within_stale_if_error() {
         let allows = |stored: &Freshness, passed_ms| {
-            may_serve_stale_on_error(stored, OriginTrouble::Unreachable, START_MS + passed_ms)
+            may_serve_stale_on_error(stored, OriginFailure::Unreachable, START_MS + passed_ms)
         };
         assert!(!allows(&stored(), 10_000), "no window was stated");
         let windowed = Freshness { stale_if_error_ms: 5_000, ..stored() };
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_fresh_is_never_stale() {
+    fn response_that_was_never_fresh_is_never_served_stale() {
         for never in [
             Freshness { lifetime_ms: 0, ..stored() },
             Freshness { validate_always: true, ..stored() },
@@ -193,19 +193,22 @@ mod tests {
             labels: Labels::default(),
         };
         let fresh = head(stored(), None);
-        assert!(answers_others(&fresh, false, START_MS + 9_999));
-        assert!(!answers_others(&fresh, false, START_MS + 10_000), "it has become stale");
+        assert!(may_answer_other_request(&fresh, false, START_MS + 9_999));
+        assert!(!may_answer_other_request(&fresh, false, START_MS + 10_000), "it has become stale");
         for never in [
             Freshness { lifetime_ms: 0, ..stored() },
             Freshness { validate_always: true, ..stored() },
         ] {
-            assert!(!answers_others(&head(never, None), true, START_MS));
+            assert!(!may_answer_other_request(&head(never, None), true, START_MS));
         }
         // The origin needed 20 s for a response that is fresh for 10 s.
         let slow = Freshness { initial_age_ms: 20_000, ..stored() };
-        assert!(answers_others(&head(slow, None), true, START_MS));
-        assert!(!answers_others(&head(slow, None), false, START_MS));
-        assert!(answers_others(&head(slow, Some("10")), true, START_MS), "old on arrival");
+        assert!(may_answer_other_request(&head(slow, None), true, START_MS));
+        assert!(!may_answer_other_request(&head(slow, None), false, START_MS));
+        assert!(
+            may_answer_other_request(&head(slow, Some("10")), true, START_MS),
+            "old on arrival"
+        );
     }
 
     #[test]
@@ -214,12 +217,12 @@ mod tests {
         let failures =
             [408, 425, 429, 500, 501, 502, 503, 504, 520, 530].map(|status| (status, true));
         for (status, expected) in failures.into_iter().chain([(403, false), (404, false)]) {
-            let trouble = OriginTrouble::Status(status);
-            assert_eq!(may_serve_stale_on_error(&windowed, trouble, START_MS + 12_000), expected);
-            assert!(!may_serve_stale_on_error(&windowed, trouble, START_MS + 15_000));
-            assert!(!may_serve_stale_on_error(&stored(), trouble, START_MS + 10_000));
+            let failure = OriginFailure::Status(status);
+            assert_eq!(may_serve_stale_on_error(&windowed, failure, START_MS + 12_000), expected);
+            assert!(!may_serve_stale_on_error(&windowed, failure, START_MS + 15_000));
+            assert!(!may_serve_stale_on_error(&stored(), failure, START_MS + 10_000));
             let strict = Freshness { never_stale: true, ..windowed };
-            assert!(!may_serve_stale_on_error(&strict, trouble, START_MS + 12_000));
+            assert!(!may_serve_stale_on_error(&strict, failure, START_MS + 12_000));
         }
     }
 
@@ -239,19 +242,19 @@ mod tests {
     }
 
     #[test]
-    fn clients_may_put_up_with_stale_ones_unless_the_origin_forbids() {
-        let of = |stored: &Freshness, seconds, passed_ms| {
+    fn max_stale_applies_unless_the_origin_forbids_it() {
+        let decide = |stored: &Freshness, seconds, passed_ms| {
             let client = RequestDirectives { max_stale: Some(seconds), ..Default::default() };
             on_hit(stored, &client, START_MS + passed_ms)
         };
-        assert_eq!(of(&stored(), 5, 9_999), OnHit::Serve);
-        assert_eq!(of(&stored(), 5, 15_000), OnHit::ServeStale);
-        assert_eq!(of(&stored(), 5, 15_001), OnHit::Validate);
-        assert_eq!(of(&stored(), u64::MAX, u64::MAX / 2), OnHit::ServeStale);
+        assert_eq!(decide(&stored(), 5, 9_999), OnHit::Serve);
+        assert_eq!(decide(&stored(), 5, 15_000), OnHit::ServeStale);
+        assert_eq!(decide(&stored(), 5, 15_001), OnHit::Validate);
+        assert_eq!(decide(&stored(), u64::MAX, u64::MAX / 2), OnHit::ServeStale);
         let strict = Freshness { never_stale: true, ..stored() };
-        assert_eq!(of(&strict, 5, 11_000), OnHit::Validate);
+        assert_eq!(decide(&strict, 5, 11_000), OnHit::Validate);
         let validated = Freshness { validate_always: true, ..stored() };
-        assert_eq!(of(&validated, 5, 0), OnHit::Validate);
+        assert_eq!(decide(&validated, 5, 0), OnHit::Validate);
     }
 
     #[test]
@@ -261,7 +264,7 @@ mod tests {
         let old = Freshness { initial_age_ms: u64::MAX, ..stored() };
         assert_eq!(after(&old, 1), OnHit::Validate);
         let windowed = Freshness { stale_if_error_ms: u64::MAX, ..old };
-        assert!(!may_serve_stale_on_error(&old, OriginTrouble::Unreachable, u64::MAX));
-        assert!(may_serve_stale_on_error(&windowed, OriginTrouble::Unreachable, u64::MAX - 1));
+        assert!(!may_serve_stale_on_error(&old, OriginFailure::Unreachable, u64::MAX));
+        assert!(may_serve_stale_on_error(&windowed, OriginFailure::Unreachable, u64::MAX - 1));
     }
 }

@@ -13,23 +13,23 @@ use http::uri::{Authority, Scheme};
 use shoal_proto::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
 
 use super::address::{canonical, host_is_valid, parse_origin};
-use super::choices::{self, HEALTH_FORM, HeaderEdits, PathConfig, Paths, TTL_S_MAX};
+use super::client_features::{self, PurgeRules, UPGRADE_FORM};
 use super::credentials::{self, Credentials};
-use super::doors::{self, PurgeRules, UPGRADE_FORM};
 use super::forwarded::{self, ForwardedRules};
 use super::hosts::HostList;
 use super::key::KeyRules;
 use super::links::LinkHosts;
+use super::options::{self, HEALTH_FORM, HeaderEdits, PathConfig, PathPattern, TTL_S_MAX};
 use super::parts::InParts;
 use super::rights::Access;
 use super::rights::credentials::IdentityRules;
-use super::rules::{self, Lifetimes, Rules};
+use super::rules::{self, CachingRules, LifetimeMode};
 use super::target;
 use super::upstream::{self, routes};
 
 mod config;
 mod faults;
-mod futile;
+mod lint;
 mod origins;
 mod registries;
 pub mod schema;
@@ -38,12 +38,12 @@ mod tls;
 
 pub use super::address::OriginUrl;
 pub use config::{HostHeader, SiteConfig};
-pub use futile::find_futile;
+pub use lint::lint_site;
 pub use origins::{Balance, BufferConfig};
 pub use sites::{Sites, host_of};
 pub use tls::OriginTls;
 
-use faults::Faults;
+use faults::SiteErrors;
 use registries::{MirroredRegistry, SelectedRegistry};
 
 /// Most additional origins, and most path rules, of a site.
@@ -73,16 +73,16 @@ pub struct Site {
     more: Vec<OriginUrl>,
     host_header: HostHeader,
     methods: Vec<Method>,
-    paths: Vec<(Paths, Arc<Self>)>,
+    paths: Vec<(PathPattern, Arc<Self>)>,
     /// For URLs that name the digest of their content.
     immutable: Option<Arc<Self>>,
-    /// The host is another than the site's own origins.
-    elsewhere: bool,
+    /// This variant targets a host other than the site's own origins.
+    is_other_host: bool,
     /// The site for each registry that clients may select.
     by_registry: Vec<MirroredRegistry>,
-    /// The registry that this is for.
+    /// The registry that this variant of the site targets.
     registry: Option<SelectedRegistry>,
-    /// Which headers and parameters say who a client is.
+    /// The headers and parameters that identify a client.
     pub identity: IdentityRules,
     /// The parts of a request that belong to the cache key.
     pub key: KeyRules,
@@ -103,14 +103,14 @@ pub struct Site {
     /// Which large objects are stored in parts.
     pub parts: InParts,
     /// The caching rules.
-    pub rules: Rules,
+    pub rules: CachingRules,
     /// Hosts to which redirects are followed inside the cache.
     pub follow: HostList,
     /// Hosts whose links in documents are rewritten to lead through the cache.
     pub links: LinkHosts,
     /// The site's own credentials for its origin.
     pub credentials: Credentials,
-    /// The TLS settings for the host that this is for.
+    /// The TLS settings for the host that this variant targets.
     pub tls: OriginTls,
 }
 
@@ -145,17 +145,17 @@ impl Site {
 
     /// The site with the settings for this path and query: the first matching path rule applies, and the
     /// selected registry is the origin.
-    pub fn at(self: Arc<Self>, target: &str) -> Arc<Self> {
+    pub fn for_target(self: Arc<Self>, target: &str) -> Arc<Self> {
         let mut site = self;
         if !site.paths.is_empty() {
-            let path = target::normal_path(target);
-            let found = site.paths.iter().find(|(paths, _)| paths.has(&path));
+            let path = target::normalize_path(target);
+            let found = site.paths.iter().find(|(paths, _)| paths.matches(&path));
             site = found.map(|(_, site)| Arc::clone(site)).unwrap_or(site);
         }
-        site.registry_for(target).unwrap_or(site).at_digest(target)
+        site.registry_for(target).unwrap_or(site).for_digest(target)
     }
 
-    fn at_digest(self: Arc<Self>, target: &str) -> Arc<Self> {
+    fn for_digest(self: Arc<Self>, target: &str) -> Arc<Self> {
         match &self.immutable {
             Some(immutable) if upstream::named_digest(&self, target).is_some() => {
                 Arc::clone(immutable)
@@ -165,35 +165,35 @@ impl Site {
     }
 
     /// Whether the origin decides which clients may read stored content.
-    pub fn asks_origin(&self) -> bool {
+    pub fn origin_authorizes(&self) -> bool {
         self.access == Access::Origin
     }
 
-    /// Adds the settings for URLs that name the digest of their content. It is filled whole, since
-    /// only the whole can be compared with the digest. It lasts for ever only if the origin goes on
-    /// authorising its readers.
+    /// Adds the settings for URLs that name the digest of their content. Such content is filled
+    /// whole, since only a whole body can be verified. It is treated as immutable only if the
+    /// origin keeps authorising its readers.
     fn with_digests(self) -> Self {
         let immutable = self.digests.then(|| {
             let mut rules = self.rules.clone();
-            if self.asks_origin() {
-                rules.lifetimes = Lifetimes::Immutable;
+            if self.origin_authorizes() {
+                rules.lifetimes = LifetimeMode::Immutable;
             }
             Arc::new(Self { rules, parts: InParts::Off, ..self.clone() })
         });
         Self { immutable, ..self }
     }
 
-    /// The site for a request to another host than its own origins: with the same limits, and without
-    /// anything that only its origins may know.
+    /// The variant of the site for a request to another host: the same limits, without the headers,
+    /// credentials and TLS identity that only the site's own origins may receive.
     #[must_use]
-    pub fn elsewhere(&self, origin: OriginUrl) -> Self {
+    pub fn for_other_host(&self, origin: OriginUrl) -> Self {
         Self {
             first: origin,
             more: Vec::new(),
             host_header: HostHeader::Origin,
             paths: Vec::new(),
             immutable: None,
-            elsewhere: true,
+            is_other_host: true,
             by_registry: Vec::new(),
             request_headers: HeaderEdits::default(),
             forwarded: ForwardedRules::default(),
@@ -203,9 +203,10 @@ impl Site {
         }
     }
 
-    /// Whether the host is another than the site's own origins. Paths there may contain signatures.
-    pub fn is_elsewhere(&self) -> bool {
-        self.elsewhere
+    /// Whether this variant targets a host other than the site's own origins. Paths there may
+    /// contain signatures.
+    pub fn is_other_host(&self) -> bool {
+        self.is_other_host
     }
 
     /// Allowed methods; all if empty.
@@ -240,15 +241,15 @@ impl Site {
 
     /// The host in cache keys: the client's if the origin learns it.
     pub(super) fn host_in_keys<'a>(&'a self, client_authority: &'a str) -> Cow<'a, str> {
-        match self.forwarded.is_on() {
+        match self.forwarded.is_enabled() {
             true => canonical(client_authority),
             false => self.host_for(client_authority),
         }
     }
 }
 
-fn validate(config: SiteConfig, faults: &mut Faults) -> Option<Site> {
-    let before = faults.found.len();
+fn validate(config: SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
+    let before = faults.errors.len();
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let name = &config.name;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.chars().all(plain) {
@@ -262,13 +263,13 @@ fn validate(config: SiteConfig, faults: &mut Faults) -> Option<Site> {
     }
     let built = build(&config, faults);
     let paths = path_rules(&config, faults);
-    let site = built.filter(|_| faults.found.len() == before)?;
+    let site = built.filter(|_| faults.errors.len() == before)?;
     let paths = paths.into_iter().map(|(paths, site)| (paths, Arc::new(site))).collect();
     Some(Site { paths, ..site })
 }
 
 /// Checks the settings that are numbers.
-fn check_numbers(config: &SiteConfig, faults: &mut Faults) {
+fn check_numbers(config: &SiteConfig, faults: &mut SiteErrors) {
     const TIMEOUT: &str = "write 1 to 600000 milliseconds";
     const BYTES: &str = "write 1 to 68719476736 bytes";
     const TTL: &str = "write at most 316224000 seconds, ten years";
@@ -305,7 +306,7 @@ fn check_numbers(config: &SiteConfig, faults: &mut Faults) {
 }
 
 /// Parses the URLs of the site's origins.
-fn origins(config: &SiteConfig, faults: &mut Faults) -> Option<(OriginUrl, Vec<OriginUrl>)> {
+fn origins(config: &SiteConfig, faults: &mut SiteErrors) -> Option<(OriginUrl, Vec<OriginUrl>)> {
     let mut read = |field, text: &String| {
         parse_origin(text).map_err(|remedy| faults.add(field, text, remedy)).ok()
     };
@@ -319,11 +320,11 @@ fn origins(config: &SiteConfig, faults: &mut Faults) -> Option<(OriginUrl, Vec<O
 }
 
 /// Validates the caching rules.
-fn read_rules(config: &SiteConfig, faults: &mut Faults) -> Rules {
+fn read_rules(config: &SiteConfig, faults: &mut SiteErrors) -> CachingRules {
     let ttl = &config.ttl;
-    faults.take("ttl", choices::check_negative(&ttl.negative_s));
-    Rules {
-        targeted: faults.take("targeted", rules::read_targeted(&config.targeted)),
+    faults.unwrap_or_record("ttl", options::check_negative(&ttl.negative_s));
+    CachingRules {
+        targeted: faults.unwrap_or_record("targeted", rules::read_targeted(&config.targeted)),
         unclear_age: config.unclear_age,
         client_directives: config.client_directives,
         default_ttl_s: ttl.default_s,
@@ -333,36 +334,42 @@ fn read_rules(config: &SiteConfig, faults: &mut Faults) -> Rules {
         stale_if_error_s: ttl.stale_if_error_s,
         stale_despite_s_maxage: ttl.stale_despite_s_maxage,
         set_cookie: config.set_cookie,
-        tags: faults.take("tags", choices::read_tags(&config.tags)),
+        tags: faults.unwrap_or_record("tags", options::read_tags(&config.tags)),
         lifetimes: config.access.lifetimes(),
     }
 }
 
 /// Validates the site without its path rules.
-fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
+fn build(config: &SiteConfig, faults: &mut SiteErrors) -> Option<Site> {
     check_numbers(config, faults);
     let rules = read_rules(config, faults);
-    faults.take("health", choices::check_health(&config.health));
-    faults.take("budget", config.budget.check());
+    faults.unwrap_or_record("health", options::check_health(&config.health));
+    faults.unwrap_or_record("budget", config.budget.check());
     config.buffer.check(faults);
     config.origin_tls.check(faults);
-    let edits = choices::read_edits;
-    let request_headers = faults.take("request_headers", edits(&config.request_headers));
-    let response_headers = faults.take("response_headers", edits(&config.response_headers));
-    let methods = faults.take("methods", choices::read_methods(&config.methods));
-    let purge = faults.take("purge", doors::read_purge(&config.purge));
-    faults.take("upgrade", doors::check_protocols(&config.upgrade.protocols));
-    let forwarded = faults.take("forwarded", forwarded::read_forwarded(&config.forwarded));
-    let mut key = faults.take("key", choices::read_key(&config.key));
-    key.scheme |= forwarded.is_on();
-    let identity = faults.take("rights", IdentityRules::read(&config.rights));
+    let edits = options::read_edits;
+    let request_headers =
+        faults.unwrap_or_record("request_headers", edits(&config.request_headers));
+    let response_headers =
+        faults.unwrap_or_record("response_headers", edits(&config.response_headers));
+    let methods = faults.unwrap_or_record("methods", options::read_methods(&config.methods));
+    let purge = faults.unwrap_or_record("purge", client_features::read_purge(&config.purge));
+    faults.unwrap_or_record("upgrade", client_features::check_protocols(&config.upgrade.protocols));
+    let forwarded =
+        faults.unwrap_or_record("forwarded", forwarded::read_forwarded(&config.forwarded));
+    let mut key = faults.unwrap_or_record("key", options::read_key(&config.key));
+    key.scheme |= forwarded.is_enabled();
+    let identity = faults.unwrap_or_record("rights", IdentityRules::read(&config.rights));
     key.bare = (config.access == Access::Origin).then(|| identity.clone());
-    let follow = faults.take("follow", HostList::read(&config.follow));
-    let registries = faults.take("registries", routes::read_registries(&config.registries));
-    let links = faults.take("links", LinkHosts::read(&config.links));
-    let credentials = faults
-        .take("credentials", credentials::read_credentials(&config.credentials, config.access));
-    faults.take("credentials", credentials::check_identity_routing(config));
+    let follow = faults.unwrap_or_record("follow", HostList::read(&config.follow));
+    let registries =
+        faults.unwrap_or_record("registries", routes::read_registries(&config.registries));
+    let links = faults.unwrap_or_record("links", LinkHosts::read(&config.links));
+    let credentials = faults.unwrap_or_record(
+        "credentials",
+        credentials::read_credentials(&config.credentials, config.access),
+    );
+    faults.unwrap_or_record("credentials", credentials::check_identity_routing(config));
     let is_listed =
         |name: &str| registries.iter().any(|it| it.pattern == name || it.locate(name).is_some());
     if let Some(name) = credentials.registries().find(|name| !is_listed(name)) {
@@ -377,7 +384,7 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
         methods,
         paths: Vec::new(),
         immutable: None,
-        elsewhere: false,
+        is_other_host: false,
         by_registry: Vec::new(),
         registry: None,
         identity,
@@ -400,14 +407,14 @@ fn build(config: &SiteConfig, faults: &mut Faults) -> Option<Site> {
 }
 
 /// Validates the path rules: each results in a complete site of its own.
-fn path_rules(config: &SiteConfig, faults: &mut Faults) -> Vec<(Paths, Site)> {
+fn path_rules(config: &SiteConfig, faults: &mut SiteErrors) -> Vec<(PathPattern, Site)> {
     if config.path.len() > PATHS_MAX {
         faults.add("path", config.path.len(), "write at most 64 path rules");
         return Vec::new();
     }
     let mut read = Vec::with_capacity(config.path.len());
     for rule in &config.path {
-        let paths = match choices::read_paths(rule) {
+        let paths = match options::read_paths(rule) {
             Ok(paths) => paths,
             Err((value, remedy)) => {
                 faults.add("path", value, remedy);
@@ -419,19 +426,19 @@ fn path_rules(config: &SiteConfig, faults: &mut Faults) -> Vec<(Paths, Site)> {
             Some(_) => ttl.map(|ttl| ttl.with_stale_settings(&config.ttl)),
             None => ttl,
         };
-        let there = SiteConfig {
+        let rule_config = SiteConfig {
             path: Vec::new(),
             bypass: bypass.unwrap_or(config.bypass),
             ttl: ttl.unwrap_or_else(|| config.ttl.clone()),
             key: key.unwrap_or_else(|| config.key.clone()),
             ..config.clone()
         };
-        let mut of_rule = Faults { site: config.name.clone(), found: Vec::new() };
-        let site = build(&there, &mut of_rule);
+        let mut rule_errors = SiteErrors { site: config.name.clone(), errors: Vec::new() };
+        let site = build(&rule_config, &mut rule_errors);
         // Report errors in the site itself only once.
         let own = |fault: &SiteError| ["ttl", "key"].contains(&fault.field);
-        let own = of_rule.found.into_iter().filter(own);
-        faults.found.extend(own.map(|fault| SiteError { field: "path", ..fault }));
+        let own = rule_errors.errors.into_iter().filter(own);
+        faults.errors.extend(own.map(|fault| SiteError { field: "path", ..fault }));
         read.extend(site.map(|site| (paths, site)));
     }
     read

@@ -1,7 +1,7 @@
 //! Validation of sites, and finding them by host.
 
 use super::*;
-use crate::choices::SetCookie;
+use crate::options::SetCookie;
 
 fn config(name: &str, hosts: &[&str], origin: &str) -> SiteConfig {
     let hosts: Vec<_> = hosts.iter().map(|host| (*host).to_owned()).collect();
@@ -16,7 +16,7 @@ fn with(more: &str) -> Result<Arc<Site>, Vec<SiteError>> {
 }
 
 #[test]
-fn the_first_path_rule_that_fits_counts() {
+fn first_matching_path_rule_applies() {
     let site = with(
         "bypass = true\n[ttl]\ndefault_s = 5\n\
          [[path]]\nprefix = \"/static/\"\nbypass = false\n\
@@ -25,31 +25,31 @@ fn the_first_path_rule_that_fits_counts() {
     )
     .unwrap();
     let at = |target: &str| {
-        let site = Arc::clone(&site).at(target);
+        let site = Arc::clone(&site).for_target(target);
         (site.bypass, site.rules.default_ttl_s, site.rules.forced_ttl_s)
     };
     assert_eq!(at("/x"), (true, Some(5), None));
     assert_eq!(at("/static/x.js?a=1"), (false, Some(5), None));
     assert_eq!(at("/x.js?a=1"), (false, None, Some(60)));
-    assert_eq!(at("/x?a=.js"), (true, Some(5), None), "a query is no path");
-    assert_eq!(at("/%73tatic/x"), (false, Some(5), None), "one spelling");
-    assert_eq!(Arc::clone(&site).at("/x.js").key.target("/x.js?a=1"), "/x.js");
+    assert_eq!(at("/x?a=.js"), (true, Some(5), None), "the query is not matched");
+    assert_eq!(at("/%73tatic/x"), (false, Some(5), None), "the path is normalised first");
+    assert_eq!(Arc::clone(&site).for_target("/x.js").key.target("/x.js?a=1"), "/x.js");
     assert_eq!(site.key.target("/x?a=1"), "/x?a=1");
 }
 
 #[test]
-fn what_a_path_rule_does_not_say_is_as_for_the_site() {
+fn path_rule_inherits_unset_settings_from_the_site() {
     let site = with(
         "parts = \"all\"\nset_cookie = \"strip\"\nmethods = [\"GET\"]\n\
          request_headers = { remove = [\"x-a\"] }\n\
          [[path]]\nprefix = \"/a/\"\nttl = { default_s = 60 }\n",
     )
     .unwrap();
-    let there = Arc::clone(&site).at("/a/b");
-    assert_eq!(there.rules.default_ttl_s, Some(60));
-    assert_eq!((there.parts, there.rules.set_cookie), (InParts::All, SetCookie::Strip));
-    assert_eq!(there.request_headers, site.request_headers);
-    assert!(there.allows(&Method::GET) && !there.allows(&Method::POST));
+    let for_path = Arc::clone(&site).for_target("/a/b");
+    assert_eq!(for_path.rules.default_ttl_s, Some(60));
+    assert_eq!((for_path.parts, for_path.rules.set_cookie), (InParts::All, SetCookie::Strip));
+    assert_eq!(for_path.request_headers, site.request_headers);
+    assert!(for_path.allows(&Method::GET) && !for_path.allows(&Method::POST));
 }
 
 #[test]
@@ -57,9 +57,9 @@ fn a_path_rule_matches_all_spellings_of_its_paths() {
     for prefix in ["/menü", "/men%C3%BC", "/men%c3%bc"] {
         let site = with(&format!("path = [{{ prefix = {prefix:?}, bypass = true }}]")).unwrap();
         for target in ["/menü", "/men%C3%BC", "/men%c3%bc/x?y", "/%6Denü"] {
-            assert!(Arc::clone(&site).at(target).bypass, "{prefix} {target}");
+            assert!(Arc::clone(&site).for_target(target).bypass, "{prefix} {target}");
         }
-        assert!(!site.at("/menu").bypass);
+        assert!(!site.for_target("/menu").bypass);
     }
 }
 
@@ -72,7 +72,7 @@ fn methods_are_allowed_in_any_case() {
 }
 
 #[test]
-fn wrong_choices_name_their_key() {
+fn invalid_settings_are_reported_by_key() {
     let field = |more: &str| {
         let errors = with(more).unwrap_err();
         assert_eq!(errors.len(), 1, "{errors:?}");
@@ -103,7 +103,7 @@ fn found(sites: &Sites, host: &str) -> Option<String> {
 }
 
 #[test]
-fn a_site_needs_little() {
+fn minimal_site_gets_defaults() {
     let text = "name = \"docs\"\nhosts = [\"docs.test\"]\norigin = \"https://origin.test\"\n";
     let config: SiteConfig = toml::from_str(text).unwrap();
     let sites = Sites::new(vec![config]).unwrap();
@@ -122,7 +122,7 @@ fn unknown_fields_are_refused() {
 }
 
 #[test]
-fn the_most_exact_host_wins_whatever_port_and_case() {
+fn most_specific_host_wins_ignoring_port_and_case() {
     let sites = Sites::new(vec![
         config("exact", &["www.example.com"], "http://o1"),
         config("below", &["*.example.com"], "http://o2"),
@@ -216,11 +216,11 @@ fn origins_are_canonical() {
 }
 
 #[test]
-fn the_origin_sees_its_own_host_or_the_clients() {
+fn host_header_is_the_origins_or_the_clients_as_configured() {
     let own = config("own", &["a"], "http://origin.test:81");
-    let asked =
+    let client_host =
         SiteConfig { host_header: HostHeader::Client, ..config("asked", &["b"], "http://o") };
-    let sites = Sites::new(vec![own, asked]).unwrap();
+    let sites = Sites::new(vec![own, client_host]).unwrap();
     assert_eq!(sites.get("own").unwrap().host_for("A:8080"), "origin.test:81");
     assert_eq!(sites.get("asked").unwrap().host_for("B:8080"), "b:8080");
 }

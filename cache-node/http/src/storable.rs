@@ -10,13 +10,13 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::Freshness;
 use shoal_proto::limits::{HEADER_BLOCK_BYTES_MAX, HEADERS_MAX};
 
-use super::choices::SetCookie;
 use super::credentials::Scheme;
 use super::directives::ResponseDirectives;
-use super::freshness::{Times, explicit_lifetime_ms, freshness, has_validator};
+use super::freshness::{ExchangeTimes, explicit_lifetime_ms, freshness, has_validator};
+use super::options::SetCookie;
 use super::resume::is_transient;
-use super::rights::Version;
-use super::rules::{Lifetimes, Rules};
+use super::rights::ContentVersion;
+use super::rules::{CachingRules, LifetimeMode};
 use super::site::Site;
 use super::{serve, target, vary};
 
@@ -41,7 +41,7 @@ pub struct ResponseFacts<'a> {
     /// Length of the body in bytes, if known.
     pub length: Option<u64>,
     /// When the request was sent and the response received.
-    pub times: Times,
+    pub times: ExchangeTimes,
 }
 
 /// Why a response is not stored.
@@ -115,7 +115,7 @@ pub fn is_for_all_spellings(
             Some((_, rest)) => rest.find('/').map_or("/", |at| &rest[at..]),
             None => location,
         };
-        path != target && target::normal(path) == target::normal(target)
+        path != target && target::normalize(path) == target::normalize(target)
     });
     match to_another_spelling || target::is_unusual(target) {
         true => Err(NotStorable::Spelling),
@@ -132,13 +132,13 @@ pub fn storable(
     response: ResponseFacts<'_>,
     site: &Site,
 ) -> Result<(), NotStorable> {
-    let rules = site.rules.of_status(response.status);
-    let directives = ResponseDirectives::of(response.headers, &rules);
+    let rules = site.rules.for_status(response.status);
+    let directives = ResponseDirectives::from_headers(response.headers, &rules);
     // RFC 9111 section 3: "the request method is understood by the cache".
     if request.method != Method::GET {
         return Err(NotStorable::Method);
     }
-    has_content(response, site)?;
+    check_identifiable_content(response, site)?;
     status_is_storable(response.status, &directives)?;
     // The site's secret may be replaced at any time.
     let refused = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&response.status);
@@ -146,16 +146,16 @@ pub fn storable(
         return Err(NotStorable::Status);
     }
     // The origin authorises each client, and each client gets only its own headers.
-    let asks = site.asks_origin();
-    if directives.private && !asks {
+    let origin_authorizes = site.origin_authorizes();
+    if directives.private && !origin_authorizes {
         return Err(NotStorable::Private);
     }
     // RFC 9111 section 3.5.
-    if request.authorized && !directives.allows_authorized && !asks {
+    if request.authorized && !directives.allows_authorized && !origin_authorizes {
         return Err(NotStorable::Authorization);
     }
     // RFC 9111 section 7.3 and RFC 6265 section 8 describe the risks of cached cookies.
-    let passes = site.rules.set_cookie == SetCookie::Pass && !asks;
+    let passes = site.rules.set_cookie == SetCookie::Pass && !origin_authorizes;
     if passes && response.headers.contains_key(SET_COOKIE) {
         return Err(NotStorable::SetCookie);
     }
@@ -166,7 +166,10 @@ pub fn storable(
     if !reusable(response, &facts, &rules) {
         return Err(NotStorable::NeverReusable);
     }
-    if (request.authorized || request.cookies) && !asks && !serve::is_ever_fresh(&facts) {
+    if (request.authorized || request.cookies)
+        && !origin_authorizes
+        && !serve::is_ever_fresh(&facts)
+    {
         return Err(NotStorable::Personal);
     }
     if response.length.is_some_and(|length| length > site.max_object_bytes) {
@@ -183,15 +186,16 @@ pub fn storable(
 /// Whether the URL's digest or these headers name the bytes of a response at a site whose origin
 /// authorises each client.
 pub fn names_content(site: &Site, headers: &HeaderMap) -> bool {
-    site.rules.lifetimes == Lifetimes::Immutable || Version::is_named_in(headers)
+    site.rules.lifetimes == LifetimeMode::Immutable || ContentVersion::is_named_in(headers)
 }
 
-/// Where the origin authorises each client, only content is stored that its answers can name.
-fn has_content(response: ResponseFacts<'_>, site: &Site) -> Result<(), NotStorable> {
-    if !site.asks_origin() {
+/// If the origin authorises each client, only content that a digest or strong entity-tag identifies
+/// is stored.
+fn check_identifiable_content(response: ResponseFacts<'_>, site: &Site) -> Result<(), NotStorable> {
+    if !site.origin_authorizes() {
         return Ok(());
     }
-    let by_digest = site.rules.lifetimes == Lifetimes::Immutable;
+    let by_digest = site.rules.lifetimes == LifetimeMode::Immutable;
     if by_digest && response.headers.contains_key(CONTENT_ENCODING) {
         return Err(NotStorable::Encoded);
     }
@@ -226,7 +230,7 @@ fn is_understood(status: StatusCode) -> bool {
     )
 }
 
-fn reusable(response: ResponseFacts<'_>, facts: &Freshness, rules: &Rules) -> bool {
+fn reusable(response: ResponseFacts<'_>, facts: &Freshness, rules: &CachingRules) -> bool {
     // Preconditions only apply to successes (RFC 9110 section 13.2.1).
     let ok = response.status == StatusCode::OK;
     if ok && has_validator(response.headers) {

@@ -8,7 +8,8 @@ use super::super::site::Sites;
 use super::*;
 use crate::headers_tests::headers;
 
-const TIMES: Times = Times { request_ms: 784_111_777_000, response_ms: 784_111_777_000 };
+const TIMES: ExchangeTimes =
+    ExchangeTimes { request_ms: 784_111_777_000, response_ms: 784_111_777_000 };
 
 fn site() -> Arc<Site> {
     let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\nmax_object_bytes = 1000";
@@ -39,7 +40,7 @@ fn stated_freshness_makes_any_final_status_storable() {
 }
 
 #[test]
-fn a_validator_is_enough_for_200_alone() {
+fn validator_alone_makes_only_200_storable() {
     for lines in [
         "etag: \"1\"",
         "etag: W/\"1\"",
@@ -57,7 +58,7 @@ fn a_validator_is_enough_for_200_alone() {
 }
 
 #[test]
-fn what_can_never_be_reused_is_not_kept() {
+fn never_reusable_response_is_not_stored() {
     for lines in [
         "cache-control: max-age=0",
         "cache-control: max-age=-5",
@@ -101,7 +102,7 @@ fn private_and_no_store_are_never_stored() {
 }
 
 #[test]
-fn must_understand_outweighs_no_store_where_the_status_is_known() {
+fn must_understand_overrides_no_store_for_known_statuses() {
     let control = "cache-control: max-age=60, no-store, must-understand";
     assert_eq!(verdict(200, control), Ok(()));
     assert_eq!(verdict(599, control), Err(NotStorable::Status));
@@ -129,7 +130,7 @@ fn credentialed_responses_need_permission() {
 }
 
 #[test]
-fn what_was_made_for_one_user_is_not_stored() {
+fn personal_response_is_not_stored() {
     let judge = |cookies, lines: &str| {
         let headers = headers(lines);
         let request = RequestFacts { method: &Method::GET, authorized: false, cookies };
@@ -194,7 +195,7 @@ fn sizes_are_limited() {
 }
 
 #[test]
-fn what_answers_one_spelling_is_not_stored_for_all() {
+fn spelling_dependent_response_is_not_stored() {
     let is_shared = |target, status: u16, location: &str| {
         let mut headers = HeaderMap::new();
         headers.insert("location", location.parse().unwrap());
@@ -217,7 +218,7 @@ fn what_answers_one_spelling_is_not_stored_for_all() {
 }
 
 #[test]
-fn content_is_stored_for_all_whom_the_origin_allows() {
+fn origin_access_stores_only_identifiable_content() {
     let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o\"\naccess = \"origin\"\n\
                 digests = true";
     let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
@@ -243,7 +244,7 @@ fn content_is_stored_for_all_whom_the_origin_allows() {
         let (headers, status) = (headers(lines), StatusCode::from_u16(status).unwrap());
         let response = ResponseFacts { status, headers: &headers, length: None, times: TIMES };
         let request = RequestFacts { method: &Method::GET, authorized: true, cookies: true };
-        let found = storable(request, response, &Arc::clone(&site).at(target));
+        let found = storable(request, response, &Arc::clone(&site).for_target(target));
         assert_eq!(found, expected, "{target} {status} {lines}");
     }
 }

@@ -9,8 +9,8 @@
 
 use http::HeaderMap;
 
-use super::directives::{ResponseDirectives, delta_seconds, pieces};
-use super::rules::Rules;
+use super::directives::{ResponseDirectives, delta_seconds, split_unquoted};
+use super::rules::CachingRules;
 
 /// The name of the field.
 pub(super) const CONTROL: &str = "surrogate-control";
@@ -21,14 +21,14 @@ const DEVICE: &[u8] = b"shoal";
 
 /// Reads the directives of the field; `None` if none concerns caching.
 pub(super) fn directives(headers: &HeaderMap) -> Option<ResponseDirectives> {
-    let (mut general, mut mine) = (Found::default(), Found::default());
+    let (mut general, mut mine) = (ParsedDirectives::default(), ParsedDirectives::default());
     for (piece, closed) in
-        headers.get_all(CONTROL).iter().flat_map(|line| pieces(line.as_bytes(), b','))
+        headers.get_all(CONTROL).iter().flat_map(|line| split_unquoted(line.as_bytes(), b','))
     {
         if !closed {
             return None;
         }
-        let mut parts = pieces(piece, b';').map(|(part, _)| part.trim_ascii());
+        let mut parts = split_unquoted(piece, b';').map(|(part, _)| part.trim_ascii());
         let directive = parts.next().unwrap_or_default();
         match (parts.next().unwrap_or_default(), parts.next()) {
             (b"", None) => add(&mut general, directive),
@@ -36,15 +36,15 @@ pub(super) fn directives(headers: &HeaderMap) -> Option<ResponseDirectives> {
             _ => {}
         }
     }
-    let (found, extension) = if mine == Found::default() { general } else { mine };
+    let (found, extension) = if mine == ParsedDirectives::default() { general } else { mine };
     if found == ResponseDirectives::default() {
         return None;
     }
     let stated = match found.no_store || found.max_age.is_some() {
         true => ResponseDirectives { targeted: true, ..found },
         false => {
-            let untargeted = Rules { targeted: Vec::new(), ..Rules::default() };
-            ResponseDirectives::of(headers, &untargeted)
+            let untargeted = CachingRules { targeted: Vec::new(), ..CachingRules::default() };
+            ResponseDirectives::from_headers(headers, &untargeted)
         }
     };
     let window = |own: Option<u64>, stated| own.or(extension).or(stated);
@@ -57,9 +57,9 @@ pub(super) fn directives(headers: &HeaderMap) -> Option<ResponseDirectives> {
 
 /// The directives, and for how long the response may be served stale: "max-age=600+60" allows
 /// another 60 seconds.
-type Found = (ResponseDirectives, Option<u64>);
+type ParsedDirectives = (ResponseDirectives, Option<u64>);
 
-fn add((found, extension): &mut Found, directive: &[u8]) {
+fn add((found, extension): &mut ParsedDirectives, directive: &[u8]) {
     let mut halves = directive.splitn(2, |byte| *byte == b'=');
     let (name, value) = (halves.next().unwrap_or_default(), halves.next().unwrap_or_default());
     let seconds = |text| Some(delta_seconds(text).unwrap_or(0));
@@ -82,7 +82,7 @@ mod tests {
 
     use super::*;
 
-    fn of(lines: &[&str]) -> Option<(bool, Option<u64>, Option<u64>)> {
+    fn parse(lines: &[&str]) -> Option<(bool, Option<u64>, Option<u64>)> {
         let mut headers = HeaderMap::new();
         for line in lines {
             headers.append(CONTROL, HeaderValue::from_str(line).unwrap());
@@ -93,18 +93,18 @@ mod tests {
     }
 
     #[test]
-    fn what_is_meant_for_this_cache_counts() {
+    fn general_directives_and_those_for_shoal_apply() {
         let fresh = |seconds| Some((false, Some(seconds), None));
-        assert_eq!(of(&["max-age=60"]), fresh(60));
-        assert_eq!(of(&["foo, MaX-aGe=60"]), fresh(60));
-        assert_eq!(of(&["foo", "max-age=60;Shoal"]), fresh(60));
-        assert_eq!(of(&["max-age=9, max-age=60;shoal"]), fresh(60));
-        assert_eq!(of(&["no-store, max-age=60;shoal"]), fresh(60));
-        assert_eq!(of(&["max-age=60+30"]), Some((false, Some(60), Some(30))));
-        assert_eq!(of(&["no-store"]), Some((true, None, None)));
-        assert_eq!(of(&["max-age=x"]), fresh(0));
-        assert_eq!(of(&["max-age"]), fresh(0));
-        assert_eq!(of(&["max-age=99999999999999999999999"]), fresh(u64::MAX));
+        assert_eq!(parse(&["max-age=60"]), fresh(60));
+        assert_eq!(parse(&["foo, MaX-aGe=60"]), fresh(60));
+        assert_eq!(parse(&["foo", "max-age=60;Shoal"]), fresh(60));
+        assert_eq!(parse(&["max-age=9, max-age=60;shoal"]), fresh(60));
+        assert_eq!(parse(&["no-store, max-age=60;shoal"]), fresh(60));
+        assert_eq!(parse(&["max-age=60+30"]), Some((false, Some(60), Some(30))));
+        assert_eq!(parse(&["no-store"]), Some((true, None, None)));
+        assert_eq!(parse(&["max-age=x"]), fresh(0));
+        assert_eq!(parse(&["max-age"]), fresh(0));
+        assert_eq!(parse(&["max-age=99999999999999999999999"]), fresh(u64::MAX));
     }
 
     /// `max-age`, `stale-while-revalidate` and `stale-if-error` of a response.
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_alone_leave_the_lifetime_to_cache_control() {
+    fn lifetime_comes_from_cache_control_if_only_stale_windows_are_set() {
         let alone = (CONTROL, "stale-if-error=90");
         let other = ("cache-control", "max-age=7, stale-if-error=1, stale-while-revalidate=2");
         assert_eq!(windows(&[alone, other]), [Some(7), Some(2), Some(90)]);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_counts_for_nothing() {
+    fn foreign_and_malformed_directives_are_ignored() {
         for lines in [
             &[][..],
             &["max-age=60;other"],
@@ -153,7 +153,7 @@ mod tests {
             &["no-store-remote"],
             &["max-age =60"],
         ] {
-            assert_eq!(of(lines), None, "{lines:?}");
+            assert_eq!(parse(lines), None, "{lines:?}");
         }
     }
 }

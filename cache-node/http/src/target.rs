@@ -19,10 +19,10 @@ use percent_encoding::percent_encode_byte;
 const NEVER_PLAIN: &[u8] = b"\"<>^`{|}";
 
 /// Normalises a target or a part of one. Does not allocate if it is normalised already.
-pub fn normal(target: &str) -> Cow<'_, str> {
-    let is_normal = |piece: Piece| match piece {
-        Piece::Plain(byte) => !must_be_encoded(byte),
-        Piece::Encoded(byte, digits) => {
+pub fn normalize(target: &str) -> Cow<'_, str> {
+    let is_normal = |piece: TargetByte| match piece {
+        TargetByte::Plain(byte) => !must_be_encoded(byte),
+        TargetByte::Encoded(byte, digits) => {
             !is_unreserved(byte) && !digits.iter().any(u8::is_ascii_lowercase)
         }
     };
@@ -32,13 +32,13 @@ pub fn normal(target: &str) -> Cow<'_, str> {
     let mut normal = String::with_capacity(target.len() + 16);
     for piece in pieces(target) {
         match piece {
-            Piece::Plain(byte) if !must_be_encoded(byte) => normal.push(char::from(byte)),
-            Piece::Encoded(byte, _)
+            TargetByte::Plain(byte) if !must_be_encoded(byte) => normal.push(char::from(byte)),
+            TargetByte::Encoded(byte, _)
                 if is_unreserved(byte) && !completes_an_encoding(&normal, byte) =>
             {
                 normal.push(char::from(byte));
             }
-            Piece::Plain(byte) | Piece::Encoded(byte, _) => {
+            TargetByte::Plain(byte) | TargetByte::Encoded(byte, _) => {
                 normal.push_str(percent_encode_byte(byte));
             }
         }
@@ -47,8 +47,8 @@ pub fn normal(target: &str) -> Cow<'_, str> {
 }
 
 /// The normalised path of a target, without the query.
-pub fn normal_path(target: &str) -> Cow<'_, str> {
-    normal(target.split('?').next().unwrap_or(target))
+pub fn normalize_path(target: &str) -> Cow<'_, str> {
+    normalize(target.split('?').next().unwrap_or(target))
 }
 
 /// Adds the slash that the path of a request begins with.
@@ -69,15 +69,15 @@ pub(super) fn with_parameters<'a>(path: &'a str, parameters: &[&str]) -> Cow<'a,
 /// matches routes before decoding. Then only a success is valid for all spellings.
 pub fn is_unusual(target: &str) -> bool {
     pieces(target).any(|piece| match piece {
-        Piece::Plain(byte) => !byte.is_ascii(),
-        Piece::Encoded(byte, _) => is_unreserved(byte),
+        TargetByte::Plain(byte) => !byte.is_ascii(),
+        TargetByte::Encoded(byte, _) => is_unreserved(byte),
     })
 }
 
 /// All spellings of a target's path that a configuration may contain. A token that is limited to
 /// one of them is valid for all.
 pub fn path_spellings(target: &str) -> Vec<String> {
-    let path = normal_path(target);
+    let path = normalize_path(target);
     let mut spellings = vec![unencoded(&path), path.into_owned()];
     spellings.extend(target.split('?').next().map(str::to_owned));
     spellings.sort_unstable();
@@ -102,8 +102,8 @@ pub fn earlier_spellings(normal: &str) -> Vec<String> {
 /// Turns `%C3%A9` into `%c3%a9`.
 fn with_lower_case_digits(normal: &str) -> String {
     let spelled = pieces(normal).map(|piece| match piece {
-        Piece::Plain(byte) => char::from(byte).to_string(),
-        Piece::Encoded(byte, _) => percent_encode_byte(byte).to_ascii_lowercase(),
+        TargetByte::Plain(byte) => char::from(byte).to_string(),
+        TargetByte::Encoded(byte, _) => percent_encode_byte(byte).to_ascii_lowercase(),
     });
     spelled.collect()
 }
@@ -113,10 +113,10 @@ pub fn unencoded(normal: &str) -> String {
     let mut spelling = Vec::with_capacity(normal.len());
     for piece in pieces(normal) {
         match piece {
-            Piece::Encoded(byte, digits) if !must_be_encoded(byte) => {
+            TargetByte::Encoded(byte, digits) if !must_be_encoded(byte) => {
                 spelling.extend([b'%', digits[0], digits[1]]);
             }
-            Piece::Plain(byte) | Piece::Encoded(byte, _) => spelling.push(byte),
+            TargetByte::Plain(byte) | TargetByte::Encoded(byte, _) => spelling.push(byte),
         }
     }
     // Invalid UTF-8 has always been accepted in encoded form only.
@@ -124,24 +124,25 @@ pub fn unencoded(normal: &str) -> String {
 }
 
 #[derive(Clone, Copy)]
-enum Piece {
+enum TargetByte {
     /// An unencoded byte.
     Plain(u8),
     /// An encoded byte with its two hexadecimal digits.
     Encoded(u8, [u8; 2]),
 }
 
-fn pieces(target: &str) -> impl Iterator<Item = Piece> {
+fn pieces(target: &str) -> impl Iterator<Item = TargetByte> {
     let mut rest = target.as_bytes();
     std::iter::from_fn(move || {
         let (&byte, after) = rest.split_first()?;
         rest = after;
         let digits = after.first_chunk::<2>().filter(|_| byte == b'%');
-        let encoded = digits.and_then(|digits| Some(Piece::Encoded(decode_hex(digits)?, *digits)));
+        let encoded =
+            digits.and_then(|digits| Some(TargetByte::Encoded(decode_hex(digits)?, *digits)));
         if encoded.is_some() {
             rest = after.get(2..).unwrap_or_default();
         }
-        Some(encoded.unwrap_or(Piece::Plain(byte)))
+        Some(encoded.unwrap_or(TargetByte::Plain(byte)))
     })
 }
 
@@ -176,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equivalent_spellings_are_one() {
+    fn equivalent_spellings_normalise_to_the_same_target() {
         for (spelling, expected) in [
             ("/café?q=é", "/caf%C3%A9?q=%C3%A9"),
             ("/caf%c3%a9", "/caf%C3%A9"),
@@ -186,12 +187,12 @@ mod tests {
             ("/a?q={\"b\":<1>}|`^", "/a?q=%7B%22b%22:%3C1%3E%7D%7C%60%5E"),
             ("/日本", "/%E6%97%A5%E6%9C%AC"),
         ] {
-            assert_eq!(normal(spelling), expected, "{spelling}");
+            assert_eq!(normalize(spelling), expected, "{spelling}");
         }
     }
 
     #[test]
-    fn what_an_origin_may_tell_apart_stays_apart() {
+    fn distinguishable_targets_stay_distinct() {
         let pairs = [
             ("/a%2Fb", "/a/b"),
             ("/a+b", "/a%20b"),
@@ -215,16 +216,16 @@ mod tests {
             ("/e\u{301}", "/é"),
         ];
         for (one, other) in pairs {
-            assert_ne!(normal(one), normal(other), "{one} {other}");
+            assert_ne!(normalize(one), normalize(other), "{one} {other}");
         }
     }
 
     #[test]
     fn normal_targets_are_borrowed() {
         for target in ["/", "/a/b-c_d.e~f?g=1&h=%2F", "/100%", "/%zz", "/%2F+%20@:!$&'()*,;=[]"] {
-            assert!(matches!(normal(target), Cow::Borrowed(same) if same == target), "{target}");
+            assert!(matches!(normalize(target), Cow::Borrowed(same) if same == target), "{target}");
         }
-        assert_eq!(normal_path("/%7Ea?b=%7E"), "/~a");
+        assert_eq!(normalize_path("/%7Ea?b=%7E"), "/~a");
     }
 
     #[test]
@@ -239,15 +240,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn normalising_is_done_once_and_part_by_part(
+        fn normalisation_is_idempotent_and_works_per_segment(
             one in "[/?&a-cA-C%0-9é{]{0,12}", other in "[a-cA-C%0-9é{]{0,12}",
         ) {
-            let whole = normal(&one).into_owned();
-            prop_assert_eq!(normal(&whole), whole.as_str());
+            let normalized = normalize(&one).into_owned();
+            prop_assert_eq!(normalize(&normalized), normalized.as_str());
             let joined = format!("{one}/{other}");
-            prop_assert_eq!(normal(&joined), format!("{whole}/{}", normal(&other)));
-            for spelling in earlier_spellings(&whole) {
-                prop_assert_eq!(normal(&spelling), whole.as_str());
+            prop_assert_eq!(normalize(&joined), format!("{normalized}/{}", normalize(&other)));
+            for spelling in earlier_spellings(&normalized) {
+                prop_assert_eq!(normalize(&spelling), normalized.as_str());
             }
         }
     }

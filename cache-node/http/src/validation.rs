@@ -15,7 +15,7 @@ use super::conditional::{self, any_tag, only_tag, stored_tag};
 
 /// Which copies a request's conditions cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum About {
+enum ValidatedCopies {
     /// Only the client's copy.
     Client,
     /// Only the stored response.
@@ -26,7 +26,7 @@ enum About {
 
 /// The copy that a `304` confirms.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Confirmed {
+pub enum ConfirmedCopy {
     /// The stored response, which can be served.
     Stored,
     /// The client's own copy: forward the `304`.
@@ -40,67 +40,71 @@ pub enum Confirmed {
 pub struct Validation {
     /// The conditional headers, and the client's `Range`.
     pub headers: HeaderMap,
-    about: About,
+    validated: ValidatedCopies,
 }
 
 impl Validation {
     /// Creates the conditions from the client's, adding the validator of `stored` if possible.
     pub fn new(client: &HeaderMap, stored: Option<&ObjectHead>) -> Self {
         let mut headers = client.clone();
-        let about = stored.map_or(About::Client, |stored| add(&mut headers, client, stored));
-        Self { headers, about }
+        let about =
+            stored.map_or(ValidatedCopies::Client, |stored| add(&mut headers, client, stored));
+        Self { headers, validated: about }
     }
 
     /// Interprets a `304` with these headers.
-    pub fn confirms(&self, stored: &ObjectHead, not_modified: &HeaderMap) -> Confirmed {
-        let is_stored = conditional::refreshed(&stored.headers, not_modified).is_some();
+    pub fn confirms(&self, stored: &ObjectHead, not_modified: &HeaderMap) -> ConfirmedCopy {
+        let is_stored = conditional::merge_not_modified(&stored.headers, not_modified).is_some();
         let tag = not_modified.get(ETAG).and_then(|tag| only_tag(tag.as_bytes()));
-        // Some servers answer by the date alone, and name a version that nobody has.
+        // Some servers evaluate only the date, and return an entity-tag that neither copy has.
         let is_listed = any_tag(&self.headers, &IF_NONE_MATCH, |listed| listed.matches_weakly(tag));
-        match self.about {
-            About::Client => Confirmed::Client,
-            About::Stored if is_stored => Confirmed::Stored,
-            About::Both if tag.is_some() && is_stored => Confirmed::Stored,
-            About::Both if tag.is_some() && is_listed => Confirmed::Client,
-            About::Stored | About::Both => Confirmed::Unclear,
+        match self.validated {
+            ValidatedCopies::Client => ConfirmedCopy::Client,
+            ValidatedCopies::Stored if is_stored => ConfirmedCopy::Stored,
+            ValidatedCopies::Both if tag.is_some() && is_stored => ConfirmedCopy::Stored,
+            ValidatedCopies::Both if tag.is_some() && is_listed => ConfirmedCopy::Client,
+            ValidatedCopies::Stored | ValidatedCopies::Both => ConfirmedCopy::Unclear,
         }
     }
 }
 
 /// Adds the stored response's validator to the client's conditions, if possible.
-fn add(headers: &mut HeaderMap, client: &HeaderMap, stored: &ObjectHead) -> About {
+fn add(headers: &mut HeaderMap, client: &HeaderMap, stored: &ObjectHead) -> ValidatedCopies {
     if client.contains_key(IF_MATCH) || client.contains_key(IF_UNMODIFIED_SINCE) {
-        return About::Client;
+        return ValidatedCopies::Client;
     }
-    let own = conditional::validators(stored);
-    let (tag, since) = (own.get(IF_NONE_MATCH), own.get(IF_MODIFIED_SINCE));
+    let stored_validators = conditional::validators(stored);
+    let (tag, since) =
+        (stored_validators.get(IF_NONE_MATCH), stored_validators.get(IF_MODIFIED_SINCE));
     match (client.get(IF_NONE_MATCH), client.get(IF_MODIFIED_SINCE)) {
-        (None, None) if own.is_empty() => About::Client,
+        (None, None) if stored_validators.is_empty() => ValidatedCopies::Client,
         (None, None) => {
-            headers.extend(own);
-            About::Stored
+            headers.extend(stored_validators);
+            ValidatedCopies::Stored
         }
         (Some(named), _) => match tag {
             Some(_) if names(client, &IF_NONE_MATCH, stored) => {
                 // `*` or a list of several tags may match another version.
                 match Some(named) == tag && client.get_all(IF_NONE_MATCH).iter().count() == 1 {
-                    true => About::Stored,
-                    false => About::Both,
+                    true => ValidatedCopies::Stored,
+                    false => ValidatedCopies::Both,
                 }
             }
             Some(tag) => {
                 let listed = [named.as_bytes(), b", ", tag.as_bytes()].concat();
-                let Ok(listed) = HeaderValue::from_bytes(&listed) else { return About::Client };
+                let Ok(listed) = HeaderValue::from_bytes(&listed) else {
+                    return ValidatedCopies::Client;
+                };
                 headers.insert(IF_NONE_MATCH, listed);
-                About::Both
+                ValidatedCopies::Both
             }
-            None => About::Client,
+            None => ValidatedCopies::Client,
         },
         (None, Some(date)) if Some(date) == since => {
-            headers.extend(own);
-            About::Stored
+            headers.extend(stored_validators);
+            ValidatedCopies::Stored
         }
-        (None, Some(_)) => About::Client,
+        (None, Some(_)) => ValidatedCopies::Client,
     }
 }
 
@@ -125,27 +129,39 @@ mod tests {
     }
 
     #[test]
-    fn conditions_of_the_client_go_out_as_they_came() {
+    fn client_conditions_are_sent_with_the_stored_validator_if_possible() {
         let both = stored(&[("etag", "\"s\""), ("last-modified", THEN)]);
         for (client, sent, about) in [
-            (vec![], vec![("if-none-match", "\"s\""), ("if-modified-since", THEN)], About::Stored),
+            (
+                vec![],
+                vec![("if-none-match", "\"s\""), ("if-modified-since", THEN)],
+                ValidatedCopies::Stored,
+            ),
             (
                 vec![("if-none-match", "\"c\"")],
                 vec![("if-none-match", "\"c\", \"s\"")],
-                About::Both,
+                ValidatedCopies::Both,
             ),
-            (vec![("if-none-match", "\"s\"")], vec![("if-none-match", "\"s\"")], About::Stored),
-            (vec![("if-none-match", "*")], vec![("if-none-match", "*")], About::Both),
-            (vec![("if-modified-since", LATER)], vec![("if-modified-since", LATER)], About::Client),
+            (
+                vec![("if-none-match", "\"s\"")],
+                vec![("if-none-match", "\"s\"")],
+                ValidatedCopies::Stored,
+            ),
+            (vec![("if-none-match", "*")], vec![("if-none-match", "*")], ValidatedCopies::Both),
+            (
+                vec![("if-modified-since", LATER)],
+                vec![("if-modified-since", LATER)],
+                ValidatedCopies::Client,
+            ),
             (
                 vec![("if-modified-since", THEN)],
                 vec![("if-none-match", "\"s\""), ("if-modified-since", THEN)],
-                About::Stored,
+                ValidatedCopies::Stored,
             ),
-            (vec![("if-match", "\"c\"")], vec![("if-match", "\"c\"")], About::Client),
+            (vec![("if-match", "\"c\"")], vec![("if-match", "\"c\"")], ValidatedCopies::Client),
         ] {
             let found = Validation::new(&headers(&client), Some(&both));
-            assert_eq!((found.headers, found.about), (headers(&sent), about), "{client:?}");
+            assert_eq!((found.headers, found.validated), (headers(&sent), about), "{client:?}");
         }
         let ranged = headers(&[("range", "bytes=1-2"), ("if-range", "\"c\"")]);
         assert_eq!(Validation::new(&ranged, None).headers, ranged);
@@ -154,16 +170,17 @@ mod tests {
     #[test]
     fn a_304_confirms_the_copy_that_it_names() {
         let known = stored(&[("etag", "W/\"s\"")]);
-        let of = |client: &[(&'static str, &str)], answer: &[(&'static str, &str)]| {
-            Validation::new(&headers(client), Some(&known)).confirms(&known, &headers(answer))
+        let confirmed_copy = |client: &[(&'static str, &str)],
+                              response: &[(&'static str, &str)]| {
+            Validation::new(&headers(client), Some(&known)).confirms(&known, &headers(response))
         };
         let own = [("if-none-match", "\"c\"")];
-        assert_eq!(of(&own, &[("etag", "\"s\"")]), Confirmed::Stored);
-        assert_eq!(of(&own, &[("etag", "\"c\"")]), Confirmed::Client);
-        assert_eq!(of(&own, &[]), Confirmed::Unclear);
-        assert_eq!(of(&[], &[]), Confirmed::Stored);
-        assert_eq!(of(&[], &[("etag", "\"new\"")]), Confirmed::Unclear);
-        assert_eq!(of(&own, &[("etag", "\"new\"")]), Confirmed::Unclear);
-        assert_eq!(of(&[("if-modified-since", THEN)], &[]), Confirmed::Client);
+        assert_eq!(confirmed_copy(&own, &[("etag", "\"s\"")]), ConfirmedCopy::Stored);
+        assert_eq!(confirmed_copy(&own, &[("etag", "\"c\"")]), ConfirmedCopy::Client);
+        assert_eq!(confirmed_copy(&own, &[]), ConfirmedCopy::Unclear);
+        assert_eq!(confirmed_copy(&[], &[]), ConfirmedCopy::Stored);
+        assert_eq!(confirmed_copy(&[], &[("etag", "\"new\"")]), ConfirmedCopy::Unclear);
+        assert_eq!(confirmed_copy(&own, &[("etag", "\"new\"")]), ConfirmedCopy::Unclear);
+        assert_eq!(confirmed_copy(&[("if-modified-since", THEN)], &[]), ConfirmedCopy::Client);
     }
 }

@@ -18,7 +18,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use shoal_proto::{Header, ObjectHead, ObjectKey};
 
 use super::codings;
-use super::directives::pieces;
+use super::directives::split_unquoted;
 use super::hash::{add_part, to_key};
 
 /// The stored header with the marks. Only sent to peers.
@@ -30,7 +30,7 @@ const NAMES_MAX: usize = 16;
 
 /// The request headers by which a response varies, sorted and without duplicates. `None` if it
 /// varies by more than request headers (`*`), or by too many.
-fn selecting<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Vec<HeaderName>> {
+fn parse_vary<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Vec<HeaderName>> {
     let members = lines.flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
     let names = members.filter(|member| !member.is_empty()).map(|member| match member {
         b"*" => None,
@@ -42,19 +42,19 @@ fn selecting<'a>(lines: impl Iterator<Item = &'a [u8]>) -> Option<Vec<HeaderName
     (names.len() <= NAMES_MAX).then_some(names)
 }
 
-fn of_stored(stored: &[Header]) -> Option<Vec<HeaderName>> {
+fn stored_vary(stored: &[Header]) -> Option<Vec<HeaderName>> {
     let lines = stored.iter().filter(|header| header.name == "vary");
-    selecting(lines.map(|header| header.value.as_ref()))
+    parse_vary(lines.map(|header| header.value.as_ref()))
 }
 
 /// Whether a stored response varies by this request header.
-pub fn names(stored: &ObjectHead, name: &HeaderName) -> bool {
-    of_stored(&stored.headers).is_none_or(|names| names.contains(name))
+pub fn varies_by(stored: &ObjectHead, name: &HeaderName) -> bool {
+    stored_vary(&stored.headers).is_none_or(|names| names.contains(name))
 }
 
-/// The `Vary` of a stored response after a `304`: the names of both. The response was chosen by all of
-/// its own, so it must not answer more requests than before.
-pub(super) fn joined(stored: &[Header], not_modified: &[u8]) -> Vec<u8> {
+/// The `Vary` of a stored response after a `304`: the union of both lists. The response was
+/// selected by all of its own names, so it must not match more requests than before.
+pub(super) fn merge_vary(stored: &[Header], not_modified: &[u8]) -> Vec<u8> {
     let lines =
         stored.iter().filter(|header| header.name == "vary").map(|header| &header.value[..]);
     let mut names: Vec<&[u8]> = Vec::new();
@@ -69,14 +69,14 @@ pub(super) fn joined(stored: &[Header], not_modified: &[u8]) -> Vec<u8> {
 
 /// Whether a response varies by more than request headers, or by too many.
 pub fn is_unbounded(response: &HeaderMap) -> bool {
-    selecting(response.get_all(http::header::VARY).iter().map(HeaderValue::as_bytes)).is_none()
+    parse_vary(response.get_all(http::header::VARY).iter().map(HeaderValue::as_bytes)).is_none()
 }
 
 /// Adds the marks of the request to the headers of its response.
 pub fn marked(mut stored: Vec<Header>, secret: &[u8; 32], request: &HeaderMap) -> Vec<Header> {
-    let before = Choice::of(&stored);
+    let before = EncodingMark::from_stored(&stored);
     stored.retain(|header| header.name != MARK);
-    let names = of_stored(&stored).filter(|names| !names.is_empty());
+    let names = stored_vary(&stored).filter(|names| !names.is_empty());
     let Some(names) = names else { return stored };
     let mut push = |value: String| {
         stored.push(Header { name: MARK.to_owned(), value: value.into() });
@@ -86,7 +86,7 @@ pub fn marked(mut stored: Vec<Header>, secret: &[u8; 32], request: &HeaderMap) -
         let others = mark(secret, &others, request).to_hex().to_string();
         // A validation without gzip does not change that the origin was once asked with gzip.
         let known = before.is_some_and(|before| before.asked_gzip && before.others == others);
-        push(Choice { asked_gzip: known || codings::names_gzip(request), others }.to_mark());
+        push(EncodingMark { asked_gzip: known || codings::names_gzip(request), others }.to_mark());
     }
     stored
 }
@@ -94,7 +94,7 @@ pub fn marked(mut stored: Vec<Header>, secret: &[u8; 32], request: &HeaderMap) -
 /// Whether a stored response may answer a request with these headers: the headers named by `Vary`
 /// are the same, except that another `Accept-Encoding` only needs to accept the stored encoding.
 pub fn selects(stored: &ObjectHead, secret: &[u8; 32], request: &HeaderMap) -> bool {
-    let Some(names) = of_stored(&stored.headers) else { return false };
+    let Some(names) = stored_vary(&stored.headers) else { return false };
     if names.is_empty() {
         return true;
     }
@@ -103,7 +103,7 @@ pub fn selects(stored: &ObjectHead, secret: &[u8; 32], request: &HeaderMap) -> b
         return true;
     }
     let Some(others) = without_encoding(&names) else { return false };
-    let agrees = match Choice::of(&stored.headers) {
+    let agrees = match EncodingMark::from_stored(&stored.headers) {
         Some(choice) => choice.others == *mark(secret, &others, request).to_hex(),
         // Release 0.1 stored a single mark for all headers.
         None => others.is_empty(),
@@ -122,9 +122,10 @@ pub fn key(
     other: &ObjectHead,
     request: &HeaderMap,
 ) -> Option<ObjectKey> {
-    let names = of_stored(&other.headers)?;
+    let names = stored_vary(&other.headers)?;
     let exact = || variant(secret, url, b"shoal variant v1", b"", mark(secret, &names, request));
-    let others = without_encoding(&names).filter(|_| Choice::of(&other.headers).is_some());
+    let others =
+        without_encoding(&names).filter(|_| EncodingMark::from_stored(&other.headers).is_some());
     let Some(others) = others else { return Some(exact()) };
     let wanting = |what: &[u8]| {
         variant(secret, url, b"shoal encoded v1", what, mark(secret, &others, request))
@@ -152,13 +153,13 @@ fn variant(
 /// The second mark of a response that varies by `Accept-Encoding`: the mark of the other headers,
 /// and whether the origin was asked with gzip.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Choice {
+struct EncodingMark {
     others: String,
     asked_gzip: bool,
 }
 
-impl Choice {
-    fn of(stored: &[Header]) -> Option<Self> {
+impl EncodingMark {
+    fn from_stored(stored: &[Header]) -> Option<Self> {
         let mark = stored.iter().filter(|header| header.name == MARK).nth(1)?;
         let (others, asked) = std::str::from_utf8(&mark.value).ok()?.split_once(' ')?;
         Some(Self { others: others.to_owned(), asked_gzip: asked == ASKED_GZIP })
@@ -186,8 +187,9 @@ fn is_compressed(stored: &ObjectHead) -> bool {
 /// Whether the origin may have a compressed response for the request, while the stored one is
 /// plain.
 fn may_be_compressed(stored: &ObjectHead, request: &HeaderMap) -> bool {
-    let asked = || Choice::of(&stored.headers).is_some_and(|choice| choice.asked_gzip);
-    codings::names_gzip(request) && !is_compressed(stored) && !asked()
+    let was_gzip_requested =
+        || EncodingMark::from_stored(&stored.headers).is_some_and(|choice| choice.asked_gzip);
+    codings::names_gzip(request) && !is_compressed(stored) && !was_gzip_requested()
 }
 
 fn mark(secret: &[u8; 32], names: &[HeaderName], request: &HeaderMap) -> blake3::Hash {
@@ -211,7 +213,7 @@ fn normalised(name: &HeaderName, request: &HeaderMap) -> Vec<u8> {
         return lines.join(&b"; "[..]);
     }
     let joined = lines.join(&b","[..]);
-    let members = pieces(&joined, b',').map(|(piece, _)| piece.trim_ascii().to_vec());
+    let members = split_unquoted(&joined, b',').map(|(piece, _)| piece.trim_ascii().to_vec());
     let mut members: Vec<Vec<u8>> = members.filter(|member| !member.is_empty()).collect();
     if [ACCEPT, ACCEPT_CHARSET, ACCEPT_ENCODING, ACCEPT_LANGUAGE].contains(name) {
         for member in &mut members {

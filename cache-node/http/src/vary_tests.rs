@@ -49,11 +49,14 @@ fn named_headers_have_to_be_the_same() {
         assert_eq!(answers("A, b", first, then), same, "{first} then {then}");
     }
     assert!(selects(&stored(&[], "a: 1"), &SECRET, &headers("a: 2")), "it does not vary");
-    assert!(selects(&stored(&["", ","], "a: 1"), &SECRET, &headers("a: 2")), "nor this");
+    assert!(
+        selects(&stored(&["", ","], "a: 1"), &SECRET, &headers("a: 2")),
+        "an empty Vary does not vary either"
+    );
 }
 
 #[test]
-fn a_star_in_any_spelling_answers_nobody() {
+fn vary_star_matches_no_request() {
     for vary in [&["*"][..], &["a, *"], &["*, a"], &[",*"], &["*,*"], &["a", "*"], &["a b"]] {
         assert!(!selects(&stored(vary, "a: 1"), &SECRET, &headers("a: 1")), "{vary:?}");
         let mut response = HeaderMap::new();
@@ -68,7 +71,7 @@ fn a_star_in_any_spelling_answers_nobody() {
 }
 
 #[test]
-fn what_means_the_same_is_the_same() {
+fn equivalent_header_values_select_the_same_variant() {
     for (vary, first, then, same) in [
         ("a", "a: 1, 2", "a: 1 | a: 2", true),
         ("a", "a: 1,2", "a:  1 ,\t2 ", true),
@@ -87,18 +90,19 @@ fn what_means_the_same_is_the_same() {
 #[test]
 fn variants_have_keys_of_their_own() {
     let first = stored(&["a"], "a: 1");
-    let of = |url: &ObjectKey, request: &str| key(&SECRET, url, &first, &headers(request)).unwrap();
-    assert_eq!(of(&URL, "a: 2"), of(&URL, "a:  2 | b: 3"));
-    assert_ne!(of(&URL, "a: 2"), of(&URL, "a: 3"));
-    assert_ne!(of(&URL, "a: 2"), of(&ObjectKey::new([2; 32]), "a: 2"));
-    assert_ne!(of(&URL, ""), URL);
+    let variant_key =
+        |url: &ObjectKey, request: &str| key(&SECRET, url, &first, &headers(request)).unwrap();
+    assert_eq!(variant_key(&URL, "a: 2"), variant_key(&URL, "a:  2 | b: 3"));
+    assert_ne!(variant_key(&URL, "a: 2"), variant_key(&URL, "a: 3"));
+    assert_ne!(variant_key(&URL, "a: 2"), variant_key(&ObjectKey::new([2; 32]), "a: 2"));
+    assert_ne!(variant_key(&URL, ""), URL);
     let both = stored(&["a, b"], "a: 1");
-    assert_ne!(key(&SECRET, &URL, &both, &headers("a: 2")), Some(of(&URL, "a: 2")));
+    assert_ne!(key(&SECRET, &URL, &both, &headers("a: 2")), Some(variant_key(&URL, "a: 2")));
     assert_eq!(key(&SECRET, &URL, &stored(&["*"], ""), &headers("")), None);
 }
 
 #[test]
-fn a_mark_is_of_the_cluster_and_made_anew() {
+fn mark_depends_on_the_secret_and_replaces_the_old_one() {
     let head = stored(&["a"], "a: secret");
     let mark = head.header(MARK).unwrap().clone();
     assert!(!String::from_utf8_lossy(&mark).contains("secret"));
@@ -110,16 +114,16 @@ fn a_mark_is_of_the_cluster_and_made_anew() {
 }
 
 /// An origin that compresses if it can, behind the store of a cluster.
-struct Encoding {
+struct CompressingOrigin {
     produces: &'static [&'static str],
     vary: &'static str,
     stored: std::collections::HashMap<ObjectKey, ObjectHead>,
-    asked: usize,
+    requests: usize,
 }
 
-impl Encoding {
+impl CompressingOrigin {
     fn new(produces: &'static [&'static str]) -> Self {
-        Self { produces, vary: "accept-encoding", stored: Default::default(), asked: 0 }
+        Self { produces, vary: "accept-encoding", stored: Default::default(), requests: 0 }
     }
 
     /// The response that a client gets on the read path; `None` if it is passed through.
@@ -138,7 +142,7 @@ impl Encoding {
     }
 
     fn fetch(&mut self, at: ObjectKey, request: &HeaderMap) -> ObjectHead {
-        self.asked += 1;
+        self.requests += 1;
         let named = |coding: &&&str| {
             request.contains_key(ACCEPT_ENCODING) && codings::accepts(request, coding.as_bytes())
         };
@@ -174,7 +178,7 @@ fn an_origin_is_asked_once_for_each_encoding_it_produces() {
     let mut seed = 1_u64;
     for produces in [&[][..], &["gzip"], &["br", "gzip"], &["gzip", "br"]] {
         for _ in 0..500 {
-            let mut origin = Encoding::new(produces);
+            let mut origin = CompressingOrigin::new(produces);
             let mut order = Vec::new();
             for _ in 0..40 {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -185,39 +189,48 @@ fn an_origin_is_asked_once_for_each_encoding_it_produces() {
                 let request = headers(kind);
                 assert!(codings::accepts(&request, encoding), "{kind} gets {encoding:?}");
                 let silent = request.get(ACCEPT_ENCODING).is_none();
-                assert!(!silent || encoding.is_empty(), "nobody asked for {encoding:?}");
+                assert!(!silent || encoding.is_empty(), "the client did not request {encoding:?}");
             }
             // If nothing is compressed, one further request to the origin shows that.
             let most = (produces.len() + 1).max(2);
-            assert!(origin.asked <= most, "{} times for {produces:?}: {order:?}", origin.asked);
+            assert!(
+                origin.requests <= most,
+                "{} times for {produces:?}: {order:?}",
+                origin.requests
+            );
         }
     }
 }
 
 #[test]
-fn other_names_select_beside_the_encoding() {
-    let mut origin = Encoding { vary: "Accept-Encoding, Origin", ..Encoding::new(&["gzip"]) };
-    let mut ask = |request: &str| {
+fn other_vary_headers_select_together_with_the_encoding() {
+    let mut origin =
+        CompressingOrigin { vary: "Accept-Encoding, Origin", ..CompressingOrigin::new(&["gzip"]) };
+    let mut count_requests = |request: &str| {
         origin.get(request).unwrap();
-        origin.asked
+        origin.requests
     };
-    assert_eq!(ask("accept-encoding: gzip | origin: a"), 1);
-    assert_eq!(ask("accept-encoding: gzip, br | origin: a"), 1);
-    assert_eq!(ask("accept-encoding: gzip, br | origin: b"), 2);
-    assert_eq!(ask("accept-encoding: gzip | origin: b"), 2);
-    assert_eq!(ask("accept-encoding: gzip"), 3, "no origin is another value");
-    assert_eq!(ask("origin: b"), 4);
+    assert_eq!(count_requests("accept-encoding: gzip | origin: a"), 1);
+    assert_eq!(count_requests("accept-encoding: gzip, br | origin: a"), 1);
+    assert_eq!(count_requests("accept-encoding: gzip, br | origin: b"), 2);
+    assert_eq!(count_requests("accept-encoding: gzip | origin: b"), 2);
+    assert_eq!(count_requests("accept-encoding: gzip"), 3, "no origin is another value");
+    assert_eq!(count_requests("origin: b"), 4);
 }
 
 #[test]
-fn what_release_0_1_stored_is_found_by_its_one_mark() {
+fn variants_of_release_0_1_are_found_by_their_single_mark() {
     let names = [ACCEPT_ENCODING];
-    let asked = headers("accept-encoding: gzip, br");
+    let request = headers("accept-encoding: gzip, br");
     let mut head = stored(&["accept-encoding"], "accept-encoding: gzip, br");
     head.headers.truncate(2);
-    let expected = mark(&SECRET, &names, &asked).to_hex();
-    assert_eq!(head.header(MARK).unwrap().as_ref(), expected.as_bytes(), "which it reads, too");
-    assert!(selects(&head, &SECRET, &asked) && selects(&head, &SECRET, &headers("")));
+    let expected = mark(&SECRET, &names, &request).to_hex();
+    assert_eq!(
+        head.header(MARK).unwrap().as_ref(),
+        expected.as_bytes(),
+        "release 0.1 reads the same mark"
+    );
+    assert!(selects(&head, &SECRET, &request) && selects(&head, &SECRET, &headers("")));
     let other = headers("accept-encoding: gzip");
     assert!(!selects(&head, &SECRET, &other), "the origin may not have been asked with gzip");
     let exact = variant(&SECRET, &URL, b"shoal variant v1", b"", mark(&SECRET, &names, &other));
@@ -225,7 +238,7 @@ fn what_release_0_1_stored_is_found_by_its_one_mark() {
 }
 
 #[test]
-fn a_validation_by_somebody_else_keeps_what_is_known_of_the_origin() {
+fn validation_without_gzip_keeps_the_gzip_mark() {
     let first = stored(&["accept-encoding"], "accept-encoding: gzip");
     let validated = marked(first.headers, &SECRET, &headers(""));
     let head = ObjectHead { headers: validated, ..stored(&[], "") };

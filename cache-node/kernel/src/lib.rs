@@ -1,4 +1,5 @@
-//! The only crate with `unsafe` code: two requests to Linux for which no library has safe functions.
+//! Safe wrappers for two Linux calls that no library offers safely. This is the only crate with
+//! `unsafe` code.
 
 use std::fmt;
 use std::io;
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use memmap2::{Advice, Mmap, MmapMut};
 use rustix::pipe::{IoSliceRaw, SpliceFlags, vmsplice};
 
-/// The size that memory needs for a huge page, on most machines.
+/// The size of a huge page on most machines.
 pub const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
 /// Bytes in memory of their own, which the kernel can send without a copy. Cheap to clone.
@@ -20,10 +21,10 @@ pub const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 #[derive(Clone)]
 pub struct Pages(Bytes);
 
-/// The memory, and what is dropped together with it.
+/// A memory mapping, and a guard that is dropped together with it.
 struct Mapping<T> {
     memory: Mmap,
-    _with: T,
+    _guard: T,
 }
 
 impl<T> AsRef<[u8]> for Mapping<T> {
@@ -39,14 +40,14 @@ impl fmt::Debug for Pages {
 }
 
 impl Pages {
-    /// Copies `parts` into common memory, in a huge page if they fill one. `with` is dropped together
-    /// with the last of them.
+    /// Copies `parts` into one mapping, which uses a huge page if they fill one. `guard` is dropped
+    /// together with the last part.
     ///
     /// # Errors
-    /// When the system has no memory.
-    pub fn copy<T: Send + 'static>(parts: &[Bytes], with: T) -> io::Result<Vec<Self>> {
+    /// When the system is out of memory.
+    pub fn copy<T: Send + 'static>(parts: &[Bytes], guard: T) -> io::Result<Vec<Self>> {
         let mut memory = MmapMut::map_anon(parts.iter().map(Bytes::len).sum())?;
-        // Without huge pages it is sent as well, only slower.
+        // Sending also works without huge pages, only slower.
         let _ = memory.advise(Advice::HugePage);
         let mut ranges = Vec::with_capacity(parts.len());
         let mut start = 0;
@@ -56,7 +57,7 @@ impl Pages {
             start = range.end;
             ranges.push(range);
         }
-        let all = Bytes::from_owner(Mapping { memory: memory.make_read_only()?, _with: with });
+        let all = Bytes::from_owner(Mapping { memory: memory.make_read_only()?, _guard: guard });
         Ok(ranges.into_iter().map(|range| Self(all.slice(range))).collect())
     }
 
@@ -65,11 +66,11 @@ impl Pages {
         &self.0
     }
 
-    /// Puts the bytes `range` into a pipe without a copy, as many as it has room for, and returns
-    /// their number.
+    /// Splices as much of `range` into a pipe as fits, without a copy, and returns the number of
+    /// bytes.
     ///
     /// # Errors
-    /// When the pipe is full or closed, or the system does not allow it.
+    /// When the pipe is full or closed, or the system does not allow `vmsplice`.
     pub fn lend(&self, range: Range<usize>, pipe: impl AsFd) -> io::Result<usize> {
         let slices = [IoSliceRaw::from_slice(&self.0[range])];
         // SAFETY: the kernel only reads, and by the invariant of `Pages` it may do so for as long as
@@ -80,10 +81,11 @@ impl Pages {
     }
 }
 
-/// Makes a socket report only when `bytes` can be read at once, or nothing more will come.
+/// Sets `SO_RCVLOWAT`: the socket becomes readable only when `bytes` are available or the stream
+/// has ended.
 ///
 /// # Errors
-/// When the system refuses.
+/// When `setsockopt` fails.
 pub fn set_receive_mark(socket: impl AsFd, bytes: u32) -> io::Result<()> {
     let value = libc::c_int::try_from(bytes.max(1)).unwrap_or(libc::c_int::MAX);
     let length = size_of_val(&value) as libc::socklen_t;
@@ -106,20 +108,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pages_are_the_parts_that_were_copied_and_leave_together() {
-        let with = Arc::new(());
+    fn pages_equal_their_parts_and_are_freed_together() {
+        let guard = Arc::new(());
         let parts = [Bytes::from(vec![1; 5000]), Bytes::from_static(b"second")];
-        let mut pages = Pages::copy(&parts, Arc::clone(&with)).unwrap();
+        let mut pages = Pages::copy(&parts, Arc::clone(&guard)).unwrap();
         assert!(pages.iter().zip(&parts).all(|(pages, part)| pages.bytes() == part));
         pages.pop();
-        assert_eq!(Arc::strong_count(&with), 2);
+        assert_eq!(Arc::strong_count(&guard), 2);
         drop(pages);
-        assert_eq!(Arc::strong_count(&with), 1);
+        assert_eq!(Arc::strong_count(&guard), 1);
         assert_eq!(Pages::copy(&[], ()).unwrap().len(), 0);
     }
 
     #[test]
-    fn what_was_lent_arrives_after_its_memory_was_given_back() {
+    fn spliced_bytes_arrive_intact_after_their_memory_was_unmapped() {
         let (mut read, write) = io::pipe().unwrap();
         let pages = Pages::copy(&[Bytes::from(vec![7; 20_000])], ()).unwrap().remove(0);
         assert_eq!(pages.lend(3..10_003, &write).unwrap(), 10_000);
@@ -133,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_reports_once_the_mark_is_reached() {
+    fn socket_becomes_readable_at_the_low_water_mark() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let socket = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut other, _) = listener.accept().unwrap();

@@ -17,11 +17,11 @@ use super::Trust;
 use super::tls::Stream;
 
 /// Largest response in bytes: the status of the largest cluster.
-const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
+const RESPONSE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
-pub enum AskError {
+pub enum AdminClientError {
     /// Nothing listens there, or the connection failed.
     #[error("{0}")]
     Unreachable(String),
@@ -41,13 +41,13 @@ pub enum AskError {
     #[error("the CA for admin listeners: {0}")]
     Authority(String),
     /// The response is not HTTP, or too long.
-    #[error("not the answer of an admin listener: {0}")]
-    Strange(String),
+    #[error("invalid response from the admin listener: {0}")]
+    InvalidResponse(String),
 }
 
 /// A control call; see `docs/api.md`.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct ControlRequest {
     /// `GET`, `POST`, `PUT` or `DELETE`.
     pub method: Method,
     /// Beginning with `/v1/`.
@@ -60,20 +60,24 @@ pub struct Order {
 
 /// The address of an admin listener (`host:port`, optionally after `http://` or `https://`), and
 /// which certificates to trust there.
-pub type Whom<'a> = (&'a str, &'a Trust);
+pub type AdminTarget<'a> = (&'a str, &'a Trust);
 
 /// Gets `path` from the admin listener at `address`.
 ///
 /// # Errors
 /// When there is no complete response within `deadline`.
 pub async fn get(
-    address: Whom<'_>,
+    address: AdminTarget<'_>,
     path: &str,
     deadline: Duration,
-) -> Result<(StatusCode, Bytes), AskError> {
+) -> Result<(StatusCode, Bytes), AdminClientError> {
     let path = path.to_owned();
-    call(address, Order { method: Method::GET, path, body: Value::Null, token: None }, deadline)
-        .await
+    call(
+        address,
+        ControlRequest { method: Method::GET, path, body: Value::Null, token: None },
+        deadline,
+    )
+    .await
 }
 
 /// Calls the admin listener at `address`.
@@ -81,31 +85,33 @@ pub async fn get(
 /// # Errors
 /// When there is no complete response within `deadline`.
 pub async fn call(
-    (address, trust): Whom<'_>,
-    order: Order,
+    (address, trust): AdminTarget<'_>,
+    request: ControlRequest,
     deadline: Duration,
-) -> Result<(StatusCode, Bytes), AskError> {
+) -> Result<(StatusCode, Bytes), AdminClientError> {
     let response = async {
         if let Some(address) = address.strip_prefix("https://") {
-            return exchange(trust.connect(address).await?, address, order).await;
+            return exchange(trust.connect(address).await?, address, request).await;
         }
         let address = address.strip_prefix("http://").unwrap_or(address);
         let stream = TcpStream::connect(address).await;
-        let stream = stream.map_err(|error| AskError::Unreachable(error.to_string()))?;
-        match exchange(Either::Left(stream), address, order).await? {
-            (StatusCode::UPGRADE_REQUIRED, _) => Err(AskError::NeedsTls),
+        let stream = stream.map_err(|error| AdminClientError::Unreachable(error.to_string()))?;
+        match exchange(Either::Left(stream), address, request).await? {
+            (StatusCode::UPGRADE_REQUIRED, _) => Err(AdminClientError::NeedsTls),
             response => Ok(response),
         }
     };
-    tokio::time::timeout(deadline, response).await.unwrap_or(Err(AskError::Deadline(deadline)))
+    tokio::time::timeout(deadline, response)
+        .await
+        .unwrap_or(Err(AdminClientError::Deadline(deadline)))
 }
 
 async fn exchange(
     stream: Stream,
     address: &str,
-    order: Order,
-) -> Result<(StatusCode, Bytes), AskError> {
-    let Order { method, path, body, token } = order;
+    control_request: ControlRequest,
+) -> Result<(StatusCode, Bytes), AdminClientError> {
+    let ControlRequest { method, path, body, token } = control_request;
     let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
     let mut request = Request::builder().method(method).uri(path).header(HOST, address);
     if let Some(token) = token {
@@ -114,18 +120,19 @@ async fn exchange(
     if !body.is_empty() {
         request = request.header(CONTENT_TYPE, super::JSON_TYPE);
     }
-    let request = request.body(Full::new(body)).map_err(strange)?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(strange)?;
+    let request = request.body(Full::new(body)).map_err(invalid_response)?;
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(stream)).await.map_err(invalid_response)?;
     let response = async move {
-        let response = sender.send_request(request).await.map_err(strange)?;
+        let response = sender.send_request(request).await.map_err(invalid_response)?;
         let status = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-        Ok((status, body.map_err(strange)?.to_bytes()))
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
+        Ok((status, body.map_err(invalid_response)?.to_bytes()))
     };
     // The connection ends with its only sender.
     futures::join!(response, connection).0
 }
 
-fn strange(error: impl Display) -> AskError {
-    AskError::Strange(error.to_string())
+fn invalid_response(error: impl Display) -> AdminClientError {
+    AdminClientError::InvalidResponse(error.to_string())
 }

@@ -14,18 +14,19 @@ use serde_json::{Value, json};
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::runtime::Handle;
 
-use super::client::Order;
+use super::client::ControlRequest;
 use super::tokens::{Target, Token, Verb};
 use crate::config::wording;
-use crate::metrics::Refusal;
+use crate::metrics::AdminRefusal;
 use crate::tasks;
 
 /// Deadline of a handler: recovery and catching up take some time.
 const CALL_DEADLINE: Duration = Duration::from_secs(120);
 
-/// A call that is allowed in general; see [`Call::allow`].
+/// A call whose token has the required verb. The handler checks the target with
+/// [`ControlCall::authorize`].
 #[derive(Debug)]
-pub struct Call {
+pub struct ControlCall {
     /// The body; null if there is none.
     pub body: Value,
     /// The value of `{..}` in the endpoint's path.
@@ -33,17 +34,17 @@ pub struct Call {
     /// The query without its question mark.
     pub(super) query: String,
     /// The call's method, path and token, for passing it on. The body is null.
-    pub(super) order: Order,
+    pub(super) request: ControlRequest,
     pub(super) caller: Token,
     pub(super) verb: Verb,
 }
 
-impl Call {
+impl ControlCall {
     /// The body as `T`.
     ///
     /// # Errors
     /// `invalid` if the body has another form.
-    pub fn read<T: for<'de> Deserialize<'de>>(&self) -> Result<T, ControlError> {
+    pub fn parse_body<T: for<'de> Deserialize<'de>>(&self) -> Result<T, ControlError> {
         // An absent body counts as one without keys.
         let body = if self.body.is_null() { json!({}) } else { self.body.clone() };
         serde_json::from_value(body).map_err(|error| {
@@ -55,8 +56,8 @@ impl Call {
     }
 
     /// The same call with the caller's token, for another member.
-    pub fn to_order(&self) -> Order {
-        Order { body: self.body.clone(), ..self.order.clone() }
+    pub fn to_request(&self) -> ControlRequest {
+        ControlRequest { body: self.body.clone(), ..self.request.clone() }
     }
 
     /// The value of `{..}` in the call's path; empty if the path has none.
@@ -88,8 +89,8 @@ impl Call {
     ///
     /// # Errors
     /// `scope` if it may not.
-    pub fn allow(&self, target: Target<'_>) -> Result<(), ControlError> {
-        if self.caller.may(self.verb, target) {
+    pub fn authorize(&self, target: Target<'_>) -> Result<(), ControlError> {
+        if self.caller.allows(self.verb, target) {
             return Ok(());
         }
         let (verb, name) = (self.verb.name(), &self.caller.name);
@@ -115,20 +116,20 @@ pub struct ControlError {
     pub(super) status: StatusCode,
     /// Why the caller is at fault, for the counters; `None` if it is not.
     #[serde(skip)]
-    pub(super) refusal: Option<Refusal>,
+    pub(super) refusal: Option<AdminRefusal>,
     /// A fixed code for programs.
     pub code: String,
     /// What happened.
     pub message: String,
     /// The remedy.
     pub remedy: String,
-    /// The rule of the tier by which it refuses a change of its membership, such as [`STALE`].
+    /// The rule under which the tier refused a membership change, such as [`STALE`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
     pub rule: Option<String>,
 }
 
-/// The rule that a change is based on the current membership.
+/// The rule that a change must be based on the current membership.
 pub const STALE: &str = "stale";
 
 impl ControlError {
@@ -139,7 +140,7 @@ impl ControlError {
         message: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        let refusal = (status == StatusCode::BAD_REQUEST).then_some(Refusal::Invalid);
+        let refusal = (status == StatusCode::BAD_REQUEST).then_some(AdminRefusal::Invalid);
         let (code, message, remedy) = (code.to_owned(), message.into(), remedy.into());
         Self { status, refusal, code, message, remedy, rule: None }
     }
@@ -165,11 +166,11 @@ impl ControlError {
     }
 
     pub(super) fn scope(message: String, remedy: String) -> Self {
-        Self::new(StatusCode::FORBIDDEN, "scope", message, remedy).refused(Refusal::Scope)
+        Self::new(StatusCode::FORBIDDEN, "scope", message, remedy).refused(AdminRefusal::Scope)
     }
 
     /// Counts it as a refusal.
-    pub(super) fn refused(self, refusal: Refusal) -> Self {
+    pub(super) fn refused(self, refusal: AdminRefusal) -> Self {
         Self { refusal: Some(refusal), ..self }
     }
 
@@ -183,13 +184,13 @@ impl From<RpcError> for ControlError {
     fn from(error: RpcError) -> Self {
         let (status, code, remedy) = match error.kind {
             ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "invalid", "correct the call"),
-            ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not-found", "look at `shoal status`"),
+            ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not-found", "check `shoal status`"),
             ErrorKind::Denied => {
-                let remedy = "the tier refuses this member; look at its log";
+                let remedy = "the tier refuses this member; check its log";
                 (StatusCode::FORBIDDEN, "denied", remedy)
             }
             ErrorKind::Corrupt | ErrorKind::Bug => {
-                let remedy = "look at the logs of the super-nodes";
+                let remedy = "check the logs of the super-nodes";
                 (StatusCode::INTERNAL_SERVER_ERROR, "internal", remedy)
             }
             ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed => {
@@ -201,14 +202,14 @@ impl From<RpcError> for ControlError {
     }
 }
 
-type Answer = Pin<Box<dyn Future<Output = Result<Value, ControlError>> + Send>>;
+type HandlerFuture = Pin<Box<dyn Future<Output = Result<Value, ControlError>> + Send>>;
 
 /// One control call.
 pub(super) struct Endpoint {
     pub(super) method: &'static str,
     path: &'static str,
     pub(super) verb: Verb,
-    handler: Box<dyn Fn(Call) -> Answer + Send + Sync>,
+    handler: Box<dyn Fn(ControlCall) -> HandlerFuture + Send + Sync>,
 }
 
 impl Endpoint {
@@ -225,12 +226,12 @@ impl Endpoint {
 }
 
 /// The control calls of a member.
-pub struct Control {
+pub struct ControlRouter {
     endpoints: Vec<Endpoint>,
     runtime: Handle,
 }
 
-impl Control {
+impl ControlRouter {
     /// No calls yet; handlers will run on the current runtime.
     #[expect(clippy::new_without_default, reason = "it depends on the current runtime")]
     pub fn new() -> Self {
@@ -240,12 +241,12 @@ impl Control {
     /// Adds a call such as `POST /v1/purge`, which needs a scope for `verb` and a part of the member as
     /// `context`. The path may end in `{..}`, which stands for one name.
     #[must_use]
-    pub fn on<T, A>(
+    pub fn route<T, A>(
         mut self,
         context: &T,
         call: &'static str,
         verb: Verb,
-        handler: fn(T, Call) -> A,
+        handler: fn(T, ControlCall) -> A,
     ) -> Self
     where
         T: Clone + Send + Sync + 'static,
@@ -253,7 +254,8 @@ impl Control {
     {
         let (method, path) = call.split_once(' ').unwrap_or(("GET", call));
         let context = context.clone();
-        let handler = Box::new(move |call| -> Answer { Box::pin(handler(context.clone(), call)) });
+        let handler =
+            Box::new(move |call| -> HandlerFuture { Box::pin(handler(context.clone(), call)) });
         self.endpoints.push(Endpoint { method, path, verb, handler });
         self
     }
@@ -261,22 +263,27 @@ impl Control {
     /// Adds a call that lists all calls, itself included.
     #[must_use]
     pub fn with_list(self) -> Self {
-        let others = self.endpoints.iter().map(|of| (of.method, of.path, of.verb));
+        let others =
+            self.endpoints.iter().map(|endpoint| (endpoint.method, endpoint.path, endpoint.verb));
         let all = others.chain([("GET", "/v1/calls", Verb::Read)]);
         let calls = all.map(
             |(method, path, verb)| json!({ "method": method, "path": path, "scope": verb.name() }),
         );
         let list = json!({ "calls": calls.collect::<Vec<_>>() });
-        self.on(&list, "GET /v1/calls", Verb::Read, |list, _| std::future::ready(Ok(list)))
+        self.route(&list, "GET /v1/calls", Verb::Read, |list, _| std::future::ready(Ok(list)))
     }
 
     /// The calls at `path`, one per method.
-    pub(super) fn at(&self, path: &str) -> Vec<&Endpoint> {
+    pub(super) fn endpoints_at(&self, path: &str) -> Vec<&Endpoint> {
         self.endpoints.iter().filter(|endpoint| endpoint.name(path).is_some()).collect()
     }
 
     /// Runs the endpoint's handler on the member's own runtime.
-    pub(super) async fn run(&self, endpoint: &Endpoint, call: Call) -> Result<Value, ControlError> {
+    pub(super) async fn run(
+        &self,
+        endpoint: &Endpoint,
+        call: ControlCall,
+    ) -> Result<Value, ControlError> {
         let answer = (endpoint.handler)(call);
         let answer = async { tokio::time::timeout(CALL_DEADLINE, answer).await };
         let message = match tasks::run_on(&self.runtime, "control-call", answer).await {
@@ -284,7 +291,7 @@ impl Control {
             Ok(Err(_)) => format!("no result within {} s", CALL_DEADLINE.as_secs()),
             Err(lost) => lost.to_string(),
         };
-        let remedy = "the call may still take effect; look at `shoal status`";
+        let remedy = "the call may still take effect; check `shoal status`";
         Err(ControlError::unavailable(message, remedy))
     }
 }

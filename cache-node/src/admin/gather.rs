@@ -7,30 +7,33 @@ use http::StatusCode;
 use serde::de::DeserializeOwned;
 
 use super::Trust;
-use super::client::{self, Whom};
-use super::history::Sample;
+use super::client::{self, AdminTarget};
+use super::history::FiguresSample;
 use super::status::{MemberStatus, StatusDocument};
 use crate::clock;
 
 /// Most members that are queried at the same time.
-const ASKED_AT_ONCE_MAX: usize = 32;
+const CONCURRENT_QUERIES_MAX: usize = 32;
 /// Most members that are queried; others have no figures.
-const ASKED_MAX: usize = 1_024;
+const MEMBERS_QUERIED_MAX: usize = 1_024;
 
 /// Gets the status of the member with this admin listener.
 ///
 /// # Errors
 /// Why there is no status.
-pub async fn ask(listener: Whom<'_>, deadline: Duration) -> Result<StatusDocument, String> {
-    let asked = clock::monotonic();
+pub async fn fetch_status(
+    listener: AdminTarget<'_>,
+    deadline: Duration,
+) -> Result<StatusDocument, String> {
+    let started = clock::monotonic();
     let mut status: StatusDocument = fetch(listener, "/status", deadline).await?;
-    let behind_ms = status.time_ms.map_or(0, |time_ms| clock::measure_skew_ms(asked, time_ms));
+    let behind_ms = status.time_ms.map_or(0, |time_ms| clock::measure_skew_ms(started, time_ms));
     status.ahead_ms = behind_ms.saturating_neg();
     Ok(status)
 }
 
 async fn fetch<T: DeserializeOwned>(
-    listener: Whom<'_>,
+    listener: AdminTarget<'_>,
     path: &str,
     deadline: Duration,
 ) -> Result<T, String> {
@@ -43,43 +46,45 @@ async fn fetch<T: DeserializeOwned>(
 }
 
 /// The statuses of all members in `first`'s view that answer, `first` included.
-pub async fn ask_members(
+pub async fn fetch_member_statuses(
     first: &StatusDocument,
     trust: &Trust,
     deadline: Duration,
 ) -> Vec<StatusDocument> {
-    let asked = others(first).map(|member| async move {
-        let answer = ask((&member.admin_address, trust), deadline).await.ok()?;
+    let queries = other_members(first).map(|member| async move {
+        let answer = fetch_status((&member.admin_address, trust), deadline).await.ok()?;
         let is_member = answer.node_id == member.node_id && answer.cluster_id == first.cluster_id;
         is_member.then_some(answer)
     });
-    let mut answers = collect_answers(asked.collect()).await;
+    let mut answers = collect_answers(queries.collect()).await;
     answers.push(first.clone());
     answers
 }
 
 /// The recent figures of the other members in `first`'s view.
-pub(super) async fn ask_histories(
+pub(super) async fn fetch_histories(
     first: &StatusDocument,
     trust: &Trust,
     deadline: Duration,
-) -> Vec<Sample> {
-    let asked = others(first).map(|member| async move {
-        let samples: Vec<Sample> =
+) -> Vec<FiguresSample> {
+    let queries = other_members(first).map(|member| async move {
+        let samples: Vec<FiguresSample> =
             fetch((&member.admin_address, trust), "/history", deadline).await.ok()?;
         samples.iter().all(|sample| sample.node_id == member.node_id).then_some(samples)
     });
-    collect_answers(asked.collect()).await.concat()
+    collect_answers(queries.collect()).await.concat()
 }
 
 /// The other members in `first`'s view. Another member, or one of another cluster, may have taken over
 /// an address, so callers must check whose answer they get.
-fn others(first: &StatusDocument) -> impl Iterator<Item = &MemberStatus> {
+fn other_members(first: &StatusDocument) -> impl Iterator<Item = &MemberStatus> {
     let members = first.members.iter();
-    members.filter(|it| it.node_id != first.node_id && !it.admin_address.is_empty()).take(ASKED_MAX)
+    members
+        .filter(|it| it.node_id != first.node_id && !it.admin_address.is_empty())
+        .take(MEMBERS_QUERIED_MAX)
 }
 
-async fn collect_answers<T>(asked: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
-    let answers = futures::stream::iter(asked).buffer_unordered(ASKED_AT_ONCE_MAX);
+async fn collect_answers<T>(queries: Vec<impl Future<Output = Option<T>>>) -> Vec<T> {
+    let answers = futures::stream::iter(queries).buffer_unordered(CONCURRENT_QUERIES_MAX);
     answers.filter_map(std::future::ready).collect().await
 }

@@ -1,4 +1,4 @@
-//! Answers control calls: checks who calls, and whether the caller may.
+//! Handles control calls: authenticates the caller and checks its scopes.
 //!
 //! Invariants: nothing runs without a token that allows it. The size of a body and the time for
 //! receiving it are limited. Every refusal is counted, and logged once per peer and reason, without
@@ -14,11 +14,11 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Incoming};
 use serde_json::Value;
 
-use super::client::Order;
-use super::control::{Call, Control, ControlError, Endpoint};
+use super::client::ControlRequest;
+use super::control::{ControlCall, ControlError, ControlRouter, Endpoint};
 use super::tokens::{SECRET_BYTES_MAX, Token, Tokens, Verb};
-use super::{JSON_TYPE, Shared, encoded, response};
-use crate::metrics::Refusal;
+use super::{JSON_TYPE, ListenerState, encoded_response, response};
+use crate::metrics::AdminRefusal;
 
 /// Path of the control calls.
 pub(super) const ROOT: &str = "/v1/";
@@ -28,59 +28,64 @@ pub(super) const BODY_BYTES_MAX: usize = 1024 * 1024;
 const BODY_DEADLINE: Duration = Duration::from_secs(10);
 
 /// Answers a call under [`ROOT`].
-pub(super) async fn answer(
+pub(super) async fn handle_call(
     request: Request<Incoming>,
     peer: IpAddr,
-    shared: &Shared,
+    shared: &ListenerState,
 ) -> Response<Full<Bytes>> {
     let Some(control) = shared.state.control.borrow().clone() else {
         let why = "this member is starting";
-        return refuse(&ControlError::unavailable(why, "wait until /readyz answers 200"));
+        return error_response(&ControlError::unavailable(why, "wait until /readyz answers 200"));
     };
     let (path, metrics) = (request.uri().path().to_owned(), &shared.state.calls);
-    let error = match call(request, &control, &shared.state.tokens.get()).await {
+    let error = match dispatch(request, &control, &shared.state.tokens.get()).await {
         Ok(value) => {
             metrics.calls.inc();
-            return encoded(JSON_TYPE, serde_json::to_vec(&value));
+            return encoded_response(JSON_TYPE, serde_json::to_vec(&value));
         }
         Err(error) => error,
     };
     if let Some(kind) = error.refusal {
-        metrics.refusals.of(kind).inc();
-        if shared.refusals.first(peer, kind) {
+        metrics.refusals.get(kind).inc();
+        if shared.refusals.is_first(peer, kind) {
             tracing::warn!(%peer, reason = kind.name(), "a control call was refused");
         }
     }
-    let mut answer = refuse(&error);
+    let mut answer = error_response(&error);
     if error.refusal.is_some() && error.status == StatusCode::UNAUTHORIZED {
         let scheme = HeaderValue::from_static("Bearer realm=\"shoal\"");
         answer.headers_mut().insert(WWW_AUTHENTICATE, scheme);
     }
     if error.status == StatusCode::METHOD_NOT_ALLOWED
-        && let Ok(methods) = HeaderValue::from_str(&methods(&control.at(&path)))
+        && let Ok(methods) = HeaderValue::from_str(&methods(&control.endpoints_at(&path)))
     {
         answer.headers_mut().insert(ALLOW, methods);
     }
     answer
 }
 
-async fn call(
+async fn dispatch(
     request: Request<Incoming>,
-    control: &Control,
+    control: &ControlRouter,
     tokens: &Tokens,
 ) -> Result<Value, ControlError> {
     let (head, body) = request.into_parts();
     let path = head.uri.path();
-    let here = control.at(path);
-    let endpoint = here.iter().find(|endpoint| head.method == endpoint.method);
-    let endpoint = endpoint.ok_or_else(|| no_endpoint(path, &here).refused(Refusal::Invalid))?;
+    let endpoints = control.endpoints_at(path);
+    let endpoint = endpoints.iter().find(|endpoint| head.method == endpoint.method);
+    let endpoint =
+        endpoint.ok_or_else(|| no_endpoint(path, &endpoints).refused(AdminRefusal::Invalid))?;
     let caller = find_caller(tokens, &head.headers, endpoint.verb)?;
     let mut token = head.headers.get(AUTHORIZATION).cloned();
     token.iter_mut().for_each(|token| token.set_sensitive(true));
-    let order =
-        Order { method: head.method.clone(), path: path.to_owned(), body: Value::Null, token };
-    let call = Call {
-        order,
+    let forwarded = ControlRequest {
+        method: head.method.clone(),
+        path: path.to_owned(),
+        body: Value::Null,
+        token,
+    };
+    let call = ControlCall {
+        request: forwarded,
         body: read_body(body).await?,
         name: endpoint.name(path).unwrap_or_default().to_owned(),
         query: head.uri.query().unwrap_or_default().to_owned(),
@@ -90,15 +95,15 @@ async fn call(
     control.run(endpoint, call).await
 }
 
-fn no_endpoint(path: &str, here: &[&Endpoint]) -> ControlError {
-    if here.is_empty() {
+fn no_endpoint(path: &str, endpoints: &[&Endpoint]) -> ControlError {
+    if endpoints.is_empty() {
         return ControlError::not_found(
             format!("no control call at {path}"),
             "drains and explanations need the admin address of a node, not of a super-node; \
              GET /v1/calls lists this member's calls",
         );
     }
-    let message = format!("{path} takes {}", methods(here));
+    let message = format!("{path} takes {}", methods(endpoints));
     ControlError::new(StatusCode::METHOD_NOT_ALLOWED, "method", message, "use that method")
 }
 
@@ -108,29 +113,29 @@ fn methods(endpoints: &[&Endpoint]) -> String {
 
 /// The caller, if it has any scope for this kind of call.
 fn find_caller(tokens: &Tokens, headers: &HeaderMap, verb: Verb) -> Result<Token, ControlError> {
-    let refused = |status, kind: Refusal, message: &str, remedy: &str| {
+    let refused = |status, kind: AdminRefusal, message: &str, remedy: &str| {
         ControlError::new(status, kind.name(), message, remedy).refused(kind)
     };
     if tokens.is_empty() {
         return Err(refused(
             StatusCode::FORBIDDEN,
-            Refusal::NoTokens,
+            AdminRefusal::NoTokens,
             "this member has no token that would allow control calls",
             "add [[admin.tokens]] to its configuration, with name, scopes, and sha256 or file",
         ));
     }
-    let secret = bearer(headers).ok_or_else(|| {
+    let secret = parse_bearer_token(headers).ok_or_else(|| {
         let remedy = "send \"Authorization: Bearer TOKEN\"; shoal's commands take it from \
                       --token-file or SHOAL_TOKEN";
         let message = "the call has no token";
-        refused(StatusCode::UNAUTHORIZED, Refusal::TokenMissing, message, remedy)
+        refused(StatusCode::UNAUTHORIZED, AdminRefusal::TokenMissing, message, remedy)
     })?;
     let caller = tokens.caller(secret).ok_or_else(|| {
         let remedy = "compare --token-file or SHOAL_TOKEN with that member's [[admin.tokens]]";
         let message = "this member does not know the token";
-        refused(StatusCode::UNAUTHORIZED, Refusal::TokenUnknown, message, remedy)
+        refused(StatusCode::UNAUTHORIZED, AdminRefusal::TokenUnknown, message, remedy)
     })?;
-    if caller.has(verb) {
+    if caller.has_verb(verb) {
         return Ok(caller);
     }
     Err(ControlError::scope(
@@ -139,7 +144,7 @@ fn find_caller(tokens: &Tokens, headers: &HeaderMap, verb: Verb) -> Result<Token
     ))
 }
 
-fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+fn parse_bearer_token(headers: &HeaderMap) -> Option<&[u8]> {
     const SCHEME: &[u8] = b"Bearer ";
     let (scheme, secret) = headers.get(AUTHORIZATION)?.as_bytes().split_at_checked(SCHEME.len())?;
     let fits = scheme.eq_ignore_ascii_case(SCHEME) && secret.len() <= SECRET_BYTES_MAX;
@@ -149,7 +154,7 @@ fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
 async fn read_body(body: Incoming) -> Result<Value, ControlError> {
     let invalid = |status, message: String| {
         let remedy = format!("send one JSON document of at most {BODY_BYTES_MAX} bytes");
-        ControlError::new(status, "invalid", message, remedy).refused(Refusal::Invalid)
+        ControlError::new(status, "invalid", message, remedy).refused(AdminRefusal::Invalid)
     };
     let too_long = || invalid(StatusCode::PAYLOAD_TOO_LARGE, "the body is too long".to_owned());
     if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
@@ -175,7 +180,7 @@ async fn read_body(body: Incoming) -> Result<Value, ControlError> {
     })
 }
 
-fn refuse(error: &ControlError) -> Response<Full<Bytes>> {
+fn error_response(error: &ControlError) -> Response<Full<Bytes>> {
     let body = serde_json::json!({ "error": error }).to_string();
     response(error.status, JSON_TYPE, body.into())
 }

@@ -19,7 +19,7 @@ const SAMPLES_MAX: usize = 60;
 
 /// A member's figures at one time.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Sample {
+pub(super) struct FiguresSample {
     /// Unix time in milliseconds, a multiple of the step.
     pub(super) at_ms: u64,
     /// The member's id.
@@ -31,16 +31,16 @@ pub(super) struct Sample {
 
 /// The figures of all members at one time.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(super) struct Moment {
+pub(super) struct ClusterSample {
     at_ms: u64,
-    members: Vec<Sample>,
+    members: Vec<FiguresSample>,
 }
 
 /// The recent samples of this member.
 #[derive(Debug, Default)]
-pub(super) struct History(Mutex<VecDeque<Sample>>);
+pub(super) struct FiguresHistory(Mutex<VecDeque<FiguresSample>>);
 
-impl History {
+impl FiguresHistory {
     /// Takes a sample at each step; never ends.
     pub(super) async fn record(&self, state: &AdminState) {
         loop {
@@ -57,26 +57,28 @@ impl History {
         while samples.len() >= SAMPLES_MAX {
             samples.pop_front();
         }
-        samples.push_back(Sample { at_ms, node_id: status.node_id, figures });
+        samples.push_back(FiguresSample { at_ms, node_id: status.node_id, figures });
     }
 
     /// The samples, oldest first.
-    pub(super) fn all(&self) -> Vec<Sample> {
+    pub(super) fn all(&self) -> Vec<FiguresSample> {
         self.samples().iter().cloned().collect()
     }
 
-    fn samples(&self) -> MutexGuard<'_, VecDeque<Sample>> {
+    fn samples(&self) -> MutexGuard<'_, VecDeque<FiguresSample>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Combines the samples of several members, oldest first.
-pub(super) fn together(samples: impl IntoIterator<Item = Sample>) -> Vec<Moment> {
-    let mut moments: BTreeMap<u64, Vec<Sample>> = BTreeMap::new();
+pub(super) fn group_by_time(
+    samples: impl IntoIterator<Item = FiguresSample>,
+) -> Vec<ClusterSample> {
+    let mut moments: BTreeMap<u64, Vec<FiguresSample>> = BTreeMap::new();
     for sample in samples {
         moments.entry(sample.at_ms).or_default().push(sample);
     }
-    moments.into_iter().map(|(at_ms, members)| Moment { at_ms, members }).collect()
+    moments.into_iter().map(|(at_ms, members)| ClusterSample { at_ms, members }).collect()
 }
 
 #[cfg(test)]
@@ -89,15 +91,15 @@ mod tests {
     }
 
     #[test]
-    fn samples_of_one_step_belong_together() {
-        let (one, other) = (History::default(), History::default());
+    fn samples_are_grouped_by_interval() {
+        let (one, other) = (FiguresHistory::default(), FiguresHistory::default());
         for step in 0..SAMPLES_MAX as u64 + 5 {
             one.add(step * STEP_MS + 3, status("1", step));
         }
         other.add((SAMPLES_MAX as u64 + 4) * STEP_MS + STEP_MS - 1, status("2", 7));
         other.add(0, StatusDocument::default());
         assert_eq!(one.all().len(), SAMPLES_MAX);
-        let moments = together(one.all().into_iter().chain(other.all()));
+        let moments = group_by_time(one.all().into_iter().chain(other.all()));
         assert_eq!(moments.len(), SAMPLES_MAX);
         assert_eq!(moments[0].at_ms, 5 * STEP_MS);
         let last = moments[SAMPLES_MAX - 1].members.iter();

@@ -56,17 +56,17 @@ pub struct TierMember {
 /// The body of `POST /v1/members`: one change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ChangeOrder {
+pub struct MembershipChangeRequest {
     /// Revision of the membership that the change is based on.
     pub expect: String,
     /// The change.
-    pub change: Change,
+    pub change: MembershipChange,
 }
 
 /// A change of the tier's membership. Super-nodes are identified by their ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
-pub enum Change {
+pub enum MembershipChange {
     /// Adds the super-node at this address as a learner.
     Add(String),
     /// Makes a learner a voter.
@@ -88,7 +88,7 @@ pub enum Change {
 
 /// The result of a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Changed {
+pub struct MembershipChangeResult {
     /// Log position of the current membership.
     pub position: u64,
     /// Id of the changed member.

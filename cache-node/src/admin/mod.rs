@@ -52,9 +52,11 @@ use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-pub use control::{Call, Control, ControlError, STALE};
-pub use members::{Change, ChangeOrder, Changed, MembersDocument, TierMember};
-pub use report::{MemberEvent, MemberReport, Report, Totals};
+pub use control::{ControlCall, ControlError, ControlRouter, STALE};
+pub use members::{
+    MembersDocument, MembershipChange, MembershipChangeRequest, MembershipChangeResult, TierMember,
+};
+pub use report::{ClusterReport, MemberEvent, MemberReport, Totals};
 pub use status::{
     CandidateStatus, DrainStatus, Figures, Hits, MemberStatus, ModeStatus, SelectionChange,
     SelectionStatus, StatusDocument,
@@ -63,8 +65,8 @@ pub use tls::Trust;
 pub(crate) use tls::client_tls;
 
 use crate::current::Current;
-use crate::metrics::{AdminMetrics, Metrics, Refusal};
-use crate::refusals::Refusals;
+use crate::metrics::{AdminMetrics, AdminRefusal, Metrics};
+use crate::refusals::LoggedRefusals;
 use crate::tasks::{self, Tasks};
 use crate::tls::ServedTls;
 use tokens::Tokens;
@@ -85,15 +87,15 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const PLAIN_TYPE: &str = "text/plain; charset=utf-8";
 const JSON_TYPE: &str = "application/json";
-/// What there is, for people without a browser.
+/// The list of paths that `/` returns to clients other than browsers.
 const INDEX: &str = include_str!("page/index.txt");
 
-/// Whether the member can work.
+/// Whether the member is ready to serve.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
-    /// It can.
+    /// Whether `/readyz` returns 200.
     pub ready: bool,
-    /// Why it cannot, or to what extent.
+    /// Why the member is not ready, or is degraded.
     pub reason: String,
 }
 
@@ -107,7 +109,7 @@ pub struct AdminState {
     /// The content of `/status`; called per request, must not wait.
     pub status: Arc<dyn Fn() -> StatusDocument + Send + Sync>,
     /// The calls under `/v1/`; `None` until the member can answer them.
-    pub control: watch::Receiver<Option<Arc<Control>>>,
+    pub control: watch::Receiver<Option<Arc<ControlRouter>>>,
     /// The tokens; replaced while the listener runs.
     pub tokens: Arc<Current<Tokens>>,
     /// Counters of calls.
@@ -119,12 +121,12 @@ pub struct AdminState {
 }
 
 /// State that all connections share.
-struct Shared {
+struct ListenerState {
     state: AdminState,
     /// Refusals that were logged.
-    refusals: Refusals<IpAddr, Refusal>,
-    clusters: page::Clusters,
-    history: history::History,
+    refusals: LoggedRefusals<IpAddr, AdminRefusal>,
+    clusters: page::ClusterReportCache,
+    history: history::FiguresHistory,
 }
 
 /// The running listener. If this is dropped, it runs until the process ends.
@@ -171,7 +173,7 @@ async fn serve(
     let connections = Tasks::new();
     let free = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let (refusals, clusters, history) = Default::default();
-    let shared = Arc::new(Shared { state, refusals, clusters, history });
+    let shared = Arc::new(ListenerState { state, refusals, clusters, history });
     let recorded = shared.clone();
     connections.spawn_until_stopped("admin-history", async move {
         recorded.history.record(&recorded.state).await;
@@ -203,7 +205,7 @@ async fn serve(
 async fn serve_connection(
     stream: TcpStream,
     peer: IpAddr,
-    shared: Arc<Shared>,
+    shared: Arc<ListenerState>,
     closing: CancellationToken,
 ) {
     let (stream, is_refused) = match tls::open(stream, shared.state.tls.as_deref()).await {
@@ -214,7 +216,9 @@ async fn serve_connection(
     let service = service_fn(move |request: Request<Incoming>| async move {
         Ok::<_, Infallible>(match request.uri().path() {
             _ if is_refused => tls::refusal(),
-            path if path.starts_with(guard::ROOT) => guard::answer(request, peer, shared).await,
+            path if path.starts_with(guard::ROOT) => {
+                guard::handle_call(request, peer, shared).await
+            }
             _ => respond(&request, shared).await,
         })
     });
@@ -237,44 +241,45 @@ async fn serve_connection(
 }
 
 /// Answers a request without a token.
-async fn respond(request: &Request<Incoming>, shared: &Shared) -> Response<Full<Bytes>> {
-    let Shared { state, clusters, history, .. } = shared;
+async fn respond(request: &Request<Incoming>, shared: &ListenerState) -> Response<Full<Bytes>> {
+    let ListenerState { state, clusters, history, .. } = shared;
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refused = plain(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD here\n");
+        let mut refused =
+            plain_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are allowed\n");
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refused;
     }
     match request.uri().path() {
-        "/" if !page::wanted(request.headers()) => plain(StatusCode::OK, INDEX),
-        "/livez" => plain(StatusCode::OK, "live\n"),
+        "/" if !page::accepts_html(request.headers()) => plain_response(StatusCode::OK, INDEX),
+        "/livez" => plain_response(StatusCode::OK, "live\n"),
         "/readyz" => {
             let Readiness { ready, reason } = state.ready.borrow().clone();
             let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-            plain(code, format!("{reason}\n"))
+            plain_response(code, format!("{reason}\n"))
         }
-        "/metrics" => encoded(METRICS_TYPE, state.metrics.text()),
-        "/status" => encoded(JSON_TYPE, serde_json::to_vec(&(state.status)())),
-        "/cluster" => encoded(JSON_TYPE, clusters.report(state).await),
-        "/history" => encoded(JSON_TYPE, serde_json::to_vec(&history.all())),
+        "/metrics" => encoded_response(METRICS_TYPE, state.metrics.text()),
+        "/status" => encoded_response(JSON_TYPE, serde_json::to_vec(&(state.status)())),
+        "/cluster" => encoded_response(JSON_TYPE, clusters.report(state).await),
+        "/history" => encoded_response(JSON_TYPE, serde_json::to_vec(&history.all())),
         "/cluster/history" => {
-            encoded(JSON_TYPE, serde_json::to_vec(&clusters.history(history, state).await))
+            encoded_response(JSON_TYPE, serde_json::to_vec(&clusters.history(history, state).await))
         }
         path if let Some(file) = page::file(path) => file,
-        _ => plain(StatusCode::NOT_FOUND, "not found; / lists the available paths\n"),
+        _ => plain_response(StatusCode::NOT_FOUND, "not found; / lists the available paths\n"),
     }
 }
 
-fn encoded<E: std::fmt::Display>(
+fn encoded_response<E: std::fmt::Display>(
     content_type: &'static str,
     text: Result<Vec<u8>, E>,
 ) -> Response<Full<Bytes>> {
     match text {
         Ok(text) => response(StatusCode::OK, content_type, text.into()),
-        Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
+        Err(error) => plain_response(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),
     }
 }
 
-fn plain(code: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
+fn plain_response(code: StatusCode, text: impl Into<Bytes>) -> Response<Full<Bytes>> {
     response(code, PLAIN_TYPE, text.into())
 }
 

@@ -17,7 +17,7 @@ const EVENTS_MAX: usize = 50;
 /// Status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "ClusterStatus")]
-pub struct Report {
+pub struct ClusterReport {
     /// Time of the report in Unix milliseconds.
     pub at_ms: u64,
     /// The cluster's id.
@@ -94,7 +94,7 @@ pub struct Totals {
     pub first_byte_ms: Option<Percentiles>,
 }
 
-impl Report {
+impl ClusterReport {
     /// Combines the view of `first` with all `answers`, at `at_ms`.
     pub fn new(first: &StatusDocument, answers: &[StatusDocument], at_ms: u64) -> Self {
         // The member with the latest term knows the current leader. Nodes learn of a lost majority
@@ -139,8 +139,10 @@ impl Report {
             mode: first.mode.clone(),
             selection,
             members,
-            totals: Totals::of(answers.iter().filter_map(|answer| answer.figures.as_ref())),
-            events: events(answers),
+            totals: Totals::from_figures(
+                answers.iter().filter_map(|answer| answer.figures.as_ref()),
+            ),
+            events: merge_events(answers),
         }
     }
 
@@ -161,7 +163,7 @@ impl Report {
 }
 
 /// The newest events, newest first.
-fn events(answers: &[StatusDocument]) -> Vec<MemberEvent> {
+fn merge_events(answers: &[StatusDocument]) -> Vec<MemberEvent> {
     let all = answers.iter().flat_map(|StatusDocument { name, events, .. }| {
         let event = |line: &LogLine| MemberEvent { member: name.clone(), happened: line.clone() };
         events.iter().map(event)
@@ -192,8 +194,8 @@ impl MemberReport {
         }
     }
 
-    /// Its state in a word.
-    pub fn standing(&self) -> &'static str {
+    /// Its state as one word, for tables.
+    pub fn state_label(&self) -> &'static str {
         match (self.seen.state == "up", self.reachable) {
             (true, true) if self.seen.draining => "draining",
             (true, true) => "up",
@@ -203,8 +205,8 @@ impl MemberReport {
         }
     }
 
-    /// Its role in the tier in a word.
-    pub fn tier(&self, report: &Report) -> &'static str {
+    /// Its role in the tier as one word, for tables.
+    pub fn tier_label(&self, report: &ClusterReport) -> &'static str {
         match &self.seen {
             seen if report.leader.as_ref() == Some(&seen.name) => "leader",
             seen if seen.voter => "voter",
@@ -216,7 +218,7 @@ impl MemberReport {
 }
 
 impl Totals {
-    fn of<'a>(figures: impl Iterator<Item = &'a Figures>) -> Self {
+    fn from_figures<'a>(figures: impl Iterator<Item = &'a Figures>) -> Self {
         let (mut totals, mut waits) = (Self::default(), Waits::default());
         for of in figures {
             totals.hits = totals.hits.plus(of.hits.unwrap_or_default());
@@ -300,90 +302,96 @@ pub(crate) mod tests {
     }
 
     /// Two nodes, one of them silent, and two super-nodes, one of them behind.
-    pub(crate) fn sample() -> Report {
+    pub(crate) fn sample() -> ClusterReport {
         let first = answer("node-2", "node", 1, Some("super-0"));
         let answers = [
             first.clone(),
             answer("super-0", "super", 1, Some("super-0")),
             answer("super-1", "super", 2, Some("super-1")),
         ];
-        Report::new(&first, &answers, 5)
+        ClusterReport::new(&first, &answers, 5)
     }
 
     #[test]
-    fn members_come_in_the_order_people_count() {
+    fn members_are_sorted_by_role_then_natural_name_order() {
         let names: Vec<_> = sample().members.into_iter().map(|member| member.seen.name).collect();
         assert_eq!(names, ["super-0", "super-1", "node-2", "node-10"]);
     }
 
     #[test]
-    fn the_latest_term_names_the_leader() {
+    fn leader_is_taken_from_the_latest_term() {
         let report = sample();
         assert_eq!((report.leader.as_deref(), report.term), (Some("super-1"), 2));
         assert_eq!(report.applied_position, 42);
     }
 
     #[test]
-    fn voters_know_first_that_the_leader_is_lost() {
+    fn no_leader_is_reported_when_no_voter_knows_one() {
         let first = answer("node-2", "node", 1, Some("super-0"));
-        let report = Report::new(&first, &[first.clone(), answer("super-0", "super", 1, None)], 5);
+        let report =
+            ClusterReport::new(&first, &[first.clone(), answer("super-0", "super", 1, None)], 5);
         assert_eq!((&report.leader, report.missing_quorum()), (&None, None));
         let first = answer("node-2", "node", 1, None);
-        let missing = Report::new(&first, std::slice::from_ref(&first), 5).missing_quorum();
+        let missing = ClusterReport::new(&first, std::slice::from_ref(&first), 5).missing_quorum();
         assert!(
             missing.unwrap().contains("0 of 1 voters answer, and changes need 1; start super-0")
         );
     }
 
     #[test]
-    fn clocks_are_compared_with_most_others_and_not_with_the_observer() {
+    fn clock_skew_is_relative_to_the_median() {
         let dated = |name, ahead_ms| StatusDocument {
             time_ms: Some(1),
             ahead_ms,
             ..answer(name, "node", 1, None)
         };
         let all = [dated("super-0", 900), dated("super-1", 900), dated("node-2", 60_900)];
-        let members = Report::new(&all[0], &all, 5).members;
+        let members = ClusterReport::new(&all[0], &all, 5).members;
         let skews: Vec<_> = members.iter().map(|member| member.clock_skew_ms).collect();
         assert_eq!(skews, [Some(0), Some(0), Some(60_000), None]);
     }
 
     #[test]
-    fn figures_that_nobody_gave_are_null() {
+    fn unreported_figures_are_null() {
         let json = serde_json::to_value(sample()).unwrap();
-        let of = |name: &str| {
+        let by_name = |name: &str| {
             let members = json["members"].as_array().unwrap();
             members.iter().find(|member| member["name"] == name).unwrap().clone()
         };
-        assert_eq!(of("node-2")["cached_bytes"], 3 << 20);
-        assert_eq!(of("node-2")["hits"]["peer"], 3);
-        assert_eq!(of("node-10")["reachable"], false);
-        assert!(of("node-10")["cached_bytes"].is_null() && of("node-10")["hits"].is_null());
-        assert_eq!(of("super-0")["reachable"], true);
-        assert!(of("super-0")["cached_bytes"].is_null());
-        assert_eq!(of("super-0")["applied_position"], 41);
+        assert_eq!(by_name("node-2")["cached_bytes"], 3 << 20);
+        assert_eq!(by_name("node-2")["hits"]["peer"], 3);
+        assert_eq!(by_name("node-10")["reachable"], false);
+        assert!(
+            by_name("node-10")["cached_bytes"].is_null() && by_name("node-10")["hits"].is_null()
+        );
+        assert_eq!(by_name("super-0")["reachable"], true);
+        assert!(by_name("super-0")["cached_bytes"].is_null());
+        assert_eq!(by_name("super-0")["applied_position"], 41);
         assert_eq!(json["totals"]["offload_percent"], 87.5);
         assert!((json["totals"]["first_byte_ms"]["p50"].as_f64().unwrap() - 0.375).abs() < 1e-9);
-        assert_eq!(of("node-2")["first_byte"]["counts"][1], 5);
+        assert_eq!(by_name("node-2")["first_byte"]["counts"][1], 5);
         assert_eq!(json["mode"]["name"], "super-node");
-        assert_eq!(of("super-0")["mode"], "super-node");
-        assert!(of("node-10")["mode"].is_null());
+        assert_eq!(by_name("super-0")["mode"], "super-node");
+        assert!(by_name("node-10")["mode"].is_null());
         assert_eq!(json["totals"]["hits"]["memory"], 5);
     }
 
     #[test]
-    fn events_of_all_come_newest_first() {
+    fn events_are_merged_newest_first() {
         let at = |at_ms: u64| LogLine { at_ms, text: at_ms.to_string(), ..LogLine::default() };
         let first = StatusDocument { events: vec![at(1), at(4)], ..answer("a", "node", 1, None) };
         let other = StatusDocument { events: vec![at(2), at(3)], ..answer("b", "node", 1, None) };
-        let report = Report::new(&first, &[first.clone(), other], 5);
-        let told: Vec<_> =
-            report.events.iter().map(|of| (of.member.as_str(), of.happened.at_ms)).collect();
-        assert_eq!(told, [("a", 4), ("b", 3), ("b", 2), ("a", 1)]);
+        let report = ClusterReport::new(&first, &[first.clone(), other], 5);
+        let order: Vec<_> = report
+            .events
+            .iter()
+            .map(|event| (event.member.as_str(), event.happened.at_ms))
+            .collect();
+        assert_eq!(order, [("a", 4), ("b", 3), ("b", 2), ("a", 1)]);
     }
 
     #[test]
-    fn offload_needs_bytes() {
+    fn offload_is_undefined_without_response_bytes() {
         assert_eq!(offload_percent(0, 0), None);
         assert_eq!(offload_percent(300, 100), Some(66.67));
         assert_eq!(offload_percent(100, 150), Some(-50.0));

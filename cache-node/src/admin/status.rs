@@ -1,14 +1,14 @@
-//! The document behind `/status`: one member's view of the cluster and its own figures. Part of
-//! what users see: fields are added, never renamed.
+//! The document behind `/status`: one member's view of the cluster and its own figures. This is a
+//! public format: fields are added, never renamed.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::waits::Waits;
 use crate::events::LogLine;
-use crate::membership::mode::Shown;
+use crate::membership::mode::ReportedMode;
 use crate::membership::{ClusterView, Member};
-use crate::metrics::{PerTier, Tier};
+use crate::metrics::{PerSource, ResponseSource};
 
 /// What a member knows of the cluster and of itself.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -50,7 +50,8 @@ pub struct StatusDocument {
     /// Its system's clock in Unix milliseconds; `None` from earlier versions.
     #[serde(default)]
     pub time_ms: Option<u64>,
-    /// How far that clock is ahead of the clock of whoever fetched this document, in milliseconds.
+    /// How far that clock is ahead of the clock of the process that fetched this document, in
+    /// milliseconds.
     #[serde(skip)]
     pub ahead_ms: i64,
 }
@@ -62,13 +63,13 @@ pub struct ModeStatus {
     pub name: String,
     /// Unix milliseconds of the last change of mode.
     pub since_ms: u64,
-    /// Why.
+    /// Why the member is in this mode.
     pub why: String,
 }
 
-impl From<&Shown> for ModeStatus {
-    fn from(shown: &Shown) -> Self {
-        let Shown { mode, since_ms, why } = shown;
+impl From<&ReportedMode> for ModeStatus {
+    fn from(shown: &ReportedMode) -> Self {
+        let ReportedMode { mode, since_ms, why } = shown;
         Self { name: mode.name().to_owned(), since_ms: *since_ms, why: why.clone() }
     }
 }
@@ -80,7 +81,7 @@ pub struct SelectionStatus {
     pub wanted: usize,
     /// Current number of voters.
     pub voters: usize,
-    /// Why nothing is changed now, or what is changed.
+    /// The change in progress, or why there is none.
     pub state: String,
     /// The last change by this leader.
     pub last_change: Option<SelectionChange>,
@@ -182,9 +183,9 @@ pub struct Figures {
 pub struct DrainStatus {
     /// `serving`, `draining`, or `drained`: another node that stays has every object.
     pub state: String,
-    /// Objects still to be checked or given away.
+    /// Objects still to be checked or handed off.
     pub objects_left: u64,
-    /// Objects given away since the drain began because this node had the only copy.
+    /// Objects handed off since the drain began because this node had the only copy.
     pub handed_off: u64,
     /// Their body bytes.
     pub handed_off_bytes: u64,
@@ -195,7 +196,7 @@ pub struct DrainStatus {
 }
 
 impl DrainStatus {
-    /// Nothing was given away yet.
+    /// A status with all counters at zero.
     pub(crate) fn new(state: &str, why: &str) -> Self {
         Self { state: state.to_owned(), why: why.to_owned(), ..Self::default() }
     }
@@ -223,14 +224,14 @@ pub struct Hits {
 
 impl Hits {
     /// The current counters.
-    pub fn of(requests: &PerTier) -> Self {
-        let of = |tier| requests.of(tier).get();
+    pub fn from_counters(requests: &PerSource) -> Self {
+        let of = |tier| requests.get(tier).get();
         Self {
-            memory: of(Tier::Memory),
-            disk: of(Tier::Disk),
-            peer: of(Tier::Peer),
-            origin: of(Tier::Origin),
-            pass: of(Tier::Pass),
+            memory: of(ResponseSource::Memory),
+            disk: of(ResponseSource::Disk),
+            peer: of(ResponseSource::Peer),
+            origin: of(ResponseSource::Origin),
+            pass: of(ResponseSource::Pass),
         }
     }
 
@@ -272,8 +273,8 @@ impl From<&Member> for MemberStatus {
 }
 
 impl StatusDocument {
-    /// Fills in epoch, term, leader and members from the view. The leader is named only if the member
-    /// `is_in_touch` with a majority: otherwise it is just the last known one.
+    /// Fills in epoch, term, leader and members from the view. The leader is set only if the member
+    /// can reach a majority (`is_in_touch`), since the view only has the last known leader.
     #[must_use]
     pub fn with_view(mut self, view: &ClusterView, is_in_touch: bool) -> Self {
         self.epoch = view.epoch;

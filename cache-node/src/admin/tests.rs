@@ -8,28 +8,28 @@ use crate::metrics::EdgeMetrics;
 
 mod control;
 
-struct Running {
+struct TestListener {
     address: SocketAddr,
     handle: AdminHandle,
     ready: watch::Sender<Readiness>,
-    control: watch::Sender<Option<Arc<Control>>>,
+    control: watch::Sender<Option<Arc<ControlRouter>>>,
     calls: AdminMetrics,
 }
 
-fn start() -> Running {
+fn start() -> TestListener {
     start_with(Tokens::default())
 }
 
-fn start_with(tokens: Tokens) -> Running {
+fn start_with(tokens: Tokens) -> TestListener {
     let metrics = Metrics::new().unwrap();
     EdgeMetrics::new(&metrics).unwrap();
     let calls = AdminMetrics::new(&metrics).unwrap();
     let starting = Readiness { ready: false, reason: "starting".into() };
-    let (ready, told) = watch::channel(starting);
+    let (ready, ready_receiver) = watch::channel(starting);
     let (control, table) = watch::channel(None);
     let state = AdminState {
         metrics,
-        ready: told,
+        ready: ready_receiver,
         status: Arc::new(|| StatusDocument { name: "node-7".into(), ..Default::default() }),
         control: table,
         tokens: Arc::new(tokens.into()),
@@ -40,10 +40,10 @@ fn start_with(tokens: Tokens) -> Running {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let handle = super::start(listener, state).unwrap();
-    Running { address, handle, ready, control, calls }
+    TestListener { address, handle, ready, control, calls }
 }
 
-fn say(running: &Running, request: &str) -> String {
+fn send_raw(running: &TestListener, request: &str) -> String {
     let mut stream = TcpStream::connect(running.address).unwrap();
     stream.write_all(request.as_bytes()).unwrap();
     let mut answer = String::new();
@@ -51,12 +51,12 @@ fn say(running: &Running, request: &str) -> String {
     answer
 }
 
-fn get(running: &Running, path: &str) -> String {
-    say(running, &format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
+fn get(running: &TestListener, path: &str) -> String {
+    send_raw(running, &format!("GET {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n"))
 }
 
 #[test]
-fn it_answers_what_it_lists() {
+fn listed_paths_are_served() {
     let running = start();
     assert!(get(&running, "/livez").starts_with("HTTP/1.1 200 OK"));
     let index = get(&running, "/");
@@ -72,15 +72,15 @@ fn it_answers_what_it_lists() {
 }
 
 #[test]
-fn browsers_get_the_page_and_nothing_of_anybody_else() {
+fn browsers_get_a_page_without_external_resources() {
     let running = start();
-    let page = say(
+    let page = send_raw(
         &running,
         "GET / HTTP/1.1\r\nhost: a\r\naccept: text/html,*/*\r\nconnection: close\r\n\r\n",
     );
     assert!(page.contains("content-type: text/html") && page.contains("</html>"), "{page}");
     assert!(page.contains("content-security-policy: default-src 'none';"), "{page}");
-    // Every file that a file of the page names is there, and none is elsewhere.
+    // Every file that the page references is served, and none is external.
     let mut named = vec!["/".to_owned()];
     let mut seen = 0;
     while seen < named.len() {
@@ -100,14 +100,14 @@ fn browsers_get_the_page_and_nothing_of_anybody_else() {
 }
 
 #[test]
-fn the_cluster_is_told_by_any_member() {
+fn any_member_serves_the_cluster_report() {
     let running = start();
-    let told = get(&running, "/cluster");
-    assert!(told.contains("content-type: application/json"), "{told}");
+    let response = get(&running, "/cluster");
+    assert!(response.contains("content-type: application/json"), "{response}");
     let report: serde_json::Value =
-        serde_json::from_str(told.split("\r\n\r\n").nth(1).unwrap()).unwrap();
+        serde_json::from_str(response.split("\r\n\r\n").nth(1).unwrap()).unwrap();
     assert!(report["at_ms"].as_u64().unwrap() > 0 && report["members"].is_array(), "{report}");
-    // Within a second it is the same report, whoever asks.
+    // The report is reused for one second.
     assert!(get(&running, "/cluster").contains(&report["at_ms"].to_string()));
     running.handle.stop();
 }
@@ -124,21 +124,22 @@ fn readiness_follows_the_node() {
 }
 
 #[test]
-fn it_only_reads() {
+fn only_get_and_head_are_allowed() {
     let running = start();
-    let refused = say(&running, "POST /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let refused =
+        send_raw(&running, "POST /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(refused.starts_with("HTTP/1.1 405") && refused.contains("allow: GET, HEAD"));
-    let head = say(&running, "HEAD /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
+    let head = send_raw(&running, "HEAD /livez HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n");
     assert!(head.starts_with("HTTP/1.1 200") && head.ends_with("\r\n\r\n"), "{head}");
     running.handle.stop();
 }
 
 #[test]
-fn a_head_without_end_is_refused() {
+fn oversized_request_head_is_refused() {
     let running = start();
     let mut stream = TcpStream::connect(running.address).unwrap();
     let long = format!("GET / HTTP/1.1\r\nx: {}\r\n", "y".repeat(2 * HEAD_BYTES_MAX));
-    // The listener may hang up in the midst of the head.
+    // The listener may close the connection before the head is complete.
     let _ = stream.write_all(long.as_bytes());
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
@@ -157,7 +158,7 @@ fn stopping_frees_the_port() {
 }
 
 #[tokio::test]
-async fn the_client_asks_it() {
+async fn client_fetches_the_status() {
     let running = start();
     let address = running.address.to_string();
     let deadline = Duration::from_secs(10);
@@ -169,15 +170,15 @@ async fn the_client_asks_it() {
     running.handle.stop();
     let refused =
         client::get((&address, &Trust::default()), "/status", deadline).await.unwrap_err();
-    assert!(matches!(refused, client::AskError::Unreachable(_)), "{refused}");
+    assert!(matches!(refused, client::AdminClientError::Unreachable(_)), "{refused}");
 }
 
 #[tokio::test]
-async fn the_client_does_not_wait_for_ever() {
+async fn client_times_out_on_a_silent_listener() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap().to_string();
     let deadline = Duration::from_millis(100);
     let refused =
         client::get((&address, &Trust::default()), "/status", deadline).await.unwrap_err();
-    assert_eq!(refused, client::AskError::Deadline(deadline));
+    assert_eq!(refused, client::AdminClientError::Deadline(deadline));
 }

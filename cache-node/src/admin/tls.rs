@@ -1,11 +1,11 @@
-//! TLS at admin listeners: what the listener accepts, and what its clients do.
+//! TLS for admin listeners and their clients.
 //!
-//! A client that uses plain HTTP with a listener that has a certificate is told so before anything of the
-//! request is read: a token in it was sent openly, and is useless here.
+//! If a client uses plain HTTP with a listener that has a certificate, its request is refused
+//! unread: any token in it was sent in the clear, and is not accepted.
 //!
-//! Clients call members by addresses that no certificate contains. If the client names the CA, which is
-//! then the cluster's own, a certificate with the name of a member is accepted like one with the name of
-//! the host.
+//! Clients call members by addresses that no certificate contains. A CA that the client configures
+//! is taken to be the cluster's own, so a certificate with the member name is accepted as well as
+//! one with the host name.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,10 +24,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 use tokio_util::either::Either;
 
-use super::client::AskError;
-use super::plain;
+use super::client::AdminClientError;
+use super::plain_response;
 use crate::secrets::SecretFile;
-use crate::tls::{MEMBER_NAME, Reason, Refused, ServedTls};
+use crate::tls::{CertificateFault, CertificateRefusal, MEMBER_NAME, ServedTls};
 
 /// The first byte of a TLS connection (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
@@ -37,8 +37,8 @@ const HANDSHAKE_DEADLINE: Duration = Duration::from_secs(5);
 /// A connection without or with TLS.
 pub(super) type Stream = Either<TcpStream, TlsStream<TcpStream>>;
 
-/// Opens a connection, with TLS if the listener has a certificate. If the client does not use TLS there,
-/// the result is true, and the only answer is [`refusal`].
+/// Accepts a connection, with TLS if the listener has a certificate. The flag is true if the client
+/// should have used TLS but did not; it then only gets [`refusal`].
 ///
 /// # Errors
 /// When the connection ends, or the handshake takes too long.
@@ -58,7 +58,7 @@ pub(super) async fn open(stream: TcpStream, tls: Option<&ServedTls>) -> io::Resu
 /// The answer to a client that uses plain HTTP where TLS is expected (RFC 9110, section 15.5.22).
 pub(super) fn refusal() -> Response<Full<Bytes>> {
     let text = "this admin listener speaks HTTPS only; write https:// in its address\n";
-    let mut response = plain(StatusCode::UPGRADE_REQUIRED, text);
+    let mut response = plain_response(StatusCode::UPGRADE_REQUIRED, text);
     response.headers_mut().insert(UPGRADE, HeaderValue::from_static("TLS/1.2, HTTP/1.1"));
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade, close"));
     response
@@ -76,25 +76,27 @@ pub enum Trust {
 
 impl Trust {
     /// Opens a TLS connection to `address`, a `host:port`.
-    pub(super) async fn connect(&self, address: &str) -> Result<Stream, AskError> {
+    pub(super) async fn connect(&self, address: &str) -> Result<Stream, AdminClientError> {
         let (authority, member_name) = match self {
             Self::System => (None, None),
             Self::Authority(path) => (Some(path.as_path()), Some(MEMBER_NAME)),
         };
-        let config = client_tls(authority).map_err(AskError::Authority)?;
+        let config = client_tls(authority).map_err(AdminClientError::Authority)?;
         let connector = TlsConnector::from(Arc::new(config));
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']');
-        let mut last = AskError::Strange(format!("{host:?} is not a valid host name"));
+        let mut last =
+            AdminClientError::InvalidResponse(format!("{host:?} is not a valid host name"));
         for name in member_name.into_iter().chain([host]) {
             let Ok(name) = ServerName::try_from(name.to_owned()) else { continue };
             let stream = TcpStream::connect(address).await;
-            let stream = stream.map_err(|error| AskError::Unreachable(error.to_string()))?;
+            let stream =
+                stream.map_err(|error| AdminClientError::Unreachable(error.to_string()))?;
             match connector.connect(name, stream).await {
                 Ok(stream) => return Ok(Either::Right(stream.into())),
-                Err(error) => last = failed(&error),
+                Err(error) => last = handshake_error(&error),
             }
-            if last != AskError::Untrusted(Reason::Name.words()) {
+            if last != AdminClientError::Untrusted(CertificateFault::Name.description()) {
                 break;
             }
         }
@@ -124,10 +126,14 @@ pub(crate) fn client_tls(authority: Option<&Path>) -> Result<ClientConfig, Strin
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
-fn failed(error: &io::Error) -> AskError {
-    match Refused::find(error) {
-        Some(Refused { reason: Reason::PlainText, .. }) => AskError::NoTls,
-        Some(Refused { reason, .. }) => AskError::Untrusted(reason.words()),
-        None => AskError::Unreachable(error.to_string()),
+fn handshake_error(error: &io::Error) -> AdminClientError {
+    match CertificateRefusal::find(error) {
+        Some(CertificateRefusal { reason: CertificateFault::PlainText, .. }) => {
+            AdminClientError::NoTls
+        }
+        Some(CertificateRefusal { reason, .. }) => {
+            AdminClientError::Untrusted(reason.description())
+        }
+        None => AdminClientError::Unreachable(error.to_string()),
     }
 }

@@ -63,7 +63,7 @@ impl Verb {
 /// One permission: `purge`, `purge:site=docs`, `purge:site=docs:prefix=/a/`, `sites:site=docs`, or
 /// `*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scope {
+pub struct TokenScope {
     /// The verb; `None` for all.
     verb: Option<Verb>,
     /// Only for this site.
@@ -83,7 +83,7 @@ pub enum Target<'a> {
     Path(&'a str, &'a str),
 }
 
-impl Scope {
+impl TokenScope {
     /// The scope that allows everything.
     pub const EVERYTHING: &'static str = "*";
 
@@ -94,13 +94,13 @@ impl Scope {
             Target::Path(site, path) => (Some(site), Some(path)),
         };
         let in_site = self.site.as_deref().is_none_or(|own| site == Some(own));
-        let under = |own: &str| path.is_some_and(|path| path.starts_with(own));
-        let in_prefix = self.prefix.as_deref().is_none_or(under);
+        let is_under = |own: &str| path.is_some_and(|path| path.starts_with(own));
+        let in_prefix = self.prefix.as_deref().is_none_or(is_under);
         self.verb.is_none_or(|own| own == verb) && in_site && in_prefix
     }
 }
 
-impl FromStr for Scope {
+impl FromStr for TokenScope {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -142,7 +142,7 @@ impl FromStr for Scope {
     }
 }
 
-impl fmt::Display for Scope {
+impl fmt::Display for TokenScope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.verb.map_or(Self::EVERYTHING, Verb::name))?;
         if let Some(site) = &self.site {
@@ -161,7 +161,7 @@ pub struct SecretHash(blake3::Hash);
 
 impl SecretHash {
     /// The hash of `secret`.
-    pub fn of(secret: &[u8]) -> Self {
+    pub fn from_secret(secret: &[u8]) -> Self {
         Self(blake3::Hash::from_bytes(Sha256::digest(secret).into()))
     }
 
@@ -186,17 +186,17 @@ pub struct Token {
     /// Hash of the secret.
     pub secret: SecretHash,
     /// What it allows.
-    pub scopes: Vec<Scope>,
+    pub scopes: Vec<TokenScope>,
 }
 
 impl Token {
     /// Whether any scope is for `verb`, even if it is limited to one site.
-    pub fn has(&self, verb: Verb) -> bool {
+    pub fn has_verb(&self, verb: Verb) -> bool {
         self.scopes.iter().any(|scope| scope.verb.is_none_or(|own| own == verb))
     }
 
     /// Whether `verb` is allowed on `target`.
-    pub fn may(&self, verb: Verb, target: Target<'_>) -> bool {
+    pub fn allows(&self, verb: Verb, target: Target<'_>) -> bool {
         self.scopes.iter().any(|scope| scope.allows(verb, target))
     }
 }
@@ -223,7 +223,7 @@ impl Tokens {
 
     /// The token with this `secret`; `None` if it is unknown.
     pub fn caller(&self, secret: &[u8]) -> Option<Token> {
-        let hash = SecretHash::of(secret);
+        let hash = SecretHash::from_secret(secret);
         let mut found = None;
         for token in &self.0 {
             if token.secret == hash {
@@ -242,14 +242,14 @@ mod tests {
 
     fn caller(scopes: &[&str]) -> Token {
         let scopes = scopes.iter().map(|scope| scope.parse().unwrap()).collect();
-        Token { name: "ci".into(), secret: SecretHash::of(b"secret"), scopes }
+        Token { name: "ci".into(), secret: SecretHash::from_secret(b"secret"), scopes }
     }
 
     #[test]
-    fn a_secret_finds_its_token_and_no_other() {
+    fn secret_matches_only_its_own_token() {
         let token = |name: &str, secret: &str| Token {
             name: name.into(),
-            secret: SecretHash::of(secret.as_bytes()),
+            secret: SecretHash::from_secret(secret.as_bytes()),
             scopes: vec![],
         };
         let tokens = Tokens::new(vec![token("a", "first"), token("b", "second")]);
@@ -259,41 +259,42 @@ mod tests {
         assert_eq!(Tokens::default().caller(b"first"), None);
         // `printf abc | sha256sum`
         let abc = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-        assert_eq!(SecretHash::from_hex(abc), Some(SecretHash::of(b"abc")));
+        assert_eq!(SecretHash::from_hex(abc), Some(SecretHash::from_secret(b"abc")));
         assert!(!format!("{tokens:?}").contains("ba78"));
     }
 
     #[test]
-    fn scopes_are_limited_to_what_they_say() {
+    fn scopes_are_limited_by_verb_site_and_prefix() {
         let of_site = caller(&["purge:site=docs"]);
-        assert!(of_site.has(Verb::Purge) && !of_site.has(Verb::Recover));
-        assert!(of_site.may(Verb::Purge, Target::Site("docs")));
-        assert!(of_site.may(Verb::Purge, Target::Path("docs", "/a/b")));
-        assert!(!of_site.may(Verb::Purge, Target::Site("apt")));
-        assert!(!of_site.may(Verb::Purge, Target::Everything));
+        assert!(of_site.has_verb(Verb::Purge) && !of_site.has_verb(Verb::Recover));
+        assert!(of_site.allows(Verb::Purge, Target::Site("docs")));
+        assert!(of_site.allows(Verb::Purge, Target::Path("docs", "/a/b")));
+        assert!(!of_site.allows(Verb::Purge, Target::Site("apt")));
+        assert!(!of_site.allows(Verb::Purge, Target::Everything));
         let of_part = caller(&["purge:site=docs:prefix=/a/"]);
-        assert!(of_part.may(Verb::Purge, Target::Path("docs", "/a/b")));
+        assert!(of_part.allows(Verb::Purge, Target::Path("docs", "/a/b")));
         for path in ["/a", "/ab", "/", "/b/a/"] {
-            assert!(!of_part.may(Verb::Purge, Target::Path("docs", path)), "{path}");
+            assert!(!of_part.allows(Verb::Purge, Target::Path("docs", path)), "{path}");
         }
-        assert!(!of_part.may(Verb::Purge, Target::Site("docs")));
+        assert!(!of_part.allows(Verb::Purge, Target::Site("docs")));
         let both = caller(&["read", "purge"]);
         assert!(
-            both.may(Verb::Purge, Target::Everything) && both.may(Verb::Read, Target::Everything)
+            both.allows(Verb::Purge, Target::Everything)
+                && both.allows(Verb::Read, Target::Everything)
         );
-        assert!(!both.has(Verb::Members));
+        assert!(!both.has_verb(Verb::Members));
         let editor = caller(&["sites:site=docs"]);
-        assert!(editor.may(Verb::Sites, Target::Site("docs")));
-        assert!(!editor.may(Verb::Sites, Target::Site("apt")));
-        assert!(!editor.may(Verb::Purge, Target::Site("docs")));
+        assert!(editor.allows(Verb::Sites, Target::Site("docs")));
+        assert!(!editor.allows(Verb::Sites, Target::Site("apt")));
+        assert!(!editor.allows(Verb::Purge, Target::Site("docs")));
         let root = caller(&["*"]);
-        assert!(Verb::ALL.into_iter().all(|(verb, _)| root.may(verb, Target::Everything)));
-        assert!(!caller(&[]).has(Verb::Read));
+        assert!(Verb::ALL.into_iter().all(|(verb, _)| root.allows(verb, Target::Everything)));
+        assert!(!caller(&[]).has_verb(Verb::Read));
     }
 
     #[test]
-    fn wrong_scopes_say_what_would_be_right() {
-        let refused = |text: &str| text.parse::<Scope>().unwrap_err();
+    fn invalid_scope_error_shows_the_expected_form() {
+        let refused = |text: &str| text.parse::<TokenScope>().unwrap_err();
         assert!(refused("purg").contains("did you mean \"purge\"?"));
         assert!(refused("everything").contains("expected one of"));
         assert!(refused("recover:site=docs").contains("only \"purge\""));
@@ -308,7 +309,7 @@ mod tests {
     proptest! {
         #[test]
         fn scopes_read_back_as_written(text in "(\\*|[a-z]{1,8}(:site=[a-z:]{0,5}(:prefix=[/a:]{0,5})?)?)") {
-            if let Ok(scope) = text.parse::<Scope>() {
+            if let Ok(scope) = text.parse::<TokenScope>() {
                 prop_assert_eq!(scope.to_string(), text);
             }
         }

@@ -27,16 +27,16 @@ pub struct Percentiles {
 
 impl Waits {
     /// The current counts of a histogram in seconds.
-    pub fn of(histogram: &Histogram) -> Self {
+    pub fn from_histogram(histogram: &Histogram) -> Self {
         let metric = histogram.metric();
-        let told = metric.get_histogram();
+        let snapshot = metric.get_histogram();
         let (mut below_ms, mut counts, mut before) = (Vec::new(), Vec::new(), 0);
-        for step in told.get_bucket().iter().filter(|step| step.upper_bound().is_finite()) {
+        for step in snapshot.get_bucket().iter().filter(|step| step.upper_bound().is_finite()) {
             below_ms.push(step.upper_bound() * 1000.0);
             counts.push(step.cumulative_count().saturating_sub(before));
             before = step.cumulative_count();
         }
-        counts.push(told.get_sample_count().saturating_sub(before));
+        counts.push(snapshot.get_sample_count().saturating_sub(before));
         Self { below_ms, counts }
     }
 
@@ -44,7 +44,7 @@ impl Waits {
     /// histogram is returned.
     #[must_use]
     pub fn plus(self, other: &Self) -> Self {
-        let larger = || if self.all() <= other.all() { other.clone() } else { self.clone() };
+        let larger = || if self.total() <= other.total() { other.clone() } else { self.clone() };
         self.combine(other, u64::checked_add).unwrap_or_else(larger)
     }
 
@@ -67,12 +67,12 @@ impl Waits {
         Some(Percentiles { p50: self.percentile(0.5)?, p99: self.percentile(0.99)? })
     }
 
-    fn all(&self) -> u64 {
+    fn total(&self) -> u64 {
         self.counts.iter().sum()
     }
 
     fn percentile(&self, share: f64) -> Option<f64> {
-        let all = self.all();
+        let all = self.total();
         let (mut left, mut floor) = (share * all as f64, 0.0);
         for (count, top) in self.counts.iter().zip(&self.below_ms) {
             let count = *count as f64;
@@ -105,30 +105,30 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_is_told_step_by_step() {
+    fn cumulative_histogram_becomes_counts_per_bucket() {
         let options = prometheus::HistogramOpts::new("a", "b").buckets(vec![0.0005, 0.001, 0.01]);
         let histogram = Histogram::with_opts(options).unwrap();
         for seconds in [0.0001, 0.0002, 0.002, 7.0] {
             histogram.observe(seconds);
         }
-        assert_eq!(Waits::of(&histogram), waits(&[2, 0, 1, 1]));
+        assert_eq!(Waits::from_histogram(&histogram), waits(&[2, 0, 1, 1]));
     }
 
     #[test]
-    fn percentiles_lie_within_their_steps() {
+    fn percentiles_lie_within_their_buckets() {
         assert_eq!(waits(&[0, 0, 0, 0]).percentiles(), None);
         assert_eq!(Waits::default().percentiles(), None);
-        let told = waits(&[50, 49, 1, 0]).percentiles().unwrap();
-        assert_eq!((told.p50, told.p99), (0.5, 1.0));
+        let percentiles = waits(&[50, 49, 1, 0]).percentiles().unwrap();
+        assert_eq!((percentiles.p50, percentiles.p99), (0.5, 1.0));
         let told = waits(&[0, 0, 10, 90]).percentiles().unwrap();
-        assert_eq!((told.p50, told.p99), (10.0, 10.0), "no more than the last step is known");
+        assert_eq!((told.p50, told.p99), (10.0, 10.0), "capped at the last bucket bound");
     }
 
     #[test]
-    fn they_add_up_and_have_a_difference() {
+    fn histograms_are_added_and_subtracted() {
         let (then, now) = (waits(&[1, 2, 3, 4]), waits(&[5, 5, 5, 5]));
         assert_eq!(now.since(&then), Some(waits(&[4, 3, 2, 1])));
-        assert_eq!(then.since(&now), None, "it counts from zero again");
+        assert_eq!(then.since(&now), None, "the counters were reset");
         assert_eq!(now.since(&Waits::default()), None);
         assert_eq!(then.clone().plus(&now), waits(&[6, 7, 8, 9]));
         assert_eq!(Waits::default().plus(&now), now);
@@ -136,8 +136,8 @@ mod tests {
     }
 
     #[test]
-    fn people_read_them() {
-        let told = [0.1, 0.5, 9.94, 10.0, 999.0, 1500.0].map(format_ms);
-        assert_eq!(told, ["< 0.5 ms", "0.5 ms", "9.9 ms", "10 ms", "999 ms", "1.5 s"]);
+    fn durations_are_rounded_for_display() {
+        let formatted = [0.1, 0.5, 9.94, 10.0, 999.0, 1500.0].map(format_ms);
+        assert_eq!(formatted, ["< 0.5 ms", "0.5 ms", "9.9 ms", "10 ms", "999 ms", "1.5 s"]);
     }
 }

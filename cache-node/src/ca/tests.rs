@@ -1,4 +1,4 @@
-//! Certificates, as both sides of a real connection see them.
+//! Tests issued certificates over real TLS connections.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -10,19 +10,19 @@ use shoal_proto::wire::v1;
 use tonic::Code;
 
 use super::*;
-use crate::rpc::{self, Channels, Door, Refusals};
+use crate::rpc::{self, Channels, ClusterListener, RefusalRecorder};
 use crate::tasks::Tasks;
 use crate::tls::{Security, claims_name};
 
-struct Cluster {
+struct TestCa {
     folder: tempfile::TempDir,
-    authority: Authority,
+    authority: CertificateAuthority,
 }
 
-impl Cluster {
+impl TestCa {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::open(&folder.path().join("ca"), "test").unwrap();
+        let authority = CertificateAuthority::open(&folder.path().join("ca"), "test").unwrap();
         Self { folder, authority }
     }
 
@@ -35,13 +35,13 @@ impl Cluster {
     }
 }
 
-/// A server without services: whoever gets past TLS is told so.
+/// Starts a server without services: a client that passes TLS gets `Unimplemented`.
 async fn serve(security: &Security, tasks: &Tasks) -> String {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let refusals = Refusals::default();
+    let refusals = RefusalRecorder::default();
     let router = rpc::server(refusals.clone()).add_routes(tonic::service::Routes::default());
-    let door = Door::new(listener, security, None, refusals);
+    let door = ClusterListener::new(listener, security, None, refusals);
     let stop = tasks.token();
     tasks.spawn_until_stopped("server", async move {
         let _ = rpc::serve_at(router, door, stop, Duration::ZERO).await;
@@ -50,7 +50,7 @@ async fn serve(security: &Security, tasks: &Tasks) -> String {
 }
 
 async fn call(security: &Security, address: &str, name: &str) -> Code {
-    let channel = Channels::new(security.clone()).to(address, name).unwrap();
+    let channel = Channels::new(security.clone()).channel_to(address, name).unwrap();
     let mut client = v1::index_client::IndexClient::new(channel);
     client.whois(v1::WhoisRequest::default()).await.unwrap_err().code()
 }
@@ -62,7 +62,7 @@ fn install_provider() {
 #[tokio::test]
 async fn members_accept_each_other_by_name() {
     install_provider();
-    let (cluster, tasks) = (Cluster::new(), Tasks::new());
+    let (cluster, tasks) = (TestCa::new(), Tasks::new());
     let address = serve(&cluster.security("node-0"), &tasks).await;
     let caller = cluster.security("node-1");
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
@@ -74,7 +74,7 @@ async fn members_accept_each_other_by_name() {
 #[tokio::test]
 async fn another_authority_is_refused() {
     install_provider();
-    let (cluster, foreign, tasks) = (Cluster::new(), Cluster::new(), Tasks::new());
+    let (cluster, foreign, tasks) = (TestCa::new(), TestCa::new(), Tasks::new());
     let address = serve(&cluster.security("node-0"), &tasks).await;
     let stranger = foreign.security("node-1");
     assert_ne!(call(&stranger, &address, "node-0").await, Code::Unimplemented);
@@ -84,18 +84,18 @@ async fn another_authority_is_refused() {
 }
 
 #[tokio::test]
-async fn an_authority_that_is_kept_goes_on() {
+async fn reopened_ca_issues_accepted_certificates() {
     install_provider();
-    let (cluster, tasks) = (Cluster::new(), Tasks::new());
+    let (cluster, tasks) = (TestCa::new(), Tasks::new());
     let address = serve(&cluster.security("node-0"), &tasks).await;
-    let reopened = Authority::open(&cluster.folder.path().join("ca"), "test").unwrap();
+    let reopened = CertificateAuthority::open(&cluster.folder.path().join("ca"), "test").unwrap();
     let files = reopened.issue(&cluster.folder.path().join("late"), "late").unwrap();
     let late = Security::from_files(&files).unwrap();
     assert_eq!(call(&late, &address, "node-0").await, Code::Unimplemented);
     tasks.shutdown(Duration::from_secs(5)).await;
 }
 
-/// Puts other files in the place of a member's.
+/// Overwrites the selected files of `own` with those of `from`.
 fn replace(own: &TlsFiles, from: &TlsFiles, which: &[fn(&TlsFiles) -> &PathBuf]) {
     for file in which {
         std::fs::copy(file(from), file(own)).unwrap();
@@ -105,12 +105,12 @@ fn replace(own: &TlsFiles, from: &TlsFiles, which: &[fn(&TlsFiles) -> &PathBuf])
 #[tokio::test]
 async fn an_authority_is_replaced_while_members_run() {
     install_provider();
-    let (old, new, tasks) = (Cluster::new(), Cluster::new(), Tasks::new());
+    let (old, new, tasks) = (TestCa::new(), TestCa::new(), Tasks::new());
     let (mine, theirs) = (old.member("node-0"), old.member("node-1"));
     let [server, caller] = [&mine, &theirs].map(|files| Security::from_files(files).unwrap());
     let address = serve(&server, &tasks).await;
     let kept = Channels::new(caller.clone());
-    kept.to(&address, "node-0").unwrap();
+    kept.channel_to(&address, "node-0").unwrap();
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
     assert!(!server.reload().unwrap(), "nothing has changed");
 
@@ -124,7 +124,11 @@ async fn an_authority_is_replaced_while_members_run() {
     }
     replace(&mine, &my_new, &[|files| &files.cert]);
     assert!(server.reload().is_err(), "a certificate without its key");
-    assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented, "as it was");
+    assert_eq!(
+        call(&caller, &address, "node-0").await,
+        Code::Unimplemented,
+        "old files still apply"
+    );
     replace(&mine, &my_new, &[|files| &files.key]);
     assert!(server.reload().unwrap());
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
@@ -132,7 +136,7 @@ async fn an_authority_is_replaced_while_members_run() {
     assert!(caller.reload().unwrap());
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
 
-    // Now the old one goes: who has nothing newer is refused.
+    // Remove the old CA: members that still have its certificates are refused.
     replace(&mine, &my_new, &[|files| &files.ca]);
     assert!(server.reload().unwrap());
     assert_eq!(call(&caller, &address, "node-0").await, Code::Unimplemented);
@@ -144,7 +148,7 @@ async fn an_authority_is_replaced_while_members_run() {
 
 #[test]
 fn a_certificate_claims_its_own_name_only() {
-    let cluster = Cluster::new();
+    let cluster = TestCa::new();
     let files = cluster.member("node-0");
     let certificate = CertificateDer::from_pem_file(&files.cert).unwrap();
     assert!(claims_name(&certificate, "node-0"));
@@ -154,8 +158,8 @@ fn a_certificate_claims_its_own_name_only() {
 }
 
 #[test]
-fn keys_and_secrets_are_their_owners() {
-    let cluster = Cluster::new();
+fn keys_and_secrets_are_readable_only_by_their_owner() {
+    let cluster = TestCa::new();
     let secret = cluster.folder.path().join("secret");
     ensure_secret(&secret).unwrap();
     let first = std::fs::read_to_string(&secret).unwrap();
@@ -170,8 +174,8 @@ fn keys_and_secrets_are_their_owners() {
 }
 
 #[test]
-fn a_name_that_is_no_name_is_refused() {
-    let cluster = Cluster::new();
+fn invalid_member_name_is_refused() {
+    let cluster = TestCa::new();
     let refused = cluster.authority.issue(cluster.folder.path(), "nöde");
     assert!(matches!(refused, Err(CaError::Certificate { subject, .. }) if subject == "nöde"));
 }

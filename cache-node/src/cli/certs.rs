@@ -1,7 +1,7 @@
-//! `shoal certs`: makes what the members of a cluster on own servers need: a certificate authority, a
-//! certificate for each member, and the secrets.
+//! `shoal certs`: creates a CA, a certificate for each member, and the secrets, for a cluster
+//! outside Kubernetes.
 //!
-//! Invariants: what is there already is kept, except members' certificates, which are renewed; all names
+//! Invariants: existing files are kept, except members' certificates, which are renewed; all names
 //! are checked before anything is written.
 
 use std::path::{Path, PathBuf};
@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::exit::Failure;
+use super::exit::CliError;
 use super::output::print;
-use crate::ca::{Authority, ensure_secret};
+use crate::ca::{CertificateAuthority, ensure_secret};
 use crate::clock;
 use crate::config::{MEMBER_NAME_EXPECTED, is_member_name};
 use crate::tls::{Security, TlsFiles};
 
-/// The name of the authority, as in the manual's commands for OpenSSL: it may have made the files.
-const AUTHORITY: &str = "Shoal CA";
+/// The CA's subject. It matches the manual's OpenSSL commands, which may have created the files.
+const CA_SUBJECT: &str = "Shoal CA";
 /// The files with secrets that all members share.
 const SECRETS: [&str; 2] = ["secret", "admin-token"];
 
@@ -32,43 +32,43 @@ pub(super) struct CertsArgs {
     dir: PathBuf,
 }
 
-/// Makes the files and names them.
-pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
+/// Creates the files and lists them.
+pub(super) fn run(args: &CertsArgs) -> Result<(), CliError> {
     if let Some(wrong) = args.names.iter().find(|name| !is_member_name(name)) {
-        return Err(Failure::usage(format!("NAME is {wrong:?}; expected {MEMBER_NAME_EXPECTED}")));
+        return Err(CliError::usage(format!("NAME is {wrong:?}; expected {MEMBER_NAME_EXPECTED}")));
     }
     let folder = &args.dir;
-    let authority = Authority::open(folder, AUTHORITY)?;
+    let authority = CertificateAuthority::open(folder, CA_SUBJECT)?;
     for secret in SECRETS {
         ensure_secret(&folder.join(secret))?;
     }
     for name in &args.names {
         issue(&authority, folder, name)?;
     }
-    let of_members: Vec<_> =
+    let member_files: Vec<_> =
         args.names.iter().map(|name| format!("  {name}.pem, {name}.key\n")).collect();
     print(&format!(
         "{}:\n  ca.pem, {}\n{}\
          Give each server ca.pem, the secrets, and its own certificate and key. Keep ca.key offline.\n",
         folder.display(),
         SECRETS.join(", "),
-        of_members.concat(),
+        member_files.concat(),
     ))
 }
 
-fn issue(authority: &Authority, folder: &Path, name: &str) -> Result<(), Failure> {
+fn issue(authority: &CertificateAuthority, folder: &Path, name: &str) -> Result<(), CliError> {
     let files = TlsFiles {
         ca: folder.join("ca.pem"),
         cert: folder.join(format!("{name}.pem")),
         key: folder.join(format!("{name}.key")),
     };
     authority.write(&files, name)?;
-    // An authority that something else made may have another name than the certificates say.
+    // A CA created by another tool may have a subject that differs from the certificates' issuer.
     let security = Security::from_files(&files)?;
     let faults = security.faults(name, Duration::from_millis(clock::unix_ms()));
     match faults.is_empty() {
         true => Ok(()),
-        false => Err(Failure::run(format!(
+        false => Err(CliError::run(format!(
             "members would refuse the certificate of {name}: {}; use another --dir, so that a new \
              CA is created",
             faults.join("; ")
@@ -80,21 +80,21 @@ fn issue(authority: &Authority, folder: &Path, name: &str) -> Result<(), Failure
 mod tests {
     use super::*;
 
-    fn made(folder: &Path, names: &[&str]) -> Result<(), Failure> {
+    fn run_certs(folder: &Path, names: &[&str]) -> Result<(), CliError> {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         run(&CertsArgs { names, dir: folder.to_owned() })
     }
 
     #[test]
-    fn members_accept_what_is_made() {
+    fn second_run_keeps_ca_and_secrets_and_renews_certificates() {
         let folder = tempfile::tempdir().unwrap();
         let read = |name: &str| std::fs::read_to_string(folder.path().join(name)).unwrap();
-        made(folder.path(), &["node-0", "node-1"]).unwrap();
+        run_certs(folder.path(), &["node-0", "node-1"]).unwrap();
         let before = ["ca.pem", "ca.key", "secret", "admin-token", "node-0.pem"].map(read);
-        made(folder.path(), &["node-0", "node-2"]).unwrap();
+        run_certs(folder.path(), &["node-0", "node-2"]).unwrap();
         let after = ["ca.pem", "ca.key", "secret", "admin-token", "node-0.pem"].map(read);
-        assert_eq!(before[..4], after[..4], "a second call keeps the authority and the secrets");
-        assert_ne!(before[4], after[4], "and renews certificates");
+        assert_eq!(before[..4], after[..4], "a second call keeps the CA and the secrets");
+        assert_ne!(before[4], after[4], "a second call renews certificates");
         assert!(read("node-2.pem").starts_with("-----BEGIN CERTIFICATE"));
     }
 
@@ -102,7 +102,7 @@ mod tests {
     fn an_authority_without_its_key_is_not_replaced() {
         let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("ca.pem"), "kept").unwrap();
-        let refused = made(folder.path(), &["node-0"]).unwrap_err().text();
+        let refused = run_certs(folder.path(), &["node-0"]).unwrap_err().text();
         assert!(refused.contains("no ca.key beside it"), "{refused}");
         assert_eq!(std::fs::read(folder.path().join("ca.pem")).unwrap(), b"kept");
     }
@@ -111,7 +111,7 @@ mod tests {
     fn nothing_is_written_for_a_wrong_name() {
         let folder = tempfile::tempdir().unwrap();
         for wrong in ["Node-0", "a b", "../a", "node.example.com"] {
-            let refused = made(folder.path(), &["node-0", wrong]).unwrap_err();
+            let refused = run_certs(folder.path(), &["node-0", wrong]).unwrap_err();
             assert!(refused.text().contains(wrong), "{}", refused.text());
         }
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);

@@ -1,5 +1,5 @@
-//! What all commands that query or change a running cluster share: whom to call, with which token and
-//! deadline, and how a refusal reads.
+//! Flags and helpers for commands that call a running cluster: the admin address, the token, the
+//! timeout, and the wording of errors.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -9,14 +9,14 @@ use http::{HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::exit::{FAILED, Failure};
-use super::on_small_runtime;
-use crate::admin::client::{self, Order};
-use crate::admin::{ControlError, Report, Trust, gather};
+use super::exit::{CliError, FAILED};
+use super::run_on_current_thread;
+use crate::admin::client::{self, ControlRequest};
+use crate::admin::{ClusterReport, ControlError, Trust, gather};
 use crate::secrets::{self, SecretFile};
 use crate::text::units::{DURATION_EXPECTED, parse_duration};
 
-/// The variable with a token's secret, beside the flag `--token-file`.
+/// The environment variable that holds the token if `--token-file` is not given.
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
 /// How long each voter has to answer, after a command has failed.
 const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
@@ -37,11 +37,13 @@ impl AdminArgs {
     ///
     /// # Errors
     /// When the address is invalid, or the file of the CA cannot be read.
-    pub(super) fn listener(&self) -> Result<(String, Trust), Failure> {
-        let Some(ca) = &self.admin_ca else { return Ok((address(&self.admin)?, Trust::System)) };
+    pub(super) fn listener(&self) -> Result<(String, Trust), CliError> {
+        let Some(ca) = &self.admin_ca else {
+            return Ok((parse_admin_address(&self.admin)?, Trust::System));
+        };
         let read = SecretFile::read(ca).and_then(|file| file.certificates());
-        read.map_err(|error| Failure::usage(format!("--admin-ca (or SHOAL_ADMIN_CA): {error}")))?;
-        Ok((address(&self.admin)?, Trust::Authority(ca.clone())))
+        read.map_err(|error| CliError::usage(format!("--admin-ca (or SHOAL_ADMIN_CA): {error}")))?;
+        Ok((parse_admin_address(&self.admin)?, Trust::Authority(ca.clone())))
     }
 }
 
@@ -59,7 +61,7 @@ pub(super) struct ControlArgs {
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
     /// How long to wait for the result
-    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = timeout)]
+    #[arg(long, default_value = "30s", value_name = "DURATION", value_parser = parse_timeout)]
     pub(super) timeout: Duration,
     /// Print one JSON document
     #[arg(long)]
@@ -67,30 +69,31 @@ pub(super) struct ControlArgs {
 }
 
 impl ControlArgs {
-    /// Runs a command that needs the super-nodes. If it fails while they have no quorum, says so.
+    /// Runs a command that needs the super-nodes. If it fails while they have no quorum, the error
+    /// mentions that.
     ///
     /// # Errors
     /// The failure of `work`.
     pub(super) fn run<T>(
         &self,
-        work: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
-        on_small_runtime(async {
+        work: impl Future<Output = Result<T, CliError>>,
+    ) -> Result<T, CliError> {
+        run_on_current_thread(async {
             let failure = match work.await {
                 Err(failure) if failure.code() == FAILED => failure,
                 done => return done,
             };
             let missing = self.find_missing_quorum().await.unwrap_or_default();
-            Err(Failure::run(failure.text() + &missing))
+            Err(CliError::run(failure.text() + &missing))
         })
     }
 
     async fn find_missing_quorum(&self) -> Option<String> {
         let (address, trust) = self.whom.listener().ok()?;
-        let mut first = gather::ask((&address, &trust), QUORUM_DEADLINE).await.ok()?;
+        let mut first = gather::fetch_status((&address, &trust), QUORUM_DEADLINE).await.ok()?;
         first.members.retain(|member| member.voter);
-        let answers = gather::ask_members(&first, &trust, QUORUM_DEADLINE).await;
-        Report::new(&first, &answers, 0).missing_quorum()
+        let answers = gather::fetch_member_statuses(&first, &trust, QUORUM_DEADLINE).await;
+        ClusterReport::new(&first, &answers, 0).missing_quorum()
     }
 
     /// Calls the member, and returns its answer.
@@ -102,8 +105,8 @@ impl ControlArgs {
         method: Method,
         path: &str,
         body: Value,
-    ) -> Result<T, Failure> {
-        self.try_call(method, path, body).await?.map_err(|error| refusal(&error))
+    ) -> Result<T, CliError> {
+        self.try_call(method, path, body).await?.map_err(|error| refusal_error(&error))
     }
 
     /// Calls the member, and returns its answer or its refusal.
@@ -115,51 +118,51 @@ impl ControlArgs {
         method: Method,
         path: &str,
         body: Value,
-    ) -> Result<Result<T, ControlError>, Failure> {
+    ) -> Result<Result<T, ControlError>, CliError> {
         let (address, trust) = self.whom.listener()?;
         let shown = url(&address);
-        let order = Order { method, path: path.to_owned(), body, token: self.token()? };
-        let answer = client::call((&address, &trust), order, self.timeout).await;
+        let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
+        let answer = client::call((&address, &trust), request, self.timeout).await;
         let (code, body) = answer.map_err(|error| {
-            Failure::run(format!(
+            CliError::run(format!(
                 "no answer from {shown}: {error}\n\
                  Give the admin address of a running member with --admin or SHOAL_ADMIN."
             ))
         })?;
         if code.is_success() {
-            let invalid = |error| Failure::run(format!("invalid answer from {shown}: {error}"));
+            let invalid = |error| CliError::run(format!("invalid answer from {shown}: {error}"));
             return serde_json::from_slice(&body).map(Ok).map_err(invalid);
         }
         let refusal: Value = serde_json::from_slice(&body).unwrap_or_default();
         serde_json::from_value(refusal["error"].clone()).map(Err).map_err(|_| {
-            Failure::run(format!("{shown} answers {code}; is that a Shoal admin listener?"))
+            CliError::run(format!("{shown} answers {code}; is that a Shoal admin listener?"))
         })
     }
 
-    fn token(&self) -> Result<Option<HeaderValue>, Failure> {
+    fn token(&self) -> Result<Option<HeaderValue>, CliError> {
         let file = self.token_file.as_deref();
         secrets::bearer(file, TOKEN_VARIABLE, secrets::variable).map_err(|error| {
             let source = if file.is_some() { "--token-file" } else { TOKEN_VARIABLE };
             let hint =
                 "expected the file with the token; `shoal up` prints the path of its token file";
-            Failure::usage(format!("{source}: {error}; {hint}"))
+            CliError::usage(format!("{source}: {error}; {hint}"))
         })
     }
 }
 
-/// How a refusal reads.
-pub(super) fn refusal(error: &ControlError) -> Failure {
-    Failure::run(format!("{}\n{}", error.message, error.remedy))
+/// Converts a refused call to a command failure with message and remedy.
+pub(super) fn refusal_error(error: &ControlError) -> CliError {
+    CliError::run(format!("{}\n{}", error.message, error.remedy))
 }
 
 /// Reads a duration that is not zero.
-pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = parse_duration(text).filter(|timeout| !timeout.is_zero());
     timeout.ok_or_else(|| format!("expected {DURATION_EXPECTED}"))
 }
 
 /// The `host:port` of an `--admin`, after `https://` if it has that.
-fn address(admin: &str) -> Result<String, Failure> {
+fn parse_admin_address(admin: &str) -> Result<String, CliError> {
     let (scheme, rest) = match admin.strip_prefix("https://") {
         Some(rest) => ("https://", rest),
         None => ("", admin.strip_prefix("http://").unwrap_or(admin)),
@@ -171,9 +174,9 @@ fn address(admin: &str) -> Result<String, Failure> {
     {
         return Ok(format!("{scheme}{authority}"));
     }
-    // A password must not reach the log of whoever runs this.
+    // A password must not end up in the caller's logs.
     let shown = if admin.contains('@') { "a URL with a user".into() } else { format!("{admin:?}") };
-    Err(Failure::usage(format!(
+    Err(CliError::usage(format!(
         "--admin (or SHOAL_ADMIN) is {shown}; expected host:port, http://host:port or \
          https://host:port of a member's admin listener"
     )))
@@ -184,13 +187,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn admin_addresses() {
+    fn admin_address_needs_host_and_port() {
         for right in ["127.0.0.1:9400", "http://127.0.0.1:9400", "http://127.0.0.1:9400/"] {
-            assert_eq!(address(right).unwrap(), "127.0.0.1:9400");
+            assert_eq!(parse_admin_address(right).unwrap(), "127.0.0.1:9400");
         }
-        assert_eq!(address("https://a:1/").unwrap(), "https://a:1");
+        assert_eq!(parse_admin_address("https://a:1/").unwrap(), "https://a:1");
         for wrong in ["", "localhost", "https://a", "http://a:1/status", "a:port", "u@a:1"] {
-            let refused = address(wrong).unwrap_err();
+            let refused = parse_admin_address(wrong).unwrap_err();
             assert_eq!(refused.code(), crate::cli::exit::USAGE, "{wrong}");
             assert!(refused.text().contains("expected host:port"), "{wrong}");
         }

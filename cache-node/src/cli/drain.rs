@@ -1,4 +1,4 @@
-//! `shoal drain`: has a node give away what nobody else has, and waits until it may be stopped.
+//! `shoal drain`: makes a node hand off its last copies, and waits until it can be stopped.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::control::ControlArgs;
-use super::exit::Failure;
-use super::on_small_runtime;
-use super::output::{note, print_as};
+use super::exit::CliError;
+use super::output::{print_as, print_note};
+use super::run_on_current_thread;
 use crate::admin::DrainStatus;
 use crate::clock;
 use crate::text::units::format_size;
 
-/// Pause between two queries.
-const ASK_EVERY: Duration = Duration::from_millis(250);
+/// Poll interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `shoal drain`'s flags.
 #[derive(Debug, Args)]
@@ -37,9 +37,9 @@ pub(super) struct DrainArgs {
     no_wait: bool,
 }
 
-/// Drains, cancels or shows.
-pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
-    let status = on_small_runtime(async {
+/// Starts or cancels the drain, or shows its progress.
+pub(super) fn run(args: &DrainArgs) -> Result<(), CliError> {
+    let status = run_on_current_thread(async {
         if args.cancel {
             return args.call(Method::DELETE).await;
         }
@@ -49,46 +49,46 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
         let begun = args.call(Method::POST).await?;
         if args.no_wait { Ok(begun) } else { args.wait(begun).await }
     })?;
-    print_as(args.control.json, &status, || line(&status) + "\n")
+    print_as(args.control.json, &status, || format_status(&status) + "\n")
 }
 
 impl DrainArgs {
-    async fn call(&self, method: Method) -> Result<DrainStatus, Failure> {
+    async fn call(&self, method: Method) -> Result<DrainStatus, CliError> {
         let body = if method == Method::POST { json!({}) } else { Value::Null };
         self.control.call(method, "/v1/drain", body).await
     }
 
-    async fn wait(&self, mut status: DrainStatus) -> Result<DrainStatus, Failure> {
+    async fn wait(&self, mut status: DrainStatus) -> Result<DrainStatus, CliError> {
         let begun = clock::monotonic();
         let mut last = String::new();
         while status.state != "drained" {
             if status.state == "serving" {
-                return Err(Failure::run("the drain was cancelled by somebody else"));
+                return Err(CliError::run("the drain was cancelled by another caller"));
             }
-            let now = line(&status);
+            let now = format_status(&status);
             if clock::since(begun) > self.control.timeout {
-                return Err(Failure::run(format!(
+                return Err(CliError::run(format!(
                     "{now}\nThe drain continues; wait longer with --timeout, or stop it with --cancel."
                 )));
             }
             if now != last {
-                note(&now);
+                print_note(&now);
                 last = now;
             }
-            tokio::time::sleep(ASK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             status = self.call(Method::GET).await?;
         }
         Ok(status)
     }
 }
 
-/// One line for people.
-fn line(status: &DrainStatus) -> String {
+/// Formats the progress as one line.
+fn format_status(status: &DrainStatus) -> String {
     let DrainStatus { state, objects_left, handed_off, handed_off_bytes, stalled, why } = status;
     let bytes = format_size(*handed_off_bytes);
     let stalled = if *stalled { ", stalled" } else { "" };
     format!(
-        "{state}{stalled}: {objects_left} objects left, {handed_off} given away ({bytes}); {why}"
+        "{state}{stalled}: {objects_left} objects left, {handed_off} handed off ({bytes}); {why}"
     )
 }
 
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_see_one_line() {
+    fn status_is_formatted_as_one_line() {
         let status = DrainStatus {
             state: "draining".to_owned(),
             objects_left: 120,
@@ -106,8 +106,8 @@ mod tests {
             stalled: false,
             why: "copies are being given away".to_owned(),
         };
-        let expected = "draining: 120 objects left, 31 given away (48 MiB); copies are being \
-                        given away";
-        assert_eq!(line(&status), expected);
+        let expected =
+            "draining: 120 objects left, 31 handed off (48 MiB); copies are being given away";
+        assert_eq!(format_status(&status), expected);
     }
 }

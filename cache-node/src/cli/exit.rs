@@ -11,12 +11,12 @@ pub const USAGE: u8 = 64;
 
 /// Why a command failed: the message, and the exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct CliError {
     text: String,
     code: u8,
 }
 
-impl Failure {
+impl CliError {
     /// Something failed while running.
     pub fn run(error: impl ToString) -> Self {
         Self { text: error.to_string(), code: FAILED }
@@ -38,7 +38,7 @@ impl Failure {
     }
 }
 
-impl<E: Error> From<E> for Failure {
+impl<E: Error> From<E> for CliError {
     fn from(error: E) -> Self {
         Self::run(error)
     }

@@ -1,7 +1,7 @@
-//! Lists of URLs: from arguments, a file or standard input. Comments and blank lines are accepted.
+//! Lists of URLs from arguments, a file or standard input. Comments and blank lines are accepted.
 //!
-//! Invariants: a list is read and checked whole before anything is done with it, also by the member that
-//! is called; every fault names its file, line and text; no message shows a password.
+//! Invariants: the whole list is read and checked, here and by the called member, before any entry
+//! is acted on; every error names its file, line and text; no message shows a password.
 
 use std::io::{self, IsTerminal};
 use std::path::Path;
@@ -10,21 +10,21 @@ use http::{Method, Uri};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::control::{ControlArgs, refusal};
-use super::exit::Failure;
+use super::control::{ControlArgs, refusal_error};
+use super::exit::CliError;
 use crate::admin::ControlError;
 use crate::input::{self, STANDARD_INPUT};
 
 /// Longest list that is read, in bytes.
 const LIST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Faults that are printed; further ones are counted.
+/// Most errors that are printed; further ones are only counted.
 const FAULTS_MAX: usize = 1_000;
-/// Bytes of the entries of one call: half of what a call may have.
+/// Most bytes of entries per call: half of the limit for a call's body.
 pub(super) const CALL_BYTES_MAX: usize = 512 * 1024;
 
-/// A URL, and where it was named.
+/// A URL, and where it was given.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct UrlEntry {
     pub(super) url: String,
     /// Its line in the list, from 1; none for an argument.
     pub(super) line: Option<usize>,
@@ -34,18 +34,18 @@ pub(super) struct Entry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct UrlList {
     /// The file's name, or "standard input".
-    pub(super) place: String,
-    pub(super) entries: Vec<Entry>,
+    pub(super) source_name: String,
+    pub(super) entries: Vec<UrlEntry>,
 }
 
 /// The answer of a call that only checks.
 #[derive(Deserialize)]
-struct Checked {
-    faults: Vec<Fault>,
+struct CheckResponse {
+    faults: Vec<EntryError>,
 }
 
 #[derive(Deserialize)]
-struct Fault {
+struct EntryError {
     /// Which entry of the call, from 0.
     index: usize,
     error: ControlError,
@@ -61,20 +61,21 @@ impl UrlList {
         urls: &[String],
         file: Option<&str>,
         takes_input: bool,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         let is_piped = takes_input && !io::stdin().is_terminal();
-        let entry = |url: &String| Entry { url: url.clone(), line: None };
-        let mut list = Self { place: String::new(), entries: urls.iter().map(entry).collect() };
+        let entry = |url: &String| UrlEntry { url: url.clone(), line: None };
+        let mut list =
+            Self { source_name: String::new(), entries: urls.iter().map(entry).collect() };
         let Some(file) = file.or(is_piped.then_some(STANDARD_INPUT)) else { return Ok(list) };
         let place = if file == STANDARD_INPUT { "standard input" } else { file };
-        place.clone_into(&mut list.place);
+        place.clone_into(&mut list.source_name);
         let text = input::read_bytes(Path::new(file), LIST_BYTES_MAX)
-            .map_err(|error| Failure::usage(format!("--file {file}: {error}")))?;
+            .map_err(|error| CliError::usage(format!("--file {file}: {error}")))?;
         for (at, line) in text.split(|byte| *byte == b'\n').enumerate() {
             let line = String::from_utf8_lossy(line);
             let url = unquote(input::trim(&line));
             if !url.is_empty() && !url.starts_with('#') {
-                list.entries.push(Entry { url: url.to_owned(), line: Some(at + 1) });
+                list.entries.push(UrlEntry { url: url.to_owned(), line: Some(at + 1) });
             }
         }
         Ok(list)
@@ -84,13 +85,17 @@ impl UrlList {
     ///
     /// # Errors
     /// Names every entry in which `find_fault` finds a fault.
-    pub(super) fn check(&self, find_fault: impl Fn(&str) -> Option<String>) -> Result<(), Failure> {
+    pub(super) fn check(
+        &self,
+        find_fault: impl Fn(&str) -> Option<String>,
+    ) -> Result<(), CliError> {
         let faults = self.entries.iter().map(|entry| Some((entry.line, find_fault(&entry.url)?)));
-        self.refuse(faults.flatten())
+        self.fail_on_faults(faults.flatten())
     }
 
-    /// Lets a member check the entries of all `calls`, each with its body and its entries' lines, so that a
-    /// fault in a later call stops the whole list. A single call of arguments is checked when it is made.
+    /// Has a member check the entries of all `calls` (each a body and its entries' line numbers),
+    /// so that an error in a later call stops the whole list. A single call with URLs from
+    /// arguments is only checked when it is made.
     ///
     /// # Errors
     /// Names every entry that the member would refuse.
@@ -99,42 +104,42 @@ impl UrlList {
         control: &ControlArgs,
         path: &str,
         calls: impl ExactSizeIterator<Item = (Value, Vec<Option<usize>>)>,
-    ) -> Result<(), Failure> {
-        if calls.len() <= 1 && self.place.is_empty() {
+    ) -> Result<(), CliError> {
+        if calls.len() <= 1 && self.source_name.is_empty() {
             return Ok(());
         }
         let mut faults = Vec::new();
         for (body, lines) in calls {
-            match control.try_call::<Checked>(Method::POST, path, body).await? {
+            match control.try_call::<CheckResponse>(Method::POST, path, body).await? {
                 Ok(checked) => faults.extend(checked.faults.into_iter().map(|fault| {
                     (lines.get(fault.index).copied().flatten(), fault.error.to_string())
                 })),
                 // A node of release 0.1 checks each call only when it is made.
                 Err(error) if ["not-found", "method"].contains(&error.code.as_str()) => break,
-                Err(error) => return Err(refusal(&error)),
+                Err(error) => return Err(refusal_error(&error)),
             }
         }
-        self.refuse(faults)
+        self.fail_on_faults(faults)
     }
 
     /// # Errors
     /// When there are any `faults`, each with its line.
-    pub(super) fn refuse(
+    pub(super) fn fail_on_faults(
         &self,
         faults: impl IntoIterator<Item = (Option<usize>, String)>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let (mut text, mut count) = (String::new(), 0_usize);
         for (line, fault) in faults {
             count += 1;
             if count <= FAULTS_MAX {
-                let place = line.map(|line| format!("{} line {line}: ", self.place));
+                let place = line.map(|line| format!("{} line {line}: ", self.source_name));
                 text.push_str(&format!("{}{fault}\n", place.unwrap_or_default()));
             }
         }
         if count > FAULTS_MAX {
             text.push_str(&format!("and {} more\n", count - FAULTS_MAX));
         }
-        if count == 0 { Ok(()) } else { Err(Failure::run(text + "Nothing was done.")) }
+        if count == 0 { Ok(()) } else { Err(CliError::run(text + "Nothing was done.")) }
     }
 }
 
@@ -162,8 +167,8 @@ pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> u
     parts
 }
 
-/// What is wrong with a URL, as far as that can be told without the cluster.
-pub(super) fn url_fault(url: &str) -> Option<String> {
+/// What is wrong with a URL, as far as that can be checked without the cluster.
+pub(super) fn find_url_fault(url: &str) -> Option<String> {
     let shown = without_password(url);
     let has_user = shown != url;
     let wrong = |what: &str| Some(format!("{shown:?} {what}"));
@@ -180,7 +185,7 @@ pub(super) fn url_fault(url: &str) -> Option<String> {
     if url.starts_with('/') {
         return wrong(&format!("has no host; {WRITE}"));
     }
-    // Nodes take these as if they were encoded.
+    // Nodes treat these characters as if they were percent-encoded.
     let url = &url.replace(['"', '<', '>', '`', '^', '|', '{', '}'], "_");
     let is_scheme = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric());
     let scheme = url.split_once("://").map(|(scheme, _)| scheme).filter(|text| is_scheme(text));
@@ -197,7 +202,7 @@ pub(super) fn url_fault(url: &str) -> Option<String> {
     }
 }
 
-/// A URL without what stands before an `@` in its authority.
+/// Masks the user name and password in a URL.
 fn without_password(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").map_or(("", url), |(scheme, rest)| (scheme, rest));
     let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
@@ -210,7 +215,7 @@ fn without_password(url: &str) -> String {
 mod tests {
     use super::*;
 
-    fn read(text: &[u8]) -> Result<UrlList, Failure> {
+    fn read(text: &[u8]) -> Result<UrlList, CliError> {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("urls.txt");
         std::fs::write(&file, text).unwrap();
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_are_read_as_people_save_them() {
+    fn lists_may_have_bom_comments_crlf_and_utf16() {
         let text = "\u{feff}http://d/a\r\n# a comment\r\n\r\n  http://d/b#c \r\nhttp://d/\u{e9}";
         let list = read(text.as_bytes()).unwrap();
         let found: Vec<_> = list.entries.iter().map(|e| (e.url.as_str(), e.line)).collect();
@@ -229,7 +234,7 @@ mod tests {
             ("http://d/é", Some(5)),
         ];
         assert_eq!(found, expected);
-        assert!(list.check(url_fault).is_ok());
+        assert!(list.check(find_url_fault).is_ok());
         let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(read(&wide).unwrap().entries, list.entries, "UTF-16");
         let missing = UrlList::read(&[], Some("/no/such/list"), false).unwrap_err();
@@ -237,9 +242,9 @@ mod tests {
     }
 
     #[test]
-    fn every_wrong_line_is_named() {
+    fn every_invalid_line_is_reported() {
         let list = read(b"http://d/a\nhtp://d/b\nd.example/c\nhttp://d/caf\xe9\n/e\n").unwrap();
-        let told = list.check(url_fault).unwrap_err().text();
+        let message = list.check(find_url_fault).unwrap_err().text();
         for expected in [
             "urls.txt line 2: \"htp://d/b\" is not an HTTP URL",
             "urls.txt line 3: \"d.example/c\" has no scheme; write http://d.example/c",
@@ -247,9 +252,9 @@ mod tests {
             "urls.txt line 5: \"/e\" has no host",
             "Nothing was done.",
         ] {
-            assert!(told.contains(expected), "{expected}: {told}");
+            assert!(message.contains(expected), "{expected}: {message}");
         }
-        assert!(!told.contains("line 1"), "{told}");
+        assert!(!message.contains("line 1"), "{message}");
     }
 
     #[test]
@@ -257,10 +262,10 @@ mod tests {
         for url in
             ["http://u:s3cret@d/a", "htp://s3cret@d/a", "u:s3cret@d/a", "http://u:s3cret@d/a b"]
         {
-            let told = url_fault(url).unwrap();
-            assert!(!told.contains("s3cret") && told.contains("***@d/a"), "{told}");
+            let message = find_url_fault(url).unwrap();
+            assert!(!message.contains("s3cret") && message.contains("***@d/a"), "{message}");
         }
-        assert_eq!(url_fault("http://d/a@b"), None);
-        assert_eq!(url_fault("http://d/a?q={\"b\":<c>}"), None);
+        assert_eq!(find_url_fault("http://d/a@b"), None);
+        assert_eq!(find_url_fault("http://d/a?q={\"b\":<c>}"), None);
     }
 }

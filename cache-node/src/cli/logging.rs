@@ -1,4 +1,4 @@
-//! Log lines of this process, to standard error.
+//! Sets up logging to standard error.
 
 use std::io::{self, IsTerminal};
 
@@ -11,8 +11,8 @@ use crate::clock;
 use crate::config::{LogConfig, LogFormat};
 use crate::events;
 
-/// Where modules are that configurations know as `shoal_node::MODULE`; those of all others begin with
-/// `shoal_base`, or are still there.
+/// The crate of each module that log directives call `shoal_node::MODULE`. Modules that are not
+/// listed are in `shoal_base`.
 const CRATES: [(&str, &[&str]); 6] = [
     ("shoal_edge::", &["edge", "fetch", "origin"]),
     ("shoal_tier::", &["directory", "fences", "home", "supernode"]),
@@ -22,8 +22,9 @@ const CRATES: [(&str, &[&str]); 6] = [
     ("shoal_swarm", &["transfer"]),
 ];
 
-/// Has directives for `shoal_node`, which was one crate, apply to all crates that it consists of.
-fn name_all_crates(directives: &str) -> String {
+/// Rewrites directives for `shoal_node`, formerly the only crate, so that they apply to the crates
+/// it was split into.
+fn expand_crate_directives(directives: &str) -> String {
     let name = |directive: &str| {
         let Some(rest) = directive.trim_start().strip_prefix("shoal_node") else {
             return directive.to_owned();
@@ -56,14 +57,14 @@ fn quiet_consensus(directives: &str) -> String {
 }
 
 fn build_filter(level: &str) -> Option<EnvFilter> {
-    EnvFilter::try_new(quiet_consensus(&name_all_crates(level))).ok()
+    EnvFilter::try_new(quiet_consensus(&expand_crate_directives(level))).ok()
 }
 
-/// What is logged, to be changed while the process runs.
-pub(super) struct Level(reload::Handle<EnvFilter, Registry>);
+/// A handle for changing the log filter at run time.
+pub(super) struct LogLevelHandle(reload::Handle<EnvFilter, Registry>);
 
-impl Level {
-    /// Logs at that level, or by those directives, from here on.
+impl LogLevelHandle {
+    /// Replaces the filter with this level or these directives.
     pub(super) fn set(&self, level: &str) {
         // The configuration was checked; and the subscriber lives as long as the process.
         let _ = build_filter(level).map(|filter| self.0.reload(filter));
@@ -71,7 +72,7 @@ impl Level {
 }
 
 /// Starts logging; a second call, as in tests, changes nothing.
-pub(super) fn start(log: &LogConfig) -> Level {
+pub(super) fn start(log: &LogConfig) -> LogLevelHandle {
     let filter = build_filter(&log.level).unwrap_or_else(|| EnvFilter::new("info"));
     let (filter, level) = reload::Layer::new(filter);
     let lines = tracing_subscriber::fmt::layer()
@@ -83,7 +84,7 @@ pub(super) fn start(log: &LogConfig) -> Level {
     };
     let kept = events::RecentLines { now_ms: clock::unix_ms }.with_filter(LevelFilter::INFO);
     let _ = tracing_subscriber::registry().with(lines.with_filter(filter)).with(kept).try_init();
-    Level(level)
+    LogLevelHandle(level)
 }
 
 #[cfg(test)]
@@ -101,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn directives_for_the_first_crate_apply_to_all_of_its_parts() {
+    fn shoal_node_directives_apply_to_all_crates() {
         for (written, applied) in [
             ("info,shoal_node=debug", "info,shoal=debug"),
             ("warn, shoal_node::fetch::read=trace", "warn,shoal_edge::fetch::read=trace"),
@@ -111,7 +112,7 @@ mod tests {
             ("shoal_node::node=debug", "shoal_node::node=debug"),
             ("debug", "debug"),
         ] {
-            assert_eq!(name_all_crates(written), applied);
+            assert_eq!(expand_crate_directives(written), applied);
             assert!(EnvFilter::try_new(applied).is_ok(), "{applied}");
         }
     }

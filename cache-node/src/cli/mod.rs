@@ -1,6 +1,6 @@
 //! The command line: parses it, runs one command, and returns its exit code.
 //!
-//! Output goes to standard output, everything about failure to standard error.
+//! Results go to standard output, errors to standard error.
 
 mod certs;
 mod control;
@@ -36,7 +36,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::signals::Signals;
 use crate::tasks::Tasks;
-use exit::Failure;
+use exit::CliError;
 use output::print;
 
 /// A peer-to-peer content cache: clients send HTTP requests to any node, nodes share chunks with each
@@ -90,8 +90,8 @@ enum Command {
     RegistryMirror(mirror::MirrorArgs),
 }
 
-/// Examples for the helps: a command's words, then lines. A test holds every command to have some, and
-/// each of them to be understood.
+/// Examples for `--help`: each block is a command's name followed by example lines. A test checks
+/// that every command has examples and that they parse.
 const EXAMPLES: &str = include_str!("examples.txt");
 
 /// The command line, with its examples.
@@ -106,8 +106,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     let cli = match read.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         Err(error) => {
-            // Asking for help is no failure; the text itself cannot always be delivered.
-            let _ = match in_plain_words(&error) {
+            // `--help` is not a failure. Errors while printing the text are ignored.
+            let _ = match reword_parse_error(&error) {
                 Some(text) => io::stderr().lock().write_all(text.as_bytes()),
                 None => error.print(),
             };
@@ -143,8 +143,8 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-/// What the standard library says of values that it cannot read, and what users need to know.
-const VALUES: [(&str, &str); 5] = [
+/// Parse errors of the standard library, and the messages that replace them.
+const PARSE_ERROR_MESSAGES: [(&str, &str); 5] = [
     ("invalid digit found in string", "expected a whole number"),
     ("cannot parse integer from empty string", "expected a whole number"),
     ("number too large to fit in target type", "the number is too large"),
@@ -152,19 +152,21 @@ const VALUES: [(&str, &str); 5] = [
     ("invalid socket address syntax", "expected an address with a port, such as 127.0.0.1:8080"),
 ];
 
-/// The text about a flag's value, if the standard library refused it.
-fn in_plain_words(error: &clap::Error) -> Option<String> {
+/// Rewords the error if the standard library could not parse a flag's value.
+fn reword_parse_error(error: &clap::Error) -> Option<String> {
     let is_value = error.kind() == clap::error::ErrorKind::ValueValidation;
     let cause = std::error::Error::source(error).filter(|_| is_value)?.to_string();
-    let (_, words) = VALUES.iter().find(|(theirs, _)| *theirs == cause)?;
+    let (_, words) = PARSE_ERROR_MESSAGES.iter().find(|(original, _)| *original == cause)?;
     Some(error.to_string().replacen(&cause, words, 1))
 }
 
 /// How long a finished command waits for its blocking work.
 const LOOKUP_GRACE: Duration = Duration::from_secs(1);
 
-/// Runs a client command's future on a small runtime.
-fn on_small_runtime<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+/// Runs a client command's future on a single-threaded runtime.
+fn run_on_current_thread<T>(
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let done = runtime.block_on(work);
     // A name lookup that has missed its deadline cannot be cancelled.
@@ -185,18 +187,18 @@ fn listen_for_signals(exit_with_parent: bool) -> io::Result<Signals> {
 mod tests {
     use super::*;
 
-    /// All commands below, by their words.
-    fn all(command: &clap::Command, path: &str, found: &mut Vec<(String, String)>) {
+    /// Collects the full name and the trailing help of every visible subcommand.
+    fn collect_subcommands(command: &clap::Command, path: &str, found: &mut Vec<(String, String)>) {
         for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
             let path = format!("{path} {}", below.get_name());
             let help = below.get_after_help().map(ToString::to_string).unwrap_or_default();
-            all(below, &path, found);
+            collect_subcommands(below, &path, found);
             found.push((path, help));
         }
     }
 
-    /// A line's words as a shell has them, up to where it goes on with something else.
-    fn words(line: &str) -> Vec<String> {
+    /// Splits an example into words like a shell, up to a comment or redirection.
+    fn shell_words(line: &str) -> Vec<String> {
         let plain = line.split("  ").next().unwrap_or(line);
         let mut words = Vec::new();
         for (at, part) in plain.split('\'').enumerate() {
@@ -209,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_with_a_wrong_value_says_what_is_expected() {
+    fn invalid_flag_value_error_states_the_expected_form() {
         for (line, expected) in [
             (
                 "site set docs a=1 --expect abc",
@@ -228,22 +230,22 @@ mod tests {
         ] {
             let line = ["shoal"].into_iter().chain(line.split(' '));
             let error = command().try_get_matches_from(line.clone()).unwrap_err();
-            let text = in_plain_words(&error).unwrap_or_else(|| error.to_string());
+            let text = reword_parse_error(&error).unwrap_or_else(|| error.to_string());
             assert!(text.contains(expected) && !text.contains("digit"), "{line:?}: {text}");
         }
     }
 
     #[test]
-    fn every_command_has_examples_that_are_understood() {
+    fn every_command_has_examples_that_parse() {
         let mut commands = Vec::new();
-        all(&command(), "shoal", &mut commands);
+        collect_subcommands(&command(), "shoal", &mut commands);
         assert!(commands.len() > 15, "{commands:?}");
         for (path, help) in commands {
             let (_, examples) = help.split_once("Examples:\n").unwrap_or_default();
             assert!(!examples.is_empty(), "{path} has no examples");
             for line in examples.lines().map(str::trim) {
                 let line = line.trim_start_matches("source <(").trim_end_matches(')');
-                let read = command().try_get_matches_from(words(line));
+                let read = command().try_get_matches_from(shell_words(line));
                 assert!(read.is_ok(), "{line}: {}", read.unwrap_err());
             }
         }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::exit::Failure;
-use super::output::{facts, print};
+use super::exit::CliError;
+use super::output::{key_value_table, print};
 use super::{listen_for_signals, logging};
 use crate::admin::tokens::Tokens;
 use crate::clock;
 use crate::config::keys::{CONFIG_VARIABLE, KEYS, Key, VARIABLE_PREFIX as PREFIX, by_path};
-use crate::config::{Config, Setting, Settings, Source, Value};
+use crate::config::{Config, Setting, SettingSource, SettingValue, Settings};
 use crate::current::Current;
 use crate::node;
 use crate::signals::Signals;
@@ -50,7 +50,7 @@ struct KeyArgs(Settings);
 
 impl Args for KeyArgs {
     fn augment_args(command: Command) -> Command {
-        command.args(KEYS.iter().map(argument))
+        command.args(KEYS.iter().map(build_argument))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -70,16 +70,16 @@ impl FromArgMatches for KeyArgs {
             let source = match matches.value_source(key.path) {
                 // An empty variable counts as unset: manifests often cannot leave one out.
                 Some(ValueSource::EnvVariable) if text.is_empty() => continue,
-                Some(ValueSource::EnvVariable) => Source::Variable(key.variable),
-                _ => Source::Flag(key.flag),
+                Some(ValueSource::EnvVariable) => SettingSource::Variable(key.variable),
+                _ => SettingSource::Flag(key.flag),
             };
-            self.0.set(key, Setting { value: Value::Text(text.clone()), source });
+            self.0.set(key, Setting { value: SettingValue::Text(text.clone()), source });
         }
         Ok(())
     }
 }
 
-fn argument(key: &Key) -> Arg {
+fn build_argument(key: &Key) -> Arg {
     let help = match key.default {
         "" => key.help.to_owned(),
         default => format!("{} [default: {default}]", key.help),
@@ -90,7 +90,7 @@ fn argument(key: &Key) -> Arg {
         .value_name(key.value)
         .help(help)
         .hide_env_values(true);
-    // A truth may stand alone: `--insecure` is `--insecure=true`.
+    // A boolean flag needs no value: `--insecure` is `--insecure=true`.
     if key.default == "false" {
         return argument.num_args(0..=1).require_equals(true).default_missing_value("true");
     }
@@ -98,46 +98,46 @@ fn argument(key: &Key) -> Arg {
 }
 
 /// Runs the member, or checks its configuration.
-pub(super) fn run(args: NodeArgs) -> Result<(), Failure> {
+pub(super) fn run(args: NodeArgs) -> Result<(), CliError> {
     let NodeArgs { config: file, keys: KeyArgs(mut settings), check, exit_with_parent } = args;
     let warning = use_otel_variables(&mut settings, |name| std::env::var(name).ok());
-    let mut config = Config::load(file.as_deref(), settings.clone()).map_err(Failure::usage)?;
+    let mut config = Config::load(file.as_deref(), settings.clone()).map_err(CliError::usage)?;
     config.warnings.extend(warning);
     config.warnings.extend(misspelt_variables(std::env::vars_os().map(|(name, _)| name)));
     if check {
         check_certificates(&config)?;
-        return print(&summary(&config));
+        return print(&format_summary(&config));
     }
     let level = logging::start(&config.log);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
-    let no_start = |error: io::Error| Failure::run(format!("cannot start: {error}"));
+    let start_error = |error: io::Error| CliError::run(format!("cannot start: {error}"));
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .thread_stack_size(WORKER_STACK_BYTES)
         .enable_all()
         .build()
-        .map_err(no_start)?;
+        .map_err(start_error)?;
     runtime.block_on(async {
         let tasks = Tasks::new();
-        let signals = listen_for_signals(exit_with_parent).map_err(no_start)?;
+        let signals = listen_for_signals(exit_with_parent).map_err(start_error)?;
         let tokens = Arc::new(Current::new(config.admin.tokens.clone()));
         let reload = follow_reloads(signals.clone(), (file, settings), level, tokens.clone());
         tasks.spawn_until_stopped("reload", reload);
         node::run(config, tokens, signals).await.map_err(|error| match error.is_configuration() {
-            true => Failure::usage(error),
-            false => Failure::run(error),
+            true => CliError::usage(error),
+            false => CliError::run(error),
         })
     })
 }
 
-/// Reads the configuration again whenever `signals` ask for that: `file`, and the `settings` of variables
-/// and flags. What can change while a member runs is taken from it; one with a fault changes nothing, and
-/// every fault is logged.
+/// Reloads the configuration from `file` and from the `settings` of variables and flags on each
+/// reload signal, and applies the keys that can change at run time. An invalid configuration
+/// changes nothing, and every error is logged.
 async fn follow_reloads(
     signals: Signals,
     (file, settings): (Option<PathBuf>, Settings),
-    level: logging::Level,
+    level: logging::LogLevelHandle,
     tokens: Arc<Current<Tokens>>,
 ) {
     let mut reloads = signals.reloads();
@@ -165,27 +165,29 @@ async fn follow_reloads(
     }
 }
 
-/// Whether others accept the certificates: what they would refuse them for fails the check. A member
-/// that runs with them says so in its log.
-fn check_certificates(config: &Config) -> Result<(), Failure> {
+/// Fails if others would refuse the certificates. A member that runs with such certificates only
+/// logs the problem.
+fn check_certificates(config: &Config) -> Result<(), CliError> {
     let now = Duration::from_millis(clock::wall_ms());
     let mut faults = config.cluster.security.faults(&config.node.name, now);
     let edge = config.cache.as_ref().and_then(|cache| cache.edge.tls.as_ref());
-    faults
-        .extend(edge.and_then(|tls| tls.shown.fault(now)).map(|at| format!("edge.tls.cert {at}")));
+    faults.extend(
+        edge.and_then(|tls| tls.certificate.fault(now)).map(|at| format!("edge.tls.cert {at}")),
+    );
     let admin = config.admin.tls.as_ref().and_then(|shown| shown.fault(now));
     faults.extend(admin.map(|at| format!("admin.tls.cert {at}")));
     match faults.is_empty() {
         true => Ok(()),
-        false => Err(Failure::usage(format!(
+        false => Err(CliError::usage(format!(
             "the configuration is valid, its certificates are not:\n  {}",
             faults.join("\n  ")
         ))),
     }
 }
 
-/// Where spans go, as the variables of OpenTelemetry say it, which count where Shoal's own does not
-/// say it. They may be meant for others, and then they are left alone, which the answer says.
+/// Takes the OTLP endpoint from the standard OpenTelemetry variables, unless Shoal's own key is
+/// set. If they select a protocol other than gRPC, they may be meant for another program: they are
+/// ignored, and a warning is returned.
 fn use_otel_variables(
     settings: &mut Settings,
     variable: impl Fn(&str) -> Option<String>,
@@ -194,8 +196,9 @@ fn use_otel_variables(
         ["OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "OTEL_EXPORTER_OTLP_ENDPOINT"];
     const PROTOCOL: &str = "OTEL_EXPORTER_OTLP_PROTOCOL";
     let key = by_path("telemetry.otlp.endpoint").filter(|key| settings.get(key.path).is_none())?;
-    let said = |name: &&'static str| Some((*name, variable(name).filter(|it| !it.is_empty())?));
-    let (name, endpoint) = ENDPOINTS.iter().find_map(said)?;
+    let read_variable =
+        |name: &&'static str| Some((*name, variable(name).filter(|it| !it.is_empty())?));
+    let (name, endpoint) = ENDPOINTS.iter().find_map(read_variable)?;
     if let Some(protocol) = variable(PROTOCOL).filter(|it| !it.is_empty() && it != "grpc") {
         return Some(format!(
             "{name} is not used: {PROTOCOL} is {protocol:?}, but spans are exported over gRPC; set a \
@@ -203,26 +206,29 @@ fn use_otel_variables(
             key.variable
         ));
     }
-    settings.set(key, Setting { value: Value::Text(endpoint), source: Source::Variable(name) });
+    settings.set(
+        key,
+        Setting { value: SettingValue::Text(endpoint), source: SettingSource::Variable(name) },
+    );
     None
 }
 
-/// Variables that look like slips of the finger. Others are left alone: Kubernetes sets some of
-/// its own for services called "shoal".
+/// Returns warnings for variables that look like typos. Other unknown variables are ignored:
+/// Kubernetes sets some for services called "shoal".
 fn misspelt_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
     let known: Vec<&str> = KEYS.iter().map(|key| key.variable).chain([CONFIG_VARIABLE]).collect();
     let ends: Vec<&str> = known.iter().filter_map(|name| name.strip_prefix(PREFIX)).collect();
-    let told = names.filter_map(|name| {
+    let warnings = names.filter_map(|name| {
         let name = name.into_string().ok().filter(|name| !known.contains(&name.as_str()))?;
-        // Without what all have in common, which would make strangers look alike.
+        // Compare without the common prefix, which would make unrelated names look similar.
         let near = nearest(name.strip_prefix(PREFIX)?, ends.iter().copied())?;
         Some(format!("unknown variable {name}; did you mean {PREFIX}{near}?"))
     });
-    told.collect()
+    warnings.collect()
 }
 
-/// What would run, for `--check`.
-fn summary(config: &Config) -> String {
+/// Summarises the configuration for `--check`.
+fn format_summary(config: &Config) -> String {
     let Config { node, cluster, admin, cache, log: _, otlp, warnings } = config;
     let list = |names: Vec<&str>, none: &str| match names.is_empty() {
         true => none.to_owned(),
@@ -234,24 +240,24 @@ fn summary(config: &Config) -> String {
     } else {
         "plain text, unauthenticated"
     };
-    let speaks = if admin.tls.is_some() { "HTTPS" } else { "plain HTTP" };
+    let protocol = if admin.tls.is_some() { "HTTPS" } else { "plain HTTP" };
     let listen = format!("{} (as {})", cluster.listen, config.address(cluster.listen));
-    let mut found = vec![
+    let mut rows = vec![
         ("  name", node.name.clone()),
         ("  role", node.role.name().to_owned()),
         ("  cluster", cluster.id.to_string()),
         ("  data directory", node.data_dir.display().to_string()),
         ("  cluster listener", listen),
-        ("  admin listener", format!("{} ({speaks})", admin.listen)),
+        ("  admin listener", format!("{} ({protocol})", admin.listen)),
         ("  admin tokens", list(tokens, "none, control calls are refused")),
-        ("  spans to", otlp.as_ref().map_or("nobody", |otlp| &otlp.endpoint).to_owned()),
+        ("  trace export", otlp.as_ref().map_or("off", |otlp| &otlp.endpoint).to_owned()),
         ("  super-nodes", cluster.super_nodes.join(", ")),
         ("  between members", tls.to_owned()),
     ];
     if let Some(cache) = cache {
         let budget = cache.store.budget_bytes.map(format_size);
         let sites = cache.sites.iter().map(|site| site.name.as_str()).collect();
-        found.extend([
+        rows.extend([
             ("  edge listener", cache.edge.listen.to_string()),
             ("  unknown hosts", cache.edge.unknown_host.as_str().to_owned()),
             ("  store", budget.unwrap_or_else(|| "derived from the free disk space".to_owned())),
@@ -260,7 +266,7 @@ fn summary(config: &Config) -> String {
         ]);
     }
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}\n"));
-    facts(("the configuration is valid", ""), &found) + &warnings.collect::<String>()
+    key_value_table(("the configuration is valid", ""), &rows) + &warnings.collect::<String>()
 }
 
 #[cfg(test)]
@@ -268,19 +274,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_of_opentelemetry_count_where_ours_say_nothing() {
+    fn otel_variables_apply_unless_shoal_sets_the_endpoint() {
         let key = by_path("telemetry.otlp.endpoint").unwrap();
-        let read = |own: Option<&str>, of: &[(&str, &str)]| {
+        let read = |own: Option<&str>, variables: &[(&str, &str)]| {
             let mut settings = Settings::default();
             if let Some(own) = own {
-                let value = Value::Text(own.to_owned());
-                settings.set(key, Setting { value, source: Source::Variable(key.variable) });
+                let value = SettingValue::Text(own.to_owned());
+                settings.set(key, Setting { value, source: SettingSource::Variable(key.variable) });
             }
             let variable = |name: &str| {
-                of.iter().find(|(own, _)| *own == name).map(|(_, value)| (*value).to_owned())
+                variables.iter().find(|(own, _)| *own == name).map(|(_, value)| (*value).to_owned())
             };
-            let told = use_otel_variables(&mut settings, variable);
-            (settings.get(key.path).map(|setting| setting.value.to_string()), told.is_some())
+            let warning = use_otel_variables(&mut settings, variable);
+            (settings.get(key.path).map(|setting| setting.value.to_string()), warning.is_some())
         };
         let (all, traces) = ("OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT");
         let some = |text: &str| (Some(text.to_owned()), false);
@@ -294,10 +300,10 @@ mod tests {
     }
 
     #[test]
-    fn misspelt_variables_are_told_and_foreign_ones_are_not() {
+    fn misspelt_variables_are_reported_and_unrelated_ones_ignored() {
         let names = ["SHOAL_EGDE_LISTEN", "SHOAL_NAME", "SHOAL_SERVICE_PORT", "SHOAL_PORT"];
-        let told = misspelt_variables(names.into_iter().map(OsString::from));
-        assert_eq!(told.len(), 1, "{told:?}");
-        assert!(told[0].contains("SHOAL_EDGE_LISTEN?"), "{told:?}");
+        let warnings = misspelt_variables(names.into_iter().map(OsString::from));
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].contains("SHOAL_EDGE_LISTEN?"), "{warnings:?}");
     }
 }

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 
 use clap::Args;
-use shoal_origin::{Origin, OriginScenario};
+use shoal_origin::{DemoOriginServer, OriginScenario};
 
-use super::exit::Failure;
+use super::exit::CliError;
 use super::output::print;
-use super::{listen_for_signals, on_small_runtime};
+use super::{listen_for_signals, run_on_current_thread};
 use crate::text::units::parse_size;
 
 /// The seed of the demo origin's content, which the load test assumes too.
@@ -27,9 +27,9 @@ pub(super) struct OriginArgs {
 }
 
 /// Serves until a signal.
-pub(super) fn run(args: &OriginArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &OriginArgs) -> Result<(), CliError> {
     let rate = args.rate.as_deref().map(|text| {
-        let wrong = || Failure::usage(format!("--rate {text}: expected a size such as 20MiB"));
+        let wrong = || CliError::usage(format!("--rate {text}: expected a size such as 20MiB"));
         parse_size(text).filter(|rate| *rate > 0).ok_or_else(wrong)
     });
     let scenario = OriginScenario {
@@ -37,9 +37,9 @@ pub(super) fn run(args: &OriginArgs) -> Result<(), Failure> {
         rate_bytes_per_s: rate.transpose()?,
         ..OriginScenario::loopback(SEED)
     };
-    on_small_runtime(async {
+    run_on_current_thread(async {
         let signals = listen_for_signals(args.exit_with_parent)?;
-        let origin = Origin::bind(&scenario).await.map_err(Failure::run)?;
+        let origin = DemoOriginServer::bind(&scenario).await.map_err(CliError::run)?;
         print(&format!("listening on http://{}\n", origin.address()))?;
         origin.serve(signals.stop).await;
         Ok(())

@@ -14,7 +14,7 @@ use futures::future::join_all;
 use http::Uri;
 use tokio::net::{TcpStream, lookup_host};
 
-use super::output::note;
+use super::output::print_note;
 use crate::policy::address::may_be_origin;
 
 /// If this variable is set, origins must not be contacted directly.
@@ -47,7 +47,7 @@ impl OriginCheck {
                  address, and that it runs"
             ))
         });
-        join_all(checks).await.into_iter().flatten().for_each(|warning| note(&warning));
+        join_all(checks).await.into_iter().flatten().for_each(|warning| print_note(&warning));
     }
 }
 
@@ -66,7 +66,7 @@ async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = lookup_host((host, port)).await?;
     let allowed: Vec<_> = addresses.filter(|address| may_be_origin(address.ip())).collect();
     if allowed.is_empty() {
-        return Err(io::Error::other("it has no address that an origin may have"));
+        return Err(io::Error::other("it resolves to no address that is allowed for origins"));
     }
     TcpStream::connect(allowed.as_slice()).await
 }

@@ -1,11 +1,11 @@
-//! How commands write: results to standard output, as tables or JSON; notes and progress to standard
-//! error.
+//! Output of commands: results go to standard output as tables or JSON, notes and progress to
+//! standard error.
 
 use std::io::{self, IsTerminal, Write};
 
 use serde::Serialize;
 
-use super::exit::Failure;
+use super::exit::CliError;
 use crate::text::table::{Align, Table};
 
 /// Escape code for red text.
@@ -16,44 +16,45 @@ pub(super) const PLAIN: &str = "\x1b[0m";
 const BAR_WIDTH: u64 = 30;
 
 /// Writes to standard output at once.
-pub(super) fn print(text: &str) -> Result<(), Failure> {
+pub(super) fn print(text: &str) -> Result<(), CliError> {
     try_print(text).map(drop)
 }
 
-/// Writes to standard output at once; false if its reader has seen enough: `shoal status | head -1`.
-pub(super) fn try_print(text: &str) -> Result<bool, Failure> {
+/// Writes to standard output at once; false if the reader has closed the pipe, as in `shoal status
+/// | head -1`.
+pub(super) fn try_print(text: &str) -> Result<bool, CliError> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::run(format!("standard output: {error}"))),
+        Err(error) => Err(CliError::run(format!("standard output: {error}"))),
         Ok(()) => Ok(true),
     }
 }
 
 /// `document` as one line of JSON.
-pub(super) fn json_line(document: &impl Serialize) -> Result<String, Failure> {
+pub(super) fn json_line(document: &impl Serialize) -> Result<String, CliError> {
     Ok(serde_json::to_string(document)? + "\n")
 }
 
-/// Prints `document` as one line of JSON, or `text`, which is for people.
+/// Prints `document` as one line of JSON if `json` is set, and otherwise `text`.
 pub(super) fn print_as(
     json: bool,
     document: &impl Serialize,
     text: impl FnOnce() -> String,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     print(&if json { json_line(document)? } else { text() })
 }
 
-/// Writes a line to standard error. A closed one stops no command.
-pub(super) fn note(line: &str) {
+/// Writes a line to standard error. Write errors are ignored.
+pub(super) fn print_note(line: &str) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 
-/// Asks a person to confirm something far-reaching; a script is not asked.
+/// Asks for confirmation of a far-reaching action, if standard input is a terminal.
 ///
 /// # Errors
 /// `refused`, if the answer is no.
-pub(super) fn confirm(question: &str, refused: &str) -> Result<(), Failure> {
+pub(super) fn confirm(question: &str, refused: &str) -> Result<(), CliError> {
     if !io::stdin().is_terminal() {
         return Ok(());
     }
@@ -62,11 +63,11 @@ pub(super) fn confirm(question: &str, refused: &str) -> Result<(), Failure> {
     io::stdin().read_line(&mut answer)?;
     match answer.trim() {
         "y" | "Y" | "yes" => Ok(()),
-        _ => Err(Failure::run(refused)),
+        _ => Err(CliError::run(refused)),
     }
 }
 
-/// Shows a progress bar to people, in place of the previous one.
+/// Replaces the current progress bar, if standard error is a terminal.
 pub(super) fn show_progress(bar: &str) {
     if io::stderr().is_terminal() {
         let _ = write!(io::stderr().lock(), "\r\x1b[K{bar}");
@@ -74,7 +75,7 @@ pub(super) fn show_progress(bar: &str) {
 }
 
 /// A progress bar: `[####----] 2/4, more`.
-pub(super) fn bar(ended: u64, total: u64, more: &str) -> String {
+pub(super) fn progress_bar(ended: u64, total: u64, more: &str) -> String {
     let full = (ended.min(total) * BAR_WIDTH / total.max(1)) as usize;
     let empty = BAR_WIDTH as usize - full;
     format!("[{}{}] {ended}/{total}, {more}", "#".repeat(full), "-".repeat(empty))
@@ -84,7 +85,7 @@ pub(super) fn bar(ended: u64, total: u64, more: &str) -> String {
 pub(super) type Column<'a, T> = (&'a str, &'a dyn Fn(&T) -> String);
 
 /// A table with a line for each of `rows`.
-pub(super) fn table<'a, T: 'a>(
+pub(super) fn format_table<'a, T: 'a>(
     rows: impl IntoIterator<Item = &'a T>,
     columns: &[Column<'_, T>],
 ) -> String {
@@ -100,10 +101,10 @@ pub(super) fn table<'a, T: 'a>(
 }
 
 /// A table of names and values under a heading.
-pub(super) fn facts((name, value): (&str, &str), facts: &[(&str, String)]) -> String {
+pub(super) fn key_value_table((name, value): (&str, &str), facts: &[(&str, String)]) -> String {
     let columns: &[Column<'_, (&str, String)>] =
         &[(name, &|fact| fact.0.to_owned()), (value, &|fact| fact.1.clone())];
-    table(facts, columns)
+    format_table(facts, columns)
 }
 
 /// A cell for a value that may be missing.

@@ -1,5 +1,5 @@
-//! What is made of a command line beside its parsing: examples in its helps, completions for shells,
-//! and man pages. The programs of the workspace that have commands share it.
+//! Help examples, shell completions and man pages, generated from a clap command. All programs of
+//! the workspace that have subcommands use this module.
 
 use std::any::TypeId;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use clap_complete::Shell;
 
 use crate::input;
 
-/// Where the examples begin in a help.
+/// The heading of the examples in a help text.
 const EXAMPLES: &str = "Examples:\n";
 
 /// The flags of `completion`.
@@ -30,19 +30,19 @@ pub struct ManArgs {
     folder: PathBuf,
 }
 
-/// `command` with examples in the helps of its subcommands: the subcommand's words, and lines. Paths in
-/// its flags may begin with `~`, wherever it stands.
+/// Adds examples, given as subcommand name and lines, to the help of `command`'s subcommands. Also
+/// expands a leading `~` in all path arguments.
 #[must_use]
 pub fn with_examples(command: Command, examples: &[(&str, &str)]) -> Command {
-    within(command, "", examples)
+    add_examples(command, "", examples)
 }
 
-fn within(command: Command, path: &str, examples: &[(&str, &str)]) -> Command {
-    let command = command.mut_args(with_home).mut_subcommands(|below| {
+fn add_examples(command: Command, path: &str, examples: &[(&str, &str)]) -> Command {
+    let command = command.mut_args(with_home_expansion).mut_subcommands(|below| {
         let path = format!("{path} {}", below.get_name());
-        within(below, path.trim_start(), examples)
+        add_examples(below, path.trim_start(), examples)
     });
-    let Some((_, lines)) = examples.iter().find(|(of, _)| *of == path) else { return command };
+    let Some((_, lines)) = examples.iter().find(|(name, _)| *name == path) else { return command };
     let lines: Vec<String> = lines.lines().map(|line| format!("  {line}")).collect();
     let examples = format!("{EXAMPLES}{}", lines.join("\n"));
     match command.get_after_help().map(ToString::to_string) {
@@ -52,7 +52,7 @@ fn within(command: Command, path: &str, examples: &[(&str, &str)]) -> Command {
 }
 
 /// Expands `~` in an argument that is a path.
-fn with_home(argument: Arg) -> Arg {
+fn with_home_expansion(argument: Arg) -> Arg {
     let is_path = argument.get_value_parser().type_id() == TypeId::of::<PathBuf>();
     match is_path {
         true => argument
@@ -66,10 +66,10 @@ fn with_home(argument: Arg) -> Arg {
 pub fn completion(mut command: Command, args: &CompletionArgs) -> String {
     let (name, mut script) = (command.get_name().to_owned(), Vec::new());
     clap_complete::generate(args.shell, &mut command, name.as_str(), &mut script);
-    // clap_complete 4.6 has bash note the subcommands of a program with a hyphen in its name under
-    // one name, and look for their flags under another.
-    let (noted, looked_for) = (name.replace('-', "__"), name.replace('-', "__subcmd__"));
-    String::from_utf8_lossy(&script).replace(&looked_for, &noted)
+    // For a program with a hyphen in its name, the bash script of clap_complete 4.6 records
+    // subcommands under one name and looks up their flags under another.
+    let (recorded, looked_for) = (name.replace('-', "__"), name.replace('-', "__subcmd__"));
+    String::from_utf8_lossy(&script).replace(&looked_for, &recorded)
 }
 
 /// Writes a page for `command` and for each of its subcommands, in section 1.
@@ -80,19 +80,19 @@ pub fn man(mut command: Command, args: &ManArgs) -> io::Result<()> {
     std::fs::create_dir_all(&args.folder)?;
     command = command.disable_help_subcommand(true);
     command.build();
-    pages(&command, command.get_name(), &args.folder)
+    write_man_pages(&command, command.get_name(), &args.folder)
 }
 
-fn pages(command: &Command, name: &str, folder: &Path) -> io::Result<()> {
-    std::fs::write(folder.join(format!("{name}.1")), page(command)?)?;
+fn write_man_pages(command: &Command, name: &str, folder: &Path) -> io::Result<()> {
+    std::fs::write(folder.join(format!("{name}.1")), render_man_page(command)?)?;
     for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-        pages(below, &format!("{name}-{}", below.get_name()), folder)?;
+        write_man_pages(below, &format!("{name}-{}", below.get_name()), folder)?;
     }
     Ok(())
 }
 
-/// What stands after the flags keeps its lines: examples, and lists.
-fn page(command: &Command) -> io::Result<Vec<u8>> {
+/// Renders one man page. The notes and examples after the flags keep their line breaks.
+fn render_man_page(command: &Command) -> io::Result<Vec<u8>> {
     let after = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     let (notes, examples) = after.split_once(EXAMPLES).unwrap_or((&after, ""));
     let mut page = Vec::new();
@@ -105,7 +105,7 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
         }
         write!(page, ".SH {title}\n.nf\n")?;
         for line in text.lines() {
-            // A dot or a quote at the start of a line would be roff's.
+            // roff would read a leading dot or quote as a command.
             let line = line.replace('\\', "\\e").replace('-', "\\-");
             let guard = if line.starts_with(['.', '\'']) { "\\&" } else { "" };
             writeln!(page, "{guard}{line}")?;

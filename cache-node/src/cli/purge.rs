@@ -1,8 +1,8 @@
-//! `shoal purge`: asks one node to purge, waits until no node serves it any more, and reports which nodes
-//! confirmed and how long that took.
+//! `shoal purge`: sends purges to one node, waits until no node serves the objects any more, and
+//! reports which nodes confirmed and how long that took.
 //!
-//! Invariants: everything that is named is checked before anything is purged, however long the list
-//! is; a list that breaks off says where to continue.
+//! Invariants: all targets are checked before anything is purged, however long the list is; if a
+//! list is interrupted, the error shows where to resume.
 
 mod report;
 
@@ -11,17 +11,17 @@ use http::Method;
 use serde_json::{Value, json};
 
 use super::control::ControlArgs;
-use super::exit::Failure;
-use super::list::{UrlList, split, url_fault};
+use super::exit::CliError;
+use super::list::{UrlList, find_url_fault, split};
 use super::listen_for_signals;
-use super::output::{bar, confirm, print_as, show_progress};
-pub(super) use report::Report;
+use super::output::{confirm, print_as, progress_bar, show_progress};
+pub(super) use report::PurgeResults;
 
 /// Path of the control call.
 const PATH: &str = "/v1/purge";
 /// Path of the call that only checks.
 const CHECK_PATH: &str = "/v1/purge/check";
-/// Purges of one call: few enough to end in time.
+/// Most purges per call: few enough to finish within the timeout.
 const CALL_PURGES_MAX: usize = 250;
 
 /// `shoal purge`'s flags.
@@ -55,7 +55,7 @@ pub(super) struct PurgeArgs {
 
 /// One purge.
 #[derive(Clone, Debug)]
-struct Wish {
+struct PendingPurge {
     /// Its name in reports.
     target: String,
     /// Its line in the list.
@@ -64,14 +64,14 @@ struct Wish {
 }
 
 /// Purges and reports.
-pub(super) fn run(args: &PurgeArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &PurgeArgs) -> Result<(), CliError> {
     if let Some(site) = args.whole_site().filter(|_| !args.yes) {
         confirm(&format!("Purge all objects of site {site:?}?"), "nothing was purged")?;
     }
     let list = args.list()?;
-    list.check(fault)?;
+    list.check(purge_url_fault)?;
     check_prefixes(&args.prefix)?;
-    args.control.run(args.purge(&list, &args.wishes(&list)))
+    args.control.run(args.purge(&list, &args.purge_items(&list)))
 }
 
 impl PurgeArgs {
@@ -80,14 +80,14 @@ impl PurgeArgs {
         self.site.as_ref().filter(|_| self.tag.is_empty())
     }
 
-    /// All URLs that are named.
-    fn list(&self) -> Result<UrlList, Failure> {
-        // Who names a site must not have to close standard input.
-        let names_other = !self.prefix.is_empty() || self.site.is_some();
-        let names = names_other || !self.urls.is_empty();
-        let list = UrlList::read(&self.urls, self.file.as_deref(), !names)?;
-        if list.entries.is_empty() && !names_other {
-            return Err(Failure::usage(
+    /// Reads the URLs from the arguments, the file or standard input.
+    fn list(&self) -> Result<UrlList, CliError> {
+        // Standard input is not read if any target is given, so scripts need not close it.
+        let has_other_targets = !self.prefix.is_empty() || self.site.is_some();
+        let has_targets = has_other_targets || !self.urls.is_empty();
+        let list = UrlList::read(&self.urls, self.file.as_deref(), !has_targets)?;
+        if list.entries.is_empty() && !has_other_targets {
+            return Err(CliError::usage(
                 "nothing to purge; name URLs as arguments, with --file or on standard input, or give \
                  --prefix, --tag or --site",
             ));
@@ -95,88 +95,93 @@ impl PurgeArgs {
         Ok(list)
     }
 
-    fn wishes(&self, list: &UrlList) -> Vec<Wish> {
-        let wish = |target: &String, body| Wish { target: target.clone(), line: None, body };
-        let urls = list.entries.iter().map(|entry| Wish {
+    fn purge_items(&self, list: &UrlList) -> Vec<PendingPurge> {
+        let item =
+            |target: &String, body| PendingPurge { target: target.clone(), line: None, body };
+        let urls = list.entries.iter().map(|entry| PendingPurge {
             line: entry.line,
-            ..wish(&entry.url, json!({ "url": entry.url }))
+            ..item(&entry.url, json!({ "url": entry.url }))
         });
-        let prefixes = self.prefix.iter().map(|url| wish(url, json!({ "prefix": url })));
-        let tags = self.tag.iter().map(|tag| wish(tag, json!({ "tag": tag, "site": self.site })));
-        let site = self.whole_site().map(|site| wish(site, json!({ "site": site })));
+        let prefixes = self.prefix.iter().map(|url| item(url, json!({ "prefix": url })));
+        let tags = self.tag.iter().map(|tag| item(tag, json!({ "tag": tag, "site": self.site })));
+        let site = self.whole_site().map(|site| item(site, json!({ "site": site })));
         urls.chain(prefixes).chain(tags).chain(site).collect()
     }
 
-    async fn purge(&self, list: &UrlList, wishes: &[Wish]) -> Result<(), Failure> {
-        let calls = calls(wishes);
-        let lines = |call: &[Wish]| call.iter().map(|wish| wish.line).collect();
+    async fn purge(&self, list: &UrlList, items: &[PendingPurge]) -> Result<(), CliError> {
+        let calls = split_into_calls(items);
+        let lines = |call: &[PendingPurge]| call.iter().map(|item| item.line).collect();
         let bodies = calls.iter().map(|call| (self.body(call), lines(call)));
         list.check_calls(&self.control, CHECK_PATH, bodies).await?;
-        let print = |report: &Report| {
+        let print = |report: &PurgeResults| {
             show_progress("");
             print_as(self.control.json, report, || report.text())
         };
-        let (mut report, signals) = (Report::default(), listen_for_signals(false)?);
+        let (mut report, signals) = (PurgeResults::default(), listen_for_signals(false)?);
         for call in calls {
             let done = report.purges.len();
-            show_progress(&bar(
+            show_progress(&progress_bar(
                 done as u64,
-                wishes.len() as u64,
+                items.len() as u64,
                 &format!("{} failed", report.failed),
             ));
             let answer = tokio::select! {
                 answer = self.control.call(Method::POST, PATH, self.body(call)) => answer,
-                () = signals.stop.cancelled() => Err(Failure::run("interrupted")),
+                () = signals.stop.cancelled() => Err(CliError::run("interrupted")),
             };
             let failure = match answer {
                 Ok(answer) => {
                     // The failures of the last call are in the report.
-                    if report.add(answer, call) || report.purges.len() == wishes.len() {
+                    if report.add(answer, call) || report.purges.len() == items.len() {
                         continue;
                     }
-                    Failure::run("no purge of the last call succeeded")
+                    CliError::run("no purge of the last call succeeded")
                 }
                 Err(failure) if done == 0 => return Err(failure),
                 Err(failure) => failure,
             };
             print(&report)?;
-            return Err(broken_off(&failure, list, (done, wishes)));
+            return Err(interrupted_error(&failure, list, (done, items)));
         }
         print(&report)?;
-        if report.failed == 0 { Ok(()) } else { Err(Failure::run(report.failures())) }
+        if report.failed == 0 { Ok(()) } else { Err(CliError::run(report.failures())) }
     }
 
-    fn body(&self, call: &[Wish]) -> Value {
-        let purges: Vec<&Value> = call.iter().map(|wish| &wish.body).collect();
+    fn body(&self, call: &[PendingPurge]) -> Value {
+        let purges: Vec<&Value> = call.iter().map(|item| &item.body).collect();
         json!({ "purges": purges, "soft": self.soft })
     }
 }
 
-/// As many purges at a time as a call may have.
-fn calls(wishes: &[Wish]) -> Vec<&[Wish]> {
-    // Quotes may double, and keys and braces are added.
-    split(wishes, CALL_PURGES_MAX, |wish| 2 * wish.target.len() + 32)
+/// Splits the purges into batches that fit into one call.
+fn split_into_calls(items: &[PendingPurge]) -> Vec<&[PendingPurge]> {
+    // Escaping may double the length, and JSON adds keys and braces.
+    split(items, CALL_PURGES_MAX, |item| 2 * item.target.len() + 32)
 }
 
-/// Why a list broke off, and how to continue.
-fn broken_off(failure: &Failure, list: &UrlList, (done, wishes): (usize, &[Wish])) -> Failure {
-    let how = match wishes.get(done) {
-        Some(Wish { line: Some(line), .. }) if list.place.starts_with("standard") => {
+/// The error for an interrupted list, with instructions for resuming.
+fn interrupted_error(
+    failure: &CliError,
+    list: &UrlList,
+    (done, items): (usize, &[PendingPurge]),
+) -> CliError {
+    let resume = match items.get(done) {
+        Some(PendingPurge { line: Some(line), .. }) if list.source_name.starts_with("standard") => {
             format!("Resume from line {line} of standard input.")
         }
-        Some(Wish { line: Some(line), .. }) => {
-            format!("Resume with: tail -n +{line} {:?} | shoal purge --file -", list.place)
+        Some(PendingPurge { line: Some(line), .. }) => {
+            format!("Resume with: tail -n +{line} {:?} | shoal purge --file -", list.source_name)
         }
         Some(next) => format!("Resume from {:?}.", next.target),
         None => String::new(),
     };
     let text = failure.text();
-    Failure::run(format!("{text}Stopped after {done} of {} purges. {how}", wishes.len()))
+    CliError::run(format!("{text}Stopped after {done} of {} purges. {resume}", items.len()))
 }
 
-/// The fault in a URL to purge.
-fn fault(url: &str) -> Option<String> {
-    url_fault(url).or_else(|| {
+/// What is wrong with a URL to purge, if anything.
+fn purge_url_fault(url: &str) -> Option<String> {
+    find_url_fault(url).or_else(|| {
         let under = url.strip_suffix('*')?.trim_end_matches('*');
         let under = under.split(['?', '#']).next().unwrap_or(under);
         Some(format!(
@@ -186,7 +191,7 @@ fn fault(url: &str) -> Option<String> {
     })
 }
 
-fn check_prefixes(prefixes: &[String]) -> Result<(), Failure> {
+fn check_prefixes(prefixes: &[String]) -> Result<(), CliError> {
     let asterisk = |url: &str| {
         let under = url.strip_suffix('*')?.trim_end_matches('*');
         Some(format!(
@@ -194,8 +199,9 @@ fn check_prefixes(prefixes: &[String]) -> Result<(), Failure> {
              one: --prefix {under}"
         ))
     };
-    let faults = prefixes.iter().map(|url| Some((None, url_fault(url).or_else(|| asterisk(url))?)));
-    UrlList::default().refuse(faults.flatten())
+    let faults =
+        prefixes.iter().map(|url| Some((None, find_url_fault(url).or_else(|| asterisk(url))?)));
+    UrlList::default().fail_on_faults(faults.flatten())
 }
 
 #[cfg(test)]
@@ -204,24 +210,24 @@ mod tests {
     use crate::cli::list::CALL_BYTES_MAX;
 
     #[derive(Debug, clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         purge: PurgeArgs,
     }
 
     fn args(line: &str) -> Result<PurgeArgs, clap::Error> {
         let words = std::iter::once("purge").chain(line.split_whitespace());
-        <Line as clap::Parser>::try_parse_from(words).map(|line| line.purge)
+        <TestCli as clap::Parser>::try_parse_from(words).map(|line| line.purge)
     }
 
     fn targets_and_body(line: &str) -> (Vec<String>, Value) {
         let args = args(line).unwrap();
-        let wishes = args.wishes(&args.list().unwrap());
-        (wishes.iter().map(|wish| wish.target.clone()).collect(), args.body(&wishes))
+        let items = args.purge_items(&args.list().unwrap());
+        (items.iter().map(|item| item.target.clone()).collect(), args.body(&items))
     }
 
     #[test]
-    fn every_way_to_name_things_becomes_a_purge_of_its_own() {
+    fn each_url_prefix_tag_and_site_becomes_one_purge() {
         let line = "http://d/a http://d/b --prefix http://d/c/ --tag t --tag u --site docs --soft";
         let (targets, body) = targets_and_body(line);
         assert_eq!(targets, ["http://d/a", "http://d/b", "http://d/c/", "t", "u"]);
@@ -243,13 +249,13 @@ mod tests {
     }
 
     #[test]
-    fn patterns_are_refused_with_what_would_do() {
-        let told = fault("http://d/a/*").unwrap();
-        assert!(told.contains("--prefix http://d/a/;"), "{told}");
-        assert!(fault("http://d/a?b=*").unwrap().contains("--prefix http://d/a;"));
-        assert!(fault("d/a").unwrap().contains("has no scheme"));
+    fn wildcards_are_refused_with_a_hint_to_use_prefix() {
+        let message = purge_url_fault("http://d/a/*").unwrap();
+        assert!(message.contains("--prefix http://d/a/;"), "{message}");
+        assert!(purge_url_fault("http://d/a?b=*").unwrap().contains("--prefix http://d/a;"));
+        assert!(purge_url_fault("d/a").unwrap().contains("has no scheme"));
         for right in ["http://d/M*A*S*H", "http://d/a%2A", "http://d/a?", "http://d/a#b"] {
-            assert_eq!(fault(right), None, "{right}");
+            assert_eq!(purge_url_fault(right), None, "{right}");
         }
         let told = check_prefixes(&["http://d/a/*".into()]).unwrap_err().text();
         assert!(told.contains("without one: --prefix http://d/a/"), "{told}");
@@ -257,18 +263,21 @@ mod tests {
     }
 
     #[test]
-    fn long_lists_go_in_calls_and_say_where_they_broke_off() {
-        let wish =
-            |line| Wish { target: format!("http://d/{line}"), line: Some(line), body: json!(1) };
-        let wishes: Vec<_> = (1..=2 * CALL_PURGES_MAX + 1).map(wish).collect();
-        let lengths: Vec<_> = calls(&wishes).iter().map(|call| call.len()).collect();
+    fn long_lists_are_batched_and_report_where_to_resume() {
+        let item = |line| PendingPurge {
+            target: format!("http://d/{line}"),
+            line: Some(line),
+            body: json!(1),
+        };
+        let items: Vec<_> = (1..=2 * CALL_PURGES_MAX + 1).map(item).collect();
+        let lengths: Vec<_> = split_into_calls(&items).iter().map(|call| call.len()).collect();
         assert_eq!(lengths, [CALL_PURGES_MAX, CALL_PURGES_MAX, 1]);
-        let long = vec![Wish { target: "x".repeat(CALL_BYTES_MAX), ..wish(1) }, wish(2)];
-        assert_eq!(calls(&long).len(), 2);
-        let list = UrlList { place: "urls.txt".into(), entries: Vec::new() };
-        let told = broken_off(&Failure::run("no leader"), &list, (250, &wishes)).text();
+        let long = vec![PendingPurge { target: "x".repeat(CALL_BYTES_MAX), ..item(1) }, item(2)];
+        assert_eq!(split_into_calls(&long).len(), 2);
+        let list = UrlList { source_name: "urls.txt".into(), entries: Vec::new() };
+        let message = interrupted_error(&CliError::run("no leader"), &list, (250, &items)).text();
         let expected = "no leader\nStopped after 250 of 501 purges. Resume with: \
                         tail -n +251 \"urls.txt\" | shoal purge --file -\n";
-        assert_eq!(told, expected);
+        assert_eq!(message, expected);
     }
 }

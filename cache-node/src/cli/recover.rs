@@ -1,5 +1,5 @@
-//! `shoal recover`: goes on from one survivor when most super-nodes are lost for good. Works on the
-//! survivor's data directory, while no process runs on it.
+//! `shoal recover`: rebuilds the tier from one surviving super-node after a majority is permanently
+//! lost. It works on the survivor's data directory, which no process may be using.
 
 use std::path::PathBuf;
 
@@ -7,11 +7,11 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::exit::Failure;
-use super::on_small_runtime;
-use super::output::{Column, facts, print_as, table};
-use crate::identity::{Identity, Owner};
-use crate::supernode::raft::recovery::{self, Dropped, Prospect, Recovered, Survivor};
+use super::exit::CliError;
+use super::output::{Column, format_table, key_value_table, print_as};
+use super::run_on_current_thread;
+use crate::identity::{DataDirOwner, Identity};
+use crate::supernode::raft::recovery::{self, Dropped, RecoveryPreview, RecoveryResult, Survivor};
 
 /// `shoal recover`'s flags.
 #[derive(Debug, Args)]
@@ -43,15 +43,15 @@ pub(super) struct ProspectDocument<'a> {
     last_term: u64,
     /// The position of its last log entry: writes acknowledged after it are lost.
     last_position: u64,
-    /// Up to where the survivor knows that the tier had agreed.
+    /// The last position that the survivor knows to be committed.
     committed_position: u64,
-    /// Up to where its index goes; recovery applies the rest of the log.
+    /// The last position applied to its index; recovery applies the rest of the log.
     applied_position: u64,
     /// How often the tier was recovered before.
     generation: u64,
-    /// Super-nodes that recovery removes from the tier for good.
+    /// Super-nodes that recovery removes from the tier permanently.
     dropped: Vec<DroppedMember<'a>>,
-    /// What `--confirm` takes to do exactly this.
+    /// The token that `--confirm` needs for this recovery.
     token: &'a str,
 }
 
@@ -64,7 +64,7 @@ struct DroppedMember<'a> {
     node_id: String,
     /// `host:port` of its cluster listener.
     cluster_address: &'a str,
-    /// It had a vote.
+    /// Whether it was a voter.
     voter: bool,
 }
 
@@ -81,17 +81,19 @@ pub(super) struct RecoveredDocument {
 }
 
 /// Shows what recovery would do, or does it.
-pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     // Locked until the end, so that no process uses the directory.
-    let (identity, Owner { cluster_id, name }) = Identity::reopen(&args.data_dir)?;
+    let (identity, DataDirOwner { cluster_id, name }) = Identity::reopen(&args.data_dir)?;
     let (node_id, dir) = (identity.node_id, args.data_dir.clone());
     let survivor = Survivor { cluster_id, node_id, name, dir };
-    on_small_runtime(async {
+    run_on_current_thread(async {
         let Some(token) = &args.confirm else {
             let found = recovery::inspect(&survivor).await?;
-            return print_as(args.json, &prospect_document(&found), || prospect(&found, args));
+            return print_as(args.json, &prospect_document(&found), || {
+                format_prospect(&found, args)
+            });
         };
-        let Recovered { position, generation } = recovery::recover(&survivor, token).await?;
+        let RecoveryResult { position, generation } = recovery::recover(&survivor, token).await?;
         let document = RecoveredDocument { recovered: true, position, generation };
         print_as(args.json, &document, || {
             format!(
@@ -104,7 +106,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), Failure> {
     })
 }
 
-fn prospect_document(found: &Prospect) -> ProspectDocument<'_> {
+fn prospect_document(found: &RecoveryPreview) -> ProspectDocument<'_> {
     let (cluster_id, node_id, name) = &found.survivor;
     let dropped = found.dropped.iter().map(|other| DroppedMember {
         name: &other.name,
@@ -127,8 +129,8 @@ fn prospect_document(found: &Prospect) -> ProspectDocument<'_> {
     }
 }
 
-fn prospect(found: &Prospect, args: &RecoverArgs) -> String {
-    let Prospect { survivor, last, committed, applied, generation, dropped, token } = found;
+fn format_prospect(found: &RecoveryPreview, args: &RecoverArgs) -> String {
+    let RecoveryPreview { survivor, last, committed, applied, generation, dropped, token } = found;
     let (cluster_id, node_id, name) = survivor;
     let about = [
         ("id", node_id.to_string()),
@@ -138,14 +140,14 @@ fn prospect(found: &Prospect, args: &RecoverArgs) -> String {
         ("applied", format!("up to {applied}")),
         ("recovered before", format!("{generation} times")),
     ];
-    let facts = facts(("survivor", name), &about);
+    let facts = key_value_table(("survivor", name), &about);
     let columns: &[Column<'_, Dropped>] = &[
         ("removed permanently", &|other| other.name.clone()),
         ("id", &|other| other.node_id.to_string()),
         ("vote", &|other| if other.voter { "voter" } else { "learner" }.to_owned()),
         ("address", &|other| other.cluster_address.clone()),
     ];
-    let lost = table(dropped, columns);
+    let lost = format_table(dropped, columns);
     let names: Vec<&str> = dropped.iter().map(|other| other.name.as_str()).collect();
     let dir = args.data_dir.display();
     format!(
@@ -168,14 +170,14 @@ mod tests {
 
     use super::*;
 
-    fn found() -> Prospect {
+    fn sample_prospect() -> RecoveryPreview {
         let other = |id, name: &str| Dropped {
             node_id: NodeId(id),
             name: name.to_owned(),
             cluster_address: format!("{name}:7400"),
             voter: true,
         };
-        Prospect {
+        RecoveryPreview {
             survivor: ("demo".parse().unwrap(), NodeId(0xa1), "super-0".to_owned()),
             last: (4, 812),
             committed: 810,
@@ -187,10 +189,10 @@ mod tests {
     }
 
     #[test]
-    fn the_first_run_says_what_may_be_lost_and_how_to_go_on() {
+    fn dry_run_shows_possible_loss_and_the_confirm_command() {
         let args = RecoverArgs { data_dir: "/data/s".into(), confirm: None, json: false };
-        let text = prospect(&found(), &args);
-        let told = [
+        let text = format_prospect(&sample_prospect(), &args);
+        let expected = [
             "super-0",
             "position 812, term 4",
             "acknowledged after position 812",
@@ -199,7 +201,7 @@ mod tests {
             "Purges may be among them",
             "shoal recover --data-dir /data/s --confirm recover-super-0-1a2b3c4d",
         ];
-        for part in told {
+        for part in expected {
             assert!(text.contains(part), "{part:?} is not in:\n{text}");
         }
     }

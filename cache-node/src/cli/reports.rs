@@ -3,28 +3,28 @@
 
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use super::up::Facts;
+use super::up::LocalClusterSummary;
 use super::{get, members, prefetch, purge, recover, site, verify};
-use crate::admin::report::Report;
+use crate::admin::report::ClusterReport;
 use crate::admin::{DrainStatus, MembersDocument};
 
 /// Each command with its document's schema.
 pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
-    fn of<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+    fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
         generator.subschema_for::<T>()
     }
     vec![
-        ("shoal up", of::<Facts>(generator)),
-        ("shoal status", of::<Report>(generator)),
-        ("shoal get", of::<get::Report>(generator)),
-        ("shoal purge", of::<purge::Report>(generator)),
-        ("shoal prefetch", of::<prefetch::Report>(generator)),
-        ("shoal site set", of::<site::Report>(generator)),
-        ("shoal members", of::<MembersDocument>(generator)),
-        ("shoal members promote", of::<members::Done>(generator)),
-        ("shoal drain", of::<DrainStatus>(generator)),
-        ("shoal verify", of::<verify::Report>(generator)),
-        ("shoal recover", of::<recover::ProspectDocument<'static>>(generator)),
-        ("shoal recover --confirm", of::<recover::RecoveredDocument>(generator)),
+        ("shoal up", schema::<LocalClusterSummary>(generator)),
+        ("shoal status", schema::<ClusterReport>(generator)),
+        ("shoal get", schema::<get::GetReport>(generator)),
+        ("shoal purge", schema::<purge::PurgeResults>(generator)),
+        ("shoal prefetch", schema::<prefetch::PrefetchReport>(generator)),
+        ("shoal site set", schema::<site::SiteReport>(generator)),
+        ("shoal members", schema::<MembersDocument>(generator)),
+        ("shoal members promote", schema::<members::TierChangeReport>(generator)),
+        ("shoal drain", schema::<DrainStatus>(generator)),
+        ("shoal verify", schema::<verify::VerifyReport>(generator)),
+        ("shoal recover", schema::<recover::ProspectDocument<'static>>(generator)),
+        ("shoal recover --confirm", schema::<recover::RecoveredDocument>(generator)),
     ]
 }

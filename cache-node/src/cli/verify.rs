@@ -1,5 +1,5 @@
-//! `shoal verify`: has every super-node hash its whole index as of one position, and says whose
-//! differs.
+//! `shoal verify`: makes every super-node hash its whole index at the same log position, and
+//! reports those that differ.
 
 use clap::Args;
 use http::Method;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::control::ControlArgs;
-use super::exit::Failure;
-use super::output::{Column, or_dash, print_as, table};
+use super::exit::CliError;
+use super::output::{Column, format_table, or_dash, print_as};
 
-/// Characters of a digest that people see.
+/// Number of characters of a digest that the table shows.
 const DIGEST_CHARS: usize = 16;
 
 /// `shoal verify`'s flags.
@@ -24,26 +24,26 @@ pub(super) struct VerifyArgs {
 /// What `shoal verify --json` prints, and `POST /v1/verify` returns.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "VerifyReport")]
-pub(super) struct Report {
-    /// The position in the log as of which all indexes are compared.
+pub(super) struct VerifyReport {
+    /// The log position at which all indexes are compared.
     position: u64,
     /// Every super-node answered, and all have the same index; otherwise the exit code is 1.
     same: bool,
-    /// All super-nodes of the tier, with and without a vote.
-    super_nodes: Vec<Verified>,
+    /// All super-nodes of the tier, voters and learners.
+    super_nodes: Vec<VerifiedSuperNode>,
     /// Milliseconds in total.
     took_ms: f64,
 }
 
 /// One super-node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-struct Verified {
+struct VerifiedSuperNode {
     /// Its id, hexadecimal.
     id: String,
     /// Its name.
     name: String,
-    /// `same` as more than half of those that answered, `different`, or `no-answer`; without such a
-    /// majority all are `different`.
+    /// `same` if it agrees with more than half of those that answered, `different`, or `no-answer`;
+    /// without such a majority all are `different`.
     verdict: String,
     /// Hash of every command that it ever applied, in order; null without an answer.
     running_digest: Option<String>,
@@ -58,18 +58,18 @@ struct Verified {
 }
 
 /// Verifies and reports.
-pub(super) fn run(args: &VerifyArgs) -> Result<(), Failure> {
+pub(super) fn run(args: &VerifyArgs) -> Result<(), CliError> {
     let called = args.control.call(Method::POST, "/v1/verify", Value::Null);
-    let report: Report = args.control.run(called)?;
-    print_as(args.control.json, &report, || text(&report))?;
-    if report.same { Ok(()) } else { Err(Failure::run(remedy(&report))) }
+    let report: VerifyReport = args.control.run(called)?;
+    print_as(args.control.json, &report, || format_report(&report))?;
+    if report.same { Ok(()) } else { Err(CliError::run(format_remedy(&report))) }
 }
 
-fn text(report: &Report) -> String {
+fn format_report(report: &VerifyReport) -> String {
     let short = |digest: &Option<String>| {
         or_dash(digest.as_deref().map(|it| it.get(..DIGEST_CHARS).unwrap_or(it)))
     };
-    let columns: &[Column<'_, Verified>] = &[
+    let columns: &[Column<'_, VerifiedSuperNode>] = &[
         ("super-node", &|one| if one.name.is_empty() { &one.id } else { &one.name }.clone()),
         ("applied", &|one| short(&one.running_digest)),
         ("state", &|one| short(&one.state_digest)),
@@ -80,15 +80,15 @@ fn text(report: &Report) -> String {
         }),
         (">took", &|one| or_dash(one.took_ms.map(|took| format!("{took} ms")))),
     ];
-    let Report { position, took_ms, super_nodes, .. } = report;
-    let table = table(super_nodes, columns);
+    let VerifyReport { position, took_ms, super_nodes, .. } = report;
+    let table = format_table(super_nodes, columns);
     format!("{table}\nas of position {position}, {took_ms:.0} ms in total\n")
 }
 
-fn remedy(report: &Report) -> String {
+fn format_remedy(report: &VerifyReport) -> String {
     let names = |verdict: &str| {
-        let of = report.super_nodes.iter().filter(|one| one.verdict == verdict);
-        of.map(|one| format!("{} ({})", one.name, one.id)).collect::<Vec<_>>().join(", ")
+        let matching = report.super_nodes.iter().filter(|one| one.verdict == verdict);
+        matching.map(|one| format!("{} ({})", one.name, one.id)).collect::<Vec<_>>().join(", ")
     };
     let mut lines = Vec::new();
     let (different, silent) = (names("different"), names("no-answer"));
@@ -99,7 +99,7 @@ fn remedy(report: &Report) -> String {
         ));
     }
     if !silent.is_empty() {
-        lines.push(format!("no answer from {silent}; look at its log and try again"));
+        lines.push(format!("no answer from {silent}; check its log and try again"));
     }
     if report.super_nodes.is_empty() {
         lines.push("no super-node was available to query; check `shoal status`".into());
@@ -113,7 +113,7 @@ mod tests {
 
     use super::*;
 
-    fn report() -> Report {
+    fn report() -> VerifyReport {
         let one = |name: &str, verdict, state: &str| {
             json!({
                 "id": format!("{name}-id"), "name": name, "verdict": verdict,
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn people_see_a_table() {
+    fn report_is_formatted_as_a_table() {
         let expected = "\
 super-node  applied           state             records              took
 s1          abababababababab  cdcdcdcdcdcdcdcd     1200  same       15 ms
@@ -142,13 +142,13 @@ s3          -                 -                       -  no answer      -
 
 as of position 812, 32 ms in total
 ";
-        assert_eq!(text(&report()), expected);
+        assert_eq!(format_report(&report()), expected);
     }
 
     #[test]
-    fn the_remedy_names_who() {
-        let told = remedy(&report());
-        assert!(told.contains("differs at s2 (s2-id); replace it"), "{told}");
-        assert!(told.contains("no answer from s3 (s3-id)"), "{told}");
+    fn remedy_names_the_affected_super_nodes() {
+        let message = format_remedy(&report());
+        assert!(message.contains("differs at s2 (s2-id); replace it"), "{message}");
+        assert!(message.contains("no answer from s3 (s3-id)"), "{message}");
     }
 }

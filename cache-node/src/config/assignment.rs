@@ -1,4 +1,4 @@
-//! PURE. Single settings of a site on the command line.
+//! PURE. Parses and applies `KEY=VALUE` settings of a site from the command line.
 
 use serde_json::{Map, Value};
 
@@ -16,16 +16,17 @@ pub fn parse(text: &str) -> Result<(String, Value), String> {
     let read: Option<Value> = toml::from_str::<toml::Table>(&format!("value = {value}"))
         .ok()
         .and_then(|table| serde_json::to_value(table).ok())
-        .and_then(|mut table: Value| table.as_object_mut().and_then(alone));
+        .and_then(|mut table: Value| table.as_object_mut().and_then(take_only_value));
     let (key, read) = (key.trim(), read.unwrap_or_else(|| Value::String(value.to_owned())));
-    // With a comma or a bracket, several items were probably meant: the site's check says how to write them.
+    // With a comma or a bracket, several items were probably meant: the site's validation explains
+    // how to write them.
     let is_item = !read.is_array() && !value.is_empty() && !value.contains([',', '[']);
     let read = if is_item && definition::takes_list(key) { Value::Array(vec![read]) } else { read };
     Ok((key.to_owned(), read))
 }
 
-/// The value, if there is nothing else: a line break in it could have brought more keys.
-fn alone(table: &mut Map<String, Value>) -> Option<Value> {
+/// The value, unless the table has other keys, which a line break in the value could have added.
+fn take_only_value(table: &mut Map<String, Value>) -> Option<Value> {
     let value = table.remove("value");
     value.filter(|_| table.is_empty())
 }

@@ -1,4 +1,5 @@
-//! Settings as a [`Config`]: each key's type and range, then the rules between keys.
+//! Builds a [`Config`] from settings: checks each key's type and range, then the rules between
+//! keys.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -10,8 +11,8 @@ use http::StatusCode;
 use shoal_proto::levels::LEVEL_EXPECTED;
 
 use super::keys::by_path;
-use super::problem::Source;
-use super::settings::Taker;
+use super::problem::SettingSource;
+use super::settings::SettingsReader;
 use super::values::{self, choice, count};
 use super::{
     AccessLogConfig, AdminConfig, CacheConfig, ClusterConfig, ClusterSecret, Config, EdgeConfig,
@@ -25,20 +26,20 @@ use crate::membership::ConfiguredRole;
 use crate::policy::site::SiteConfig;
 use crate::secrets::{SecretFile, display_path, variable};
 use crate::store::{BUDGET_BYTES_MIN, OBJECTS_MAX, OBJECTS_MIN};
-use crate::supernode::selection::Wanted;
+use crate::supernode::selection::SelectionConfig;
 use crate::telemetry::OtlpConfig;
 use crate::text::units::{SIZE_EXPECTED, format_size, parse_duration, parse_size};
 use crate::tls::{HTTP1, Security, ServedError, ServedTls, TlsFiles};
 
-/// Most addresses to find the cluster by.
+/// Most addresses in `cluster.super_nodes`.
 const SUPER_NODES_MAX: usize = 64;
-/// Smallest memory tier.
+/// Smallest memory cache.
 const MEMORY_BYTES_MIN: u64 = 1024 * 1024;
 
-const TRUTH_EXPECTED: &str = "true or false";
+const BOOL_EXPECTED: &str = "true or false";
 const FILE_EXPECTED: &str = "the path of a file";
 
-impl Taker<'_> {
+impl SettingsReader<'_> {
     /// Builds the configuration; `None` only with problems.
     pub(super) fn config(mut self, sites: Vec<SiteConfig>, tokens: Tokens) -> Option<Config> {
         let roles = ConfiguredRole::ALL.map(|role| (role.name(), role));
@@ -54,7 +55,7 @@ impl Taker<'_> {
                 "\"human\" or \"json\"",
                 choice(&[("human", LogFormat::Human), ("json", LogFormat::Json)]),
             ),
-            level: self.value("log.level", LEVEL_EXPECTED, values::log_level),
+            level: self.value("log.level", LEVEL_EXPECTED, values::parse_log_level),
         };
         let otlp = self.otlp();
         self.check_distinct("cluster.listen", "admin.listen");
@@ -64,7 +65,7 @@ impl Taker<'_> {
         }
         let caches = role != Some(ConfiguredRole::Super);
         if !caches {
-            self.refuse_flags_of_nodes();
+            self.refuse_node_only_flags();
         }
         let identities = self.read_identities(caches);
         let cluster = cluster?;
@@ -76,14 +77,14 @@ impl Taker<'_> {
 
     fn node(&mut self, role: Option<ConfiguredRole>) -> NodeConfig {
         const SECRETS: &str = "node.secrets_dir";
-        let name = self.required("node.name", values::NAME_EXPECTED, values::name);
+        let name = self.required("node.name", values::NAME_EXPECTED, values::parse_name);
         let data_dir = self.required_path("node.data_dir", "the path of a directory");
-        let zone = self.value("node.zone", "at most 128 bytes of text", values::zone);
+        let zone = self.value("node.zone", "at most 128 bytes of text", values::parse_zone);
         let advertise = self.advertise();
         let secrets_dir = self.path(SECRETS);
         if let Some(missing) = secrets_dir.as_deref().filter(|folder| !folder.is_dir()) {
             let expected = "an existing directory that this process may read";
-            self.wrong(SECRETS, &display_path(missing), expected);
+            self.report_invalid(SECRETS, &display_path(missing), expected);
         }
         NodeConfig {
             name: name.unwrap_or_default(),
@@ -99,14 +100,14 @@ impl Taker<'_> {
         const KEY: &str = "node.advertise";
         const EXPECTED: &str = "a host name or address without a port, reachable by other members";
         if self.is_set(KEY) {
-            return self.optional(KEY, EXPECTED, values::host);
+            return self.optional(KEY, EXPECTED, values::parse_host);
         }
-        let listen = self.listener("cluster.listen")?;
+        let listen = self.peek_listen("cluster.listen")?;
         if listen.ip().is_unspecified() {
             let why = format!(
                 "{EXPECTED}, since cluster.listen is {listen}, which other members cannot connect to"
             );
-            self.missing(KEY, &why);
+            self.report_missing(KEY, &why);
         }
         Some(listen.ip().to_string())
     }
@@ -118,16 +119,16 @@ impl Taker<'_> {
         const SECRET: &str = "cluster.secret_file";
         let id = self.required("cluster.id", ID_EXPECTED, |text| text.parse().ok());
         let listen = self.listen("cluster.listen");
-        let bootstrap = self.optional("cluster.bootstrap", TRUTH_EXPECTED, values::truth);
-        let replace_lost_tier = self.value(REPLACE, TRUTH_EXPECTED, values::truth);
+        let bootstrap = self.optional("cluster.bootstrap", BOOL_EXPECTED, values::parse_boolean);
+        let replace_lost_tier = self.value(REPLACE, BOOL_EXPECTED, values::parse_boolean);
         if replace_lost_tier && bootstrap == Some(false) {
             let what = "is true, cluster.bootstrap is false; expected both, since only a founder \
                         replaces a lost tier";
-            self.fault(REPLACE, what);
+            self.report(REPLACE, what);
         }
         let lost_tier = self.optional(LOST, "the number in the nodes' logs", count(1..=u64::MAX));
         if lost_tier.is_some() && !replace_lost_tier {
-            self.fault(
+            self.report(
                 LOST,
                 "is set, cluster.replace_lost_tier is false; expected both or neither",
             );
@@ -136,7 +137,7 @@ impl Taker<'_> {
         if bootstrap == Some(true) && role == Some(ConfiguredRole::Node) {
             let what = "is true, node.role is \"node\"; expected false, since super-nodes found \
                         clusters";
-            self.fault("cluster.bootstrap", what);
+            self.report("cluster.bootstrap", what);
         }
         let selection = self.selection();
         let security = self.security();
@@ -172,46 +173,46 @@ impl Taker<'_> {
     ) -> Vec<String> {
         const KEY: &str = "cluster.super_nodes";
         const EXPECTED: &str = "host:port of a super-node's cluster listener";
-        let found = self.list(KEY, EXPECTED, values::host_port);
+        let found = self.list(KEY, EXPECTED, values::parse_host_port);
         if found.len() > SUPER_NODES_MAX {
             let count = format!("{} addresses", found.len());
-            self.wrong(KEY, &count, &format!("at most {SUPER_NODES_MAX}"));
+            self.report_invalid(KEY, &count, &format!("at most {SUPER_NODES_MAX}"));
         }
-        let alone = role.is_some_and(ConfiguredRole::founds) && bootstrap != Some(false);
+        let alone = role.is_some_and(ConfiguredRole::can_found) && bootstrap != Some(false);
         let written = self.settings.get(KEY).map(|setting| setting.value.to_string());
         if !alone && matches!(written.as_deref(), None | Some("" | "[]")) {
-            self.missing(KEY, "at least one super-node, to find the cluster");
+            self.report_missing(KEY, "at least one super-node, to find the cluster");
         }
         found
     }
 
-    pub(super) fn selection(&mut self) -> Wanted {
+    pub(super) fn selection(&mut self) -> SelectionConfig {
         let voters = self.value("cluster.super_nodes_wanted", "1, 3, 5 or 7", |text| {
             text.parse().ok().filter(|count| [1, 3, 5, 7].contains(count))
         });
-        let mut patience_ms = |path, expected, seconds| {
-            let patience = self.value(path, expected, |text| duration(text, seconds));
-            u64::try_from(patience.as_millis()).unwrap_or(u64::MAX)
+        let mut delay_ms = |path, expected, seconds| {
+            let delay = self.value(path, expected, |text| duration(text, seconds));
+            u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)
         };
         let (hour, day) = ("a duration of 10s to 1h", "a duration of 10s to 24h");
-        Wanted {
+        SelectionConfig {
             voters,
-            replace_after_ms: patience_ms("cluster.replace_after", hour, 10..=3_600),
-            upgrade_after_ms: patience_ms("cluster.upgrade_after", day, 10..=24 * 3_600),
+            replace_after_ms: delay_ms("cluster.replace_after", hour, 10..=3_600),
+            upgrade_after_ms: delay_ms("cluster.upgrade_after", day, 10..=24 * 3_600),
         }
     }
 
     fn security(&mut self) -> Option<Security> {
         const KEYS: [&str; 3] = ["cluster.tls.ca", "cluster.tls.cert", "cluster.tls.key"];
-        let insecure = self.optional("cluster.insecure", TRUTH_EXPECTED, values::truth)?;
+        let insecure = self.optional("cluster.insecure", BOOL_EXPECTED, values::parse_boolean)?;
         match (insecure, KEYS.into_iter().find(|key| self.is_set(key))) {
             (true, None) => return Some(Security::Insecure),
             (true, Some(given)) => {
                 let tls = self.source(given);
                 let what = format!("is true, and {tls} is set too; expected one of the two");
-                self.fault("cluster.insecure", &what);
+                self.report("cluster.insecure", &what);
             }
-            (false, None) => self.missing(
+            (false, None) => self.report_missing(
                 "cluster.tls",
                 "ca, cert and key for mutual TLS, or cluster.insecure = true for plain text",
             ),
@@ -219,7 +220,7 @@ impl Taker<'_> {
                 let [ca, cert, key] = self.files(KEYS)?;
                 match Security::from_files(&TlsFiles { ca, cert, key }) {
                     Ok(security) => return Some(security),
-                    Err(error) => self.fault(error.key, &format!("cannot be used: {error}")),
+                    Err(error) => self.report(error.key, &format!("cannot be used: {error}")),
                 }
             }
         }
@@ -232,25 +233,26 @@ impl Taker<'_> {
         role: Option<ConfiguredRole>,
     ) -> Option<ClusterSecret> {
         if !self.is_set(path) && role.is_some_and(ConfiguredRole::caches) {
-            self.missing(path, "a file with 32 bytes in hexadecimal");
+            self.report_missing(path, "a file with 32 bytes in hexadecimal");
         }
         let file = self.path(path)?;
         let expected = match SecretFile::read(&file) {
-            Ok(secret) => match secret.word().ok().and_then(values::secret) {
+            Ok(secret) => match secret.single_word().ok().and_then(values::parse_secret) {
                 Some(secret) => return Some(secret),
                 None => "a file with 32 bytes in hexadecimal, 64 digits".to_owned(),
             },
             Err(error) => format!("a readable file ({})", error.reason()),
         };
-        self.wrong(path, &display_path(&file), &expected);
+        self.report_invalid(path, &display_path(&file), &expected);
         None
     }
 
-    /// A shared file or environment may hold the keys of nodes; a flag is meant for this member.
-    fn refuse_flags_of_nodes(&mut self) {
+    /// Refuses node-only flags on a super-node. A shared file or environment may contain node keys,
+    /// but a flag is always meant for this member.
+    fn refuse_node_only_flags(&mut self) {
         for path in self.settings.flags() {
             if path.starts_with("edge.") || path.starts_with("store.") {
-                self.fault(path, "does not apply: node.role is \"super\"; omit the flag");
+                self.report(path, "does not apply: node.role is \"super\"; omit the flag");
             }
         }
     }
@@ -263,7 +265,7 @@ impl Taker<'_> {
         EdgeConfig {
             listen: self.listen("edge.listen"),
             unknown_host: self.value("edge.unknown_host", "421 or 404", choice(&hosts)),
-            health_path: self.value("edge.health_path", HEALTH_EXPECTED, values::health_path),
+            health_path: self.value("edge.health_path", HEALTH_EXPECTED, values::parse_health_path),
             connections_max: self.value("edge.connections_max", "1 to 1000000", connections),
             buffer_bytes: self.value("edge.buffer_memory", SIZE_EXPECTED, parse_size),
             stop_wait: self
@@ -289,7 +291,7 @@ impl Taker<'_> {
         let expected = "\"none\", \"truncated\" or \"full\"";
         let addresses = self.value("edge.access_log_addresses", expected, choice(&amounts));
         if self.settings.get(KEY).is_some_and(|set| set.value.to_string() == "-") {
-            self.fault(KEY, "is \"-\"; expected the path of a file, such as /dev/stdout");
+            self.report(KEY, "is \"-\"; expected the path of a file, such as /dev/stdout");
         }
         Some(AccessLogConfig { path: self.path(KEY)?, format, addresses })
     }
@@ -301,7 +303,7 @@ impl Taker<'_> {
         }
         let listen = self.listen("edge.tls.listen");
         self.check_distinct("edge.listen", "edge.tls.listen");
-        Some(EdgeTlsConfig { listen, shown: self.served_tls(KEYS, ServedTls::load)? })
+        Some(EdgeTlsConfig { listen, certificate: self.served_tls(KEYS, ServedTls::load)? })
     }
 
     fn admin(&mut self, tokens: Tokens) -> AdminConfig {
@@ -329,15 +331,16 @@ impl Taker<'_> {
         let [cert, key] = self.files(keys)?;
         let loaded = load(&cert, &key);
         loaded
-            .map_err(|error| self.fault(keys[0], &format!("and {}: {error}", keys[1])))
+            .map_err(|error| self.report(keys[0], &format!("and {}: {error}", keys[1])))
             .ok()
             .map(Arc::new)
     }
 
     fn otlp(&mut self) -> Option<OtlpConfig> {
         const EXPECTED: &str = "http://HOST:PORT or https://HOST:PORT, without a path";
-        let ratio = self.value("telemetry.otlp.ratio", "0 to 1", values::ratio);
-        let endpoint = self.optional("telemetry.otlp.endpoint", EXPECTED, values::grpc_url)?;
+        let ratio = self.value("telemetry.otlp.ratio", "0 to 1", values::parse_ratio);
+        let endpoint =
+            self.optional("telemetry.otlp.endpoint", EXPECTED, values::parse_grpc_url)?;
         Some(OtlpConfig { endpoint, ratio })
     }
 
@@ -350,14 +353,14 @@ impl Taker<'_> {
         let disk_nodes = self.value("store.disk_nodes", "1 to 1000", count(1..=1_000));
         let most_bytes = budget_bytes.unwrap_or(u64::MAX);
         let mut memory_bytes = memory.unwrap_or(most_bytes);
-        // Who makes the store small need not think of the memory's default.
+        // The default for memory shrinks to fit a small budget.
         if !self.is_set("store.memory") {
             memory_bytes = memory_bytes.min(most_bytes);
         }
         let least = format_size(MEMORY_BYTES_MIN);
         if most_bytes < BUDGET_BYTES_MIN {
             let expected = format!("at least {}", format_size(BUDGET_BYTES_MIN));
-            self.wrong("store.budget", &format_size(most_bytes), &expected);
+            self.report_invalid("store.budget", &format_size(most_bytes), &expected);
         } else if !(MEMORY_BYTES_MIN..=most_bytes).contains(&memory_bytes) {
             let expected = match budget_bytes {
                 Some(budget) => {
@@ -365,7 +368,7 @@ impl Taker<'_> {
                 }
                 None => format!("at least {least}"),
             };
-            self.wrong("store.memory", &format_size(memory_bytes), &expected);
+            self.report_invalid("store.memory", &format_size(memory_bytes), &expected);
         }
         StoreConfig { budget_bytes, disk_nodes, memory_bytes, objects_max }
     }
@@ -376,8 +379,8 @@ impl Taker<'_> {
         address.unwrap_or_else(|| SocketAddr::from(([0; 4], 0)))
     }
 
-    /// As [`Taker::listen`], for a second look, which reports nothing.
-    fn listener(&self, path: &'static str) -> Option<SocketAddr> {
+    /// As [`SettingsReader::listen`], but reports no errors; for reading a key a second time.
+    fn peek_listen(&self, path: &'static str) -> Option<SocketAddr> {
         match self.settings.get(path) {
             Some(setting) => setting.value.to_string().parse().ok(),
             None => by_path(path)?.default.parse().ok(),
@@ -385,11 +388,11 @@ impl Taker<'_> {
     }
 
     fn check_distinct(&mut self, left: &'static str, right: &'static str) {
-        if let (Some(one), Some(other)) = (self.listener(left), self.listener(right))
+        if let (Some(one), Some(other)) = (self.peek_listen(left), self.peek_listen(right))
             && values::collide(one, other)
         {
             let expected = format!("a port of its own ({left} is {one})");
-            self.wrong(right, &other.to_string(), &expected);
+            self.report_invalid(right, &other.to_string(), &expected);
         }
     }
 
@@ -402,25 +405,26 @@ impl Taker<'_> {
 
     fn required_path(&mut self, path: &'static str, expected: &str) -> Option<PathBuf> {
         if !self.is_set(path) {
-            self.missing(path, expected);
+            self.report_missing(path, expected);
         }
         self.path(path)
     }
 
-    /// A path: relative to the file where it was written there, else to the working directory.
+    /// Reads a path. A relative path is resolved against the configuration file's folder if it was
+    /// set there, and otherwise against the working directory.
     fn path(&mut self, path: &'static str) -> Option<PathBuf> {
         let text = self.optional(path, FILE_EXPECTED, |text| {
             (!text.is_empty()).then(|| PathBuf::from(text))
         })?;
         let expanded = input::expand_home(&text);
-        let expanded = expanded.map_err(|error| self.fault(path, &error.to_string())).ok()?;
-        let in_file = matches!(self.source(path), Source::File { .. });
+        let expanded = expanded.map_err(|error| self.report(path, &error.to_string())).ok()?;
+        let in_file = matches!(self.source(path), SettingSource::File { .. });
         let relative = if in_file { self.folder.join(expanded) } else { expanded };
         std::path::absolute(relative).ok()
     }
 }
 
-/// A duration within so many seconds.
+/// Parses a duration that lies within the range `seconds`.
 fn duration(text: &str, seconds: RangeInclusive<u64>) -> Option<Duration> {
     let [least, most] = [*seconds.start(), *seconds.end()].map(Duration::from_secs);
     parse_duration(text).filter(|duration| (least..=most).contains(duration))

@@ -1,25 +1,25 @@
-//! A site's definition as JSON, with the keys of a `[[site]]` table: as calls bring it, as the index
-//! keeps it, and as calls answer it.
+//! A site's definition as JSON, with the keys of a `[[site]]` table, as used in control calls and
+//! in the index.
 //!
-//! Kept is only what differs from the defaults, so that a member of another version can read what it
-//! needs; answered is everything.
+//! The index stores only values that differ from the defaults, so that members of other versions
+//! can read it. Responses contain all keys.
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
-use super::file::key_shown;
+use super::file::display_key;
 use super::presets;
 use super::problem::without_password;
 use super::sites::take_key_at;
 use super::wording::expected;
-use crate::policy::site::{SiteConfig, SiteError, Sites, find_futile};
+use crate::policy::site::{SiteConfig, SiteError, Sites, lint_site};
 use crate::text::suggest::nearest;
 
-/// Something in a definition that cannot be used.
+/// An error in a site's definition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct SiteFault {
     /// The key.
     pub field: String,
     /// Its value, or the part of it that is wrong.
@@ -28,28 +28,28 @@ pub struct Fault {
     pub remedy: String,
 }
 
-impl Fault {
+impl SiteFault {
     pub(super) fn new(field: &str, value: impl ToString, remedy: impl Into<String>) -> Self {
         Self { field: field.to_owned(), value: value.to_string(), remedy: remedy.into() }
     }
 }
 
-impl From<SiteError> for Fault {
+impl From<SiteError> for SiteFault {
     fn from(error: SiteError) -> Self {
         Self::new(error.field, without_password(&error.value), error.remedy)
     }
 }
 
-/// Reads and checks the definition of the site called `name`, by itself. A preset fills in what the
-/// definition leaves out. Settings that can never work are refused.
+/// Parses and validates the definition of the site called `name`, without regard to other sites. A
+/// preset fills in what the definition leaves out. Settings that can never work are refused.
 ///
 /// # Errors
 /// Every fault found.
-pub fn read(name: &str, definition: &Value) -> Result<SiteConfig, Vec<Fault>> {
+pub fn read(name: &str, definition: &Value) -> Result<SiteConfig, Vec<SiteFault>> {
     let site = parse(name, definition, presets::fill)?;
-    match find_futile(&site) {
+    match lint_site(&site) {
         errors if errors.is_empty() => Ok(site),
-        errors => Err(errors.into_iter().map(Fault::from).collect()),
+        errors => Err(errors.into_iter().map(SiteFault::from).collect()),
     }
 }
 
@@ -57,28 +57,28 @@ pub fn read(name: &str, definition: &Value) -> Result<SiteConfig, Vec<Fault>> {
 fn parse(
     name: &str,
     definition: &Value,
-    fill: impl FnOnce(&mut Map<String, Value>) -> Result<(), Fault>,
-) -> Result<SiteConfig, Vec<Fault>> {
+    fill: impl FnOnce(&mut Map<String, Value>) -> Result<(), SiteFault>,
+) -> Result<SiteConfig, Vec<SiteFault>> {
     let Value::Object(keys) = definition else {
-        return Err(vec![Fault::new("site", definition, "write an object with a site's keys")]);
+        return Err(vec![SiteFault::new("site", definition, "write an object with a site's keys")]);
     };
     let mut keys = keys.clone();
     if let Some(own) = keys.get("name").filter(|own| own.as_str() != Some(name)) {
-        return Err(vec![Fault::new("name", own, format!("write {name:?}, or leave it out"))]);
+        return Err(vec![SiteFault::new("name", own, format!("write {name:?}, or leave it out"))]);
     }
     keys.insert("name".to_owned(), name.into());
     fill(&mut keys).map_err(|fault| vec![fault])?;
-    let faults: Vec<_> = keys.iter().filter_map(|(key, value)| alone(key, value)).collect();
+    let faults: Vec<_> = keys.iter().filter_map(|(key, value)| check_key(key, value)).collect();
     if !faults.is_empty() {
         return Err(faults);
     }
     let site: SiteConfig = serde_json::from_value(Value::Object(keys)).map_err(|error| {
         let error = error.to_string();
-        let missing = quoted(&error).next().unwrap_or("site");
-        vec![Fault::new(missing, "missing", "give it")]
+        let missing = backticked_words(&error).next().unwrap_or("site");
+        vec![SiteFault::new(missing, "missing", "give it")]
     })?;
     Sites::new(vec![site.clone()])
-        .map_err(|errors| errors.into_iter().map(Fault::from).collect::<Vec<_>>())?;
+        .map_err(|errors| errors.into_iter().map(SiteFault::from).collect::<Vec<_>>())?;
     Ok(site)
 }
 
@@ -86,29 +86,31 @@ fn parse(
 pub(super) const HEADERS_FORM: &str =
     "expected `set = { NAME = \"VALUE\" }` and `remove = [\"NAME\"]`";
 
-/// What is wrong with one key, whatever the others are.
-fn alone(key: &str, value: &Value) -> Option<Fault> {
-    let mut site = least("a");
+/// Checks one key independently of the others.
+fn check_key(key: &str, value: &Value) -> Option<SiteFault> {
+    let mut site = minimal_site("a");
     site[key] = value.clone();
     let error = serde_json::from_value::<SiteConfig>(site).err()?.to_string();
-    let (path, part) = blamed(key, value).unwrap_or_else(|| (key.to_owned(), value.clone()));
+    let (path, part) =
+        locate_invalid_part(key, value).unwrap_or_else(|| (key.to_owned(), value.clone()));
     if key.ends_with("_headers") {
-        // Some are credentials for the origin.
+        // The value is not shown: some headers are credentials for the origin.
         let remedy = expected(&error).unwrap_or_else(|| HEADERS_FORM.to_owned());
-        return Some(Fault::new(&path, "malformed", remedy));
+        return Some(SiteFault::new(&path, "malformed", remedy));
     }
-    let (table, own) = path.rsplit_once('.').unwrap_or(("", &path));
+    let (table, leaf_key) = path.rsplit_once('.').unwrap_or(("", &path));
     let table = if table.is_empty() { String::new() } else { format!("{table}.") };
-    let remedy = unknown_field((&table, own), &error).or_else(|| expected(&error)).unwrap_or(error);
-    Some(Fault::new(&path, part, remedy))
+    let remedy =
+        unknown_field((&table, leaf_key), &error).or_else(|| expected(&error)).unwrap_or(error);
+    Some(SiteFault::new(&path, part, remedy))
 }
 
-/// The innermost part of a key's value that cannot be read, and its path, such as `ttl.default_s`.
-/// TOML's errors name their place; what TOML cannot express has none.
-fn blamed(key: &str, value: &Value) -> Option<(String, Value)> {
-    let mut site = least("a");
+/// The innermost invalid part of a key's value, and its path, such as `ttl.default_s`. It is found
+/// through the span of a TOML error, so values that TOML cannot express give `None`.
+fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
+    let mut site = minimal_site("a");
     site.as_object_mut()?.remove(key);
-    // On one line, the value's place includes all of its parts.
+    // Written on one line, the value's span includes all of its parts.
     let value = toml::Value::try_from(value).ok()?;
     let text = format!("{}{key} = {value}", toml::to_string(&site).ok()?);
     let root = DeTable::parse(&text).ok()?;
@@ -121,19 +123,19 @@ fn blamed(key: &str, value: &Value) -> Option<(String, Value)> {
 /// Describes an unknown key in the setting `own`, or `own` itself, and names the key that was probably
 /// meant, in `table`; `None` if the error is another.
 pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<String> {
-    let mut words = quoted(error.strip_prefix("unknown field ")?);
+    let mut words = backticked_words(error.strip_prefix("unknown field ")?);
     let key = words.next()?;
     let known: Vec<&str> = words.collect();
-    let name = if key == own { String::new() } else { format!(" {:?}", key_shown(key)) };
+    let name = if key == own { String::new() } else { format!(" {:?}", display_key(key)) };
     Some(match nearest(key, known.iter().copied()) {
         Some(near) => format!("an unknown key{name}; did you mean {table}{near}?"),
         None => format!("an unknown key{name}; expected one of {}", known.join(", ")),
     })
 }
 
-/// What is wrong with a key such as `ttl.default_s`; `None` if sites have it.
+/// Describes what is wrong with a key such as `ttl.default_s`; `None` if it is a valid site key.
 pub fn unknown_key(path: &str) -> Option<String> {
-    // No setting is of this type, so that the error for a known key is another.
+    // No setting accepts null, so a known key fails with a different error.
     unknown_field(("", path), &read_key(path, Value::Null).err()?.to_string())
 }
 
@@ -149,25 +151,25 @@ fn read_key(path: &str, value: Value) -> serde_json::Result<SiteConfig> {
     let value = path
         .rsplit('.')
         .fold(value, |value, key| Value::Object(Map::from_iter([(key.to_owned(), value)])));
-    let mut site = least("a");
+    let mut site = minimal_site("a");
     if let (Value::Object(keys), Value::Object(given)) = (&mut site, value) {
         keys.extend(given);
     }
     serde_json::from_value(site)
 }
 
-/// The words that a message of serde's puts in backticks.
-pub(super) fn quoted(message: &str) -> impl Iterator<Item = &str> {
+/// The words in backticks in a serde error message.
+pub(super) fn backticked_words(message: &str) -> impl Iterator<Item = &str> {
     message.split('`').skip(1).step_by(2)
 }
 
-/// A site with nothing but what every site must have.
-pub(super) fn least(name: &str) -> Value {
+/// A site with only the required keys.
+pub(super) fn minimal_site(name: &str) -> Value {
     serde_json::json!({ "name": name, "hosts": ["a.invalid"], "origin": "http://a.invalid" })
 }
 
 /// All keys of a site, and their values.
-pub fn whole(site: &SiteConfig) -> Map<String, Value> {
+pub fn all_keys(site: &SiteConfig) -> Map<String, Value> {
     match serde_json::to_value(site) {
         Ok(Value::Object(keys)) => keys,
         // A struct of named fields is an object.
@@ -175,26 +177,26 @@ pub fn whole(site: &SiteConfig) -> Map<String, Value> {
     }
 }
 
-/// What the index keeps of a site.
-pub fn kept(site: &SiteConfig) -> Vec<u8> {
-    let usual = serde_json::from_value(least(&site.name)).map(|site| whole(&site));
-    let usual = usual.unwrap_or_default();
+/// Encodes a site for the index, without default values.
+pub fn encode_stored(site: &SiteConfig) -> Vec<u8> {
+    let defaults = serde_json::from_value(minimal_site(&site.name)).map(|site| all_keys(&site));
+    let usual = defaults.unwrap_or_default();
     let differs = |(key, value): &(String, Value)| {
-        // Required keys have no default, even if they equal the placeholders in `least`.
+        // Required keys have no default, even if they equal the placeholders in `minimal_site`.
         usual.get(key) != Some(value) || ["name", "hosts", "origin"].contains(&key.as_str())
     };
-    let keys: Map<_, _> = whole(site).into_iter().filter(differs).collect();
+    let keys: Map<_, _> = all_keys(site).into_iter().filter(differs).collect();
     Value::Object(keys).to_string().into_bytes()
 }
 
-/// Reads what the index keeps. Sites of earlier releases may have settings without effect.
+/// Decodes a site from the index. Sites of earlier releases may have settings without effect.
 ///
 /// # Errors
 /// Every fault found: another version of Shoal may have written it.
-pub fn read_kept(name: &str, definition: &[u8]) -> Result<SiteConfig, Vec<Fault>> {
+pub fn decode_stored(name: &str, definition: &[u8]) -> Result<SiteConfig, Vec<SiteFault>> {
     let json = serde_json::from_slice(definition)
-        .map_err(|error| vec![Fault::new("site", error, "it is not JSON")])?;
-    // It is complete: what a preset fills in may be different by now.
+        .map_err(|error| vec![SiteFault::new("site", error, "it is not JSON")])?;
+    // A stored site is complete. Its preset is not applied again, since it may have changed.
     parse(name, &json, |_| Ok(()))
 }
 
@@ -211,25 +213,25 @@ mod tests {
     /// An unreadable site would block the changes of all other sites.
     #[test]
     fn required_keys_are_always_kept() {
-        let site = read("a", &least("a")).unwrap();
-        assert_eq!(read_kept("a", &kept(&site)), Ok(site));
+        let site = read("a", &minimal_site("a")).unwrap();
+        assert_eq!(decode_stored("a", &encode_stored(&site)), Ok(site));
     }
 
     #[test]
-    fn only_who_left_a_timeout_out_gets_the_default() {
+    fn default_timeout_applies_only_when_omitted() {
         let site = |keys: &str| {
             let kept = format!(r#"{{ "hosts": ["a"], "origin": "http://a" {keys} }}"#);
-            read_kept("docs", kept.as_bytes()).unwrap()
+            decode_stored("docs", kept.as_bytes()).unwrap()
         };
         assert_eq!(site("").first_byte_timeout_ms, 60_000);
         for ms in [5_000, 10_000, 30_000] {
             let set = site(&format!(r#", "first_byte_timeout_ms": {ms}"#));
             assert_eq!(set.first_byte_timeout_ms, ms);
-            assert_eq!(read_kept("docs", &kept(&set)).unwrap(), set);
+            assert_eq!(decode_stored("docs", &encode_stored(&set)).unwrap(), set);
         }
     }
 
-    fn faults(change: impl FnOnce(&mut Value)) -> Vec<Fault> {
+    fn faults(change: impl FnOnce(&mut Value)) -> Vec<SiteFault> {
         let mut definition = docs();
         change(&mut definition);
         read("docs", &definition).unwrap_err()
@@ -289,24 +291,24 @@ mod tests {
 
     /// A node would otherwise stop serving it after an upgrade.
     #[test]
-    fn a_stored_site_with_futile_settings_is_still_read() {
+    fn stored_site_with_ineffective_settings_is_still_read() {
         let kept = br#"{ "hosts": ["a"], "origin": "http://a", "key": { "query": ["v,lang"] } }"#;
-        assert!(read_kept("docs", kept).is_ok());
+        assert!(decode_stored("docs", kept).is_ok());
         assert!(read("docs", &serde_json::from_slice(kept).unwrap()).is_err());
     }
 
     #[test]
-    fn what_is_kept_reads_back_and_says_no_more_than_it_must() {
+    fn stored_form_round_trips_and_omits_defaults() {
         let site = read("docs", &docs()).unwrap();
-        let kept = kept(&site);
+        let kept = encode_stored(&site);
         let keys: Value = serde_json::from_slice(&kept).unwrap();
         let expected = json!({ "name": "docs", "hosts": ["docs.example.com"], "origin": "http://10.0.0.9", "targeted": [] });
         assert_eq!(keys, expected);
-        assert_eq!(read_kept("docs", &kept).unwrap(), site);
-        let whole = Value::Object(whole(&site));
+        assert_eq!(decode_stored("docs", &kept).unwrap(), site);
+        let whole = Value::Object(all_keys(&site));
         assert_eq!(whole["connect_timeout_ms"], 3_000);
         assert_eq!(read("docs", &whole).unwrap(), site);
-        assert!(read_kept("docs", b"{").is_err() && read_kept("docs", b"[]").is_err());
+        assert!(decode_stored("docs", b"{").is_err() && decode_stored("docs", b"[]").is_err());
     }
 
     #[test]
@@ -325,7 +327,7 @@ mod tests {
         let futile = faults(|site| site["path"] = json!([{ "prefix": "/o/1*" }]));
         assert_eq!((futile[0].field.as_str(), futile[0].value.as_str()), ("path", "/o/1*"));
         let missing = faults(|site| drop(site.as_object_mut().unwrap().remove("origin")));
-        assert_eq!(missing, [Fault::new("origin", "missing", "give it")]);
+        assert_eq!(missing, [SiteFault::new("origin", "missing", "give it")]);
         let other = faults(|site| site["name"] = json!("apt"));
         assert!(other[0].remedy.contains("\"docs\""), "{other:?}");
     }

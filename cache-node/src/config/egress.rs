@@ -3,7 +3,7 @@
 //! Invariants: the variables apply only with `egress.proxy = "environment"`, since they may be set for other
 //! programs. No message contains a proxy's URL, which may have a password.
 
-use super::settings::{Settings, Taker, Value};
+use super::settings::{SettingValue, Settings, SettingsReader};
 use crate::policy::egress::{Egress, Proxy, ProxyExemption};
 
 const PROXY: &str = "egress.proxy";
@@ -19,14 +19,14 @@ fn read_variable(variables: Variables<'_>, name: &str) -> Option<String> {
     read(name).or_else(|| read(&name.to_ascii_lowercase()))
 }
 
-impl Taker<'_> {
+impl SettingsReader<'_> {
     pub(super) fn egress(&mut self, variables: Variables<'_>) -> Egress {
         let exemptions = self.list("egress.no_proxy", EXEMPTION_EXPECTED, ProxyExemption::parse);
         let mut egress = Egress { exemptions, ..Egress::default() };
         let text = match self.settings.get(PROXY).map(|setting| &setting.value) {
             None => "off",
-            Some(Value::Text(text)) => text,
-            Some(Value::List(_) | Value::Table) => "",
+            Some(SettingValue::Text(text)) => text,
+            Some(SettingValue::List(_) | SettingValue::Table) => "",
         };
         match (text, Proxy::parse(text).filter(|_| text.contains(':'))) {
             ("off", _) => {}
@@ -34,7 +34,7 @@ impl Taker<'_> {
             (_, Some(proxy)) => (egress.http, egress.https) = (Some(proxy.clone()), Some(proxy)),
             (_, None) => {
                 let what = format!("is invalid; expected {PROXY_EXPECTED}, environment or off");
-                self.fault(PROXY, &what);
+                self.report(PROXY, &what);
             }
         }
         egress
@@ -62,7 +62,10 @@ impl Taker<'_> {
 }
 
 /// The warning for proxy variables that have no effect.
-pub(super) fn warn_of_unused(settings: &Settings, variables: Variables<'_>) -> Option<String> {
+pub(super) fn unused_proxy_warning(
+    settings: &Settings,
+    variables: Variables<'_>,
+) -> Option<String> {
     let is_set = |name: &&str| read_variable(variables, name).is_some();
     let name = ["HTTPS_PROXY", "HTTP_PROXY"].into_iter().find(is_set)?;
     settings.get(PROXY).is_none().then(|| {
@@ -78,28 +81,30 @@ mod tests {
     use std::path::Path;
 
     use super::super::keys::by_path;
-    use super::super::{Setting, Source};
+    use super::super::{Setting, SettingSource};
     use super::*;
 
     /// The configuration, and all problems and warnings.
     fn read(proxy: Option<&str>, variables: &[(&str, &str)]) -> (Egress, String) {
         let (mut settings, mut problems) = (Settings::default(), Vec::new());
         if let Some(text) = proxy {
-            let setting =
-                Setting { value: Value::Text(text.into()), source: Source::Unset { path: PROXY } };
+            let setting = Setting {
+                value: SettingValue::Text(text.into()),
+                source: SettingSource::Unset { path: PROXY },
+            };
             settings.set(by_path(PROXY).unwrap(), setting);
         }
         let variables =
             |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.to_owned());
-        let mut taker =
-            Taker { settings: &settings, folder: Path::new(""), problems: &mut problems };
-        let egress = taker.egress(&variables);
-        problems.extend(warn_of_unused(&settings, &variables));
+        let mut reader =
+            SettingsReader { settings: &settings, folder: Path::new(""), problems: &mut problems };
+        let egress = reader.egress(&variables);
+        problems.extend(unused_proxy_warning(&settings, &variables));
         (egress, problems.join("\n"))
     }
 
     #[test]
-    fn variables_apply_only_when_the_key_says_so() {
+    fn proxy_variables_apply_only_with_environment() {
         let variables = [("https_proxy", "p.test:1"), ("NO_PROXY", "a.test, .svc,")];
         let (egress, warning) = read(None, &variables);
         assert!(egress == Egress::default() && warning.contains("HTTPS_PROXY is set"), "{warning}");

@@ -1,6 +1,6 @@
 //! The keys under `identity`: the hosts that may receive each of the node's cloud identities.
 
-use super::settings::Taker;
+use super::settings::SettingsReader;
 use crate::origin::{IdentityConfig, IdentityHost};
 use crate::policy::credentials::CloudIdentity;
 use crate::secrets::variable;
@@ -13,14 +13,14 @@ const HOST_KEYS: [(CloudIdentity, &str); 3] = [
 const HOST_EXPECTED: &str = "a host such as \"example.com\", \"*.example.com\", \
                              \"example.com:5000\" or \"http://example.com\"";
 
-impl Taker<'_> {
+impl SettingsReader<'_> {
     /// A member that does not cache contacts no origin, so it needs none of the clouds' variables.
     pub(super) fn read_identities(&mut self, caches: bool) -> IdentityConfig {
         let mut identities = IdentityConfig::default();
         for (cloud, key) in HOST_KEYS {
             let hosts = self.list(key, HOST_EXPECTED, IdentityHost::parse);
             if caches && let Err(reason) = identities.enable(cloud, hosts, &variable) {
-                self.fault(key, &format!("is set, but {reason}"));
+                self.report(key, &format!("is set, but {reason}"));
             }
         }
         identities

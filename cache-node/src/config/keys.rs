@@ -1,11 +1,11 @@
-//! The table of every key outside `[[site]]`: its place in the file, its flag, its variable, its
-//! default. The command line and the file reader are made from it, and `docs/configuration.md` is
-//! checked against it.
+//! The table of all keys outside `[[site]]`, with their paths in the file, flags, variables and
+//! defaults. The command line and the file reader are generated from it, and
+//! `docs/configuration.md` is checked against it.
 
 /// One key of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Key {
-    /// Its place in the file: tables and name, with dots.
+    /// Its dotted path in the file.
     pub path: &'static str,
     /// Its flag, without the dashes.
     pub flag: &'static str,

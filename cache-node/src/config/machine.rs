@@ -1,5 +1,5 @@
-//! What the machine says about a valid configuration: warnings, never faults, since disks and
-//! memory can grow.
+//! Checks a valid configuration against this machine's disk and memory. It only warns, since disks
+//! and memory can grow.
 
 use std::path::Path;
 
@@ -40,14 +40,14 @@ pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
     disk.f_bavail.checked_mul(disk.f_frsize)
 }
 
-/// The memory that this process may use, in bytes: the machine's, or less where a control group
-/// says so.
+/// The memory that this process may use, in bytes: the machine's, or the cgroup's limit if that is
+/// lower.
 pub(crate) fn memory_bytes() -> Option<u64> {
-    machine_bytes().into_iter().chain(group_bytes()).min()
+    physical_memory_bytes().into_iter().chain(cgroup_limit_bytes()).min()
 }
 
-/// What the process's control group, or the one that a container sees as the root, allows.
-fn group_bytes() -> Option<u64> {
+/// The memory limit of the process's cgroup, or of the root cgroup as a container sees it.
+fn cgroup_limit_bytes() -> Option<u64> {
     let own = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let path = own.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or_default();
     let files = [
@@ -59,7 +59,7 @@ fn group_bytes() -> Option<u64> {
     files.iter().filter_map(limit).min()
 }
 
-fn machine_bytes() -> Option<u64> {
+fn physical_memory_bytes() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_disk_of_a_path_that_is_not_there_yet_is_known() {
+    fn free_space_is_known_for_a_path_that_does_not_exist_yet() {
         let folder = tempfile::tempdir().unwrap();
         assert!(free_bytes(&folder.path().join("not/yet")).is_some_and(|free| free > 0));
     }

@@ -1,8 +1,8 @@
 //! A member's configuration: from a TOML file, `SHOAL_*` variables and flags, validated as a whole.
-//! Flags win over variables, variables over the file. Every fault is told at once.
+//! Flags override variables, and variables override the file. All errors are reported together.
 //!
-//! [`keys`] is the table of all keys, [`Settings`] what was written, [`Config`] what it means:
-//! whoever holds a `Config` need not check again. Must not know what is built from it.
+//! [`keys`] is the table of all keys, [`Settings`] holds the raw values, and [`Config`] the
+//! validated ones, which need no further checks. This module does not know what is built from it.
 
 pub mod assignment;
 mod build;
@@ -28,9 +28,9 @@ use std::time::Duration;
 use http::StatusCode;
 use shoal_proto::ClusterId;
 
-pub use problem::{ConfigErrors, Source};
-use settings::Taker;
-pub use settings::{Setting, Settings, Value};
+pub use problem::{ConfigErrors, SettingSource};
+use settings::SettingsReader;
+pub use settings::{Setting, SettingValue, Settings};
 pub(crate) use values::{NAME_EXPECTED as MEMBER_NAME_EXPECTED, is_member_name};
 
 use crate::admin::Trust;
@@ -41,7 +41,7 @@ use crate::origin::IdentityConfig;
 use crate::policy::egress::Egress;
 use crate::policy::site::SiteConfig;
 use crate::secrets;
-use crate::supernode::selection::Wanted;
+use crate::supernode::selection::SelectionConfig;
 use crate::telemetry::OtlpConfig;
 use crate::tls::{Security, ServedTls};
 
@@ -54,13 +54,13 @@ pub struct Config {
     pub cluster: ClusterConfig,
     /// Its admin listener.
     pub admin: AdminConfig,
-    /// What only members that cache have.
+    /// Settings of members that cache; `None` for super-nodes.
     pub cache: Option<CacheConfig>,
     /// Its log.
     pub log: LogConfig,
-    /// Where its spans go, if they go anywhere.
+    /// The export of spans, if enabled.
     pub otlp: Option<OtlpConfig>,
-    /// What is allowed and yet probably not meant; to be logged.
+    /// Warnings about settings that are valid but probably unintended; to be logged.
     pub warnings: Vec<String>,
 }
 
@@ -71,13 +71,13 @@ pub struct NodeConfig {
     pub name: String,
     /// Its role.
     pub role: ConfiguredRole,
-    /// Where it keeps everything; absolute.
+    /// Its data directory, an absolute path.
     pub data_dir: PathBuf,
     /// Its failure zone; empty when unknown.
     pub zone: String,
-    /// The host, without port, of the addresses told to others; see [`Config::address`].
+    /// The host, without port, that it advertises to other members; see [`Config::address`].
     pub advertise: String,
-    /// Where the secrets are that sites may name; without it, sites can have none.
+    /// The directory of the secrets that sites may refer to; without it, sites cannot use secrets.
     pub secrets_dir: Option<PathBuf>,
 }
 
@@ -88,21 +88,21 @@ pub struct ClusterConfig {
     pub id: ClusterId,
     /// Where this member listens for others.
     pub listen: SocketAddr,
-    /// `host:port` of super-nodes to find the cluster by; may name this member too.
+    /// `host:port` of the super-nodes through which the cluster is found; may include this member.
     pub super_nodes: Vec<String>,
     /// This super-node founds the cluster.
     pub bootstrap: bool,
-    /// What this super-node founds replaces a tier that was lost as a whole.
+    /// Whether the tier that this super-node founds replaces one that was lost entirely.
     pub replace_lost_tier: bool,
     /// The id of the lost tier, if that was itself a replacement; otherwise 0.
     pub lost_tier: u64,
-    /// How many voters the tier is to have, and how patient it is in choosing them.
-    pub selection: Wanted,
-    /// How members speak to one another; the files have been read.
+    /// The wanted number of voters, and the delays before voters are replaced.
+    pub selection: SelectionConfig,
+    /// The security of connections between members, with the TLS files loaded.
     pub security: Security,
     /// Copies of an object that the cluster keeps.
     pub copies: u8,
-    /// What a node had that is away for longer counts as lost; zero: nothing ever does.
+    /// How long a node may be unreachable before its copies are re-created; zero means never.
     pub repair_after: Duration,
     /// The secret under which keys are hashed; every node has it, super-nodes need not.
     pub secret: Option<ClusterSecret>,
@@ -137,20 +137,20 @@ impl std::fmt::Debug for ClusterSecret {
 pub struct AdminConfig {
     /// Where it listens.
     pub listen: SocketAddr,
-    /// Who may make control calls; nobody when empty.
+    /// The tokens for control calls; without any, all calls are refused.
     pub tokens: Tokens,
-    /// What callers are shown; without it the listener speaks plain HTTP.
+    /// The certificate; without it, the listener uses plain HTTP.
     pub tls: Option<Arc<ServedTls>>,
-    /// Whom to trust when other members' listeners are asked.
+    /// Which certificates to trust when querying other members' listeners.
     pub trust: Trust,
 }
 
-/// What a caching node has.
+/// The settings of a caching node.
 #[derive(Debug)]
 pub struct CacheConfig {
     /// The cluster's secret, which nodes must have.
     pub secret: ClusterSecret,
-    /// The front.
+    /// The listener for clients.
     pub edge: EdgeConfig,
     /// How origins are reached.
     pub egress: Egress,
@@ -165,21 +165,21 @@ pub struct CacheConfig {
 /// The edge.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
-    /// Where clients connect to.
+    /// The address for clients.
     pub listen: SocketAddr,
-    /// Where they do by TLS, if they can.
+    /// The TLS listener for clients, if enabled.
     pub tls: Option<EdgeTlsConfig>,
     /// 421 or 404: the answer for a host that no site serves.
     pub unknown_host: StatusCode,
-    /// Where load balancers ask whether clients are served, if they may.
+    /// The path for health checks of load balancers, if enabled.
     pub health_path: Option<String>,
     /// Most client connections at a time.
     pub connections_max: usize,
     /// Memory for all buffered uploads and uncached responses together, in bytes.
     pub buffer_bytes: u64,
-    /// For so long a node that is told to stop goes on serving.
+    /// How long the node keeps serving after a stop signal.
     pub stop_wait: Duration,
-    /// So long requests under way have to end after that.
+    /// How long running requests then have to finish.
     pub finish_within: Duration,
     /// The access log, if there is one.
     pub access_log: Option<AccessLogConfig>,
@@ -190,93 +190,93 @@ pub struct EdgeConfig {
 pub struct AccessLogConfig {
     /// Its file.
     pub path: PathBuf,
-    /// How its lines look.
+    /// The format of its lines.
     pub format: AccessFormat,
-    /// How much they tell of clients' addresses.
+    /// How much of a client's address is logged.
     pub addresses: AccessAddresses,
 }
 
 /// TLS for clients.
 #[derive(Clone, Debug)]
 pub struct EdgeTlsConfig {
-    /// Where they connect to.
+    /// The address for TLS clients.
     pub listen: SocketAddr,
-    /// What they are shown.
-    pub shown: Arc<EdgeTls>,
+    /// The certificate.
+    pub certificate: Arc<EdgeTls>,
 }
 
 /// The store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// Most bytes on disk, of bodies and of what describes them; unset, they follow the disk.
+    /// Most bytes on disk, of bodies and metadata; by default derived from the disk's size.
     pub budget_bytes: Option<u64>,
     /// Nodes whose stores share the disk.
     pub disk_nodes: u32,
     /// Most body bytes in memory.
     pub memory_bytes: u64,
-    /// Most objects; unset, they follow the budget.
+    /// Most objects; by default derived from the budget.
     pub objects_max: Option<usize>,
 }
 
-/// Checks the keys about the store and about the choice of super-nodes alone, for a command that
+/// Validates only the keys for the store and for the selection of super-nodes, for a command that
 /// passes them on.
 ///
 /// # Errors
 /// Every fault found.
 pub fn check(settings: &Settings) -> Result<(), ConfigErrors> {
     let mut problems = Vec::new();
-    let mut taker = Taker { settings, folder: Path::new(""), problems: &mut problems };
-    taker.store();
-    taker.selection();
+    let mut reader = SettingsReader { settings, folder: Path::new(""), problems: &mut problems };
+    reader.store();
+    reader.selection();
     if problems.is_empty() { Ok(()) } else { Err(ConfigErrors(problems)) }
 }
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text.
     #[default]
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
 /// The log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// How lines look.
+    /// The format of its lines.
     pub format: LogFormat,
     /// A level, or directives of `tracing`'s `EnvFilter`.
     pub level: String,
 }
 
 impl Config {
-    /// Reads `file`, puts `above` (variables, then flags, already laid over one another) over its
-    /// settings, and checks the whole.
+    /// Reads `file`, applies `overrides` (variables and flags, already merged), and validates the
+    /// result.
     ///
     /// # Errors
     /// Every fault found.
-    pub fn load(file: Option<&Path>, above: Settings) -> Result<Self, ConfigErrors> {
+    pub fn load(file: Option<&Path>, overrides: Settings) -> Result<Self, ConfigErrors> {
         let text = file.map(file::load).transpose();
         let text = text.map_err(|problem| ConfigErrors(vec![problem]))?.unwrap_or_default();
         let name = file.map_or_else(String::new, |file| file.display().to_string());
-        let (mut document, mut settings) = file::Document::read(name, &text);
-        settings.overlay(above);
+        let (mut document, mut settings) = file::ConfigDocument::read(name, &text);
+        settings.overlay(overrides);
         let folder = file.and_then(Path::parent).unwrap_or(Path::new(""));
         let sites = sites::read(&mut document);
         let tokens = tokens::read(&mut document, folder);
         let mut problems = document.problems;
-        let taker = Taker { settings: &settings, folder, problems: &mut problems };
-        let config = taker.config(sites, tokens).filter(|_| problems.is_empty());
+        let reader = SettingsReader { settings: &settings, folder, problems: &mut problems };
+        let config = reader.config(sites, tokens).filter(|_| problems.is_empty());
         let mut config = config.ok_or(ConfigErrors(problems))?;
         config.warnings = machine::warnings(&config);
         if config.cache.is_some() {
-            config.warnings.extend(egress::warn_of_unused(&settings, &secrets::variable));
+            config.warnings.extend(egress::unused_proxy_warning(&settings, &secrets::variable));
         }
         Ok(config)
     }
 
-    /// `host:port` to tell others about the listener at `listen`.
+    /// The `host:port` to advertise for the listener at `listen`.
     pub fn address(&self, listen: SocketAddr) -> String {
         let host = &self.node.advertise;
         let port = listen.port();

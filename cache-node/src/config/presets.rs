@@ -1,5 +1,5 @@
-//! Fills a preset's settings into a site as it was written, before it is read: for `[[site]]` tables,
-//! and for JSON from calls, the operator and `shoal up`. What the user has written stays.
+//! Fills a preset's settings into a site's definition before it is parsed: for `[[site]]` tables,
+//! and for JSON from calls, the operator and `shoal up`. Values that the user has written are kept.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -9,26 +9,26 @@ use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::assignment;
-use super::definition::{self, Fault};
+use super::definition::{self, SiteFault};
 use super::file::ListTable;
-use crate::policy::presets::{MERGED_TABLES, Preset, usual_hosts};
+use crate::policy::presets::{MERGED_TABLES, SitePreset, default_hosts};
 
-/// Where a table's entries stand that are not in the file: behind everything.
-const NOWHERE: Range<usize> = usize::MAX - 1..usize::MAX - 1;
+/// The span of entries that are not in the file: after all real ones.
+const SYNTHETIC_SPAN: Range<usize> = usize::MAX - 1..usize::MAX - 1;
 
-/// Fills in the preset that the keys name, if they do.
+/// Fills in the preset that the keys name, if any.
 ///
 /// # Errors
 /// When there is no such preset.
-pub fn fill(keys: &mut Map<String, Value>) -> Result<(), Fault> {
+pub fn fill(keys: &mut Map<String, Value>) -> Result<(), SiteFault> {
     let Some(name) = keys.get("preset").and_then(Value::as_str) else { return Ok(()) };
-    let preset = Preset::find(name).map_err(|remedy| Fault::new("preset", name, remedy))?;
+    let preset = SitePreset::find(name).map_err(|remedy| SiteFault::new("preset", name, remedy))?;
     let merges = !is_complete(|key| keys.contains_key(key));
     for (key, value) in read_keys(preset) {
         match (keys.get_mut(&key), value) {
             (None, value) => drop(keys.insert(key, value)),
-            (Some(Value::Object(own)), Value::Object(usual)) if merges && is_merged(&key) => {
-                for (key, value) in usual {
+            (Some(Value::Object(own)), Value::Object(defaults)) if merges && is_merged(&key) => {
+                for (key, value) in defaults {
                     own.entry(key).or_insert(value);
                 }
             }
@@ -36,16 +36,16 @@ pub fn fill(keys: &mut Map<String, Value>) -> Result<(), Fault> {
         }
     }
     let text = |key: &str| keys.get(key).and_then(Value::as_str).unwrap_or_default();
-    let hosts = usual_hosts(text("name"), text("origin"));
+    let hosts = default_hosts(text("name"), text("origin"));
     keys.entry("hosts").or_insert_with(|| hosts.into());
     Ok(())
 }
 
-/// The same for a table of a file; an error comes with its position there.
+/// Like [`fill`], for a table of a file; an error includes its position.
 ///
 /// # Errors
 /// When there is no such preset.
-pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, Fault)> {
+pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, SiteFault)> {
     let DeValue::Table(entries) = table.get_mut() else { return Ok(()) };
     let text = |entries: &DeTable<'_>, key: &str| {
         let value = entries.get(key).and_then(|value| value.get_ref().as_str());
@@ -53,8 +53,8 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, Fault)
     };
     let Some(named) = entries.get("preset") else { return Ok(()) };
     let Some(name) = named.get_ref().as_str() else { return Ok(()) };
-    let wrong = |remedy| (named.span().start, Fault::new("preset", name, remedy));
-    let preset = Preset::find(name).map_err(wrong)?;
+    let wrong = |remedy| (named.span().start, SiteFault::new("preset", name, remedy));
+    let preset = SitePreset::find(name).map_err(wrong)?;
     let parsed = DeTable::parse(preset.keys).map(Spanned::into_inner).unwrap_or_default();
     let merges = !is_complete(|key| entries.contains_key(key));
     for (key, value) in parsed {
@@ -70,22 +70,22 @@ pub(super) fn fill_table(table: &mut ListTable<'_>) -> Result<(), (usize, Fault)
         }
     }
     if !entries.contains_key("hosts") {
-        let hosts = usual_hosts(&text(entries, "name"), &text(entries, "origin"));
-        let host = |host| Spanned::new(NOWHERE, DeValue::String(Cow::Owned(host)));
+        let hosts = default_hosts(&text(entries, "name"), &text(entries, "origin"));
+        let host = |host| Spanned::new(SYNTHETIC_SPAN, DeValue::String(Cow::Owned(host)));
         let hosts: DeArray<'_> = hosts.into_iter().map(host).collect();
-        let key = Spanned::new(NOWHERE, Cow::Borrowed("hosts"));
-        entries.insert(key, Spanned::new(NOWHERE, DeValue::Array(hosts)));
+        let key = Spanned::new(SYNTHETIC_SPAN, Cow::Borrowed("hosts"));
+        entries.insert(key, Spanned::new(SYNTHETIC_SPAN, DeValue::Array(hosts)));
     }
     Ok(())
 }
 
 fn insert_missing<'a>(table: &mut DeTable<'a>, key: Cow<'a, str>, value: DeValue<'a>) {
     if !table.contains_key(key.as_ref()) {
-        table.insert(Spanned::new(NOWHERE, key), Spanned::new(NOWHERE, value));
+        table.insert(Spanned::new(SYNTHETIC_SPAN, key), Spanned::new(SYNTHETIC_SPAN, value));
     }
 }
 
-fn read_keys(preset: &Preset) -> Map<String, Value> {
+fn read_keys(preset: &SitePreset) -> Map<String, Value> {
     toml::from_str(preset.keys).unwrap_or_default()
 }
 
@@ -93,15 +93,15 @@ fn is_merged(key: &str) -> bool {
     MERGED_TABLES.contains(&key)
 }
 
-/// Whether a site is written out as the cluster prints it. Its tables then stay as they are, so that
-/// changing one key of an existing site does not bring in what its preset has gained since.
+/// Whether a site has all its tables, as when the cluster prints it. They are then not merged, so
+/// that changing one key of an existing site does not pull in later additions to its preset.
 fn is_complete(has_key: impl Fn(&str) -> bool) -> bool {
     ["health", "key", "path", "rights", "targeted", "ttl"].into_iter().all(has_key)
 }
 
 /// A key whose value is not what the site's preset fills in today.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Difference {
+pub struct PresetDifference {
     /// The key, such as `path` or `ttl.max_s`.
     pub key: String,
     /// The site's value; `Null` if it has none.
@@ -109,27 +109,30 @@ pub struct Difference {
     /// The preset's value.
     pub preset: Value,
     /// The user has set the value: it is neither the default nor that of an earlier release's preset.
-    pub is_own: bool,
+    pub is_user_set: bool,
 }
 
 /// Compares all keys of a site with its preset, except for the origin.
-pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<Difference> {
+pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<PresetDifference> {
     let named = keys.get("preset").and_then(Value::as_str);
-    let Some(preset) = named.and_then(|name| Preset::find(name).ok()) else { return Vec::new() };
+    let Some(preset) = named.and_then(|name| SitePreset::find(name).ok()) else {
+        return Vec::new();
+    };
     // With all defaults, as the cluster prints them.
     let expand = |keys: Map<String, Value>| {
-        let mut site = definition::least(name);
+        let mut site = definition::minimal_site(name);
         keys.into_iter().for_each(|(key, value)| site[key] = value);
-        let site = serde_json::from_value(site).map(|site| definition::whole(&site));
+        let site = serde_json::from_value(site).map(|site| definition::all_keys(&site));
         Value::Object(site.unwrap_or_default())
     };
-    let earlier = preset.earlier().into_iter().filter_map(|keys| serde_json::to_value(keys).ok());
+    let earlier =
+        preset.earlier_versions().into_iter().filter_map(|keys| serde_json::to_value(keys).ok());
     let earlier = earlier.filter_map(|keys| keys.as_object().cloned());
-    let mut unchosen: Vec<Value> = earlier.map(expand).collect();
-    if unchosen.is_empty() {
-        unchosen.push(expand(Map::new()));
+    let mut earlier_defaults: Vec<Value> = earlier.map(expand).collect();
+    if earlier_defaults.is_empty() {
+        earlier_defaults.push(expand(Map::new()));
     }
-    let (site, today) = (Value::Object(keys.clone()), expand(read_keys(preset)));
+    let (site, current_preset) = (Value::Object(keys.clone()), expand(read_keys(preset)));
     let paths = read_keys(preset).into_iter().flat_map(|(key, value)| match value {
         Value::Object(table) if is_merged(&key) => {
             table.keys().map(|inner| format!("{key}.{inner}")).collect()
@@ -138,28 +141,28 @@ pub fn compare(name: &str, keys: &Map<String, Value>) -> Vec<Difference> {
     });
     let differences = paths.filter(|key| key != "origin").filter_map(|key| {
         let at = |keys: &Value| key.split('.').fold(keys, |keys, part| &keys[part]).clone();
-        let (current, preset) = (at(&site), at(&today));
-        let is_own = unchosen.iter().all(|keys| at(keys) != current);
-        (current != preset).then_some(Difference { key, current, preset, is_own })
+        let (current, preset) = (at(&site), at(&current_preset));
+        let is_user_set = earlier_defaults.iter().all(|keys| at(keys) != current);
+        (current != preset).then_some(PresetDifference { key, current, preset, is_user_set })
     });
     differences.collect()
 }
 
-/// Of all keys of a site those that the user has set, as far as can be told: they differ from the
-/// defaults, and from what the site's preset fills in. So a site can get another preset.
-pub fn own(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
-    for outdated in compare(name, &keys).into_iter().filter(|difference| !difference.is_own) {
+/// Keeps only the keys that the user has probably set: those that differ from the defaults and from
+/// the site's preset. This lets a site switch to another preset.
+pub fn user_keys(name: &str, mut keys: Map<String, Value>) -> Map<String, Value> {
+    for outdated in compare(name, &keys).into_iter().filter(|difference| !difference.is_user_set) {
         assignment::insert(&mut keys, &outdated.key, outdated.preset);
     }
-    let mut usual = definition::least(name);
+    let mut usual = definition::minimal_site(name);
     if let (Some(preset), Value::Object(usual)) = (keys.remove("preset"), &mut usual) {
-        // Hosts and origin are known to be the preset's only if they are what it fills in.
+        // Hosts and origin count as the preset's only if they equal what it fills in.
         *usual = Map::from_iter([("preset".to_owned(), preset)]);
         usual.extend(keys.get("origin").map(|origin| ("origin".to_owned(), origin.clone())));
     }
     let site = definition::read(name, &usual);
-    let mut usual = site.map(|site| definition::whole(&site)).unwrap_or_default();
-    if let Some(Ok(preset)) = usual.get("preset").and_then(Value::as_str).map(Preset::find) {
+    let mut usual = site.map(|site| definition::all_keys(&site)).unwrap_or_default();
+    if let Some(Ok(preset)) = usual.get("preset").and_then(Value::as_str).map(SitePreset::find) {
         usual.insert("origin".to_owned(), preset.origin().unwrap_or_default().into());
     }
     keys.retain(|key, value| usual.get(key) != Some(value));
@@ -173,7 +176,7 @@ mod tests {
     use super::*;
 
     fn read(definition: Value) -> Map<String, Value> {
-        definition::whole(&definition::read("index", &definition).unwrap())
+        definition::all_keys(&definition::read("index", &definition).unwrap())
     }
 
     #[test]
@@ -206,19 +209,20 @@ mod tests {
     }
 
     #[test]
-    fn a_preset_without_a_usual_upstream_needs_an_origin() {
+    fn a_preset_without_a_default_upstream_needs_an_origin() {
         let faults = definition::read("index", &json!({ "preset": "helm" })).unwrap_err();
         assert_eq!((&*faults[0].field, &*faults[0].value), ("origin", "missing"));
     }
 
     #[test]
-    fn what_an_earlier_preset_filled_in_is_not_the_users_own() {
-        let mut old = json!(Preset::find("go").unwrap().earlier()[0]);
+    fn values_of_an_earlier_preset_do_not_count_as_user_set() {
+        let mut old = json!(SitePreset::find("go").unwrap().earlier_versions()[0]);
         (old["preset"], old["hosts"]) = (json!("go"), json!(["a"]));
         old["ttl"] = json!({ "stale_if_error_s": 60 });
-        let old = definition::read_kept("index", old.to_string().as_bytes()).unwrap();
-        let found = compare("index", &definition::whole(&old));
-        let own: Vec<_> = found.iter().filter(|it| it.is_own).map(|it| it.key.as_str()).collect();
+        let old = definition::decode_stored("index", old.to_string().as_bytes()).unwrap();
+        let found = compare("index", &definition::all_keys(&old));
+        let own: Vec<_> =
+            found.iter().filter(|it| it.is_user_set).map(|it| it.key.as_str()).collect();
         assert_eq!(own, ["ttl.stale_if_error_s"]);
         for key in ["follow", "path", "set_cookie", "ttl.max_s"] {
             assert!(found.iter().any(|it| it.key == key), "{key}");
@@ -233,11 +237,11 @@ mod tests {
         assert!(faults[0].remedy.contains("npm, pypi, registry"), "{faults:?}");
     }
 
-    /// What is stored is the result, whatever the preset becomes in a later version.
+    /// The expanded site is stored, so later changes of the preset do not affect it.
     #[test]
     fn a_stored_site_is_not_filled_in_again() {
         let site = definition::read("index", &json!({ "preset": "pypi", "links": [] })).unwrap();
-        let again = definition::read_kept("index", &definition::kept(&site)).unwrap();
+        let again = definition::decode_stored("index", &definition::encode_stored(&site)).unwrap();
         assert_eq!(again, site);
         assert!(again.links.is_empty());
     }
@@ -256,7 +260,7 @@ mod tests {
                 json!({ "hosts": ["a"], "origin": "http://o.test", "links": ["f.test"] }),
             ),
         ] {
-            let mut left = own("index", read(first.clone()));
+            let mut left = user_keys("index", read(first.clone()));
             left.remove("name");
             assert_eq!(Value::Object(left), kept, "{first}");
         }

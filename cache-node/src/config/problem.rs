@@ -1,15 +1,15 @@
-//! Faults of a configuration: each names its place, the value there, and what would be right.
+//! Configuration errors: each names its location, the value there, and what is expected.
 
 use std::fmt;
 
-/// Most faults that are told at once.
+/// Most errors that are printed.
 const PROBLEMS_SHOWN_MAX: usize = 50;
 /// Longest value that is quoted back, in characters.
 const VALUE_CHARS_MAX: usize = 80;
 
 /// Where a setting comes from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Source {
+pub enum SettingSource {
     /// A line of the file, counted from 1.
     File {
         /// The file as it was named.
@@ -23,14 +23,14 @@ pub enum Source {
     Flag(&'static str),
     /// An environment variable.
     Variable(&'static str),
-    /// Nowhere: the key's default, or a key that is missing.
+    /// Not set anywhere: the default applies, or the key is missing.
     Unset {
         /// The key.
         path: &'static str,
     },
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File { file, line, path } => write!(f, "{file}:{line}: {path}"),
@@ -41,15 +41,15 @@ impl fmt::Display for Source {
     }
 }
 
-impl Source {
-    /// The fault of a value that is not what is expected.
-    pub(super) fn wrong(&self, value: &str, expected: impl fmt::Display) -> String {
-        format!("{self} is {}; expected {expected}", shown(value))
+impl SettingSource {
+    /// The error message for an invalid value.
+    pub(super) fn invalid_value(&self, value: &str, expected: impl fmt::Display) -> String {
+        format!("{self} is {}; expected {expected}", quote_value(value))
     }
 }
 
 /// A value, quoted and cut to a readable length; one that is clearly a secret is not shown.
-fn shown(value: &str) -> String {
+fn quote_value(value: &str) -> String {
     if value.contains("-----BEGIN ") {
         return format!("a text of {} characters, not shown: it has a PEM section", value.len());
     }
@@ -61,7 +61,7 @@ fn shown(value: &str) -> String {
     format!("{cut:?}…")
 }
 
-/// A URL without the user and password that may stand in it.
+/// Masks the user name and password in a URL.
 pub(super) fn without_password(value: &str) -> String {
     let Some((scheme, rest)) = value.split_once("://") else { return value.to_owned() };
     let host = rest.split(['/', '?', '#']).next().unwrap_or_default();

@@ -1,25 +1,25 @@
-//! Settings by key, from three layers: flags win over variables, variables over the file. What a
-//! setting means is decided by whoever takes it.
+//! Raw settings by key, from three layers: flags override variables, and variables override the
+//! file. Their readers parse and validate them.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
 use super::keys::{Key, by_path};
-use super::problem::Source;
+use super::problem::SettingSource;
 
 /// A value as it was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Value {
-    /// A word, a number or a truth.
+pub enum SettingValue {
+    /// A string, a number or a boolean.
     Text(String),
     /// An array in the file.
     List(Vec<String>),
-    /// A table in the file, where none belongs.
+    /// A table in the file, which is never a valid value.
     Table,
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for SettingValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => f.write_str(text),
@@ -33,9 +33,9 @@ impl fmt::Display for Value {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Setting {
     /// The value.
-    pub value: Value,
-    /// Its place.
-    pub source: Source,
+    pub value: SettingValue,
+    /// Where it was written.
+    pub source: SettingSource,
 }
 
 /// All settings that were written, by key.
@@ -49,34 +49,34 @@ impl Settings {
     }
 
     /// Puts the settings of a higher layer over these.
-    pub fn overlay(&mut self, above: Self) {
-        self.0.extend(above.0);
+    pub fn overlay(&mut self, overrides: Self) {
+        self.0.extend(overrides.0);
     }
 
-    /// The setting at `path`, where it was written.
+    /// The setting at `path`, if it is set.
     pub fn get(&self, path: &'static str) -> Option<&Setting> {
         self.0.get(path)
     }
 
     /// The keys that were given as flags.
     pub(super) fn flags(&self) -> impl Iterator<Item = &'static str> {
-        let flags = self.0.iter().filter(|(_, set)| matches!(set.source, Source::Flag(_)));
+        let flags = self.0.iter().filter(|(_, set)| matches!(set.source, SettingSource::Flag(_)));
         flags.map(|(path, _)| *path)
     }
 }
 
-/// Takes settings as values, and collects every fault on the way. Where a value is missing or has a
-/// fault, the default of its type stands in for it: what is built counts only without problems.
-pub(super) struct Taker<'a> {
+/// Parses settings into typed values and collects all errors. A missing or invalid value is
+/// replaced by its type's default, so the result is valid only if there are no problems.
+pub(super) struct SettingsReader<'a> {
     pub(super) settings: &'a Settings,
     /// The folder of the configuration file.
     pub(super) folder: &'a Path,
     pub(super) problems: &'a mut Vec<String>,
 }
 
-impl<'a> Taker<'a> {
-    /// The value at `path`, or its default; `None` where there is neither. A value that `read`
-    /// refuses is a fault.
+impl<'a> SettingsReader<'a> {
+    /// The value at `path`, or its default; `None` if there is neither. A value that `read` refuses
+    /// is reported.
     pub(super) fn optional<T>(
         &mut self,
         path: &'static str,
@@ -89,19 +89,19 @@ impl<'a> Taker<'a> {
                 .and_then(|key| read(key.default));
         };
         let value = match &setting.value {
-            Value::Text(text) => read(text),
-            Value::List(_) | Value::Table => None,
+            SettingValue::Text(text) => read(text),
+            SettingValue::List(_) | SettingValue::Table => None,
         };
         if value.is_none() {
-            // A secret may stand where the path of its file belongs.
+            // The user may have written a secret instead of its file's path.
             let is_file = by_path(path).is_some_and(|key| key.value == "FILE");
             let shown = if is_file { "no text".to_owned() } else { setting.value.to_string() };
-            self.wrong(path, &shown, expected);
+            self.report_invalid(path, &shown, expected);
         }
         value
     }
 
-    /// As [`Taker::optional`], for keys with a default.
+    /// As [`SettingsReader::optional`], for keys with a default.
     pub(super) fn value<T: Default>(
         &mut self,
         path: &'static str,
@@ -111,7 +111,7 @@ impl<'a> Taker<'a> {
         self.optional(path, expected, read).unwrap_or_default()
     }
 
-    /// As [`Taker::optional`], where a missing value is a fault too.
+    /// As [`SettingsReader::optional`], but also reports a missing value.
     pub(super) fn required<T>(
         &mut self,
         path: &'static str,
@@ -119,7 +119,7 @@ impl<'a> Taker<'a> {
         read: impl FnOnce(&str) -> Option<T>,
     ) -> Option<T> {
         if !self.is_set(path) {
-            self.missing(path, expected);
+            self.report_missing(path, expected);
         }
         self.optional(path, expected, read)
     }
@@ -133,15 +133,15 @@ impl<'a> Taker<'a> {
     ) -> Vec<T> {
         let items: Vec<&'a str> = match self.settings.get(path).map(|setting| &setting.value) {
             None => Vec::new(),
-            Some(Value::Text(text)) => text.split(',').map(str::trim).collect(),
-            Some(Value::List(items)) => items.iter().map(String::as_str).collect(),
-            Some(Value::Table) => vec!["a table"],
+            Some(SettingValue::Text(text)) => text.split(',').map(str::trim).collect(),
+            Some(SettingValue::List(items)) => items.iter().map(String::as_str).collect(),
+            Some(SettingValue::Table) => vec!["a table"],
         };
         let mut values = Vec::new();
         for item in items.into_iter().filter(|item| !item.is_empty()) {
             match read(item) {
                 Some(value) => values.push(value),
-                None => self.wrong(path, item, expected),
+                None => self.report_invalid(path, item, expected),
             }
         }
         values
@@ -152,26 +152,28 @@ impl<'a> Taker<'a> {
     }
 
     /// Where `path` was set.
-    pub(super) fn source(&self, path: &'static str) -> Source {
-        self.settings.get(path).map_or(Source::Unset { path }, |setting| setting.source.clone())
+    pub(super) fn source(&self, path: &'static str) -> SettingSource {
+        self.settings
+            .get(path)
+            .map_or(SettingSource::Unset { path }, |setting| setting.source.clone())
     }
 
     /// Reports that `path` must be set.
-    pub(super) fn missing(&mut self, path: &'static str, expected: &str) {
+    pub(super) fn report_missing(&mut self, path: &'static str, expected: &str) {
         let ways = by_path(path).map_or_else(String::new, |key| {
             format!(" ({path} in the file, --{} or {})", key.flag, key.variable)
         });
         self.problems.push(format!("{path} is missing{ways}; expected {expected}"));
     }
 
-    /// Reports something about the setting at `path`.
-    pub(super) fn fault(&mut self, path: &'static str, what: &str) {
+    /// Reports an error in the setting at `path`.
+    pub(super) fn report(&mut self, path: &'static str, what: &str) {
         let source = self.source(path);
         self.problems.push(format!("{source} {what}"));
     }
 
-    /// Reports the value at `path`.
-    pub(super) fn wrong(&mut self, path: &'static str, value: &str, expected: &str) {
-        self.problems.push(self.source(path).wrong(value, expected));
+    /// Reports that the value at `path` is invalid.
+    pub(super) fn report_invalid(&mut self, path: &'static str, value: &str, expected: &str) {
+        self.problems.push(self.source(path).invalid_value(value, expected));
     }
 }

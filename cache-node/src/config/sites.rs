@@ -1,5 +1,5 @@
-//! `[[site]]` tables as [`SiteConfig`]s. What a site's keys are, and what they may be, is decided
-//! there; here every fault gets its line. [`read_one`] does it for tables of any kind.
+//! Reads `[[site]]` tables as [`SiteConfig`]s. That type defines the keys and their rules; this
+//! module adds the line to each error. [`read_one`] works for tables of any type.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,51 +7,51 @@ use serde::de::DeserializeOwned;
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_MAX};
 use toml::de::{DeValue, ValueDeserializer};
 
-use super::definition::{self, Fault};
-use super::file::{Document, ListTable, SITE, TOKENS, key_shown, plain};
+use super::definition::{self, SiteFault};
+use super::file::{ConfigDocument, ListTable, SITE, TOKENS, display_key, to_setting_value};
 use super::presets;
 use super::problem::without_password;
 use super::wording::expected;
-use crate::policy::site::{SiteConfig, SiteError, Sites, find_futile};
+use crate::policy::site::{SiteConfig, SiteError, Sites, lint_site};
 
-/// Where a site and its keys stand in the file, in bytes.
-struct Place {
+/// The byte offsets of a site and its keys in the file.
+struct SiteOffsets {
     name: String,
     start: usize,
     keys: BTreeMap<String, usize>,
 }
 
-/// Reads and checks all sites. Those with a fault are missing in the result.
-pub(super) fn read(document: &mut Document<'_>) -> Vec<SiteConfig> {
-    let (mut sites, mut places) = (Vec::new(), Vec::new());
+/// Reads and checks all sites. Those that cannot be parsed are left out.
+pub(super) fn read(document: &mut ConfigDocument<'_>) -> Vec<SiteConfig> {
+    let (mut sites, mut offsets) = (Vec::new(), Vec::new());
     for mut table in std::mem::take(&mut document.sites) {
         let entries = table.get_ref().as_table().into_iter().flatten();
         let keys = entries.map(|(key, _)| (key.get_ref().to_string(), key.span().start)).collect();
         let start = table.span().start;
-        if let Err((at, Fault { field, value, remedy })) = presets::fill_table(&mut table) {
+        if let Err((at, SiteFault { field, value, remedy })) = presets::fill_table(&mut table) {
             document.report(at, &format!("{SITE}.{field}"), format!("is {value:?}; {remedy}"));
         } else if let Some(site) = read_one::<SiteConfig>(document, SITE, table) {
-            places.push(Place { name: site.name.clone(), start, keys });
+            offsets.push(SiteOffsets { name: site.name.clone(), start, keys });
             sites.push(site);
         }
     }
-    // The index must be able to keep them: that is where they go.
-    if let Some(first) = places.get(SITES_MAX) {
+    // The sites will be stored in the index, so its limits apply.
+    if let Some(first) = offsets.get(SITES_MAX) {
         let what = format!("is one of {} tables; expected at most {SITES_MAX}", sites.len());
         document.report(first.start, SITE, what);
     }
-    for (site, place) in sites.iter().zip(&places) {
-        let bytes = definition::kept(site).len();
+    for (site, place) in sites.iter().zip(&offsets) {
+        let bytes = definition::encode_stored(site).len();
         if bytes > SITE_BYTES_MAX {
             let what = format!("takes {bytes} bytes; expected at most {SITE_BYTES_MAX}");
             document.report(place.start, SITE, what);
         }
     }
     let mut errors = Sites::new(sites.clone()).err().unwrap_or_default();
-    errors.extend(sites.iter().flat_map(find_futile));
+    errors.extend(sites.iter().flat_map(lint_site));
     for SiteError { site, field, value, remedy } in errors {
-        // Of two sites with one name, the later is at fault.
-        let place = places.iter().rev().find(|place| place.name == site);
+        // If two sites have the same name, the error is reported at the later one.
+        let place = offsets.iter().rev().find(|place| place.name == site);
         let at = place.map_or(0, |place| place.keys.get(field).copied().unwrap_or(place.start));
         let value = without_password(&value);
         let what = format!("is {value:?} (site {site:?}); {remedy}");
@@ -60,10 +60,10 @@ pub(super) fn read(document: &mut Document<'_>) -> Vec<SiteConfig> {
     sites
 }
 
-/// One table of the list called `list`. A key that is refused is reported and left out, so that the
-/// others are looked at too.
+/// Reads one table of the list called `list`. An invalid key is reported and removed, so that the
+/// other keys are checked too.
 pub(super) fn read_one<T: DeserializeOwned>(
-    document: &mut Document<'_>,
+    document: &mut ConfigDocument<'_>,
     list: &str,
     mut table: ListTable<'_>,
 ) -> Option<T> {
@@ -77,26 +77,29 @@ pub(super) fn read_one<T: DeserializeOwned>(
         let message = error.message();
         let at = error.span().map_or(start, |span| span.start);
         let Some((path, value)) = take_key_at(&mut table, at) else {
-            // A key that is missing because it was refused above is no second fault.
-            if !definition::quoted(message).next().is_some_and(|key| refused.contains(key)) {
+            // A key that is missing because it was removed above is not reported again.
+            if !definition::backticked_words(message)
+                .next()
+                .is_some_and(|key| refused.contains(key))
+            {
                 let of_type = |expected| format!("has an entry of the wrong type; {expected}");
                 let what = expected(message).map_or_else(|| message.to_owned(), of_type);
                 document.report(at, list, what);
             }
             return None;
         };
-        let names = path.iter().map(|key| key_shown(key)).collect::<Vec<_>>().join(".");
+        let names = path.iter().map(|key| display_key(key)).collect::<Vec<_>>().join(".");
         document.report(
             at,
             &format!("{list}.{names}"),
-            explain(list, &path, &plain(value.get_ref()).to_string(), message),
+            explain(list, &path, &to_setting_value(value.get_ref()).to_string(), message),
         );
         refused.extend(path.into_iter().next());
     }
 }
 
-/// Removes the key whose entry covers position `at`. Returns its name, those of the keys in it that
-/// lead there, and the value there.
+/// Removes the key whose entry covers position `at`. Returns the path to the innermost key at that
+/// position, and its value.
 pub(super) fn take_key_at<'a>(
     table: &mut ListTable<'a>,
     at: usize,
@@ -127,11 +130,11 @@ pub(super) fn take_key_at<'a>(
 
 /// What is wrong with the key at `path`, whose value is `shown`.
 fn explain(list: &str, path: &[String], shown: &str, message: &str) -> String {
-    let (own, above) = path.split_last().map_or(("", &[][..]), |(own, above)| (own, above));
-    let table = std::iter::once(list).chain(above.iter().map(String::as_str));
+    let (leaf_key, parents) = path.split_last().map_or(("", &[][..]), |(own, above)| (own, above));
+    let table = std::iter::once(list).chain(parents.iter().map(String::as_str));
     let table: String = table.flat_map(|name| [name, "."]).collect();
-    if let Some(what) = definition::unknown_field((&table, own), message) {
-        let is_own = message.starts_with(&format!("unknown field `{own}`"));
+    if let Some(what) = definition::unknown_field((&table, leaf_key), message) {
+        let is_own = message.starts_with(&format!("unknown field `{leaf_key}`"));
         return format!("{} {what}", if is_own { "is" } else { "has" });
     }
     // Tokens, and headers for origins, are secrets.

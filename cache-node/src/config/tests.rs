@@ -1,4 +1,4 @@
-//! Configuration: what is read, what wins, what is refused and how that is said.
+//! Tests loading a configuration: values, precedence, and error messages.
 
 mod near_misses;
 
@@ -7,7 +7,7 @@ use std::fs;
 use super::*;
 
 /// A folder with a valid configuration file in it, whose lines can be changed.
-struct Written {
+struct ConfigFixture {
     folder: tempfile::TempDir,
     text: String,
 }
@@ -38,7 +38,7 @@ hosts = ["docs.example.com"]
 origin = "http://127.0.0.1:8000"
 "#;
 
-impl Written {
+impl ConfigFixture {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("secret"), "ab".repeat(32) + "\n").unwrap();
@@ -57,16 +57,16 @@ impl Written {
         file
     }
 
-    fn load(&self, above: &[(&str, &str, Layer)]) -> Result<Config, Vec<String>> {
+    fn load(&self, overrides: &[(&str, &str, Layer)]) -> Result<Config, Vec<String>> {
         let file = self.file();
         let mut settings = Settings::default();
-        for (path, text, layer) in above {
+        for (path, text, layer) in overrides {
             let key = keys::by_path(path).unwrap();
             let source = match layer {
-                Layer::Flag => Source::Flag(key.flag),
-                Layer::Variable => Source::Variable(key.variable),
+                Layer::Flag => SettingSource::Flag(key.flag),
+                Layer::Variable => SettingSource::Variable(key.variable),
             };
-            settings.set(key, Setting { value: Value::Text((*text).to_owned()), source });
+            settings.set(key, Setting { value: SettingValue::Text((*text).to_owned()), source });
         }
         let folder = format!("{}/", self.folder.path().display());
         Config::load(Some(&file), settings).map_err(|errors| {
@@ -86,8 +86,8 @@ enum Layer {
 }
 
 #[test]
-fn a_valid_file_is_a_configuration() {
-    let written = Written::new();
+fn valid_file_loads_with_defaults() {
+    let written = ConfigFixture::new();
     let config = written.load(&[]).unwrap();
     assert_eq!(config.node.name, "node-0");
     assert_eq!(config.node.role, ConfiguredRole::Node);
@@ -106,7 +106,7 @@ fn a_valid_file_is_a_configuration() {
     assert!(!format!("{:?}", cache.secret).contains("ab"));
 }
 
-/// A line of the file, what it becomes, and the one fault that is then told.
+/// A line of the file, its replacement, and the one error that results.
 const FAULTS: &[(&str, &str, &str)] = &[
     (
         "name = \"node-0\"",
@@ -228,9 +228,9 @@ const FAULTS: &[(&str, &str, &str)] = &[
 ];
 
 #[test]
-fn every_fault_names_its_place_its_value_and_what_would_be_right() {
+fn every_error_names_location_value_and_expected_form() {
     for (line, changed, expected) in FAULTS {
-        let faults = Written::new().with(line, changed).faults();
+        let faults = ConfigFixture::new().with(line, changed).faults();
         assert!(faults.iter().any(|fault| fault.contains(expected)), "{expected}\n{faults:#?}");
         assert_eq!(faults.len(), 1, "{faults:#?}");
     }
@@ -255,14 +255,14 @@ fn unknown_keys_come_with_a_suggestion() {
         ("[[site]]", "[site]", "shoal.toml:20: site is \"a table\"; expected tables [[site]]"),
     ];
     for (line, changed, expected) in table {
-        let faults = Written::new().with(line, changed).faults();
+        let faults = ConfigFixture::new().with(line, changed).faults();
         assert!(faults.iter().any(|fault| fault.contains(expected)), "{expected}\n{faults:#?}");
     }
 }
 
 #[test]
-fn all_faults_are_told_at_once() {
-    let faults = Written::new()
+fn all_errors_are_reported_together() {
+    let faults = ConfigFixture::new()
         .with("name = \"node-0\"", "name = \"\"")
         .with("data_dir = \"data\"", "datadir = \"data\"")
         .with("id = \"test\"", "")
@@ -286,54 +286,54 @@ fn all_faults_are_told_at_once() {
 
 #[test]
 fn a_missing_key_names_the_ways_to_set_it() {
-    let faults = Written::new().with("id = \"test\"", "").faults();
+    let faults = ConfigFixture::new().with("id = \"test\"", "").faults();
     let ways = "(cluster.id in the file, --cluster-id or SHOAL_CLUSTER_ID)";
     assert!(faults[0].contains(ways), "{faults:?}");
 }
 
 #[test]
 fn a_preset_fills_in_what_a_site_lacks() {
-    let site = |preset: &str| Written::new().with("hosts = [\"docs.example.com\"]", preset);
+    let site = |preset: &str| ConfigFixture::new().with("hosts = [\"docs.example.com\"]", preset);
     let sites = site("preset = \"npm\"").load(&[]).unwrap().cache.unwrap().sites;
     assert_eq!(sites[0].hosts, ["docs", "127.0.0.1"]);
     assert_eq!((&*sites[0].origin, sites[0].links.len()), ("http://127.0.0.1:8000", 1));
     let faults = site("preset = \"pipy\"").faults();
-    let told = "shoal.toml:22: site.preset is \"pipy\"; write one of apt, cargo, ";
-    assert!(faults[0].starts_with(told), "{faults:?}");
+    let expected = "shoal.toml:22: site.preset is \"pipy\"; write one of apt, cargo, ";
+    assert!(faults[0].starts_with(expected), "{faults:?}");
 }
 
 #[test]
-fn a_site_that_lacks_a_key_is_a_fault() {
-    let faults = Written::new().with("hosts = [\"docs.example.com\"]", "").faults();
+fn site_without_a_required_key_is_refused() {
+    let faults = ConfigFixture::new().with("hosts = [\"docs.example.com\"]", "").faults();
     assert!(faults[0].starts_with("shoal.toml:20: site") && faults[0].contains("`hosts`"));
-    let none = Written::new().with("[[site]]", "[[#").faults();
+    let none = ConfigFixture::new().with("[[site]]", "[[#").faults();
     assert!(none.iter().any(|fault| fault.contains("not TOML")), "{none:?}");
 }
 
 #[test]
-fn flags_win_over_variables_and_variables_over_the_file() {
-    let written = Written::new();
+fn flags_override_variables_and_variables_override_the_file() {
+    let written = ConfigFixture::new();
     let layers = [("node.name", "from-variable", Layer::Variable)];
     assert_eq!(written.load(&layers).unwrap().node.name, "from-variable");
     let mut below = Settings::default();
     let key = keys::by_path("node.name").unwrap();
-    let setting = |text: &str, source| Setting { value: Value::Text(text.into()), source };
-    below.set(key, setting("from-variable", Source::Variable(key.variable)));
+    let setting = |text: &str, source| Setting { value: SettingValue::Text(text.into()), source };
+    below.set(key, setting("from-variable", SettingSource::Variable(key.variable)));
     let mut above = Settings::default();
-    above.set(key, setting("from-flag", Source::Flag(key.flag)));
+    above.set(key, setting("from-flag", SettingSource::Flag(key.flag)));
     below.overlay(above);
     let config = Config::load(Some(&written.file()), below).unwrap();
     assert_eq!(config.node.name, "from-flag");
 }
 
 #[test]
-fn faults_of_flags_and_variables_name_them() {
+fn errors_name_the_flag_or_variable() {
     let above = [
         ("edge.listen", "here", Layer::Flag),
         ("store.budget", "much", Layer::Variable),
         ("cluster.super_nodes", "a:1,b", Layer::Variable),
     ];
-    let faults = Written::new().load(&above).unwrap_err();
+    let faults = ConfigFixture::new().load(&above).unwrap_err();
     let expected = [
         "--edge-listen is \"here\"; expected an address and a port",
         "SHOAL_STORE_BUDGET is \"much\"; expected a size",
@@ -346,31 +346,32 @@ fn faults_of_flags_and_variables_name_them() {
 
 #[test]
 fn paths_in_the_file_are_relative_to_it_and_others_to_the_working_directory() {
-    let config = Written::new().load(&[("node.data_dir", "here", Layer::Flag)]).unwrap();
+    let config = ConfigFixture::new().load(&[("node.data_dir", "here", Layer::Flag)]).unwrap();
     assert_eq!(config.node.data_dir, std::env::current_dir().unwrap().join("here"));
 }
 
 #[test]
-fn members_speak_tls_or_openly_do_not() {
-    let neither = Written::new().with("insecure = true", "").faults();
+fn exactly_one_of_tls_and_insecure_is_required() {
+    let neither = ConfigFixture::new().with("insecure = true", "").faults();
     assert!(neither[0].contains("cluster.tls is missing"), "{neither:?}");
-    let both = Written::new().with("insecure = true", "insecure = true\ntls.ca = \"ca\"").faults();
+    let both =
+        ConfigFixture::new().with("insecure = true", "insecure = true\ntls.ca = \"ca\"").faults();
     assert!(both[0].contains("shoal.toml:11: cluster.insecure is true, and"), "{both:?}");
     assert!(both[0].contains("shoal.toml:12"), "{both:?}");
-    let half = Written::new().with("insecure = true", "tls = { ca = \"ca\" }").faults();
+    let half = ConfigFixture::new().with("insecure = true", "tls = { ca = \"ca\" }").faults();
     assert!(half.iter().any(|fault| fault.contains("cluster.tls.key is missing")), "{half:?}");
     let tls = "tls = { ca = \"ca\", cert = \"cert\", key = \"key\" }";
-    let unreadable = Written::new().with("insecure = true", tls).faults();
+    let unreadable = ConfigFixture::new().with("insecure = true", tls).faults();
     assert!(unreadable[0].contains("readable PEM file"), "{unreadable:?}");
 }
 
 #[test]
 fn nodes_need_super_nodes_and_the_secret_and_may_have_no_site() {
-    let lonely = Written::new().with("super_nodes = [\"127.0.0.1:7500\"]", "").faults();
+    let lonely = ConfigFixture::new().with("super_nodes = [\"127.0.0.1:7500\"]", "").faults();
     assert!(lonely[0].contains("cluster.super_nodes is missing"), "{lonely:?}");
-    let open = Written::new().with("secret_file = \"secret\"", "").faults();
+    let open = ConfigFixture::new().with("secret_file = \"secret\"", "").faults();
     assert!(open[0].contains("cluster.secret_file is missing"), "{open:?}");
-    let mut idle = Written::new();
+    let mut idle = ConfigFixture::new();
     idle.text.truncate(idle.text.find("[[site]]").unwrap());
     assert_eq!(idle.load(&[]).unwrap().cache.unwrap().sites, []);
 }
@@ -378,26 +379,26 @@ fn nodes_need_super_nodes_and_the_secret_and_may_have_no_site() {
 #[test]
 fn super_nodes_have_no_cache_and_may_be_alone() {
     let founder = [("node.role", "super", Layer::Flag), ("cluster.bootstrap", "true", Layer::Flag)];
-    let written = Written::new()
+    let written = ConfigFixture::new()
         .with("super_nodes = [\"127.0.0.1:7500\"]", "")
         .with("secret_file = \"secret\"", "");
     let config = written.load(&founder).unwrap();
     assert!(config.cache.is_none() && config.cluster.bootstrap);
     assert!(written.load(&founder[..1]).unwrap_err()[0].contains("cluster.super_nodes is missing"));
-    let node = Written::new().with("insecure = true", "insecure = true\nbootstrap = true");
+    let node = ConfigFixture::new().with("insecure = true", "insecure = true\nbootstrap = true");
     assert!(node.faults()[0].contains("super-nodes found clusters"), "{:?}", node.faults());
     let misled = [founder[0], ("edge.listen", "127.0.0.1:1", Layer::Flag)];
-    let faults = Written::new().load(&misled).unwrap_err();
+    let faults = ConfigFixture::new().load(&misled).unwrap_err();
     assert!(faults[0].starts_with("--edge-listen does not apply"), "{faults:?}");
 }
 
 #[test]
-fn listening_everywhere_needs_an_address_to_tell() {
-    let everywhere = Written::new().with("127.0.0.1:7400", "0.0.0.0:7400");
+fn wildcard_listener_needs_an_advertised_address() {
+    let everywhere = ConfigFixture::new().with("127.0.0.1:7400", "0.0.0.0:7400");
     let faults = everywhere.faults();
     assert!(faults[0].starts_with("node.advertise is missing"), "{faults:?}");
-    let told = [("node.advertise", "[fd00::7]", Layer::Variable)];
-    let config = everywhere.load(&told).unwrap();
+    let advertise = [("node.advertise", "[fd00::7]", Layer::Variable)];
+    let config = everywhere.load(&advertise).unwrap();
     assert_eq!(config.address(config.cluster.listen), "[fd00::7]:7400");
 }
 
@@ -409,8 +410,8 @@ fn a_file_that_cannot_be_read_is_named() {
 }
 
 #[test]
-fn a_small_store_has_a_small_memory_unless_told_otherwise() {
-    let small = Written::new()
+fn default_memory_is_capped_by_the_budget() {
+    let small = ConfigFixture::new()
         .with("budget = \"1GiB\"", "budget = \"20MiB\"")
         .with("memory = \"64MiB\"", "");
     assert_eq!(small.load(&[]).unwrap().cache.unwrap().store.memory_bytes, 20 << 20);
@@ -418,14 +419,14 @@ fn a_small_store_has_a_small_memory_unless_told_otherwise() {
 
 #[test]
 fn a_budget_beyond_the_disk_is_a_warning() {
-    let huge = Written::new().with("budget = \"1GiB\"", "budget = \"1000TiB\"");
+    let huge = ConfigFixture::new().with("budget = \"1GiB\"", "budget = \"1000TiB\"");
     let warnings = huge.load(&[]).unwrap().warnings;
     assert!(warnings[0].contains("store.budget is 1000 TiB"), "{warnings:?}");
 }
 
 #[test]
 fn tokens_are_hashes_with_scopes() {
-    let written = Written::new();
+    let written = ConfigFixture::new();
     let secret = "0123456789abcdef0123456789abcdef";
     fs::write(written.file().with_file_name("token"), format!("{secret}\n")).unwrap();
     let tables = "[[admin.tokens]]\nname = \"ci\"\nfile = \"token\"\n\
@@ -436,11 +437,11 @@ fn tokens_are_hashes_with_scopes() {
     let tokens = config.admin.tokens;
     assert_eq!(tokens.caller(secret.as_bytes()).unwrap().name, "ci");
     assert_eq!(tokens.caller(b"abc").unwrap().name, "hash");
-    assert!(Written::new().load(&[]).unwrap().admin.tokens.is_empty());
+    assert!(ConfigFixture::new().load(&[]).unwrap().admin.tokens.is_empty());
 }
 
 #[test]
-fn faults_of_tokens_are_told_without_their_secrets() {
+fn token_errors_do_not_show_secrets() {
     let table = [
         ("name = \"a\"\nscopes = [\"*\"]", "\"a\" has neither sha256 and file"),
         (
@@ -454,17 +455,19 @@ fn faults_of_tokens_are_told_without_their_secrets() {
     ];
     for (token, expected) in table {
         let tables = format!("[[admin.tokens]]\n{token}\n[[site]]");
-        let faults = Written::new().with("[[site]]", &tables).faults();
+        let faults = ConfigFixture::new().with("[[site]]", &tables).faults();
         assert!(faults.iter().any(|fault| fault.contains(expected)), "{expected}\n{faults:#?}");
         assert!(!faults.iter().any(|fault| fault.contains("s3cret")), "{faults:#?}");
     }
     let hash = "0".repeat(64);
-    let of = |scope: &str| {
+    let with_scope = |scope: &str| {
         let token = format!("name = \"a\"\nsha256 = \"{hash}\"\nscopes = [{scope:?}]\n");
-        Written::new().with("[[site]]", &format!("[[admin.tokens]]\n{token}[[site]]"))
+        ConfigFixture::new().with("[[site]]", &format!("[[admin.tokens]]\n{token}[[site]]"))
     };
-    assert!(of("purg").faults()[0].contains("admin.tokens.scopes has \"purg\"; did you mean"));
-    let twice = of("read");
+    assert!(
+        with_scope("purg").faults()[0].contains("admin.tokens.scopes has \"purg\"; did you mean")
+    );
+    let twice = with_scope("read");
     let table =
         format!("[[admin.tokens]]\nname = \"a\"\nsha256 = \"{hash}\"\nscopes = []\n[[site]]");
     assert!(twice.with("[[site]]", &table).faults()[0].contains("a unique name"));
@@ -473,8 +476,8 @@ fn faults_of_tokens_are_told_without_their_secrets() {
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(300))]
 
-    /// Any file at all, and a valid one with bytes changed: read, or refused with every problem
-    /// named, and never a panic.
+    /// Random bytes, and a valid file with changed bytes, either load or give an error message;
+    /// they never cause a panic.
     #[test]
     fn arbitrary_files_are_refused_with_a_reason(
         bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..300),
@@ -483,7 +486,7 @@ proptest::proptest! {
             0..4,
         ),
     ) {
-        let written = Written::new();
+        let written = ConfigFixture::new();
         let file = written.file();
         let mut changed = written.text.clone().into_bytes();
         for (at, value) in changes {

@@ -1,4 +1,5 @@
-//! `[[admin.tokens]]` tables as [`Tokens`]. A secret is never kept and never shown, only its hash.
+//! Reads `[[admin.tokens]]` tables as [`Tokens`]. Only the hash of a secret is kept, and no message
+//! shows a secret.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -6,11 +7,12 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use shoal_proto::limits::NAME_BYTES_MAX;
 
-use super::file::{Document, TOKENS};
-use super::problem::Source;
+use super::file::{ConfigDocument, TOKENS};
+use super::problem::SettingSource;
 use super::sites::read_one;
 use crate::admin::tokens::{
-    SCOPES_MAX, SECRET_BYTES_MAX, SECRET_BYTES_MIN, Scope, SecretHash, TOKENS_MAX, Token, Tokens,
+    SCOPES_MAX, SECRET_BYTES_MAX, SECRET_BYTES_MIN, SecretHash, TOKENS_MAX, Token, TokenScope,
+    Tokens,
 };
 use crate::input;
 use crate::secrets::{SecretFile, display_path};
@@ -19,7 +21,7 @@ use crate::secrets::{SecretFile, display_path};
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TokenConfig {
-    /// Who it is for; stands in logs.
+    /// Name of the caller, for logs.
     name: String,
     /// Its secret's SHA-256, hexadecimal.
     sha256: Option<String>,
@@ -29,12 +31,13 @@ struct TokenConfig {
     scopes: Vec<String>,
 }
 
-/// Reads and checks all tokens. Those with a fault are missing in the result.
-pub(super) fn read(document: &mut Document<'_>, folder: &Path) -> Tokens {
+/// Reads and checks all tokens. Invalid ones are left out.
+pub(super) fn read(document: &mut ConfigDocument<'_>, folder: &Path) -> Tokens {
     let tables = std::mem::take(&mut document.tokens);
     if tables.len() > TOKENS_MAX {
-        let wrong =
-            document.source(0, TOKENS).wrong(&tables.len().to_string(), "at most 256 tokens");
+        let wrong = document
+            .source(0, TOKENS)
+            .invalid_value(&tables.len().to_string(), "at most 256 tokens");
         document.problems.push(wrong);
         return Tokens::default();
     }
@@ -45,7 +48,7 @@ pub(super) fn read(document: &mut Document<'_>, folder: &Path) -> Tokens {
         let source = |key: &str| document.source(at, &format!("{TOKENS}.{key}"));
         let token = match names.insert(written.name.clone()) {
             true => check(written, folder, &source),
-            false => Err(source("name").wrong(&written.name, "a unique name")),
+            false => Err(source("name").invalid_value(&written.name, "a unique name")),
         };
         match token {
             Ok(token) => tokens.push(token),
@@ -58,11 +61,11 @@ pub(super) fn read(document: &mut Document<'_>, folder: &Path) -> Tokens {
 fn check(
     written: TokenConfig,
     folder: &Path,
-    source: &dyn Fn(&str) -> Source,
+    source: &dyn Fn(&str) -> SettingSource,
 ) -> Result<Token, String> {
     let TokenConfig { name, sha256, file, scopes } = written;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-        return Err(source("name").wrong(&name, "1 to 128 bytes of text"));
+        return Err(source("name").invalid_value(&name, "1 to 128 bytes of text"));
     }
     let secret = match (sha256, file) {
         (Some(hash), None) => SecretHash::from_hex(&hash).ok_or_else(|| {
@@ -84,26 +87,26 @@ fn check(
     };
     if !(1..=SCOPES_MAX).contains(&scopes.len()) {
         let count = format!("{} scopes", scopes.len());
-        return Err(source("scopes").wrong(&count, "1 to 64, such as [\"purge\"]"));
+        return Err(source("scopes").invalid_value(&count, "1 to 64, such as [\"purge\"]"));
     }
     let read = |text: &String| {
-        // No scope's first word is as long as a secret.
+        // A first word as long as a secret is not a scope and may be a secret, so it is not shown.
         let word = text.split(':').next().unwrap_or_default();
         let shown = if word.len() < SECRET_BYTES_MIN { text.as_str() } else { "a long word" };
         let about = |why| format!("{} has {shown:?}; {why}", source("scopes"));
-        text.parse::<Scope>().map_err(about)
+        text.parse::<TokenScope>().map_err(about)
     };
     let scopes = scopes.iter().map(read).collect::<Result<_, _>>()?;
     Ok(Token { name, secret, scopes })
 }
 
-fn from_file(path: &Path, source: &Source) -> Result<SecretHash, String> {
-    let wrong = |expected: String| source.wrong(&display_path(path), expected);
+fn from_file(path: &Path, source: &SettingSource) -> Result<SecretHash, String> {
+    let wrong = |expected: String| source.invalid_value(&display_path(path), expected);
     let file = SecretFile::read(path);
     let file = file.map_err(|error| wrong(format!("a readable file ({})", error.reason())))?;
-    match file.word() {
+    match file.single_word() {
         Ok(word) if (SECRET_BYTES_MIN..=SECRET_BYTES_MAX).contains(&word.len()) => {
-            Ok(SecretHash::of(word.as_bytes()))
+            Ok(SecretHash::from_secret(word.as_bytes()))
         }
         _ => Err(wrong(format!(
             "a file with one word of {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} bytes, such as \

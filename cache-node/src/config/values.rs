@@ -1,4 +1,4 @@
-//! PURE. The values of keys, out of text. `None` for anything that is not one.
+//! PURE. Parsers for configuration values. Each returns `None` for invalid text.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::ops::RangeInclusive;
@@ -12,7 +12,7 @@ use super::ClusterSecret;
 
 /// Longest member name: one label of a DNS name (RFC 1035 section 2.3.4).
 const LABEL_BYTES_MAX: usize = 63;
-/// Longest path for load balancers, in bytes.
+/// Longest health check path, in bytes.
 const PATH_BYTES_MAX: usize = 256;
 
 /// What a member's name looks like.
@@ -28,7 +28,7 @@ pub(crate) fn is_member_name(text: &str) -> bool {
         && !text.ends_with('-')
 }
 
-pub(super) fn name(text: &str) -> Option<String> {
+pub(super) fn parse_name(text: &str) -> Option<String> {
     is_member_name(text).then(|| text.to_owned())
 }
 
@@ -44,58 +44,59 @@ pub(super) fn count<T: FromStr + PartialOrd>(
     move |text| text.parse().ok().filter(|count| range.contains(count))
 }
 
-pub(super) fn truth(text: &str) -> Option<bool> {
+pub(super) fn parse_boolean(text: &str) -> Option<bool> {
     choice(&[("true", true), ("1", true), ("false", false), ("0", false)])(text)
 }
 
-pub(super) fn zone(text: &str) -> Option<String> {
-    let right = text.len() <= NAME_BYTES_MAX && text.chars().all(|c| !c.is_control());
-    right.then(|| text.to_owned())
+pub(super) fn parse_zone(text: &str) -> Option<String> {
+    let is_valid = text.len() <= NAME_BYTES_MAX && text.chars().all(|c| !c.is_control());
+    is_valid.then(|| text.to_owned())
 }
 
 /// A host without port; IPv6 addresses without brackets.
-pub(super) fn host(text: &str) -> Option<String> {
+pub(super) fn parse_host(text: &str) -> Option<String> {
     if text.contains(':') {
         let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
         return bare.parse::<Ipv6Addr>().ok().map(|address| address.to_string());
     }
     let plain = |c: u8| c.is_ascii_alphanumeric() || b"-._".contains(&c);
-    let right = !text.is_empty() && text.len() <= ADDRESS_BYTES_MAX - 8 && text.bytes().all(plain);
+    let is_valid =
+        !text.is_empty() && text.len() <= ADDRESS_BYTES_MAX - 8 && text.bytes().all(plain);
     let reachable = text.parse::<IpAddr>().map_or(true, |address| !address.is_unspecified());
-    (right && reachable).then(|| text.to_owned())
+    (is_valid && reachable).then(|| text.to_owned())
 }
 
 /// `host:port` of another member.
-pub(super) fn host_port(text: &str) -> Option<String> {
+pub(super) fn parse_host_port(text: &str) -> Option<String> {
     let (before, port) = text.rsplit_once(':')?;
     let port = port.parse::<u16>().ok().filter(|port| *port != 0)?;
     // An IPv6 address needs its brackets here, or its port could be part of it.
     if before.contains(':') && !before.starts_with('[') {
         return None;
     }
-    let host = host(before)?;
+    let host = parse_host(before)?;
     Some(if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
 }
 
 /// A path without query; the inner `None` for `off`.
-pub(super) fn health_path(text: &str) -> Option<Option<String>> {
+pub(super) fn parse_health_path(text: &str) -> Option<Option<String>> {
     if text == "off" {
         return Some(None);
     }
     let path: PathAndQuery = text.parse().ok()?;
-    let right = text.starts_with('/') && text.len() <= PATH_BYTES_MAX
+    let is_valid = text.starts_with('/') && text.len() <= PATH_BYTES_MAX
         && path.path() == text
-        // Requests have it encoded.
+        // Other characters arrive percent-encoded, and would never match.
         && text.is_ascii();
-    right.then(|| Some(text.to_owned()))
+    is_valid.then(|| Some(text.to_owned()))
 }
 
-pub(super) fn log_level(text: &str) -> Option<String> {
+pub(super) fn parse_log_level(text: &str) -> Option<String> {
     parse_levels(text).filter(|text| tracing_subscriber::EnvFilter::try_new(text).is_ok())
 }
 
 /// The base URL of a gRPC server.
-pub(super) fn grpc_url(text: &str) -> Option<String> {
+pub(super) fn parse_grpc_url(text: &str) -> Option<String> {
     let uri: http::Uri = text.parse().ok()?;
     let scheme = text.starts_with("http://") || text.starts_with("https://");
     let host = uri.authority().is_some_and(|to| {
@@ -107,12 +108,12 @@ pub(super) fn grpc_url(text: &str) -> Option<String> {
     (scheme && host && bare && !text.contains('#')).then(|| text.to_owned())
 }
 
-/// A share of all.
-pub(super) fn ratio(text: &str) -> Option<f64> {
+/// A fraction from 0 to 1.
+pub(super) fn parse_ratio(text: &str) -> Option<f64> {
     text.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio))
 }
 
-pub(super) fn secret(text: &str) -> Option<ClusterSecret> {
+pub(super) fn parse_secret(text: &str) -> Option<ClusterSecret> {
     let hash = blake3::Hash::from_hex(text.trim()).ok()?;
     Some(ClusterSecret::new(*hash.as_bytes()))
 }
@@ -130,59 +131,61 @@ mod tests {
 
     #[test]
     fn names_are_dns_labels() {
-        assert!(name("node-0").is_some());
+        assert!(parse_name("node-0").is_some());
         for wrong in ["", "Node", "a.b", "-a", "a-", "a b", &"a".repeat(64)] {
-            assert_eq!(name(wrong), None, "{wrong}");
+            assert_eq!(parse_name(wrong), None, "{wrong}");
         }
     }
 
     #[test]
-    fn a_path_for_balancers_has_no_query() {
-        assert_eq!(health_path("/up"), Some(Some("/up".to_owned())));
-        assert_eq!(health_path("off"), Some(None));
+    fn health_path_is_a_plain_ascii_path() {
+        assert_eq!(parse_health_path("/up"), Some(Some("/up".to_owned())));
+        assert_eq!(parse_health_path("off"), Some(None));
         for wrong in ["", "up", "/up?a", "/a b", "/a#b", "/für", "*", &"/a".repeat(200)] {
-            assert_eq!(health_path(wrong), None, "{wrong}");
+            assert_eq!(parse_health_path(wrong), None, "{wrong}");
         }
     }
 
     #[test]
-    fn hosts_and_ports() {
-        assert_eq!(host_port("super-0.shoal:7400").as_deref(), Some("super-0.shoal:7400"));
-        assert_eq!(host_port("[::1]:7400").as_deref(), Some("[::1]:7400"));
+    fn hosts_and_ports_are_validated() {
+        assert_eq!(parse_host_port("super-0.shoal:7400").as_deref(), Some("super-0.shoal:7400"));
+        assert_eq!(parse_host_port("[::1]:7400").as_deref(), Some("[::1]:7400"));
         for wrong in ["", "host", "host:", ":7400", "host:0", "host:65536", "::1:7400", "a b:1"] {
-            assert_eq!(host_port(wrong), None, "{wrong}");
+            assert_eq!(parse_host_port(wrong), None, "{wrong}");
         }
-        assert_eq!(host("[fe80::1]").as_deref(), Some("fe80::1"));
-        assert_eq!(host("0.0.0.0"), None);
-        assert_eq!(host("http://a"), None);
+        assert_eq!(parse_host("[fe80::1]").as_deref(), Some("fe80::1"));
+        assert_eq!(parse_host("0.0.0.0"), None);
+        assert_eq!(parse_host("http://a"), None);
     }
 
-    /// A test of the operator's holds what CacheCluster takes to the same values.
+    /// An operator test checks CacheCluster's validation against the same values.
     #[test]
-    fn receivers_and_ratios() {
+    fn otlp_endpoints_and_ratios_are_validated() {
         let values = include_str!("../../tests/otlp-values.json");
         let values: serde_json::Value = serde_json::from_str(values).unwrap();
-        for (key, taken) in [("right", true), ("wrong", false)] {
+        for (key, is_valid) in [("right", true), ("wrong", false)] {
             for url in values["endpoint"][key].as_array().unwrap() {
                 let url = url.as_str().unwrap();
-                assert_eq!(grpc_url(url).as_deref(), taken.then_some(url), "{url}");
+                assert_eq!(parse_grpc_url(url).as_deref(), is_valid.then_some(url), "{url}");
             }
             for number in values["ratio"][key].as_array().unwrap() {
-                let wanted = number.as_f64().filter(|_| taken);
-                assert_eq!(ratio(&number.to_string()), wanted, "{number}");
+                let wanted = number.as_f64().filter(|_| is_valid);
+                assert_eq!(parse_ratio(&number.to_string()), wanted, "{number}");
             }
         }
         for wrong in ["", "NaN", "inf", "a"] {
-            assert_eq!(ratio(wrong), None, "{wrong}");
+            assert_eq!(parse_ratio(wrong), None, "{wrong}");
         }
     }
 
     #[test]
     fn log_levels_are_filters() {
-        assert!(log_level("info").is_some() && log_level("info,shoal_node=debug").is_some());
-        assert_eq!(log_level("warning").as_deref(), Some("warn"));
+        assert!(
+            parse_log_level("info").is_some() && parse_log_level("info,shoal_node=debug").is_some()
+        );
+        assert_eq!(parse_log_level("warning").as_deref(), Some("warn"));
         for wrong in ["", "loud=noise", "shoal_node=lots", "warnin", "info,[a=b"] {
-            assert_eq!(log_level(wrong), None, "{wrong}");
+            assert_eq!(parse_log_level(wrong), None, "{wrong}");
         }
     }
 

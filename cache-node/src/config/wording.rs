@@ -1,5 +1,5 @@
-//! PURE. Messages of the deserializer in the words of users: "expected a whole number" instead of
-//! "expected u64".
+//! PURE. Rewords serde's error messages for users: "expected a whole number" instead of "expected
+//! u64".
 
 /// Names of types in messages, and what users call them.
 const TYPES: [(&str, &str); 8] = [
@@ -28,7 +28,7 @@ pub(crate) fn expected(message: &str) -> Option<String> {
             return Some(format!("expected {}", type_in_words(&message[at + 11..])));
         }
     };
-    // Messages in JSON end with their place.
+    // JSON errors end with their position.
     let choices = choices.split(" at line ").next().unwrap_or(choices);
     Some(format!("expected {}", choices.replace('`', "\"")))
 }
@@ -76,10 +76,10 @@ mod tests {
             ("access", json!("all"), "\"shared\" or \"origin\""),
             ("set_cookie", json!(3), "one of the allowed values"),
         ] {
-            let told = message(key, value.clone());
-            assert!(told.contains(words), "{key} = {value}: {told}");
+            let text = message(key, value.clone());
+            assert!(text.contains(words), "{key} = {value}: {text}");
             for word in ["u64", "u32", "struct", "enum", "sequence", "variant", "map", "`"] {
-                assert!(!told.contains(word), "{key} = {value}: {told}");
+                assert!(!text.contains(word), "{key} = {value}: {text}");
             }
         }
         assert_eq!(expected("missing field `name`"), None);

@@ -1,13 +1,13 @@
-//! The super-node inside a node with `role = "auto"`: started, kept and retired as the tier's
-//! leader decides, on the node's own cluster listener.
+//! Runs the super-node inside a node with `role = "auto"`. It is started and retired as the tier's
+//! leader decides, and uses the node's own cluster listener.
 //!
 //! Invariants: there is one super-node at a time, in one directory. Its log and vote stay there
 //! while it is not running, and it continues with them when it is chosen again, so that no id
-//! forgets a vote. They are removed only when their tier no longer exists. A mark in the data
-//! directory records that the tier has chosen this node: after a restart the super-node continues
-//! at once, unless the tier has given its place away in the meantime. The node's session reports it
-//! as a super-node only after the index knows it as one, and as a node only after nobody can rely
-//! on its super-node any more.
+//! forgets a vote. They are removed only when their tier no longer exists. A marker file in the
+//! data directory records that the tier has chosen this node: after a restart the super-node
+//! continues at once, unless the tier has replaced it in the meantime. The node's session reports
+//! it as a super-node only after the index knows it as one, and as a node only after nobody can
+//! rely on its super-node any more.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 use tokio::sync::watch;
 
-use super::capability::Meter;
-use super::{NodeError, Running, disk, selection};
+use super::capability::CapabilityMeter;
+use super::{NodeError, RunningMember, disk, selection};
 use crate::admin::StatusDocument;
-use crate::directory::Followed;
+use crate::directory::FollowedTier;
 use crate::files::{self, FileError};
 use crate::identity::IdentityError;
 use crate::membership::{ClusterView, ConfiguredRole, Role};
 use crate::metrics::IndexMetrics;
 use crate::rpc::{Channels, MemberRouter};
-use crate::supernode::standby::{Place, Standby, place_of};
+use crate::supernode::standby::{Standby, TierPresence, query_tier_presence};
 use crate::supernode::{SuperConfig, SuperError, SuperNode, may_found, raft, services};
 use crate::tasks::{self, Tasks};
 
@@ -35,8 +35,8 @@ const MARK_FILE: &str = "selected";
 const MARK_TEXT: &str = "The tier chose this node to keep the index.\n";
 /// Directory of the super-node's data within the data directory.
 const RAFT_FOLDER: &str = "raft";
-/// Interval between two checks whether the index knows the super-node.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// Poll interval for the super-node's registration and for the closing of its databases.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// First pause before a super-node that could not start, or whose disk failed, is restarted;
 /// doubled each time.
 const RETRY_AFTER_MIN: Duration = Duration::from_secs(5);
@@ -45,39 +45,39 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 const END_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The part of a node that can become a super-node.
-pub(super) struct Auto {
+pub(super) struct AutoRole {
     config: SuperConfig,
     channels: Channels,
     metrics: IndexMetrics,
     mark: PathBuf,
-    line: Standby,
-    meter: Meter,
+    standby: Standby,
+    meter: CapabilityMeter,
     role: watch::Sender<Role>,
     node: watch::Sender<Option<Arc<SuperNode>>>,
 }
 
 /// One run of the super-node.
-struct Life {
+struct SuperNodeRun {
     node: Arc<SuperNode>,
     tasks: Tasks,
 }
 
 /// Why a run ends.
-enum End {
+enum SuperNodeExit {
     Unwanted,
     Stopped,
     DiskFailed(String),
     Died,
 }
 
-impl Auto {
+impl AutoRole {
     /// Decides whether the super-node runs from the start; `None` for a member with a configured
     /// role.
     ///
     /// # Errors
     /// When its metrics cannot be registered, or the data directory cannot be written.
     pub(super) async fn prepare(
-        running: &Running,
+        running: &RunningMember,
         channels: &Channels,
     ) -> Result<Option<Arc<Self>>, NodeError> {
         if running.config.node.role != ConfiguredRole::Auto {
@@ -91,22 +91,23 @@ impl Auto {
         let mut wanted = marked || config.bootstrap;
         if wanted {
             let id = NodeId(config.me.node_id);
-            let place = place_of(channels, &config.cluster_id, &others(&config), id).await;
-            if place == Place::Without {
-                tracing::info!("the tier goes on without this node as a super-node");
+            let place =
+                query_tier_presence(channels, &config.cluster_id, &other_seeds(&config), id).await;
+            if place == TierPresence::NotMember {
+                tracing::info!("the tier no longer includes this node as a super-node");
                 wanted = false;
             }
         }
         if marked && !wanted {
-            on_mark(&mark, files::remove).await?;
+            update_mark(&mark, files::remove).await?;
         }
         config.bootstrap &= wanted;
         Ok(Some(Arc::new(Self {
             channels: channels.clone(),
             metrics: IndexMetrics::new(&running.metrics)?,
             mark,
-            line: Standby::new(wanted),
-            meter: Meter::new(config.dir.clone()),
+            standby: Standby::new(wanted),
+            meter: CapabilityMeter::new(config.dir.clone()),
             role: watch::channel(if wanted { Role::Super } else { Role::Node }).0,
             node: watch::channel(None).0,
             config,
@@ -119,7 +120,7 @@ impl Auto {
     }
 
     /// Adds the super-node's status to the node's while it runs.
-    pub(super) fn show(&self, document: &mut StatusDocument, view: &ClusterView) {
+    pub(super) fn add_status(&self, document: &mut StatusDocument, view: &ClusterView) {
         let node = self.node.borrow().clone();
         if let Some(node) = node {
             document.role = Role::Super.name().to_owned();
@@ -138,7 +139,7 @@ impl Auto {
         view: watch::Receiver<ClusterView>,
         group: &Tasks,
     ) -> MemberRouter {
-        let standby = self.line.service(self.channels.security().clone(), view.clone());
+        let standby = self.standby.service(self.channels.security().clone(), view.clone());
         group.spawn("super-node", self.clone().run(view, group.clone()));
         let (index, raft) = services(self.node.subscribe());
         router.add_service(index).add_service(raft).add_service(standby)
@@ -151,23 +152,23 @@ impl Auto {
 
     /// The node's capabilities.
     pub(super) fn capability(&self, moved_bytes: u64) -> v1::Capability {
-        self.meter.read(moved_bytes, *self.line.runs.borrow())
+        self.meter.read(moved_bytes, *self.standby.runs.borrow())
     }
 
     /// Follows the leader's decisions until `group` stops; stops `group` if the super-node fails.
     async fn run(self: Arc<Self>, view: watch::Receiver<ClusterView>, group: Tasks) {
         let stop = group.token();
-        if stop.run_until_cancelled(self.stand_back()).await.is_none() {
+        if stop.run_until_cancelled(self.cancel_bootstrap_if_tier_exists()).await.is_none() {
             return;
         }
-        let mut wanted = self.line.wanted.subscribe();
+        let mut wanted = self.standby.wanted.subscribe();
         let mut pause = RETRY_AFTER_MIN;
         loop {
             let chosen = async { wanted.wait_for(|wanted| *wanted).await.is_ok() };
             if stop.run_until_cancelled(chosen).await != Some(true) {
                 return;
             }
-            let life = match self.start(&view).await {
+            let active = match self.start(&view).await {
                 Ok(life) => life,
                 Err(error) => {
                     tracing::error!(%error, "the super-node of this node cannot start");
@@ -177,46 +178,48 @@ impl Auto {
                     continue;
                 }
             };
-            match self.keep(&life, &mut wanted, &group).await {
-                End::Unwanted => {
-                    self.retire(life).await;
+            match self.supervise(&active, &mut wanted, &group).await {
+                SuperNodeExit::Unwanted => {
+                    self.retire(active).await;
                     pause = RETRY_AFTER_MIN;
                 }
                 // The node continues without it: nothing in its cache depends on that log.
-                End::DiskFailed(reason) => {
+                SuperNodeExit::DiskFailed(reason) => {
                     tracing::error!(reason, "the super-node of this node ended: its disk failed");
-                    life.node.shutdown().await;
-                    self.let_go(life).await;
+                    active.node.shutdown().await;
+                    self.release(active).await;
                     self.role.send_replace(Role::Node);
                     let dir = &self.config.dir;
                     let waiting = disk::wait_until_writable(dir, reason, &mut pause, |_| {});
                     stop.run_until_cancelled(waiting).await;
                 }
-                End::Stopped => {
-                    life.node.shutdown().await;
-                    life.tasks.shutdown(END_DEADLINE).await;
+                SuperNodeExit::Stopped => {
+                    active.node.shutdown().await;
+                    active.tasks.shutdown(END_DEADLINE).await;
                     return;
                 }
-                End::Died => return group.stop(),
+                SuperNodeExit::Died => return group.stop(),
             }
         }
     }
 
-    /// A founder with an empty disk is an ordinary node if others already follow a tier.
-    async fn stand_back(&self) {
+    /// Makes a bootstrap node with an empty disk an ordinary node if other members already follow a
+    /// tier.
+    async fn cancel_bootstrap_if_tier_exists(&self) {
         let SuperConfig { bootstrap, cluster_id, replaces_lost, lost_us, .. } = &self.config;
-        let others = others(&self.config);
+        let others = other_seeds(&self.config);
         let lost_us = replaces_lost.then_some(*lost_us);
         if *bootstrap && !may_found(cluster_id, &self.channels, (&others, lost_us)).await {
-            tracing::warn!("the cluster has a tier already: this node founds none");
+            tracing::warn!("the cluster already has a tier; this node skips bootstrap");
             self.role.send_replace(Role::Node);
-            self.line.wanted.send_replace(false);
+            self.standby.wanted.send_replace(false);
         }
     }
 
-    async fn start(&self, view: &watch::Receiver<ClusterView>) -> Result<Life, NodeError> {
-        let write = |mark: &Path| files::write_whole(mark, MARK_TEXT.as_bytes(), files::PLAIN_MODE);
-        on_mark(&self.mark, write).await?;
+    async fn start(&self, view: &watch::Receiver<ClusterView>) -> Result<SuperNodeRun, NodeError> {
+        let write =
+            |mark: &Path| files::write_atomically(mark, MARK_TEXT.as_bytes(), files::PLAIN_MODE);
+        update_mark(&self.mark, write).await?;
         let mut config = self.config.clone();
         let (known, me) = (view.borrow().clone(), NodeId(config.me.node_id));
         let supers = known.members.iter().filter(|m| m.role == Role::Super && m.id != me);
@@ -229,9 +232,9 @@ impl Auto {
         };
         let mut started = start().await;
         if let Err(error) = &started
-            && let Some(outdated) = error.outdated()
+            && let Some(outdated) = error.outdated_dir()
         {
-            tracing::warn!(%error, "the super-node of this node begins anew, without its old data");
+            tracing::warn!(%error, "restarting this node's super-node without its outdated data");
             tokio::fs::remove_dir_all(outdated)
                 .await
                 .map_err(|error| SuperError::Raft(error.into()))?;
@@ -239,9 +242,9 @@ impl Auto {
         }
         let node = started?;
         self.node.send_replace(Some(node.clone()));
-        self.line.runs.send_replace(true);
-        tracing::info!("the super-node of this node runs");
-        Ok(Life { node, tasks })
+        self.standby.runs.send_replace(true);
+        tracing::info!("started this node's super-node");
+        Ok(SuperNodeRun { node, tasks })
     }
 
     /// Removes the super-node's data if the node follows a tier that replaces the data's tier.
@@ -249,7 +252,7 @@ impl Auto {
     async fn remove_lost_tier(&self) -> Result<bool, NodeError> {
         let dir = self.config.dir.clone();
         let remove = move || -> Result<bool, raft::RaftError> {
-            let Some(followed) = Followed::open(&dir, None)?.get() else { return Ok(false) };
+            let Some(followed) = FollowedTier::open(&dir, None)?.get() else { return Ok(false) };
             let data = dir.join(RAFT_FOLDER);
             let is_replaced = raft::is_replaced(&data, followed)?;
             if is_replaced {
@@ -262,38 +265,43 @@ impl Auto {
         Ok(removed.map_err(SuperError::Raft)?)
     }
 
-    async fn keep(&self, life: &Life, wanted: &mut watch::Receiver<bool>, group: &Tasks) -> End {
+    async fn supervise(
+        &self,
+        active: &SuperNodeRun,
+        wanted: &mut watch::Receiver<bool>,
+        group: &Tasks,
+    ) -> SuperNodeExit {
         loop {
-            if life.node.is_registered() {
+            if active.node.is_registered() {
                 self.role.send_if_modified(|role| std::mem::replace(role, Role::Super) != *role);
             }
             tokio::select! {
-                () = group.stopped() => return End::Stopped,
-                () = life.tasks.stopped() => {
-                    return life.node.disk_failure().map_or(End::Died, End::DiskFailed);
+                () = group.stopped() => return SuperNodeExit::Stopped,
+                () = active.tasks.stopped() => {
+                    return active.node.disk_failure().map_or(SuperNodeExit::Died, SuperNodeExit::DiskFailed);
                 }
                 changed = wanted.wait_for(|wanted| !*wanted) => {
-                    return if changed.is_ok() { End::Unwanted } else { End::Stopped };
+                    return if changed.is_ok() { SuperNodeExit::Unwanted } else { SuperNodeExit::Stopped };
                 }
-                () = tokio::time::sleep(LOOK_EVERY) => {}
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    async fn retire(&self, life: Life) {
-        tracing::info!("the super-node of this node retires");
-        life.node.retire().await;
-        self.let_go(life).await;
-        if let Err(error) = on_mark(&self.mark, files::remove).await {
+    async fn retire(&self, active: SuperNodeRun) {
+        tracing::info!("retiring this node's super-node");
+        active.node.retire().await;
+        self.release(active).await;
+        if let Err(error) = update_mark(&self.mark, files::remove).await {
             tracing::warn!(%error, "a restart will start the super-node of this node again");
         }
         self.role.send_replace(Role::Node);
-        tracing::info!("this node stands by");
+        tracing::info!("this node is now a standby");
     }
 
-    /// Stops its tasks, and waits until its databases are closed.
-    async fn let_go(&self, life: Life) {
-        let Life { node, tasks } = life;
+    /// Stops the super-node's tasks, and waits until its databases are closed.
+    async fn release(&self, active: SuperNodeRun) {
+        let SuperNodeRun { node, tasks } = active;
         self.node.send_replace(None);
         let released = node.released();
         drop(node);
@@ -302,23 +310,23 @@ impl Auto {
         }
         let closed = async {
             while !released() {
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let _ = tokio::time::timeout(END_DEADLINE, closed).await;
         self.metrics.reset_gauges();
-        self.line.runs.send_replace(false);
+        self.standby.runs.send_replace(false);
     }
 }
 
 /// The configured super-nodes except this node.
-fn others(config: &SuperConfig) -> Vec<String> {
+fn other_seeds(config: &SuperConfig) -> Vec<String> {
     let me = &config.me.cluster_address;
     config.seeds.iter().filter(|seed| *seed != me).cloned().collect()
 }
 
 /// Writes or removes the file that marks a chosen node.
-async fn on_mark(
+async fn update_mark(
     mark: &Path,
     work: impl FnOnce(&Path) -> Result<(), FileError> + Send + 'static,
 ) -> Result<(), NodeError> {
@@ -327,15 +335,15 @@ async fn on_mark(
     Ok(done.map_err(|_| NodeError::Died)?.map_err(IdentityError::File)?)
 }
 
-/// Warns if `cluster.replace_lost_tier` has no effect. The key may be left over from an earlier loss:
-/// obeying it could found a second tier.
+/// Warns if `cluster.replace_lost_tier` has no effect. The key may be left over from an earlier
+/// loss, so honouring it could found a second tier.
 pub(super) fn warn_if_not_replacing(config: &SuperConfig) {
     let data = config.dir.join(RAFT_FOLDER);
     if config.replaces_lost && data.exists() {
         tracing::warn!(
-            "cluster.replace_lost_tier is ignored, since this member has the data of a super-node; \
-             remove the key, or, if all super-nodes are lost for good, stop this member, remove {} \
-             and start it again",
+            "cluster.replace_lost_tier is ignored, since this member has the data of a \
+             super-node; remove the key, or, if all super-nodes are permanently lost, stop this \
+             member, remove {} and start it again",
             data.display()
         );
     }

@@ -7,62 +7,63 @@ use serde_json::{Value, json};
 use shoal_proto::RpcError;
 use shoal_proto::wire::v1;
 
-use super::content::Content;
-use super::drain::Drain;
-use super::may_stop::MayStop;
-use super::members::Members;
+use super::content::ContentCalls;
+use super::drain::DrainHandle;
+use super::may_stop::MayStopCall;
+use super::members::MemberCalls;
 use super::relay::Relay;
 use crate::admin::tokens::Verb;
-use crate::admin::{Control, ControlError};
+use crate::admin::{ControlError, ControlRouter};
 use crate::directory::Directory;
 use crate::supernode::SuperNode;
 
 /// The result of a call.
-pub(super) type Answer = Result<Value, ControlError>;
+pub(super) type CallResult = Result<Value, ControlError>;
 
 /// All calls of a member: nodes have a drain and content, members that can be super-nodes have
 /// `members`.
-pub(super) fn all(
-    may_stop: &MayStop,
-    node: Option<&(Drain, Content)>,
-    members: Option<&Members>,
+pub(super) fn build_router(
+    may_stop: &MayStopCall,
+    node: Option<&(DrainHandle, ContentCalls)>,
+    members: Option<&MemberCalls>,
     tier: &TierCalls,
-) -> Control {
-    let mut control = Control::new().on(may_stop, "GET /v1/may-stop", Verb::Read, MayStop::answer);
+) -> ControlRouter {
+    let mut control =
+        ControlRouter::new().route(may_stop, "GET /v1/may-stop", Verb::Read, MayStopCall::check);
     if let Some((drain, content)) = node {
         control = control
-            .on(drain, "GET /v1/drain", Verb::Read, Drain::show)
-            .on(drain, "POST /v1/drain", Verb::Drain, Drain::start)
-            .on(drain, "DELETE /v1/drain", Verb::Drain, Drain::cancel)
-            .on(content, "POST /v1/swarm", Verb::Read, Content::show_swarm)
-            .on(content, "POST /v1/purge", Verb::Purge, Content::purge)
-            .on(content, "POST /v1/purge/check", Verb::Purge, Content::check_purges)
-            .on(content, "POST /v1/prefetch", Verb::Prefetch, Content::prefetch)
-            .on(content, "POST /v1/prefetch/check", Verb::Prefetch, Content::check_prefetch)
-            .on(content, "GET /v1/prefetch/{id}", Verb::Prefetch, Content::show_prefetch)
-            .on(content, "POST /v1/explain", Verb::Read, Content::explain);
+            .route(drain, "GET /v1/drain", Verb::Read, DrainHandle::show)
+            .route(drain, "POST /v1/drain", Verb::Drain, DrainHandle::start)
+            .route(drain, "DELETE /v1/drain", Verb::Drain, DrainHandle::cancel)
+            .route(content, "POST /v1/swarm", Verb::Read, ContentCalls::show_swarm)
+            .route(content, "POST /v1/purge", Verb::Purge, ContentCalls::purge)
+            .route(content, "POST /v1/purge/check", Verb::Purge, ContentCalls::check_purges)
+            .route(content, "POST /v1/prefetch", Verb::Prefetch, ContentCalls::prefetch)
+            .route(content, "POST /v1/prefetch/check", Verb::Prefetch, ContentCalls::check_prefetch)
+            .route(content, "GET /v1/prefetch/{id}", Verb::Prefetch, ContentCalls::show_prefetch)
+            .route(content, "POST /v1/explain", Verb::Read, ContentCalls::explain);
     }
     if let Some(members) = members {
-        control = control.on(members, "GET /v1/members", Verb::Read, Members::list);
-        control = control.on(members, "POST /v1/members", Verb::Members, Members::change);
+        control = control.route(members, "GET /v1/members", Verb::Read, MemberCalls::list);
+        control = control.route(members, "POST /v1/members", Verb::Members, MemberCalls::change);
     }
     control
-        .on(tier, "GET /v1/sites", Verb::Read, TierCalls::list)
-        .on(tier, "PUT /v1/sites", Verb::Sites, TierCalls::set_several)
-        .on(tier, "GET /v1/sites/{name}", Verb::Read, TierCalls::get)
-        .on(tier, "PUT /v1/sites/{name}", Verb::Sites, TierCalls::set)
-        .on(tier, "DELETE /v1/sites/{name}", Verb::Sites, TierCalls::remove)
-        .on(tier, "POST /v1/verify", Verb::Verify, TierCalls::verify)
+        .route(tier, "GET /v1/sites", Verb::Read, TierCalls::list)
+        .route(tier, "PUT /v1/sites", Verb::Sites, TierCalls::set_several)
+        .route(tier, "GET /v1/sites/{name}", Verb::Read, TierCalls::get)
+        .route(tier, "PUT /v1/sites/{name}", Verb::Sites, TierCalls::set)
+        .route(tier, "DELETE /v1/sites/{name}", Verb::Sites, TierCalls::remove)
+        .route(tier, "POST /v1/verify", Verb::Verify, TierCalls::verify)
 }
 
 /// Adds the calls that a super-node without an edge passes on to a node.
-pub(super) fn with_relay(control: Control, relay: &Relay) -> Control {
+pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter {
     control
-        .on(relay, "POST /v1/purge", Verb::Purge, Relay::pass)
-        .on(relay, "POST /v1/purge/check", Verb::Purge, Relay::pass)
-        .on(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)
-        .on(relay, "POST /v1/prefetch/check", Verb::Prefetch, Relay::pass)
-        .on(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
+        .route(relay, "POST /v1/purge", Verb::Purge, Relay::forward)
+        .route(relay, "POST /v1/purge/check", Verb::Purge, Relay::forward)
+        .route(relay, "POST /v1/prefetch", Verb::Prefetch, Relay::prefetch)
+        .route(relay, "POST /v1/prefetch/check", Verb::Prefetch, Relay::forward)
+        .route(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
 }
 
 /// The tier, as this member reaches it for calls about sites and the index: a node forwards them, a
@@ -100,7 +101,7 @@ impl TierCalls {
     }
 }
 
-/// Checks that a call has 1 to `most` of `what`.
+/// Checks that a call has between 1 and `most` items; `what` names them.
 pub(super) fn check_count(count: usize, most: usize, what: &str) -> Result<(), ControlError> {
     if (1..=most).contains(&count) {
         return Ok(());
@@ -110,7 +111,9 @@ pub(super) fn check_count(count: usize, most: usize, what: &str) -> Result<(), C
 }
 
 /// The result of a call that only checks: the error of each invalid item.
-pub(super) fn faults<T>(checked: impl Iterator<Item = Result<T, ControlError>>) -> Answer {
+pub(super) fn check_response<T>(
+    checked: impl Iterator<Item = Result<T, ControlError>>,
+) -> CallResult {
     let faults = checked.enumerate().filter_map(|(index, checked)| {
         let error = checked.err()?;
         Some(json!({ "index": index, "error": error }))
@@ -119,9 +122,9 @@ pub(super) fn faults<T>(checked: impl Iterator<Item = Result<T, ControlError>>) 
 }
 
 /// A document as the result of a call.
-pub(super) fn json(document: impl Serialize) -> Answer {
-    let strange = |error: serde_json::Error| {
-        ControlError::unavailable(error.to_string(), "look at the member's log")
+pub(super) fn json(document: impl Serialize) -> CallResult {
+    let serialize_error = |error: serde_json::Error| {
+        ControlError::unavailable(error.to_string(), "check the member's log")
     };
-    serde_json::to_value(document).map_err(strange)
+    serde_json::to_value(document).map_err(serialize_error)
 }

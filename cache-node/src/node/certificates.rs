@@ -5,20 +5,20 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Running;
+use super::RunningMember;
 use crate::clock;
 use crate::rpc;
 use crate::tasks;
 use crate::tls::{Security, ServedTls};
 
 /// Interval between two checks of the files.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The validity of a certificate in Unix seconds, and why others will refuse it.
-type State = (Option<(i64, i64)>, Vec<String>);
+type CertificateState = (Option<(i64, i64)>, Vec<String>);
 
-/// Follows the files of this member's own identity.
-pub(super) fn follow_member(running: &Running) -> impl Future<Output = ()> + Send + use<> {
+/// Watches the files of this member's own certificate.
+pub(super) fn follow_member(running: &RunningMember) -> impl Future<Output = ()> + Send + use<> {
     let (reloaded, name) =
         (running.config.cluster.security.clone(), running.config.node.name.clone());
     let security = reloaded.clone();
@@ -26,20 +26,21 @@ pub(super) fn follow_member(running: &Running) -> impl Future<Output = ()> + Sen
     follow(("member", "this member"), running, move || reloaded.reload(), state)
 }
 
-/// Follows the certificate files of the listener called `whose`.
+/// Watches the certificate files of the listener called `listener`.
 pub(super) fn follow_served(
-    whose: &'static str,
-    shown: &Arc<ServedTls>,
-    running: &Running,
+    listener: &'static str,
+    tls: &Arc<ServedTls>,
+    running: &RunningMember,
 ) -> impl Future<Output = ()> + Send + use<> {
-    let (shown, reloaded) = (Arc::clone(shown), Arc::clone(shown));
+    let (shown, reloaded) = (Arc::clone(tls), Arc::clone(tls));
     let state = move || (shown.lifetime(), shown.fault(now()).into_iter().collect());
-    follow((whose, whose), running, move || reloaded.reload(), state)
+    follow((listener, listener), running, move || reloaded.reload(), state)
 }
 
-/// Reports configured super-nodes whose certificates, or ours, are refused, while `is_alone`.
-pub(super) fn explain<F: Fn() -> bool + Send + Sync>(
-    running: &Running,
+/// While `is_alone`, probes the configured super-nodes, and reports when either side refuses the
+/// other's certificate.
+pub(super) fn report_refusals<F: Fn() -> bool + Send + Sync>(
+    running: &RunningMember,
     is_alone: F,
 ) -> impl Future<Output = ()> + Send + use<F> {
     let cluster = &running.config.cluster;
@@ -48,13 +49,13 @@ pub(super) fn explain<F: Fn() -> bool + Send + Sync>(
     async move {
         let Security::Mutual(member) = security else { return };
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            // One after the other: this is not urgent.
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            // Probed sequentially: this is not urgent.
             for seed in &seeds {
                 if is_alone()
-                    && let Some(refused) = rpc::refused(&member, seed).await
+                    && let Some(refused) = rpc::probe_certificate_refusal(&member, seed).await
                 {
-                    refusals.note_unsecured(seed, refused, &member.files);
+                    refusals.record_tls_failure(seed, refused, &member.files);
                 }
             }
         }
@@ -70,14 +71,14 @@ fn now() -> Duration {
 /// lasts.
 fn follow<R, E, S>(
     (label, whose): (&'static str, &'static str),
-    running: &Running,
+    running: &RunningMember,
     reload: R,
     state: S,
 ) -> impl Future<Output = ()> + Send + use<R, E, S>
 where
     R: Fn() -> Result<bool, E> + Clone + Send + 'static,
     E: Display + Send + 'static,
-    S: Fn() -> State + Send,
+    S: Fn() -> CertificateState + Send,
 {
     let (metrics, mut reloads) = (running.certificates.clone(), running.signals.reloads());
     async move {
@@ -91,7 +92,7 @@ where
             reported = faults;
             // At once after SIGHUP, otherwise after the interval; without a sender, only the
             // interval counts.
-            let pause = tokio::time::sleep(LOOK_EVERY);
+            let pause = tokio::time::sleep(CHECK_INTERVAL);
             tokio::select! {
                 Ok(()) = reloads.changed() => {}
                 () = pause => {}
@@ -106,7 +107,11 @@ where
                 Err(lost) => Some(lost.to_string()),
             };
             if let Some(reason) = reason.as_ref().filter(|_| reason != refused) {
-                tracing::warn!(whose, reason, "the certificate stays as it was");
+                tracing::warn!(
+                    whose,
+                    reason,
+                    "certificate reload failed; keeping the previous one"
+                );
             }
             refused = reason;
         }

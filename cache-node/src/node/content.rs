@@ -1,5 +1,5 @@
-//! What the control calls about cached content share: the parts of the node that they need, and how a
-//! request that they describe is resolved, so that they mean the object which clients receive.
+//! Shared state and helpers for the control calls about cached content. They resolve a described
+//! request to the same object that a client would receive.
 
 use std::sync::Arc;
 
@@ -7,14 +7,14 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use shoal_proto::ObjectKey;
 
-use super::prefetch::Jobs;
+use super::prefetch::PrefetchJobs;
 use crate::admin::tokens::Target;
-use crate::admin::{Call, ControlError};
+use crate::admin::{ControlCall, ControlError};
 use crate::config::ClusterSecret;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::fetch::Fetcher;
-use crate::policy::named::{Named, NamedError};
+use crate::policy::resolved_url::{ResolveError, ResolvedUrl};
 use crate::policy::site::Sites;
 use crate::policy::{hop, target, vary};
 use crate::store::{Store, StoredObject};
@@ -28,7 +28,7 @@ const VARIANTS_MAX: u32 = 4;
 
 /// What the calls need of the node.
 #[derive(Clone)]
-pub(super) struct Content {
+pub(super) struct ContentCalls {
     pub(super) directory: Arc<Directory>,
     pub(super) sites: Arc<Current<Sites>>,
     pub(super) secret: ClusterSecret,
@@ -36,68 +36,73 @@ pub(super) struct Content {
     pub(super) fetcher: Fetcher,
     pub(super) peers: Peers,
     pub(super) tasks: Tasks,
-    pub(super) jobs: Arc<Jobs>,
+    pub(super) jobs: Arc<PrefetchJobs>,
 }
 
-/// The result for a request.
-pub(super) struct Found {
+/// The result of looking up a request in the store.
+pub(super) struct StoreLookup {
     /// The key before variants are considered.
-    pub(super) asked: ObjectKey,
+    pub(super) base_key: ObjectKey,
     /// The key of the response that answers the request, as far as this node knows.
     pub(super) key: ObjectKey,
     pub(super) stored: Option<Arc<StoredObject>>,
 }
 
-impl Content {
+impl ContentCalls {
     /// The object that a URL names.
-    pub(super) fn read_url(&self, url: &str) -> Result<Named, ControlError> {
-        Named::read(&self.sites.get(), url).map_err(invalid)
+    pub(super) fn read_url(&self, url: &str) -> Result<ResolvedUrl, ControlError> {
+        ResolvedUrl::resolve(&self.sites.get(), url).map_err(invalid_url_error)
     }
 
-    /// The same, if the caller may act on the URL's path in any spelling that a token may use.
+    /// Like `read_url`, if the caller may act on any spelling of the URL's path that a token may
+    /// use.
     ///
     /// # Errors
     /// `scope` if it may not.
-    pub(super) fn read_allowed(&self, url: &str, call: &Call) -> Result<Named, ControlError> {
+    pub(super) fn read_allowed(
+        &self,
+        url: &str,
+        call: &ControlCall,
+    ) -> Result<ResolvedUrl, ControlError> {
         let named = self.read_url(url)?;
         let site = named.site.name();
         let spellings = target::path_spellings(&named.target);
-        if !spellings.iter().any(|path| call.allow(Target::Path(site, path)).is_ok()) {
-            call.allow(Target::Path(site, named.path()))?;
+        if !spellings.iter().any(|path| call.authorize(Target::Path(site, path)).is_ok()) {
+            call.authorize(Target::Path(site, named.path()))?;
         }
         Ok(named)
     }
 
     /// Finds what is stored for a request with these headers, and its key.
-    pub(super) async fn find(&self, named: &Named, headers: &HeaderMap) -> Found {
+    pub(super) async fn find(&self, named: &ResolvedUrl, headers: &HeaderMap) -> StoreLookup {
         let secret = self.secret.as_bytes();
-        let asked = named.request_key(secret, headers);
+        let base_key = named.request_key(secret, headers);
         let sent = hop::fill_headers(headers);
-        let mut key = asked;
+        let mut key = base_key;
         for _ in 0..VARIANTS_MAX {
             let Some(found) = self.store.get(&key).await else { break };
             let head = found.manifest().head();
             if vary::selects(head, secret, &sent) {
-                return Found { asked, key, stored: Some(found) };
+                return StoreLookup { base_key, key, stored: Some(found) };
             }
-            match vary::key(secret, &asked, head, &sent) {
+            match vary::key(secret, &base_key, head, &sent) {
                 Some(next) if next != key => key = next,
                 _ => break,
             }
         }
-        Found { asked, key, stored: None }
+        StoreLookup { base_key, key, stored: None }
     }
 }
 
 /// The error for a URL or site that does not exist here.
-pub(super) fn invalid(error: NamedError) -> ControlError {
+pub(super) fn invalid_url_error(error: ResolveError) -> ControlError {
     ControlError::invalid(error.problem, error.remedy)
 }
 
 /// The body of calls that describe a client's request.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Described {
+pub(super) struct DescribedRequest {
     /// The URL as clients request it.
     pub(super) url: String,
     /// Further headers of the request: names and values.
@@ -105,7 +110,7 @@ pub(super) struct Described {
     headers: Vec<(String, String)>,
 }
 
-impl Described {
+impl DescribedRequest {
     pub(super) fn headers(&self) -> Result<HeaderMap, ControlError> {
         let count = self.headers.len();
         if count > HEADERS_MAX {

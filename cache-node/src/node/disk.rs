@@ -13,7 +13,7 @@ use crate::metrics::DiskMetrics;
 use crate::tasks;
 
 /// Interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Bytes written to test whether a disk accepts writes: more than a full disk's last free blocks.
 const PROBE_BYTES: usize = 1024 * 1024;
@@ -36,17 +36,18 @@ async fn probe(folder: &Path) -> io::Result<()> {
 /// Longest pause before a failed disk is tried again.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Returns when the disk under `folder`, which failed for `reason`, accepts writes again. It is tried
-/// after growing pauses, the first of which is `pause`; `tell` is told why it still fails.
+/// Returns when the disk under `folder`, which failed for `reason`, accepts writes again. It is
+/// probed after growing pauses, the first of which is `pause`; `report` is called with each
+/// failure.
 pub(super) async fn wait_until_writable(
     folder: &Path,
     reason: String,
     pause: &mut Duration,
-    tell: impl Fn(&str),
+    report: impl Fn(&str),
 ) {
     let mut refused = Some(reason);
     while let Some(reason) = refused {
-        tell(&reason);
+        report(&reason);
         tokio::time::sleep(*pause).await;
         *pause = (*pause * 2).min(PAUSE_MAX);
         refused = probe(folder).await.err().map(|error| error.to_string());
@@ -54,27 +55,27 @@ pub(super) async fn wait_until_writable(
 }
 
 /// Added to the node's readiness while its disk accepts no writes.
-const REFUSAL: &str = "; stores nothing: ";
+const REFUSAL_NOTE: &str = "; stores nothing: ";
 
-/// Adds to `ready` why the store accepts nothing, while that is so.
+/// Appends the reason to `ready` for as long as the store refuses writes.
 pub(super) async fn report_refusals(
     ready: watch::Sender<Readiness>,
     mut refusal: watch::Receiver<Option<String>>,
 ) {
-    let mut told = ready.subscribe();
+    let mut readiness = ready.subscribe();
     loop {
         let refused = refusal.borrow_and_update().clone();
-        let note = refused.map_or_else(String::new, |reason| format!("{REFUSAL}{reason}"));
-        drop(told.borrow_and_update());
+        let note = refused.map_or_else(String::new, |reason| format!("{REFUSAL_NOTE}{reason}"));
+        drop(readiness.borrow_and_update());
         ready.send_if_modified(|now| {
-            let plain = now.reason.split(REFUSAL).next().unwrap_or_default();
+            let plain = now.reason.split(REFUSAL_NOTE).next().unwrap_or_default();
             let reason = format!("{plain}{note}");
             let changed = reason != now.reason;
             now.reason = reason;
             changed
         });
         let changed = tokio::select! {
-            changed = told.changed() => changed,
+            changed = readiness.changed() => changed,
             changed = refusal.changed() => changed,
         };
         if changed.is_err() {
@@ -88,15 +89,15 @@ pub(super) async fn report_refusals(
 pub(super) async fn watch(data_dir: PathBuf, metrics: DiskMetrics) {
     loop {
         let path = data_dir.clone();
-        let seen = tasks::blocking("disk", move || rustix::fs::statvfs(&path)).await;
-        if let Ok(Ok(seen)) = seen {
+        let stats = tasks::blocking("disk", move || rustix::fs::statvfs(&path)).await;
+        if let Ok(Ok(seen)) = stats {
             let bytes = |blocks: u64| {
                 i64::try_from(blocks.saturating_mul(seen.f_frsize)).unwrap_or(i64::MAX)
             };
             metrics.size_bytes.set(bytes(seen.f_blocks));
             metrics.free_bytes.set(bytes(seen.f_bavail));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_refusing_disk_shows_in_the_readiness_whatever_else_that_says() {
+    async fn disk_refusal_is_appended_to_any_readiness_reason() {
         let reason = |text: &str| Readiness { ready: true, reason: text.to_owned() };
         let ready = watch::Sender::new(reason("ready"));
         let (refused, refusal) = watch::channel(None);

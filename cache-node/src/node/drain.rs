@@ -1,11 +1,11 @@
-//! Drains a node so that nothing is lost: it becomes unready, asks clients to go elsewhere,
-//! receives no more copies, and gives away objects that no other node has. Then it can be stopped.
+//! Drains a node so that nothing is lost: it becomes unready, asks clients to reconnect elsewhere,
+//! accepts no more copies, and hands off objects that no other node has. Then it can be stopped.
 //!
-//! A node that is told to stop drains for `edge.stop_wait`, and then stops whether it has finished
+//! After a stop signal, a node drains for `edge.stop_wait`, and then stops whether it has finished
 //! or not.
 //!
 //! Invariant: `drained` is reported only after every object of the store was checked since the last
-//! one was stored, and each has a holder that stays. Clients are served all the time.
+//! one was stored, and each has a holder that stays. Clients are served throughout.
 
 #[cfg(test)]
 mod tests;
@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::auto::Auto;
-use super::calls::{Answer, json};
-use super::giving::{Giver, LOOK_EVERY, Progress};
+use super::auto::AutoRole;
+use super::calls::{CallResult, json};
+use super::handoff::{HandoffProgress, HandoffRunner, POLL_INTERVAL};
 use crate::admin::tokens::Target;
-use crate::admin::{Call, ControlError, DrainStatus};
+use crate::admin::{ControlCall, ControlError, DrainStatus};
 use crate::membership::ClusterView;
 use crate::metrics::DrainMetrics;
 use crate::tasks::Tasks;
@@ -29,8 +29,8 @@ use crate::tasks::Tasks;
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
 /// What a drain needs of the node.
-pub(super) struct Parts {
-    pub(super) giver: Giver,
+pub(super) struct DrainParts {
+    pub(super) handoff: HandoffRunner,
     /// While this is set, the edge asks clients to go elsewhere.
     pub(super) leaving: Arc<AtomicBool>,
     pub(super) metrics: DrainMetrics,
@@ -38,30 +38,30 @@ pub(super) struct Parts {
 
 /// A node's drain, which others can start, cancel and watch.
 #[derive(Clone)]
-pub(super) struct Drain {
+pub(super) struct DrainHandle {
     wanted: watch::Sender<bool>,
-    shown: watch::Receiver<DrainStatus>,
+    status: watch::Receiver<DrainStatus>,
     /// The super-node that this process can run.
-    auto: Option<Arc<Auto>>,
+    auto: Option<Arc<AutoRole>>,
 }
 
-impl Drain {
+impl DrainHandle {
     /// Creates the drain; `tasks` runs it.
-    pub(super) fn new(parts: Parts, auto: Option<Arc<Auto>>, tasks: &Tasks) -> Self {
+    pub(super) fn new(parts: DrainParts, auto: Option<Arc<AutoRole>>, tasks: &Tasks) -> Self {
         Self { auto, ..Self::stalled_after(STALLED_AFTER, parts, tasks) }
     }
 
-    fn stalled_after(stalled_after: Duration, parts: Parts, tasks: &Tasks) -> Self {
-        let (wanted, asked) = watch::channel(false);
-        let (show, shown) = watch::channel(DrainStatus::serving());
-        let worker = Worker { parts, show, stalled_after };
-        tasks.spawn_until_stopped("drain", worker.run(asked));
-        Self { wanted, shown, auto: None }
+    fn stalled_after(stalled_after: Duration, parts: DrainParts, tasks: &Tasks) -> Self {
+        let (wanted, requested) = watch::channel(false);
+        let (status_sender, status) = watch::channel(DrainStatus::serving());
+        let worker = DrainWorker { parts, status_sender, stalled_after };
+        tasks.spawn_until_stopped("drain", worker.run(requested));
+        Self { wanted, status, auto: None }
     }
 
     /// The progress.
-    pub(super) fn shown(&self) -> watch::Receiver<DrainStatus> {
-        self.shown.clone()
+    pub(super) fn status(&self) -> watch::Receiver<DrainStatus> {
+        self.status.clone()
     }
 
     /// Begins a drain because the process is told to stop.
@@ -74,43 +74,43 @@ impl Drain {
         self.wanted.subscribe()
     }
 
-    pub(super) async fn show(self, _: Call) -> Answer {
-        json(&*self.shown.borrow())
+    pub(super) async fn show(self, _: ControlCall) -> CallResult {
+        json(&*self.status.borrow())
     }
 
-    pub(super) async fn start(self, call: Call) -> Answer {
+    pub(super) async fn start(self, call: ControlCall) -> CallResult {
         if self.auto.as_ref().is_some_and(|auto| auto.super_node().borrow().is_some()) {
             return Err(ControlError::conflict(
                 "this node keeps the index too: the tier would lose a member",
-                "take it out of the tier first: shoal members replace or remove",
+                "remove it from the tier first: shoal members replace or remove",
             ));
         }
-        self.want(&call, true).await
+        self.set_wanted(&call, true).await
     }
 
-    pub(super) async fn cancel(self, call: Call) -> Answer {
-        self.want(&call, false).await
+    pub(super) async fn cancel(self, call: ControlCall) -> CallResult {
+        self.set_wanted(&call, false).await
     }
 
-    async fn want(mut self, call: &Call, wanted: bool) -> Answer {
-        call.allow(Target::Everything)?;
+    async fn set_wanted(mut self, call: &ControlCall, wanted: bool) -> CallResult {
+        call.authorize(Target::Everything)?;
         if self.wanted.send_replace(wanted) != wanted {
-            tracing::info!(caller = call.caller(), wanted, "a drain was asked for, or cancelled");
+            tracing::info!(caller = call.caller(), wanted, "drain requested or cancelled");
         }
         // The worker exists as long as the node; after that there is nothing to show.
-        let _ = self.shown.wait_for(|status| (status.state == "serving") != wanted).await;
-        json(&*self.shown.borrow())
+        let _ = self.status.wait_for(|status| (status.state == "serving") != wanted).await;
+        json(&*self.status.borrow())
     }
 }
 
 /// Runs a drain.
-struct Worker {
-    parts: Parts,
-    show: watch::Sender<DrainStatus>,
+struct DrainWorker {
+    parts: DrainParts,
+    status_sender: watch::Sender<DrainStatus>,
     stalled_after: Duration,
 }
 
-impl Worker {
+impl DrainWorker {
     async fn run(mut self, mut wanted: watch::Receiver<bool>) {
         while wanted.wait_for(|wanted| *wanted).await.is_ok() {
             self.begin();
@@ -127,62 +127,67 @@ impl Worker {
     }
 
     fn begin(&mut self) {
-        self.parts.giver.begin();
-        self.parts.giver.directory.set_draining(true);
+        self.parts.handoff.begin();
+        self.parts.handoff.directory.set_draining(true);
         self.parts.leaving.store(true, Ordering::Relaxed);
         self.parts.metrics.draining.set(1);
-        let why = "the cluster is told that this node leaves";
-        let objects_left = self.parts.giver.store.usage().objects as u64;
-        self.show.send_replace(DrainStatus { objects_left, ..DrainStatus::new("draining", why) });
+        let why = "announcing the drain to the cluster";
+        let objects_left = self.parts.handoff.store.usage().objects as u64;
+        self.status_sender
+            .send_replace(DrainStatus { objects_left, ..DrainStatus::new("draining", why) });
     }
 
     fn end(&self) {
-        self.parts.giver.directory.set_draining(false);
+        self.parts.handoff.directory.set_draining(false);
         self.parts.leaving.store(false, Ordering::Relaxed);
         self.parts.metrics.draining.set(0);
         self.parts.metrics.objects_left.set(0);
-        self.show.send_replace(DrainStatus::serving());
+        self.status_sender.send_replace(DrainStatus::serving());
     }
 
-    /// Gives away stored and newly stored objects until it is dropped.
+    /// Hands off stored and newly stored objects until the future is dropped.
     async fn drain(&mut self) {
-        let (store, directory) = (self.parts.giver.store.clone(), &self.parts.giver.directory);
+        let (store, directory) = (self.parts.handoff.store.clone(), &self.parts.handoff.directory);
         let (me, mut view) = (directory.node_id(), directory.watch_view());
         let known = |view: &ClusterView| view.member(me).is_some_and(|member| member.draining);
         // The directory exists as long as the node.
         if tokio::time::timeout(self.stalled_after, view.wait_for(known)).await.is_err() {
-            self.show.send_modify(|status| {
-                let why = "no super-node has heard yet that this node leaves";
+            self.status_sender.send_modify(|status| {
+                let why = "no super-node has acknowledged the drain yet";
                 (status.stalled, status.why) = (true, why.to_owned());
             });
             let _ = view.wait_for(known).await;
-            self.parts.giver.begin();
+            self.parts.handoff.begin();
         }
         loop {
             let stored = store.stored();
-            self.give().await;
+            self.hand_off_all().await;
             if stored == store.stored() {
-                self.show.send_modify(|status| {
-                    let why = "a node that stays has every object: this one may be stopped";
+                self.status_sender.send_modify(|status| {
+                    let why = "every object is on a remaining node: this one may be stopped";
                     "drained".clone_into(&mut status.state);
                     why.clone_into(&mut status.why);
                     (status.objects_left, status.stalled) = (0, false);
                 });
                 self.parts.metrics.objects_left.set(0);
                 while stored == store.stored() {
-                    tokio::time::sleep(LOOK_EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
-                self.show.send_modify(|status| "draining".clone_into(&mut status.state));
+                self.status_sender.send_modify(|status| "draining".clone_into(&mut status.state));
             }
         }
     }
 
     /// Goes through the store once, without a time limit.
-    async fn give(&mut self) {
-        let Self { parts: Parts { giver, metrics, .. }, show, stalled_after } = self;
-        let tell = |giver: &Giver, progress| match progress {
-            Progress::Safe { given_bytes: None } => {}
-            Progress::Safe { given_bytes: Some(bytes) } => {
+    async fn hand_off_all(&mut self) {
+        let Self {
+            parts: DrainParts { handoff: giver, metrics, .. },
+            status_sender: show,
+            stalled_after,
+        } = self;
+        let report = |giver: &HandoffRunner, progress| match progress {
+            HandoffProgress::Safe { given_bytes: None } => {}
+            HandoffProgress::Safe { given_bytes: Some(bytes) } => {
                 metrics.objects.inc();
                 metrics.bytes.inc_by(bytes);
                 show.send_modify(|status| {
@@ -190,7 +195,7 @@ impl Worker {
                     status.handed_off_bytes += bytes;
                 });
             }
-            Progress::At { safe, why } => {
+            HandoffProgress::At { safe, why } => {
                 let left = giver.store.usage().objects.saturating_sub(safe) as u64;
                 metrics.objects_left.set(i64::try_from(left).unwrap_or(i64::MAX));
                 show.send_modify(|status| {
@@ -199,6 +204,6 @@ impl Worker {
                 });
             }
         };
-        giver.pass(Duration::MAX, tell).await;
+        giver.pass(Duration::MAX, report).await;
     }
 }

@@ -6,24 +6,24 @@ use http::StatusCode;
 use serde_json::{Value, json};
 use shoal_proto::{ObjectHead, ObjectKey};
 
-use super::calls::Answer;
-use super::content::{Content, Described, Found};
-use crate::admin::Call;
+use super::calls::CallResult;
+use super::content::{ContentCalls, DescribedRequest, StoreLookup};
+use crate::admin::ControlCall;
 use crate::admin::tokens::Target;
 use crate::clock;
-use crate::directory::Verdict;
-use crate::policy::named::Named;
+use crate::directory::FenceVerdict;
+use crate::policy::resolved_url::ResolvedUrl;
 use crate::policy::{explain, hop};
 use crate::store::StoredObject;
 
-impl Content {
-    pub(super) async fn explain(self, call: Call) -> Answer {
-        let described: Described = call.read()?;
-        call.allow(Target::Everything)?;
+impl ContentCalls {
+    pub(super) async fn explain(self, call: ControlCall) -> CallResult {
+        let described: DescribedRequest = call.parse_body()?;
+        call.authorize(Target::Everything)?;
         let headers = described.headers()?;
         let named = self.read_url(&described.url)?;
-        let Found { asked, key, stored } = self.find(&named, &headers).await;
-        let here = stored.as_ref().map(|stored| self.here(stored, &named));
+        let StoreLookup { base_key: asked, key, stored } = self.find(&named, &headers).await;
+        let here = stored.as_ref().map(|stored| self.describe_stored(stored, &named));
         let holders = match &stored {
             Some(stored) => self.holders(&key, stored).await,
             None => Value::Null,
@@ -41,16 +41,16 @@ impl Content {
         }))
     }
 
-    fn here(&self, stored: &StoredObject, named: &Named) -> Value {
+    fn describe_stored(&self, stored: &StoredObject, named: &ResolvedUrl) -> Value {
         let head = stored.manifest().head();
         let (fresh, now_ms) = (&head.freshness, clock::unix_ms());
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
         let headers = hop::from_stored(&head.headers);
         let (made_by, value) = explain::lifetime(&headers, status, &named.site.rules);
         let purged = match self.directory.verdict(head) {
-            Verdict::Clear => "no",
-            Verdict::Stale => "softly",
-            Verdict::Gone => "yes",
+            FenceVerdict::Clear => "no",
+            FenceVerdict::Stale => "softly",
+            FenceVerdict::Gone => "yes",
         };
         let chunks: u32 = stored.held().iter().map(|run| run.end - run.start).sum();
         json!({
@@ -68,16 +68,16 @@ impl Content {
             "never_stale": fresh.never_stale,
             "stale_while_revalidate_ms": fresh.stale_while_revalidate_ms,
             "stale_if_error_ms": fresh.stale_if_error_ms,
-            "vary": text(head, "vary"),
-            "etag": text(head, "etag"),
+            "vary": header_text(head, "vary"),
+            "etag": header_text(head, "etag"),
             "purged": purged,
         })
     }
 
-    /// Whether this node is among them.
+    /// The other nodes that hold the object, with the number of chunks that each has.
     async fn holders(&self, key: &ObjectKey, stored: &StoredObject) -> Value {
         let count = stored.manifest().chunk_count();
-        let others = self.directory.holders(key, &stored.object_id()).await;
+        let others = self.directory.find_chunk_holders(key, &stored.object_id()).await;
         let others = others.into_iter().map(|holder| {
             let chunks = (0..count).filter(|chunk| holder.has(*chunk)).count();
             json!({ "node": holder.member.name, "zone": holder.member.zone, "chunks": chunks })
@@ -86,6 +86,6 @@ impl Content {
     }
 }
 
-fn text(head: &ObjectHead, name: &str) -> Option<String> {
+fn header_text(head: &ObjectHead, name: &str) -> Option<String> {
     head.header(name).map(|value| String::from_utf8_lossy(value).into_owned())
 }

@@ -1,4 +1,4 @@
-//! What a caching node counts, and reports: to the tier in its heartbeats, and on its admin listener.
+//! The statistics of a caching node, for its heartbeats to the tier and for its admin listener.
 
 use std::sync::Arc;
 
@@ -6,19 +6,19 @@ use shoal_proto::wire::v1;
 
 use crate::admin::waits::Waits;
 use crate::admin::{Figures, Hits};
-use crate::metrics::{EdgeMetrics, OriginMetrics, Tier, TransferMetrics};
+use crate::metrics::{EdgeMetrics, OriginMetrics, ResponseSource, TransferMetrics};
 use crate::store::Store;
 
 /// The counters of a node.
 #[derive(Clone)]
-pub(super) struct Counted {
+pub(super) struct NodeCounters {
     pub(super) store: Arc<Store>,
     pub(super) edge: EdgeMetrics,
     pub(super) origin: OriginMetrics,
     pub(super) transfer: TransferMetrics,
 }
 
-impl Counted {
+impl NodeCounters {
     /// Bytes exchanged with peers and received from origins.
     pub(super) fn moved_bytes(&self) -> u64 {
         let Self { origin, transfer, .. } = self;
@@ -40,13 +40,14 @@ impl Counted {
     pub(super) fn figures(&self) -> Figures {
         let Self { store, edge, origin, transfer } = self;
         let usage = store.usage();
-        let waits = Tier::ALL.map(|tier| Waits::of(edge.first_byte_seconds.of(tier)));
-        let sent = Tier::ALL.map(|tier| edge.response_bytes.of(tier).get());
+        let waits = ResponseSource::ALL
+            .map(|tier| Waits::from_histogram(edge.first_byte_seconds.get(tier)));
+        let sent = ResponseSource::ALL.map(|tier| edge.response_bytes.get(tier).get());
         Figures {
             cached_bytes: Some(usage.bytes),
             cached_objects: Some(usage.objects as u64),
             budget_bytes: Some(usage.budget_bytes),
-            hits: Some(Hits::of(&edge.requests)),
+            hits: Some(Hits::from_counters(&edge.requests)),
             response_bytes: Some(sent.iter().sum()),
             origin_bytes: Some(origin.bytes.get()),
             peer_bytes_in: Some(transfer.bytes_in.get()),

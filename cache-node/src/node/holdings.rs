@@ -1,6 +1,6 @@
-//! Reports which objects this node holds: to the tier, all objects on request and evictions as they
-//! happen; after an interruption, the changes that the tier has missed; and to home nodes while no
-//! super-node answers. Also tells the store how many other nodes hold its next victims.
+//! Reports which objects this node holds. The tier gets all objects on request, evictions as they
+//! happen, and the changes that it missed during an interruption. Home nodes get them while no
+//! super-node answers. The store also learns how many other nodes hold its next victims.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,41 +9,43 @@ use futures::future::join_all;
 use shoal_proto::{NodeId, ObjectHead, ObjectId, ObjectKey};
 use tokio::sync::broadcast::error::RecvError;
 
-use crate::directory::{Change, Debt, Directory, OTHERS_OBJECTS_MAX, Others, Part};
+use crate::directory::{
+    BacklogBatch, Directory, HoldingChange, OTHERS_OBJECTS_MAX, OtherHolders, PendingChange,
+};
 use crate::store::Store;
 use crate::tasks::Tasks;
 
 /// Keys of the store per page.
 const INVENTORY_PAGE: usize = 1_024;
 /// Missed changes that are reported per request after an interruption.
-const OWED_AT_ONCE: usize = 64;
+const BACKLOG_BATCH: usize = 64;
 /// Interval between two checks for missed changes.
-const OWED_EVERY: Duration = Duration::from_millis(200);
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(200);
 /// Pause after a failed report of missed changes.
-const OWED_PAUSE: Duration = Duration::from_secs(1);
+const BACKLOG_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause between two pages of an inventory for home nodes.
 const HOMES_PAGE_PAUSE: Duration = Duration::from_millis(100);
 /// Interval between two inventories for home nodes, which forget what is not repeated.
-const HOMES_EVERY: Duration = Duration::from_secs(300);
+const HOMES_INVENTORY_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between two checks whether the tier is unreachable.
-const HOMES_LOOK: Duration = Duration::from_secs(1);
+const TIER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two checks for wanted objects that will be evicted soon.
-const LAST_COPIES_EVERY: Duration = Duration::from_secs(1);
+const LAST_COPIES_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the reports are about, and where they go.
+/// Reports the store's contents to the directory.
 #[derive(Clone)]
-struct Holdings {
+struct HoldingsReporter {
     store: Arc<Store>,
     directory: Arc<Directory>,
 }
 
 /// Starts all reports, one task each.
 pub(super) fn report(store: &Arc<Store>, directory: &Arc<Directory>, tasks: &Tasks) {
-    let holdings = || Holdings { store: store.clone(), directory: directory.clone() };
+    let holdings = || HoldingsReporter { store: store.clone(), directory: directory.clone() };
     tasks.spawn_until_stopped("inventory", holdings().announce_inventory());
     tasks.spawn_until_stopped("evictions", holdings().announce_evictions());
-    tasks.spawn_until_stopped("owed", holdings().settle());
-    tasks.spawn_until_stopped("home-inventory", holdings().tell_home_nodes());
+    tasks.spawn_until_stopped("owed", holdings().replay_backlog());
+    tasks.spawn_until_stopped("home-inventory", holdings().announce_to_home_nodes());
     tasks.spawn_until_stopped("last-copies", holdings().find_last_copies());
 }
 
@@ -60,10 +62,10 @@ pub(super) fn pages(
     })
 }
 
-impl Holdings {
+impl HoldingsReporter {
     /// What the store holds of an object.
-    fn change(&self, key: ObjectKey, object: ObjectId) -> Change {
-        Change::of(key, object, self.store.holding(&key))
+    fn change(&self, key: ObjectKey, object: ObjectId) -> HoldingChange {
+        HoldingChange::from_stored(key, object, self.store.holding(&key))
     }
 
     async fn announce(&self, key: ObjectKey, object: ObjectId) {
@@ -75,7 +77,7 @@ impl Holdings {
         let mut wanted = self.directory.inventories();
         wanted.mark_changed();
         while wanted.changed().await.is_ok() {
-            self.directory.welcomed().await;
+            self.directory.wait_until_accepted().await;
             for (key, object) in pages(&self.store, INVENTORY_PAGE).flatten() {
                 self.announce(key, object).await;
             }
@@ -98,57 +100,62 @@ impl Holdings {
     }
 
     /// Reports the changes that the tier has missed once it answers again, in small steps.
-    async fn settle(self) {
+    async fn replay_backlog(self) {
         loop {
-            tokio::time::sleep(OWED_EVERY).await;
-            while self.directory.session_holds() {
-                let part = self.directory.take_owed(OWED_AT_ONCE);
+            tokio::time::sleep(BACKLOG_INTERVAL).await;
+            while self.directory.has_session_lease() {
+                let part = self.directory.take_backlog(BACKLOG_BATCH);
                 if part.is_empty() {
                     break;
                 }
-                let left = self.settle_part(part).await;
+                let left = self.replay_batch(part).await;
                 if !left.is_empty() {
-                    self.directory.put_back(left);
-                    tokio::time::sleep(OWED_PAUSE).await;
+                    self.directory.restore_backlog(left);
+                    tokio::time::sleep(BACKLOG_RETRY_PAUSE).await;
                 }
             }
         }
     }
 
     /// Reports some changes; returns those that failed.
-    async fn settle_part(&self, part: Part) -> Part {
+    async fn replay_batch(&self, part: BacklogBatch) -> BacklogBatch {
         let purges = part.purges.into_iter().map(|url| async {
             let error = self.directory.invalidate(url.clone()).await.err()?;
-            tracing::info!(%error, "an invalidation is still owed");
+            tracing::info!(%error, "an invalidation failed and will be retried");
             Some(url)
         });
         let purges = join_all(purges).await.into_iter().flatten().collect();
-        let debts = part
-            .debts
-            .into_iter()
-            .map(|(key, debt)| async move { (!self.pay(key, debt).await).then_some((key, debt)) });
+        let debts = part.changes.into_iter().map(|(key, debt)| async move {
+            (!self.replay_change(key, debt).await).then_some((key, debt))
+        });
         let mut debts: Vec<_> = join_all(debts).await.into_iter().flatten().collect();
-        if part.everything {
-            for page in pages(&self.store, OWED_AT_ONCE) {
-                if !self.directory.session_holds() {
-                    return Part { purges, debts, everything: true };
+        if part.has_overflowed {
+            for page in pages(&self.store, BACKLOG_BATCH) {
+                if !self.directory.has_session_lease() {
+                    return BacklogBatch { purges, changes: debts, has_overflowed: true };
                 }
                 let published = page.into_iter().map(|(key, object)| async move {
-                    (!self.publish(key).await).then_some((key, Debt::Publish(object)))
+                    (!self.publish(key).await).then_some((key, PendingChange::Publish(object)))
                 });
                 debts.extend(join_all(published).await.into_iter().flatten());
             }
         }
-        Part { purges, debts, everything: false }
+        BacklogBatch { purges, changes: debts, has_overflowed: false }
     }
 
     /// Reports one change; false if it must be repeated.
-    async fn pay(&self, key: ObjectKey, debt: Debt) -> bool {
-        let here = self.store.locate(&key);
+    async fn replay_change(&self, key: ObjectKey, debt: PendingChange) -> bool {
+        let stored = self.store.locate(&key);
         match debt {
-            Debt::Publish(object) if here == Some(object) => return self.publish(key).await,
-            Debt::Held(object) if here == Some(object) => self.announce(key, object).await,
-            Debt::Dropped(object) if here != Some(object) => self.announce(key, object).await,
+            PendingChange::Publish(object) if stored == Some(object) => {
+                return self.publish(key).await;
+            }
+            PendingChange::Held(object) if stored == Some(object) => {
+                self.announce(key, object).await
+            }
+            PendingChange::Dropped(object) if stored != Some(object) => {
+                self.announce(key, object).await
+            }
             // The store has changed since, and that change was reported.
             _ => {}
         }
@@ -162,7 +169,7 @@ impl Holdings {
             Ok(true) if !stored.is_whole() => self.announce(key, stored.object_id()).await,
             Ok(true) => {}
             Ok(false) => {
-                // A purge has come that this node could not receive, or others have a newer object.
+                // The node missed a purge, or other nodes have a newer object.
                 let refused = stored.manifest().head().fence_position;
                 let as_old = move |head: &ObjectHead| head.fence_position <= refused;
                 if let Err(error) = self.store.remove_where(vec![key], as_old).await {
@@ -178,26 +185,26 @@ impl Holdings {
     }
 
     /// Reports everything in the store to home nodes while no super-node answers.
-    async fn tell_home_nodes(self) {
+    async fn announce_to_home_nodes(self) {
         loop {
-            self.directory.welcomed().await;
+            self.directory.wait_until_accepted().await;
             while !self.directory.is_tierless().await {
-                tokio::time::sleep(HOMES_LOOK).await;
+                tokio::time::sleep(TIER_CHECK_INTERVAL).await;
             }
             for page in pages(&self.store, INVENTORY_PAGE) {
                 let held = page.into_iter().map(|(key, object)| self.change(key, object));
-                self.directory.tell_home_nodes(&held.collect::<Vec<_>>()).await;
-                if self.directory.session_holds() {
+                self.directory.announce_to_home_nodes(&held.collect::<Vec<_>>()).await;
+                if self.directory.has_session_lease() {
                     break;
                 }
                 tokio::time::sleep(HOMES_PAGE_PAUSE).await;
             }
             let session = async {
-                while !self.directory.session_holds() {
-                    tokio::time::sleep(HOMES_LOOK).await;
+                while !self.directory.has_session_lease() {
+                    tokio::time::sleep(TIER_CHECK_INTERVAL).await;
                 }
             };
-            let _ = tokio::time::timeout(HOMES_EVERY, session).await;
+            let _ = tokio::time::timeout(HOMES_INVENTORY_INTERVAL, session).await;
         }
     }
 
@@ -206,25 +213,25 @@ impl Holdings {
     async fn find_last_copies(self) {
         let mut evicted = self.store.evicted();
         loop {
-            tokio::time::sleep(LAST_COPIES_EVERY).await;
+            tokio::time::sleep(LAST_COPIES_INTERVAL).await;
             let before = std::mem::replace(&mut evicted, self.store.evicted());
-            if before == evicted || !self.directory.session_holds() {
+            if before == evicted || !self.directory.has_session_lease() {
                 continue;
             }
-            // About the same number of the oldest of each queue.
-            let mut doubtful = self.store.victims_without_holder_count(OTHERS_OBJECTS_MAX / 2);
-            doubtful.truncate(OTHERS_OBJECTS_MAX);
-            let others = match self.directory.others(&doubtful).await {
+            // Takes about the same number of the oldest objects from each queue.
+            let mut victims = self.store.victims_without_holder_count(OTHERS_OBJECTS_MAX / 2);
+            victims.truncate(OTHERS_OBJECTS_MAX);
+            let others = match self.directory.find_other_holders(&victims).await {
                 Ok(others) => others,
                 Err(error) => {
-                    tracing::debug!(%error, "last copies are not known");
+                    tracing::debug!(%error, "cannot query holders of eviction victims");
                     continue;
                 }
             };
             let view = self.directory.view();
             let stays = |id: &&NodeId| view.member(**id).is_none_or(|member| !member.draining);
-            let count = |others: Others| others.iter().filter(stays).count();
-            let known = doubtful.into_iter().zip(others).map(|((key, id), others)| {
+            let count = |others: OtherHolders| others.iter().filter(stays).count();
+            let known = victims.into_iter().zip(others).map(|((key, id), others)| {
                 (key, id, u32::try_from(count(others)).unwrap_or(u32::MAX))
             });
             self.store.note_others(&known.collect::<Vec<_>>());

@@ -1,5 +1,5 @@
-//! The control call that reports whether a member can be stopped now without loss. Whoever stops a
-//! member should ask it first, since only the member knows.
+//! The control call that reports whether a member can be stopped now without loss. Anything that
+//! stops a member should call it first, since only the member knows.
 //!
 //! Invariant: if something is unknown, the answer is no. The answer is valid only at that moment.
 
@@ -11,21 +11,21 @@ use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, RpcError};
 use tokio::sync::watch;
 
-use super::calls::Answer;
-use crate::admin::{Call, DrainStatus};
+use super::calls::CallResult;
+use crate::admin::{ControlCall, DrainStatus};
 use crate::store::Store;
 use crate::supernode::SuperNode;
 use crate::supernode::raft::CAUGHT_UP_ENTRIES;
 
-/// A reason against a stop, or none.
+/// One condition for a safe stop; `open` if it is met.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Gate {
+struct StopCondition {
     name: &'static str,
     open: bool,
     why: String,
 }
 
-impl Gate {
+impl StopCondition {
     fn new(name: &'static str, open: bool, why: impl Into<String>) -> Self {
         Self { name, open, why: why.into() }
     }
@@ -33,18 +33,18 @@ impl Gate {
 
 /// What the call needs of the member.
 #[derive(Clone)]
-pub(super) struct MayStop {
+pub(super) struct MayStopCall {
     /// The super-node of this process, if it can run one.
     pub(super) node: Option<watch::Receiver<Option<Arc<SuperNode>>>>,
     /// The drain and the objects of a caching member.
     pub(super) copies: Option<(watch::Receiver<DrainStatus>, Arc<Store>)>,
 }
 
-impl MayStop {
-    pub(super) async fn answer(self, _: Call) -> Answer {
+impl MayStopCall {
+    pub(super) async fn check(self, _: ControlCall) -> CallResult {
         let node = self.node.and_then(|node| node.borrow().clone());
         let mut gates = match node {
-            Some(node) => of_tier(node.members().await, node.id()),
+            Some(node) => tier_gates(node.members().await, node.id()),
             None => Vec::new(),
         };
         gates.extend(
@@ -54,54 +54,54 @@ impl MayStop {
     }
 }
 
-/// PURE. Whether every object here has another holder that stays.
-fn last_copies(drain: &DrainStatus, objects: usize) -> Gate {
+/// PURE. Whether every object on this node has another holder that is not draining.
+fn last_copies(drain: &DrainStatus, objects: usize) -> StopCondition {
     let (open, why) = match drain.state.as_str() {
         _ if objects == 0 => (true, "it has no objects".to_owned()),
         "drained" => (true, drain.why.clone()),
         "draining" => (false, format!("{} objects are still to be handed off", drain.objects_left)),
-        _ => (false, format!("{objects} objects may be here alone; drain it first")),
+        _ => (false, format!("{objects} objects may exist only here; drain it first")),
     };
-    Gate::new("last-copies", open, why)
+    StopCondition::new("last-copies", open, why)
 }
 
-/// PURE. The state of the tier without `me`.
-fn of_tier(tier: Result<v1::MembersReply, RpcError>, me: NodeId) -> Vec<Gate> {
+/// PURE. The conditions for the tier to keep working without `me`.
+fn tier_gates(tier: Result<v1::MembersReply, RpcError>, me: NodeId) -> Vec<StopCondition> {
     let tier = match tier {
         Ok(tier) => tier,
         Err(error) => {
-            let why = format!("the tier cannot be asked: {}", error.message);
+            let why = format!("cannot query the tier: {}", error.message);
             return ["change", "quorum", "lead", "successor"]
-                .map(|name| Gate::new(name, false, why.clone()))
+                .map(|name| StopCondition::new(name, false, why.clone()))
                 .into();
         }
     };
     let change = match tier.joint {
-        true => Gate::new("change", false, "a change of the membership is half-way"),
-        false => Gate::new("change", true, "no change of the membership is half-way"),
+        true => StopCondition::new("change", false, "a membership change is in progress"),
+        false => StopCondition::new("change", true, "no membership change is in progress"),
     };
     let voters = || tier.members.iter().filter(|member| member.voter);
     if !voters().any(|member| member.node_id == me.0) {
-        return vec![change, Gate::new("quorum", true, "it has no vote")];
+        return vec![change, StopCondition::new("quorum", true, "it has no vote")];
     }
-    let sound = |member: &&v1::TierMember| {
+    let is_healthy = |member: &&v1::TierMember| {
         let lag = tier.last_position.saturating_sub(member.matched_position);
         let caught_up = member.matched_position > 0 && lag <= CAUGHT_UP_ENTRIES;
         member.up && (caught_up || member.node_id == tier.leader_node_id)
     };
     let all = voters().count();
-    let left = voters().filter(|member| member.node_id != me.0).filter(sound).count();
+    let left = voters().filter(|member| member.node_id != me.0).filter(is_healthy).count();
     let without = format!("without it {left} of {all} voters are up and caught up");
     let lead = match tier.leader_node_id == me.0 {
-        true => Gate::new("lead", false, "it leads: another has to take that over first"),
-        false => Gate::new("lead", true, "another one leads"),
+        true => StopCondition::new("lead", false, "it is the leader: transfer leadership first"),
+        false => StopCondition::new("lead", true, "another member is the leader"),
     };
-    let heirs = format!("{left} other voters could lead");
+    let successors = format!("{left} other voters could lead");
     vec![
         change,
-        Gate::new("quorum", left > all / 2, without),
+        StopCondition::new("quorum", left > all / 2, without),
         lead,
-        Gate::new("successor", left > 0, heirs),
+        StopCondition::new("successor", left > 0, successors),
     ]
 }
 
@@ -130,41 +130,45 @@ mod tests {
         }
     }
 
-    fn shut(tier: Result<v1::MembersReply, RpcError>, me: u64) -> Vec<&'static str> {
-        let gates = of_tier(tier, NodeId(me));
+    fn closed_gates(tier: Result<v1::MembersReply, RpcError>, me: u64) -> Vec<&'static str> {
+        let gates = tier_gates(tier, NodeId(me));
         gates.into_iter().filter(|gate| !gate.open).map(|gate| gate.name).collect()
     }
 
-    const WHOLE: [(u64, bool, u64); 3] = [(1, true, 5_000), (2, true, 4_990), (3, true, 5_000)];
+    const HEALTHY: [(u64, bool, u64); 3] = [(1, true, 5_000), (2, true, 4_990), (3, true, 5_000)];
 
     #[test]
-    fn a_follower_of_a_whole_tier_may_stop() {
-        assert_eq!(shut(Ok(tier(&WHOLE, false)), 2), [""; 0]);
-        assert_eq!(shut(Ok(tier(&WHOLE, true)), 2), ["change"]);
-        assert_eq!(shut(Ok(tier(&WHOLE, false)), 1), ["lead"], "who leads hands that on first");
+    fn follower_of_a_healthy_tier_may_stop() {
+        assert_eq!(closed_gates(Ok(tier(&HEALTHY, false)), 2), [""; 0]);
+        assert_eq!(closed_gates(Ok(tier(&HEALTHY, true)), 2), ["change"]);
+        assert_eq!(
+            closed_gates(Ok(tier(&HEALTHY, false)), 1),
+            ["lead"],
+            "the leader must transfer leadership first"
+        );
     }
 
     #[test]
-    fn who_is_needed_may_not() {
+    fn voter_needed_for_quorum_may_not_stop() {
         let down = [(1, true, 5_000), (2, true, 5_000), (3, false, 5_000)];
-        assert_eq!(shut(Ok(tier(&down, false)), 2), ["quorum"]);
+        assert_eq!(closed_gates(Ok(tier(&down, false)), 2), ["quorum"]);
         let behind = [(1, true, 5_000), (2, true, 5_000), (3, true, 3_000)];
         assert_eq!(
-            shut(Ok(tier(&behind, false)), 2),
+            closed_gates(Ok(tier(&behind, false)), 2),
             ["quorum"],
-            "one far behind holds nothing up"
+            "a lagging voter does not count"
         );
         let unknown = [(1, true, 5_000), (2, true, 5_000), (3, true, 0)];
-        assert_eq!(shut(Ok(tier(&unknown, false)), 2), ["quorum"]);
+        assert_eq!(closed_gates(Ok(tier(&unknown, false)), 2), ["quorum"]);
         let alone = [(1, true, 5_000)];
-        assert_eq!(shut(Ok(tier(&alone, false)), 1), ["quorum", "lead", "successor"]);
+        assert_eq!(closed_gates(Ok(tier(&alone, false)), 1), ["quorum", "lead", "successor"]);
     }
 
     #[test]
-    fn a_learner_may_stop_and_what_is_not_known_is_shut() {
-        assert_eq!(shut(Ok(tier(&WHOLE, false)), 9), [""; 0]);
+    fn learner_may_stop_and_unknown_state_closes_all_gates() {
+        assert_eq!(closed_gates(Ok(tier(&HEALTHY, false)), 9), [""; 0]);
         let away = RpcError::new(ErrorKind::Retry, "no leader is known");
-        assert_eq!(shut(Err(away), 2), ["change", "quorum", "lead", "successor"]);
+        assert_eq!(closed_gates(Err(away), 2), ["change", "quorum", "lead", "successor"]);
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! The control calls about the membership of the tier, answered by super-nodes: its members, and a
-//! single change.
+//! The control calls that list and change the members of the tier; super-nodes answer them.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -10,60 +9,69 @@ use shoal_proto::wire::v1::change_membership_request::Change as Asked;
 use shoal_proto::{ClusterId, NodeId};
 use tokio::sync::watch;
 
-use super::calls::{Answer, json};
-use crate::admin::{Call, Change, ChangeOrder, Changed, ControlError, MembersDocument, TierMember};
+use super::calls::{CallResult, json};
+use crate::admin::{
+    ControlCall, ControlError, MembersDocument, MembershipChange, MembershipChangeRequest,
+    MembershipChangeResult, TierMember,
+};
 use crate::membership::{ClusterView, Member, Role};
 use crate::supernode::SuperNode;
-use crate::supernode::raft::Mark;
+use crate::supernode::raft::MembershipVersion;
 
 /// What the calls need.
 #[derive(Clone)]
-pub(super) struct Members {
+pub(super) struct MemberCalls {
     pub(super) cluster_id: ClusterId,
     /// The super-node of this process, if it runs one.
     pub(super) node: watch::Receiver<Option<Arc<SuperNode>>>,
     pub(super) view: watch::Receiver<ClusterView>,
 }
 
-impl Members {
+impl MemberCalls {
     fn node(&self) -> Result<Arc<SuperNode>, ControlError> {
         self.node.borrow().clone().ok_or_else(|| {
-            ControlError::unavailable("this node is no super-node now", "ask a super-node")
+            ControlError::unavailable(
+                "this node is not currently a super-node",
+                "call a super-node",
+            )
         })
     }
 
-    pub(super) async fn list(self, _: Call) -> Answer {
+    pub(super) async fn list(self, _: ControlCall) -> CallResult {
         let node = self.node()?;
         let tier = node.members().await?;
         let generation = node.generation();
-        json(document(&self.cluster_id, &tier, &self.view.borrow(), generation))
+        json(build_document(&self.cluster_id, &tier, &self.view.borrow(), generation))
     }
 
-    pub(super) async fn change(self, call: Call) -> Answer {
-        let ChangeOrder { expect, change } = call.read()?;
-        let expected = expect.parse::<Mark>().map_err(|error| {
-            ControlError::invalid(format!("expect: {error}"), "GET /v1/members says what it is")
+    pub(super) async fn change(self, call: ControlCall) -> CallResult {
+        let MembershipChangeRequest { expect, change } = call.parse_body()?;
+        let expected = expect.parse::<MembershipVersion>().map_err(|error| {
+            ControlError::invalid(
+                format!("expect: {error}"),
+                "GET /v1/members shows the current membership",
+            )
         })?;
-        let (change, node_id) = self.read(change).await?;
-        tracing::info!(caller = call.caller(), ?change, "a change of the membership is asked for");
+        let (change, node_id) = self.to_wire(change).await?;
+        tracing::info!(caller = call.caller(), ?change, "membership change requested");
         let reply = self.node()?.change_membership(change, expected).await?;
         match reply.outcome {
             Some(Outcome::Position(position)) => {
-                json(Changed { position, node_id: node_id.to_string() })
+                json(MembershipChangeResult { position, node_id: node_id.to_string() })
             }
-            Some(Outcome::Refused(refusal)) => Err(refused(&refusal)),
-            None => Err(ControlError::unavailable("no outcome", "look at `shoal members`")),
+            Some(Outcome::Refused(refusal)) => Err(refusal_error(&refusal)),
+            None => Err(ControlError::unavailable("no outcome", "check `shoal members`")),
         }
     }
 
-    /// The change as the tier names it, and the member that it concerns.
-    async fn read(&self, change: Change) -> Result<(Asked, NodeId), ControlError> {
-        let whole = |make: fn(u64) -> Asked, text: &str| {
-            let node_id = id(text)?;
+    /// Converts the change to its wire form, and returns the member that it concerns.
+    async fn to_wire(&self, change: MembershipChange) -> Result<(Asked, NodeId), ControlError> {
+        let by_id = |make: fn(u64) -> Asked, text: &str| {
+            let node_id = parse_id(text)?;
             Ok((make(node_id.0), node_id))
         };
         match change {
-            Change::Add(address) => {
+            MembershipChange::Add(address) => {
                 let info = self.node()?.whois(&address).await?;
                 let node_id = NodeId(info.node_id);
                 if info.role() != v1::Role::Super {
@@ -72,12 +80,12 @@ impl Members {
                 }
                 Ok((Asked::Add(info), node_id))
             }
-            Change::Promote(text) => whole(Asked::Promote, &text),
-            Change::Demote(text) => whole(Asked::Demote, &text),
-            Change::Remove(text) => whole(Asked::Remove, &text),
-            Change::Transfer(text) => whole(Asked::Transfer, &text),
-            Change::Replace { old, new } => {
-                let (old, new) = (id(&old)?, id(&new)?);
+            MembershipChange::Promote(text) => by_id(Asked::Promote, &text),
+            MembershipChange::Demote(text) => by_id(Asked::Demote, &text),
+            MembershipChange::Remove(text) => by_id(Asked::Remove, &text),
+            MembershipChange::Transfer(text) => by_id(Asked::Transfer, &text),
+            MembershipChange::Replace { old, new } => {
+                let (old, new) = (parse_id(&old)?, parse_id(&new)?);
                 let replace = v1::ReplaceVoter { old_node_id: old.0, new_node_id: new.0 };
                 Ok((Asked::Replace(replace), new))
             }
@@ -85,15 +93,15 @@ impl Members {
     }
 }
 
-fn id(text: &str) -> Result<NodeId, ControlError> {
+fn parse_id(text: &str) -> Result<NodeId, ControlError> {
     u64::from_str_radix(text, 16).map(NodeId).map_err(|_| {
-        let message = format!("{text:?} is no id");
-        ControlError::invalid(message, "send 16 hexadecimal digits, as GET /v1/members has them")
+        let message = format!("{text:?} is not a valid id");
+        ControlError::invalid(message, "send 16 hexadecimal digits, as GET /v1/members shows them")
     })
 }
 
-fn refused(refusal: &v1::ChangeRefusal) -> ControlError {
-    let whole = (refusal.message.as_str(), "look at `shoal members`");
+fn refusal_error(refusal: &v1::ChangeRefusal) -> ControlError {
+    let whole = (refusal.message.as_str(), "check `shoal members`");
     let (message, remedy) = refusal.message.split_once("; ").unwrap_or(whole);
     let mut error = match refusal.rule.as_str() {
         _ if refusal.for_now => ControlError::unavailable(message, remedy),
@@ -104,8 +112,8 @@ fn refused(refusal: &v1::ChangeRefusal) -> ControlError {
     error
 }
 
-/// PURE. The document.
-fn document(
+/// PURE. Builds the response of `GET /v1/members`.
+fn build_document(
     cluster_id: &ClusterId,
     tier: &v1::MembersReply,
     view: &ClusterView,
@@ -140,7 +148,7 @@ fn document(
     let leader = members.iter().find(|member| member.leader);
     MembersDocument {
         cluster_id: cluster_id.to_string(),
-        membership: Mark::from(tier).to_string(),
+        membership: MembershipVersion::from(tier).to_string(),
         joint: tier.joint,
         leader: leader.map(|member| member.name.clone()).unwrap_or_default(),
         term: tier.term,
@@ -160,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_document_says_who_is_what() {
+    fn document_lists_roles_state_and_lag() {
         let member = |id, name: &str, voter: bool, matched| v1::TierMember {
             node_id: id,
             node: Some(v1::RaftNode {
@@ -184,7 +192,7 @@ mod tests {
             members: vec![member(1, "s1", false, 0), member(2, "s0", true, 500)],
             retired_node_ids: vec![0xab],
         };
-        let document = document(&"demo".parse().unwrap(), &tier, &ClusterView::default(), 1);
+        let document = build_document(&"demo".parse().unwrap(), &tier, &ClusterView::default(), 1);
         assert_eq!((&document.membership[..], &document.leader[..]), ("412/9f3a01bc", "s0"));
         assert_eq!(document.removed, ["00000000000000ab"]);
         let [s0, s1] = &document.members[..] else { panic!("{document:?}") };
@@ -201,7 +209,7 @@ mod tests {
         };
         let cases = [("stale", false, 409), ("behind", true, 503), ("unknown", false, 404)];
         for (rule, for_now, status) in cases {
-            let error = refused(&refusal(rule, for_now));
+            let error = refusal_error(&refusal(rule, for_now));
             assert_eq!(
                 (error.status().as_u16(), &error.message[..], &error.remedy[..]),
                 (status, "a", "b")

@@ -1,5 +1,5 @@
-//! Connects all modules of a member: binds listeners, builds the parts, serves, drains. The only
-//! module that knows every other.
+//! Assembles a member from all modules: binds listeners, builds the parts, serves, and drains. It
+//! is the only module that knows every other.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -10,16 +10,16 @@
 //! | `calls` | the table of all control calls |
 //! | `content` | what the calls about cached content share |
 //! | `explain`, `prefetch`, `purges`, `swarm`, `verify`, `may_stop`, `members` | one subject of control calls each |
-//! | `relay` | passes purges and prefetches from a super-node on to a node |
+//! | `relay` | forwards purges and prefetches from a super-node to a node |
 //! | `sites` | the sites that a node serves, and the calls that change them |
 //! | `certificates` | reloads certificates |
 //! | `disk`, `open_files` | free space; the limit of open files |
-//! | `drain` | leaving without loss |
+//! | `drain` | hands off last copies before the node stops |
 //! | `repair` | re-creates copies that were lost with a node |
-//! | `giving` | gives copies away, for both |
+//! | `handoff` | copies objects to other nodes, for drain and repair |
 //! | `holdings` | reports to others what the node holds |
-//! | `capability`, `selection` | what the tier chooses super-nodes by, and its choice for the status |
-//! | `figures`, `ready`, `mode` | report counters, whether a caching node is ready, and the member's mode |
+//! | `capability`, `selection` | the measurements for choosing super-nodes; the choice, for the status |
+//! | `figures`, `ready`, `mode` | counters, the readiness of a caching node, and the member's mode |
 //!
 //! A member stops in this order: it becomes unready, drains for `edge.stop_wait`, finishes client
 //! connections, ends streams to peers, closes the session, flushes the store, and closes the admin
@@ -35,7 +35,7 @@ mod disk;
 mod drain;
 mod explain;
 mod figures;
-mod giving;
+mod handoff;
 mod holdings;
 mod may_stop;
 mod members;
@@ -62,19 +62,19 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::admin::tokens::Tokens;
-use crate::admin::{self, AdminHandle, AdminState, Control, Readiness, StatusDocument};
+use crate::admin::{self, AdminHandle, AdminState, ControlRouter, Readiness, StatusDocument};
 use crate::clock;
 use crate::config::{CacheConfig, Config};
 use crate::current::Current;
-use crate::edge::Door;
-use crate::identity::{Claim, Identity, IdentityError};
+use crate::edge::ClientListener;
+use crate::identity::{ConfiguredIdentity, Identity, IdentityError};
 use crate::membership::ConfiguredRole;
 use crate::metrics::{
     AdminMetrics, CertificateMetrics, DiskMetrics, MemberMetrics, Metrics, ModeMetrics,
     RefusalMetrics, TelemetryMetrics,
 };
 use crate::origin::OriginSetupError;
-use crate::rpc::{self, MemberRouter, Refusals, ServesLanes};
+use crate::rpc::{self, MemberRouter, RefusalRecorder, ServesLanes};
 use crate::signals::Signals;
 use crate::store::StoreError;
 use crate::supernode::{self, SuperConfig, SuperError, Timing};
@@ -94,7 +94,7 @@ const COMMIT: &str = env!("SHOAL_BUILT_FROM");
 
 /// What other members see of this build: the version and, unless the build sets the version itself,
 /// the commit, as in `0.1.0+1a2b3c4d5e6f`.
-fn build() -> String {
+fn build_version() -> String {
     match option_env!("SHOAL_VERSION") {
         None if !COMMIT.is_empty() => format!("{VERSION}+{COMMIT}"),
         _ => VERSION.to_owned(),
@@ -108,7 +108,7 @@ pub fn version_text() -> String {
     format!("{VERSION} (commit {commit}, {profile} build for {target})")
 }
 
-/// How long the measurements of the machine may take to end at the stop.
+/// How long the disk and certificate watchers may take to end at shutdown.
 const MACHINE_DEADLINE: Duration = Duration::from_secs(2);
 /// How long running calls from other members may take to end.
 const CALLS_GRACE: Duration = Duration::from_secs(2);
@@ -159,7 +159,9 @@ pub enum NodeError {
         reason: String,
     },
     /// A task of the member has failed.
-    #[error("a background task died, see the log; the member stopped so that no hole is left")]
+    #[error(
+        "a background task died, see the log; the member stopped instead of running without it"
+    )]
     Died,
 }
 
@@ -171,7 +173,7 @@ impl NodeError {
 }
 
 /// A running member, in either role.
-struct Running {
+struct RunningMember {
     config: Config,
     /// What other members know of this one.
     info: v1::NodeInfo,
@@ -183,12 +185,12 @@ struct Running {
     certificates: CertificateMetrics,
     mode: ModeMetrics,
     /// Refused calls of other members, counted and logged.
-    refusals: Refusals,
+    refusals: RefusalRecorder,
     ready: watch::Sender<Readiness>,
     /// Set once the role has started.
     status: watch::Sender<Arc<dyn Fn() -> StatusDocument + Send + Sync>>,
     /// Set once the role can answer control calls.
-    control: watch::Sender<Option<Arc<Control>>>,
+    control: watch::Sender<Option<Arc<ControlRouter>>>,
     tokens: Arc<Current<Tokens>>,
     signals: Signals,
 }
@@ -206,26 +208,29 @@ pub async fn run(
     // Listeners are bound before anything on disk is touched.
     let admin = listen("admin.listen", config.admin.listen).await?;
     let cluster = listen("cluster.listen", config.cluster.listen).await?;
-    let doors = open_doors(&config).await?;
-    let claim =
-        Claim { cluster_id: &config.cluster.id, name: &config.node.name, role: config.node.role };
+    let edge_listeners = bind_edge_listeners(&config).await?;
+    let claim = ConfiguredIdentity {
+        cluster_id: &config.cluster.id,
+        name: &config.node.name,
+        role: config.node.role,
+    };
     let identity = Identity::open(&config.node.data_dir, claim)?;
-    let running = Running::new(config, identity.node_id, tokens, signals)?;
-    let Running { config, metrics, signals, .. } = &running;
+    let running = RunningMember::new(config, identity.node_id, tokens, signals)?;
+    let RunningMember { config, metrics, signals, .. } = &running;
     running.check_not_cloned().await?;
     let admin = running.serve_admin(admin)?;
     let telemetry = running.export_spans()?;
     let machine = Tasks::new();
     let watching = disk::watch(config.node.data_dir.clone(), DiskMetrics::new(metrics)?);
     machine.spawn_until_stopped("disk", watching);
-    if let Some(shown) = &config.admin.tls {
-        let following = certificates::follow_served("admin", shown, &running);
+    if let Some(tls) = &config.admin.tls {
+        let following = certificates::follow_served("admin", tls, &running);
         machine.spawn_until_stopped("admin-certificate", following);
     }
     tracing::info!(name = config.node.name, role = config.node.role.name(), "starting");
     let stop = signals.stop.clone().cancelled_owned();
     let ended = match &config.cache {
-        Some(cache) => cache::run(&running, cache, cluster, doors, stop).await,
+        Some(cache) => cache::run(&running, cache, cluster, edge_listeners, stop).await,
         None => tier::run(&running, cluster, stop).await,
     };
     if let Some(telemetry) = telemetry {
@@ -244,17 +249,17 @@ async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, N
 }
 
 /// The listeners for clients, which only caching members have.
-async fn open_doors(config: &Config) -> Result<Vec<Door>, NodeError> {
+async fn bind_edge_listeners(config: &Config) -> Result<Vec<ClientListener>, NodeError> {
     let Some(CacheConfig { edge, .. }) = &config.cache else { return Ok(Vec::new()) };
-    let mut doors = vec![Door::from(listen("edge.listen", edge.listen).await?)];
+    let mut listeners = vec![ClientListener::from(listen("edge.listen", edge.listen).await?)];
     if let Some(tls) = &edge.tls {
         let listener = listen("edge.tls.listen", tls.listen).await?;
-        doors.push(Door { listener, tls: Some(tls.shown.clone()) });
+        listeners.push(ClientListener { listener, tls: Some(tls.certificate.clone()) });
     }
-    Ok(doors)
+    Ok(listeners)
 }
 
-impl Running {
+impl RunningMember {
     fn new(
         config: Config,
         id: NodeId,
@@ -264,14 +269,14 @@ impl Running {
         let metrics = Metrics::new()?;
         let labels = [config.node.role.name(), VERSION, &config.node.zone];
         MemberMetrics::new(&metrics)?.info.with_label_values(&labels).set(1);
-        let info = introduce(&config, id);
+        let info = build_node_info(&config, id);
         let instance = facts::compute_instance(&config.node.data_dir);
         let instance = instance.map_err(IdentityError::Random)?;
         let base = StatusDocument {
             cluster_id: config.cluster.id.to_string(),
             name: info.name.clone(),
             node_id: id.to_string(),
-            role: config.node.role.first().name().to_owned(),
+            role: config.node.role.initial_role().name().to_owned(),
             version: info.version.clone(),
             ..StatusDocument::default()
         };
@@ -284,7 +289,7 @@ impl Running {
             base,
             certificates: CertificateMetrics::new(&metrics)?,
             mode: ModeMetrics::new(&metrics)?,
-            refusals: Refusals::new(RefusalMetrics::new(&metrics)?),
+            refusals: RefusalRecorder::new(RefusalMetrics::new(&metrics)?),
             metrics,
             ready: watch::Sender::new(starting),
             status: watch::Sender::new(Arc::new(move || first.clone())),
@@ -300,11 +305,11 @@ impl Running {
             metrics: self.metrics.clone(),
             ready: self.ready.subscribe(),
             status: Arc::new(move || {
-                let of_role = status.borrow().clone();
+                let role_status = status.borrow().clone();
                 StatusDocument {
                     events: events::recent(),
                     time_ms: Some(clock::wall_ms()),
-                    ..of_role()
+                    ..role_status()
                 }
             }),
             control: self.control.subscribe(),
@@ -339,16 +344,16 @@ impl Running {
         tasks: &Tasks,
     ) {
         let (security, refusals) = (&self.config.cluster.security, self.refusals.clone());
-        let door = rpc::Door::new(listener, security, lanes, refusals);
+        let acceptor = rpc::ClusterListener::new(listener, security, lanes, refusals);
         let facts = facts::service(self.info.name.clone(), self.instance, sites::find_unreadable);
         let (router, stopped) = (router.add_service(facts), tasks.token());
         tasks.spawn("cluster-listener", async move {
-            if let Err(error) = rpc::serve_at(router, door, stopped, CALLS_GRACE).await {
+            if let Err(error) = rpc::serve_at(router, acceptor, stopped, CALLS_GRACE).await {
                 tracing::error!(%error, "the cluster listener failed");
             }
         });
         tasks.spawn_until_stopped("certificates", certificates::follow_member(self));
-        tasks.spawn_until_stopped("refusals", certificates::explain(self, is_alone));
+        tasks.spawn_until_stopped("refusals", certificates::report_refusals(self, is_alone));
     }
 
     /// Checks that the data of a super-node is not a copy of a running one's.
@@ -384,11 +389,11 @@ impl Running {
     }
 
     /// Enables these control calls.
-    fn set_control(&self, control: Control) {
+    fn set_control(&self, control: ControlRouter) {
         self.control.send_replace(Some(Arc::new(control.with_list())));
     }
 
-    /// From now on, `complete` adds what changes to the status.
+    /// Sets the function that adds the changing fields to the status.
     fn set_status(
         &self,
         complete: impl Fn(StatusDocument) -> StatusDocument + Send + Sync + 'static,
@@ -398,19 +403,19 @@ impl Running {
     }
 }
 
-fn introduce(config: &Config, id: NodeId) -> v1::NodeInfo {
+fn build_node_info(config: &Config, id: NodeId) -> v1::NodeInfo {
     let edge = config.cache.as_ref().map(|cache| config.address(cache.edge.listen));
-    // Members that support only plain HTTP are queried as before.
+    // Plain HTTP addresses have no scheme, so that members without HTTPS support can use them.
     let scheme = if config.admin.tls.is_some() { "https://" } else { "" };
     v1::NodeInfo {
         node_id: id.0,
         name: config.node.name.clone(),
-        role: v1::Role::from(config.node.role.first()).into(),
+        role: v1::Role::from(config.node.role.initial_role()).into(),
         cluster_address: config.address(config.cluster.listen),
         edge_address: edge.unwrap_or_default(),
         admin_address: format!("{scheme}{}", config.address(config.admin.listen)),
         zone: config.node.zone.clone(),
-        version: build(),
+        version: build_version(),
         auto: config.node.role == ConfiguredRole::Auto,
         draining: false,
     }

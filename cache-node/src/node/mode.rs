@@ -4,29 +4,29 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Running;
+use super::RunningMember;
 use crate::admin::ModeStatus;
 use crate::clock;
-use crate::membership::mode::{Mode, Modes, Sight};
+use crate::membership::mode::{Mode, ModeTracker, TierObservation};
 use crate::tasks::Tasks;
 
 /// Interval between two checks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Follows the mode until `tasks` stop. `sight` is what this member sees of the tier.
 pub(super) fn follow(
-    running: &Running,
-    sight: impl Fn() -> Sight + Send + Sync + 'static,
+    running: &RunningMember,
+    sight: impl Fn() -> TierObservation + Send + Sync + 'static,
     tasks: &Tasks,
 ) -> watch::Receiver<Option<ModeStatus>> {
     let (show, shown) = watch::channel(None);
     let (metrics, started) = (running.mode.clone(), clock::monotonic());
     tasks.spawn_until_stopped("mode", async move {
-        let mut modes = Modes::new(clock::unix_ms());
+        let mut modes = ModeTracker::new(clock::unix_ms());
         loop {
             let now_ms = u64::try_from(clock::since(started).as_millis()).unwrap_or(u64::MAX);
-            let changed = modes.on(now_ms, clock::unix_ms(), sight());
-            let now = modes.shown();
+            let changed = modes.observe(now_ms, clock::unix_ms(), sight());
+            let now = modes.reported();
             if changed {
                 tracing::info!(mode = now.mode.name(), why = now.why, "the mode has changed");
                 metrics.changes.inc();
@@ -35,7 +35,7 @@ pub(super) fn follow(
                 metrics.modes.with_label_values(&[mode.name()]).set(i64::from(mode == now.mode));
             }
             show.send_replace(Some(ModeStatus::from(now)));
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
     });
     shown

@@ -18,7 +18,7 @@ pub(super) fn raise_limit(config: &Config) {
     {
         tracing::warn!(%error, soft_limit = limit.current, "the limit of open files was not raised");
     }
-    let needed = needed(config);
+    let needed = needed_files(config);
     // None means that there is no limit.
     if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
         tracing::warn!(
@@ -31,7 +31,7 @@ pub(super) fn raise_limit(config: &Config) {
 }
 
 /// Most files that a member may need.
-fn needed(config: &Config) -> u64 {
+fn needed_files(config: &Config) -> u64 {
     let connections = config.cache.as_ref().map_or(0, |cache| cache.edge.connections_max as u64);
     connections.saturating_mul(FILES_PER_CONNECTION).saturating_add(OWN_FILES)
 }

@@ -15,12 +15,12 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
-use super::calls::{self, Answer, check_count};
-use super::content::Content;
-use crate::admin::{Call, ControlError};
+use super::calls::{self, CallResult, check_count};
+use super::content::ContentCalls;
+use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 use crate::membership::Member;
-use crate::policy::named::Named;
+use crate::policy::resolved_url::ResolvedUrl;
 use crate::transfer::Source;
 
 /// Most URLs per call.
@@ -28,9 +28,9 @@ const URLS_MAX: usize = 10_000;
 /// Most prefetches that are remembered, including running ones.
 const JOBS_MAX: usize = 32;
 /// Most prefetches that run at the same time; others wait.
-const JOBS_AT_ONCE_MAX: usize = 4;
+const CONCURRENT_JOBS_MAX: usize = 4;
 /// Most objects per prefetch that are fetched at the same time.
-const AT_ONCE_MAX: usize = 16;
+const CONCURRENT_FETCHES_MAX: usize = 16;
 /// Most failures per prefetch that are described; further ones are only counted.
 const FAILURES_MAX: usize = 100;
 /// How long a finished prefetch is remembered, in milliseconds.
@@ -41,16 +41,16 @@ const OBJECT_DEADLINE: Duration = Duration::from_secs(3_600);
 /// The body of `POST /v1/prefetch`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct PrefetchBody {
     urls: Vec<String>,
     #[serde(default)]
-    to: Whom,
+    to: PrefetchTargets,
 }
 
 /// Which nodes: all, those of a zone, or named ones.
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Whom {
+struct PrefetchTargets {
     zone: Option<String>,
     #[serde(default)]
     nodes: Vec<String>,
@@ -58,7 +58,7 @@ struct Whom {
 
 /// The result of a prefetch so far, as calls show it.
 #[derive(Clone, Debug, Default, Serialize)]
-struct Progress {
+struct PrefetchProgress {
     total: u64,
     done: u64,
     failed: u64,
@@ -69,19 +69,19 @@ struct Progress {
 }
 
 /// Running prefetches, and recently finished ones.
-pub(super) struct Jobs {
-    all: Mutex<BTreeMap<String, Progress>>,
+pub(super) struct PrefetchJobs {
+    all: Mutex<BTreeMap<String, PrefetchProgress>>,
     running: Arc<Semaphore>,
 }
 
-impl Default for Jobs {
+impl Default for PrefetchJobs {
     fn default() -> Self {
-        Self { all: Mutex::default(), running: Arc::new(Semaphore::new(JOBS_AT_ONCE_MAX)) }
+        Self { all: Mutex::default(), running: Arc::new(Semaphore::new(CONCURRENT_JOBS_MAX)) }
     }
 }
 
-impl Jobs {
-    /// Adds a prefetch if there is room after the oldest finished one was forgotten.
+impl PrefetchJobs {
+    /// Adds a prefetch, dropping the oldest finished one if necessary; false if there is no room.
     fn begin(&self, now_ms: u64, id: &str, total: u64) -> bool {
         let mut all = self.all.lock();
         all.retain(|_, job| job.ended_ms.is_none_or(|at| now_ms < at + REMEMBERED_MS));
@@ -90,22 +90,22 @@ impl Jobs {
             let Some((_, oldest)) = ended.min() else { return false };
             all.remove(&oldest);
         }
-        all.insert(id.to_owned(), Progress { total, ..Progress::default() });
+        all.insert(id.to_owned(), PrefetchProgress { total, ..PrefetchProgress::default() });
         true
     }
 
-    fn change(&self, id: &str, change: impl FnOnce(&mut Progress)) {
+    fn change(&self, id: &str, change: impl FnOnce(&mut PrefetchProgress)) {
         if let Some(job) = self.all.lock().get_mut(id) {
             change(job);
         }
     }
 
-    fn get(&self, id: &str) -> Option<Progress> {
+    fn get(&self, id: &str) -> Option<PrefetchProgress> {
         self.all.lock().get(id).cloned()
     }
 }
 
-impl Progress {
+impl PrefetchProgress {
     fn record(&mut self, outcome: Result<u64, Value>) {
         match outcome {
             Ok(bytes) => {
@@ -126,17 +126,17 @@ fn is_some<S: Serializer>(ended_ms: &Option<u64>, serializer: S) -> Result<S::Ok
     serializer.serialize_bool(ended_ms.is_some())
 }
 
-impl Content {
+impl ContentCalls {
     /// The error of each invalid URL; nothing is fetched.
-    pub(super) async fn check_prefetch(self, call: Call) -> Answer {
-        let Wish { urls, to } = call.read()?;
+    pub(super) async fn check_prefetch(self, call: ControlCall) -> CallResult {
+        let PrefetchBody { urls, to } = call.parse_body()?;
         check_count(urls.len(), URLS_MAX, "URLs")?;
         self.select_nodes(&to)?;
-        calls::faults(urls.iter().map(|url| self.read_allowed(url, &call)))
+        calls::check_response(urls.iter().map(|url| self.read_allowed(url, &call)))
     }
 
-    pub(super) async fn prefetch(self, call: Call) -> Answer {
-        let Wish { urls, to } = call.read()?;
+    pub(super) async fn prefetch(self, call: ControlCall) -> CallResult {
+        let PrefetchBody { urls, to } = call.parse_body()?;
         check_count(urls.len(), URLS_MAX, "URLs")?;
         let named =
             urls.into_iter().map(|url| self.read_allowed(&url, &call).map(|named| (named, url)));
@@ -157,25 +157,25 @@ impl Content {
         Ok(begun)
     }
 
-    pub(super) async fn show_prefetch(self, call: Call) -> Answer {
-        let remedy = "ask the member that began it; it forgets after an hour";
+    pub(super) async fn show_prefetch(self, call: ControlCall) -> CallResult {
+        let remedy = "query the member that started it; results are kept for an hour";
         let missing =
             || ControlError::not_found(format!("there is no prefetch {}", call.name()), remedy);
         calls::json(self.jobs.get(call.name()).ok_or_else(missing)?)
     }
 
     /// The selected nodes, all of which are up.
-    fn select_nodes(&self, whom: &Whom) -> Result<Vec<Member>, ControlError> {
+    fn select_nodes(&self, targets: &PrefetchTargets) -> Result<Vec<Member>, ControlError> {
         let view = self.directory.view();
-        for name in &whom.nodes {
+        for name in &targets.nodes {
             if !view.nodes_up().any(|node| node.name == *name) {
                 let message = format!("there is no node {name:?} that is up");
-                return Err(ControlError::invalid(message, "`shoal status` names them"));
+                return Err(ControlError::invalid(message, "`shoal status` lists the nodes"));
             }
         }
         let wanted = |node: &&Member| {
-            whom.zone.as_ref().is_none_or(|zone| node.zone == *zone)
-                && (whom.nodes.is_empty() || whom.nodes.contains(&node.name))
+            targets.zone.as_ref().is_none_or(|zone| node.zone == *zone)
+                && (targets.nodes.is_empty() || targets.nodes.contains(&node.name))
         };
         let nodes: Vec<_> = view.nodes_up().filter(wanted).cloned().collect();
         if nodes.is_empty() {
@@ -185,7 +185,7 @@ impl Content {
         Ok(nodes)
     }
 
-    async fn run_prefetch(self, id: String, named: Vec<(Named, String)>, nodes: Vec<Member>) {
+    async fn run_prefetch(self, id: String, named: Vec<(ResolvedUrl, String)>, nodes: Vec<Member>) {
         let Ok(_turn) = self.jobs.running.clone().acquire_owned().await else { return };
         let (content, named, nodes) = (&self, &named, &nodes);
         let fetches = (0..named.len() * nodes.len()).map(|at| async move {
@@ -193,17 +193,17 @@ impl Content {
             let outcome = content.fetch_at(one.clone(), node).await;
             outcome.map_err(|why| json!({ "url": url, "node": node.name, "message": why }))
         });
-        let mut outcomes = futures::stream::iter(fetches).buffer_unordered(AT_ONCE_MAX);
+        let mut outcomes = futures::stream::iter(fetches).buffer_unordered(CONCURRENT_FETCHES_MAX);
         while let Some(outcome) = outcomes.next().await {
             self.jobs.change(&id, |job| job.record(outcome));
         }
         self.jobs.change(&id, |job| job.ended_ms = Some(clock::unix_ms()));
-        if let Some(Progress { done, failed, bytes, .. }) = self.jobs.get(&id) {
+        if let Some(PrefetchProgress { done, failed, bytes, .. }) = self.jobs.get(&id) {
             tracing::info!(id, done, failed, bytes, "prefetched");
         }
     }
 
-    async fn fetch_at(&self, named: Named, node: &Member) -> Result<u64, String> {
+    async fn fetch_at(&self, named: ResolvedUrl, node: &Member) -> Result<u64, String> {
         let key = named.request_key(self.secret.as_bytes(), &HeaderMap::new());
         let source = Source {
             site: named.site.name().to_owned(),
@@ -215,8 +215,8 @@ impl Content {
         if node.id == self.directory.node_id() {
             return self.fetcher.prefetch(source).await;
         }
-        let asked = self.peers.prefetch(node, key, source, OBJECT_DEADLINE).await;
-        asked.unwrap_or_else(|error| Err(error.message))
+        let result = self.peers.prefetch(node, key, source, OBJECT_DEADLINE).await;
+        result.unwrap_or_else(|error| Err(error.message))
     }
 }
 
@@ -225,8 +225,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_of_prefetches_is_bounded() {
-        let jobs = Jobs::default();
+    fn stored_jobs_and_failures_are_bounded() {
+        let jobs = PrefetchJobs::default();
         for number in 0..JOBS_MAX {
             assert!(jobs.begin(0, &number.to_string(), 1));
         }
@@ -234,9 +234,9 @@ mod tests {
         jobs.change("3", |job| job.ended_ms = Some(9));
         jobs.change("4", |job| job.ended_ms = Some(8));
         assert!(jobs.begin(10, "more", 1));
-        assert!(jobs.get("4").is_none() && jobs.get("3").is_some(), "the oldest that ended goes");
+        assert!(jobs.get("4").is_none() && jobs.get("3").is_some(), "oldest finished is dropped");
         assert!(jobs.begin(9 + REMEMBERED_MS, "late", 1));
-        assert!(jobs.get("3").is_none(), "and whatever ended long ago");
+        assert!(jobs.get("3").is_none(), "expired jobs are dropped");
         for _ in 0..2 * FAILURES_MAX {
             jobs.change("more", |job| job.record(Err(Value::Null)));
         }

@@ -1,7 +1,9 @@
-//! The control call for purges, and the tokens that may purge at the edge: resolves what is named,
-//! checks the caller's rights, and waits until the tier reports that no node serves it any more.
+//! The control call for purges, and the tokens that may purge at the edge. It resolves the targets,
+//! checks the caller's scopes, and waits until the tier reports that no node serves the objects any
+//! more.
 //!
-//! Invariants: a call is checked completely before anything is purged. Purged names are in no log.
+//! Invariants: a call is checked completely before anything is purged. Purged URLs, prefixes and
+//! tags are never logged.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,29 +14,29 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use shoal_proto::{ObjectKey, RpcError};
 
-use super::calls::{self, Answer, check_count};
-use super::content::{Content, invalid};
+use super::calls::{self, CallResult, check_count};
+use super::content::{ContentCalls, invalid_url_error};
 use crate::admin::tokens::{SECRET_BYTES_MAX, Target, Tokens, Verb};
-use crate::admin::{Call, ControlError};
+use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 use crate::current::Current;
-use crate::directory::{Fenced, Matcher};
+use crate::directory::{FenceRule, Matcher};
 use crate::edge::TokenPurges;
-use crate::fetch::Purged;
+use crate::fetch::PurgeResult;
 use crate::policy::label::{self, TAG_BYTES_MAX};
-use crate::policy::named::{self, Named};
+use crate::policy::resolved_url::{self, ResolvedUrl};
 use crate::policy::site::Site;
 
 /// Most purges per call.
 const PURGES_MAX: usize = 1_000;
 /// Most purges that run at the same time.
-const AT_ONCE_MAX: usize = 128;
+const CONCURRENT_PURGES_MAX: usize = 128;
 
 /// The body of `POST /v1/purge`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wishes {
-    purges: Vec<Wish>,
+struct PurgeCallBody {
+    purges: Vec<RequestedPurge>,
     /// Whether purged objects become stale, and may be validated, instead of being removed.
     #[serde(default)]
     soft: bool,
@@ -43,7 +45,7 @@ struct Wishes {
 /// One purge: of a `url`, a `prefix`, a `tag` of a `site`, or a whole `site`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Wish {
+struct RequestedPurge {
     url: Option<String>,
     prefix: Option<String>,
     tag: Option<String>,
@@ -51,38 +53,38 @@ struct Wish {
 }
 
 /// A resolved purge.
-struct Planned {
+struct PlannedPurge {
     site: String,
     /// Its kind in answers and logs.
     by: &'static str,
-    covered: Covered,
+    covered: PurgeCoverage,
 }
 
 /// What a purge covers.
-enum Covered {
+enum PurgeCoverage {
     /// A URL by its keys, with all variants.
     Url(Arc<Site>, Vec<ObjectKey>),
     /// Everything that matches one of these.
     Matching(Vec<Matcher>),
 }
 
-impl Content {
+impl ContentCalls {
     /// The error of each invalid purge; nothing is purged.
-    pub(super) async fn check_purges(self, call: Call) -> Answer {
-        let Wishes { purges, .. } = call.read()?;
+    pub(super) async fn check_purges(self, call: ControlCall) -> CallResult {
+        let PurgeCallBody { purges, .. } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
-        calls::faults(purges.into_iter().map(|wish| self.plan(wish, &call)))
+        calls::check_response(purges.into_iter().map(|purge| self.plan(purge, &call)))
     }
 
-    pub(super) async fn purge(self, call: Call) -> Answer {
-        let Wishes { purges, soft } = call.read()?;
+    pub(super) async fn purge(self, call: ControlCall) -> CallResult {
+        let PurgeCallBody { purges, soft } = call.parse_body()?;
         check_count(purges.len(), PURGES_MAX, "purges")?;
-        let planned = purges.into_iter().map(|wish| self.plan(wish, &call));
-        let planned: Vec<Planned> = planned.collect::<Result<_, _>>()?;
+        let planned = purges.into_iter().map(|item| self.plan(item, &call));
+        let planned: Vec<PlannedPurge> = planned.collect::<Result<_, _>>()?;
         let begun = clock::monotonic();
         let done: Vec<Value> = futures::stream::iter(planned)
-            .map(|one| self.one(one, soft, call.caller()))
-            .buffered(AT_ONCE_MAX)
+            .map(|one| self.purge_one(one, soft, call.caller()))
+            .buffered(CONCURRENT_PURGES_MAX)
             .collect()
             .await;
         let failed = done.iter().filter(|one| !one["error"].is_null()).count();
@@ -90,18 +92,22 @@ impl Content {
         Ok(json!({ "purges": done, "failed": failed, "took_ms": took_ms }))
     }
 
-    fn plan(&self, wish: Wish, call: &Call) -> Result<Planned, ControlError> {
-        match wish {
-            Wish { url: Some(url), prefix: None, tag: None, site: None } => {
+    fn plan(
+        &self,
+        purge: RequestedPurge,
+        call: &ControlCall,
+    ) -> Result<PlannedPurge, ControlError> {
+        match purge {
+            RequestedPurge { url: Some(url), prefix: None, tag: None, site: None } => {
                 let named = self.read_allowed(&url, call)?;
                 let keys = named.purged_keys(self.secret.as_bytes());
                 let site = named.site.name().to_owned();
-                Ok(Planned { site, by: "url", covered: Covered::Url(named.site, keys) })
+                Ok(PlannedPurge { site, by: "url", covered: PurgeCoverage::Url(named.site, keys) })
             }
-            Wish { url: None, prefix: Some(url), tag: None, site: None } => {
+            RequestedPurge { url: None, prefix: Some(url), tag: None, site: None } => {
                 self.plan_prefix(&self.read_allowed(&url, call)?)
             }
-            Wish { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
+            RequestedPurge { url: None, prefix: None, tag: Some(tag), site: Some(site) } => {
                 self.allow_site(&site, call)?;
                 let tag = tag.trim();
                 if !(1..=TAG_BYTES_MAX).contains(&tag.len()) {
@@ -109,23 +115,23 @@ impl Content {
                     return Err(ControlError::invalid(message, "give a tag of 1 to 1024 bytes"));
                 }
                 let label = label::tag_label(self.secret.as_bytes(), &site, tag);
-                let covered = Covered::Matching(vec![Matcher::Tag(site.clone(), label)]);
-                Ok(Planned { site, by: "tag", covered })
+                let covered = PurgeCoverage::Matching(vec![Matcher::Tag(site.clone(), label)]);
+                Ok(PlannedPurge { site, by: "tag", covered })
             }
-            Wish { url: None, prefix: None, tag: None, site: Some(site) } => {
+            RequestedPurge { url: None, prefix: None, tag: None, site: Some(site) } => {
                 self.allow_site(&site, call)?;
-                let covered = Covered::Matching(vec![Matcher::Site(site.clone())]);
-                Ok(Planned { site, by: "site", covered })
+                let covered = PurgeCoverage::Matching(vec![Matcher::Site(site.clone())]);
+                Ok(PlannedPurge { site, by: "site", covered })
             }
-            Wish { .. } => {
+            RequestedPurge { .. } => {
                 let remedy = "give each purge one of url, prefix, tag with site, or site";
-                Err(ControlError::invalid("a purge names nothing, or too much", remedy))
+                Err(ControlError::invalid("a purge has no target, or several", remedy))
             }
         }
     }
 
     /// A path without a slash at its end covers all its queries and everything below it.
-    fn plan_prefix(&self, named: &Named) -> Result<Planned, ControlError> {
+    fn plan_prefix(&self, named: &ResolvedUrl) -> Result<PlannedPurge, ControlError> {
         let path = named.path();
         if path.len() < named.target.len() {
             let remedy = "leave the query out: a prefix covers every query";
@@ -138,20 +144,20 @@ impl Content {
             labels.extend(label::path_labels(secret, &site, &format!("{path}/")));
         }
         let matchers = labels.into_iter().map(|label| Matcher::Prefix(site.clone(), label));
-        let covered = Covered::Matching(matchers.collect());
-        Ok(Planned { site, by: "prefix", covered })
+        let covered = PurgeCoverage::Matching(matchers.collect());
+        Ok(PlannedPurge { site, by: "prefix", covered })
     }
 
-    fn allow_site(&self, site: &str, call: &Call) -> Result<(), ControlError> {
-        named::site(&self.sites.get(), site).map_err(invalid)?;
-        call.allow(Target::Site(site))
+    fn allow_site(&self, site: &str, call: &ControlCall) -> Result<(), ControlError> {
+        resolved_url::site(&self.sites.get(), site).map_err(invalid_url_error)?;
+        call.authorize(Target::Site(site))
     }
 
-    async fn one(&self, planned: Planned, soft: bool, caller: &str) -> Value {
-        let Planned { site, by, covered } = planned;
-        let hash = shown(&covered);
+    async fn purge_one(&self, planned: PlannedPurge, soft: bool, caller: &str) -> Value {
+        let PlannedPurge { site, by, covered } = planned;
+        let hash = log_hash(&covered);
         let begun = clock::monotonic();
-        let done = self.carry_out(covered, soft).await;
+        let done = self.execute(covered, soft).await;
         let took_ms = millis(clock::since(begun));
         let (purged, found) = match done {
             Ok(done) => done,
@@ -176,34 +182,35 @@ impl Content {
     }
 
     /// Purges; also returns whether any node had the object, if that is known.
-    async fn carry_out(
+    async fn execute(
         &self,
-        covered: Covered,
+        covered: PurgeCoverage,
         soft: bool,
-    ) -> Result<(Purged, Option<bool>), RpcError> {
+    ) -> Result<(PurgeResult, Option<bool>), RpcError> {
         match covered {
-            Covered::Url(site, keys) => {
+            PurgeCoverage::Url(site, keys) => {
                 let purges = keys.into_iter().map(|key| self.fetcher.purge(&site, key, soft));
-                let purged = Purged::together(try_join_all(purges).await?);
-                let found = site.key.is_of_url().then_some(purged.found);
+                let purged = PurgeResult::merge(try_join_all(purges).await?);
+                let found = site.key.depends_only_on_url().then_some(purged.found);
                 Ok((purged, found))
             }
-            Covered::Matching(matchers) => {
+            PurgeCoverage::Matching(matchers) => {
                 let purges = matchers.into_iter().map(|matcher| async move {
-                    self.directory.purge(&Fenced { matcher, soft }).await.map(Purged::from)
+                    self.directory.purge(&FenceRule { matcher, soft }).await.map(PurgeResult::from)
                 });
-                Ok((Purged::together(try_join_all(purges).await?), None))
+                Ok((PurgeResult::merge(try_join_all(purges).await?), None))
             }
         }
     }
 }
 
-/// Holders of a token may purge at the edge what they may purge by the control call.
-pub(super) fn by_token(tokens: Arc<Current<Tokens>>) -> TokenPurges {
+/// Builds the edge's purge check: a token may purge at the edge whatever it may purge through the
+/// control call.
+pub(super) fn token_purges(tokens: Arc<Current<Tokens>>) -> TokenPurges {
     TokenPurges::new(move |secret, site, path| {
         let caller = tokens.get().caller(secret).filter(|_| secret.len() <= SECRET_BYTES_MAX)?;
-        let may = caller.may(Verb::Purge, Target::Path(site, path));
-        may.then_some(caller.name)
+        let is_allowed = caller.allows(Verb::Purge, Target::Path(site, path));
+        is_allowed.then_some(caller.name)
     })
 }
 
@@ -211,13 +218,13 @@ fn millis(took: Duration) -> f64 {
     (took.as_secs_f64() * 1e6).round() / 1e3
 }
 
-/// What a log contains of a purge: enough of a hash to distinguish two.
-fn shown(covered: &Covered) -> String {
+/// A short hash that identifies a purge in logs without revealing its target.
+fn log_hash(covered: &PurgeCoverage) -> String {
     match covered {
-        Covered::Url(_, keys) => {
+        PurgeCoverage::Url(_, keys) => {
             keys.first().map_or_else(String::new, |key| key.to_string().chars().take(8).collect())
         }
-        Covered::Matching(matchers) => match matchers.first() {
+        PurgeCoverage::Matching(matchers) => match matchers.first() {
             Some(Matcher::Prefix(_, label) | Matcher::Tag(_, label)) => {
                 format!("{:08x}", label >> 32)
             }

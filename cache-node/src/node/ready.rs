@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::Running;
+use super::RunningMember;
 use crate::directory::Directory;
 
 /// After that long without a super-node, a node that was in the cluster before becomes ready.
-const WELCOME_PATIENCE: Duration = Duration::from_secs(5);
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Reports it while it is polled. `returns`: the node knows the cluster's sites from before, and
-/// validates with their origins what it serves while the tier is unreachable.
-pub(super) async fn show(
-    running: &Running,
+/// Keeps the node's readiness up to date while it is polled. With `has_stored_sites`, the node can
+/// serve without the tier: it then validates responses with their origins.
+pub(super) async fn report_readiness(
+    running: &RunningMember,
     directory: &Directory,
-    returns: bool,
+    has_stored_sites: bool,
     mut leaving: watch::Receiver<bool>,
 ) {
-    let mut welcome = std::pin::pin!(directory.welcomed());
+    let mut welcome = std::pin::pin!(directory.wait_until_accepted());
     let mut is_welcome = tokio::select! {
         () = welcome.as_mut() => true,
-        () = show_unwelcome(running, directory) => false,
-        () = nobody_answers(directory), if returns => false,
+        () = report_not_accepted(running, directory) => false,
+        () = wait_for_tier_timeout(directory), if has_stored_sites => false,
     };
     loop {
         match (*leaving.borrow_and_update(), is_welcome) {
@@ -41,22 +41,22 @@ pub(super) async fn show(
 }
 
 /// Reports why the node is not ready until a super-node has accepted it; never ends.
-async fn show_unwelcome(running: &Running, directory: &Directory) {
+async fn report_not_accepted(running: &RunningMember, directory: &Directory) {
     let mut refusals = directory.refusals();
     loop {
         let why = refusals.borrow_and_update().clone();
-        let nobody = "no super-node has welcomed this node yet";
-        running.set_ready(false, if why.is_empty() { nobody } else { &why });
+        let waiting = "no super-node has welcomed this node yet";
+        running.set_ready(false, if why.is_empty() { waiting } else { &why });
         if refusals.changed().await.is_err() {
             return std::future::pending().await;
         }
     }
 }
 
-/// Ends when no super-node has answered for a while. A refusal is an answer: the node must not
-/// serve what it knows then.
-async fn nobody_answers(directory: &Directory) {
-    tokio::time::sleep(WELCOME_PATIENCE).await;
+/// Returns when no super-node has answered for a while. A refusal counts as an answer: a refused
+/// node must not serve its stored sites.
+async fn wait_for_tier_timeout(directory: &Directory) {
+    tokio::time::sleep(WELCOME_TIMEOUT).await;
     let mut refusals = directory.refusals();
     if refusals.wait_for(String::is_empty).await.is_err() {
         std::future::pending().await

@@ -10,21 +10,21 @@ use serde_json::Value;
 use shoal_proto::NodeId;
 use tokio::sync::watch;
 
-use super::calls::Answer;
-use crate::admin::client::{self, Order};
-use crate::admin::{Call, ControlError, Trust};
+use super::calls::CallResult;
+use crate::admin::client::{self, ControlRequest};
+use crate::admin::{ControlCall, ControlError, Trust};
 use crate::membership::{ClusterView, Member};
 
 /// Most nodes that are tried for one call.
 const NODES_TRIED_MAX: usize = 8;
-/// How long a node has to show that it runs.
+/// Deadline for a node's liveness probe.
 const LIVE_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a node has to answer the call; less than the call's own deadline.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(110);
 /// Separates the node's id from its own id of a prefetch.
 const ID_SEPARATOR: char = '-';
 
-/// What passing calls on needs.
+/// Forwards control calls to a node.
 #[derive(Clone)]
 pub(super) struct Relay {
     pub(super) view: watch::Receiver<ClusterView>,
@@ -35,14 +35,14 @@ pub(super) struct Relay {
 
 impl Relay {
     /// Passes a call on to any node.
-    pub(super) async fn pass(self, call: Call) -> Answer {
-        self.send(&self.find_node().await?, call.to_order()).await
+    pub(super) async fn forward(self, call: ControlCall) -> CallResult {
+        self.send(&self.find_node().await?, call.to_request()).await
     }
 
     /// Starts a prefetch on any node. The id in the answer also names that node.
-    pub(super) async fn prefetch(self, call: Call) -> Answer {
+    pub(super) async fn prefetch(self, call: ControlCall) -> CallResult {
         let node = self.find_node().await?;
-        let mut answer = self.send(&node, call.to_order()).await?;
+        let mut answer = self.send(&node, call.to_request()).await?;
         if let Some(Value::String(id)) = answer.get_mut("id") {
             *id = format!("{}{ID_SEPARATOR}{id}", node.id);
         }
@@ -50,7 +50,7 @@ impl Relay {
     }
 
     /// Gets the progress of a prefetch from the node that runs it.
-    pub(super) async fn show_prefetch(self, call: Call) -> Answer {
+    pub(super) async fn show_prefetch(self, call: ControlCall) -> CallResult {
         let found = call.name().split_once(ID_SEPARATOR).and_then(|(node, id)| {
             let node = NodeId(u64::from_str_radix(node, 16).ok()?);
             Some((self.view.borrow().member(node).filter(|it| self.may_call(it))?.clone(), id))
@@ -59,12 +59,13 @@ impl Relay {
             let message = format!("no node that is up runs a prefetch {:?}", call.name());
             ControlError::not_found(message, "use the id from POST /v1/prefetch, or start it again")
         })?;
-        self.send(&node, Order { path: format!("/v1/prefetch/{id}"), ..call.to_order() }).await
+        self.send(&node, ControlRequest { path: format!("/v1/prefetch/{id}"), ..call.to_request() })
+            .await
     }
 
     fn may_call(&self, member: &Member) -> bool {
-        let keeps_secret = !self.is_secure || member.admin_address.starts_with("https://");
-        member.up && member.caches() && keeps_secret
+        let protects_token = !self.is_secure || member.admin_address.starts_with("https://");
+        member.up && member.caches() && protects_token
     }
 
     /// Finds a node whose admin listener answers. Draining nodes come last, since they stop soon.
@@ -89,12 +90,13 @@ impl Relay {
         Err(ControlError::unavailable(message, "start a node, or call a node's admin listener"))
     }
 
-    async fn send(&self, node: &Member, order: Order) -> Answer {
+    async fn send(&self, node: &Member, request: ControlRequest) -> CallResult {
         let failed = |cause: String| {
             let message = format!("the call was passed on to {}: {cause}", node.name);
             ControlError::unavailable(message, "it may have taken effect, and is safe to repeat")
         };
-        let answer = client::call((&node.admin_address, &self.trust), order, ANSWER_DEADLINE).await;
+        let answer =
+            client::call((&node.admin_address, &self.trust), request, ANSWER_DEADLINE).await;
         let (status, body) = answer.map_err(|error| failed(error.to_string()))?;
         let invalid = |_| failed(format!("its answer with the status {status} is invalid"));
         let answer: Value = serde_json::from_slice(&body).map_err(invalid)?;

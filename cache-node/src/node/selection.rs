@@ -6,14 +6,14 @@ use shoal_proto::NodeId;
 
 use crate::admin::{CandidateStatus, SelectionChange, SelectionStatus};
 use crate::membership::ClusterView;
-use crate::supernode::{LastChange, Selected, SuperNode};
+use crate::supernode::{LastChange, SelectorStatus, SuperNode};
 
-/// The criteria of `node`; `None` if it does not lead.
+/// The state of the selection on `node`; `None` unless it is the leader.
 pub(super) fn status(node: &SuperNode, view: &ClusterView) -> Option<SelectionStatus> {
-    node.selected().borrow().as_ref().map(|selected| shown(selected, view))
+    node.selected().borrow().as_ref().map(|selected| to_status(selected, view))
 }
 
-fn shown(selected: &Selected, view: &ClusterView) -> SelectionStatus {
+fn to_status(selected: &SelectorStatus, view: &ClusterView) -> SelectionStatus {
     let name =
         |id: NodeId| view.member(id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let change = |change: &LastChange| SelectionChange {

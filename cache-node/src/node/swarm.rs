@@ -6,39 +6,39 @@ use serde_json::{Value, json};
 use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 
-use super::calls::Answer;
-use super::content::{Content, Described};
-use crate::admin::Call;
+use super::calls::CallResult;
+use super::content::{ContentCalls, DescribedRequest};
+use crate::admin::ControlCall;
 use crate::membership::{ClusterView, Member};
 
 /// Most nodes that are queried at the same time.
-const ASKED_AT_ONCE_MAX: usize = 32;
+const CONCURRENT_QUERIES_MAX: usize = 32;
 /// Most nodes that are queried; others are omitted.
-const ASKED_MAX: usize = 1_024;
+const NODES_QUERIED_MAX: usize = 1_024;
 
-impl Content {
-    pub(super) async fn show_swarm(self, call: Call) -> Answer {
-        let described: Described = call.read()?;
+impl ContentCalls {
+    pub(super) async fn show_swarm(self, call: ControlCall) -> CallResult {
+        let described: DescribedRequest = call.parse_body()?;
         let headers = described.headers()?;
         let named = self.read_allowed(&described.url, &call)?;
         let key = self.find(&named, &headers).await.key;
         let view = self.directory.view();
-        let nodes: Vec<Member> = view.nodes_up().take(ASKED_MAX).cloned().collect();
+        let nodes: Vec<Member> = view.nodes_up().take(NODES_QUERIED_MAX).cloned().collect();
         let peers = &self.peers;
-        let asked = futures::stream::iter(nodes).map(|node| async move {
-            let told = peers.survey(&node, key).await.ok();
-            (node, told)
+        let surveys = futures::stream::iter(nodes).map(|node| async move {
+            let replies = peers.survey(&node, key).await.ok();
+            (node, replies)
         });
-        let told: Vec<_> = asked.buffered(ASKED_AT_ONCE_MAX).collect().await;
+        let told: Vec<_> = surveys.buffered(CONCURRENT_QUERIES_MAX).collect().await;
         let chunks = told.iter().filter_map(|(_, told)| Some(told.as_ref()?.chunk_count)).max();
         let members: Vec<Value> =
-            told.iter().map(|(node, told)| member(&view, node, told.as_ref())).collect();
+            told.iter().map(|(node, told)| describe_node(&view, node, told.as_ref())).collect();
         Ok(json!({ "chunks": chunks.filter(|count| *count > 0), "members": members }))
     }
 }
 
-fn member(view: &ClusterView, node: &Member, told: Option<&v1::SurveyReply>) -> Value {
-    let Some(v1::SurveyReply { growing, has, from, from_origin, .. }) = told else {
+fn describe_node(view: &ClusterView, node: &Member, reply: Option<&v1::SurveyReply>) -> Value {
+    let Some(v1::SurveyReply { growing, has, from, from_origin, .. }) = reply else {
         return json!({ "name": node.name, "answered": false, "growing": false, "has": [], "from": [] });
     };
     let has: Vec<Value> =
@@ -47,8 +47,10 @@ fn member(view: &ClusterView, node: &Member, told: Option<&v1::SurveyReply>) -> 
         let known = view.member(NodeId(id));
         known.map_or_else(|| NodeId(id).to_string(), |member| member.name.clone())
     };
-    let mut sources: Vec<Value> =
-        from.iter().map(|of| json!({ "name": name(of.node_id), "chunks": of.chunks })).collect();
+    let mut sources: Vec<Value> = from
+        .iter()
+        .map(|source| json!({ "name": name(source.node_id), "chunks": source.chunks }))
+        .collect();
     if *from_origin > 0 {
         sources.push(json!({ "name": "origin", "chunks": from_origin }));
     }

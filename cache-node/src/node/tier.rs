@@ -10,12 +10,12 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::calls::{self, TierCalls};
-use super::may_stop::MayStop;
-use super::members::Members;
+use super::may_stop::MayStopCall;
+use super::members::MemberCalls;
 use super::relay::Relay;
-use super::{NodeError, Running, auto, disk, listen, mode, selection};
-use crate::admin::Control;
-use crate::membership::mode::Sight;
+use super::{NodeError, RunningMember, auto, disk, listen, mode, selection};
+use crate::admin::ControlRouter;
+use crate::membership::mode::TierObservation;
 use crate::metrics::IndexMetrics;
 use crate::rpc::{self, Channels};
 use crate::supernode::{SuperNode, SuperStatus, services};
@@ -26,12 +26,12 @@ const RESTART_PAUSE_MIN: Duration = Duration::from_secs(2);
 /// How long everything may take to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(5);
 /// Interval between two checks whether the super-node can work.
-const READY_EVERY: Duration = Duration::from_millis(100);
+const READY_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs a super-node until `stop`. If its disk failed, it is restarted on the same data after
 /// growing pauses, since RocksDB accepts no writes otherwise.
 pub(super) async fn run(
-    running: &Running,
+    running: &RunningMember,
     listener: TcpListener,
     stop: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
@@ -44,30 +44,36 @@ pub(super) async fn run(
             None => listen("cluster.listen", running.config.cluster.listen).await?,
         };
         let is_first = pause == RESTART_PAUSE_MIN;
-        let reason = match live(running, &metrics, listening, stop.as_mut()).await {
+        let reason = match run_once(running, &metrics, listening, stop.as_mut()).await {
             Err(NodeError::Disk { reason }) => reason,
-            Err(NodeError::SuperNode(error)) if !is_first && error.may_pass() => error.to_string(),
+            Err(NodeError::SuperNode(error)) if !is_first && error.is_transient() => {
+                error.to_string()
+            }
             ended => return ended,
         };
-        tracing::error!(reason, ?pause, "the disk of this super-node failed: it is started anew");
+        tracing::error!(
+            reason,
+            ?pause,
+            "the disk of this super-node failed: restarting the super-node"
+        );
         // Everything that keeps the databases open is dropped.
-        running.set_control(Control::new());
+        running.set_control(ControlRouter::new());
         running.set_status(|base| base);
         metrics.reset_gauges();
-        // On a disk that accepts no writes, it would only disturb the tier again.
-        let tell = |reason: &str| {
-            running.set_ready(false, &format!("its disk failed, it is tried again: {reason}"));
+        // Wait for a writable disk: a restart before that would only disturb the tier again.
+        let report = |reason: &str| {
+            running.set_ready(false, &format!("its disk failed, retrying: {reason}"));
         };
         tokio::select! {
             () = &mut stop => return Ok(()),
-            () = disk::wait_until_writable(&running.config.node.data_dir, reason, &mut pause, tell) => {}
+            () = disk::wait_until_writable(&running.config.node.data_dir, reason, &mut pause, report) => {}
         }
     }
 }
 
 /// One run of the super-node.
-async fn live(
-    running: &Running,
+async fn run_once(
+    running: &RunningMember,
     metrics: &IndexMetrics,
     listener: TcpListener,
     mut stop: Pin<&mut impl Future<Output = ()>>,
@@ -76,7 +82,7 @@ async fn live(
     let channels = Channels::new(running.config.cluster.security.clone());
     let config = running.super_config();
     auto::warn_if_not_replacing(&config);
-    // A founder first waits for others that may know a tier.
+    // A bootstrapping super-node first waits for members that may know an existing tier.
     let node = tokio::select! {
         started = SuperNode::start(config, channels, tasks.clone(), metrics.clone()) => started?,
         () = &mut stop => return Ok(()),
@@ -84,15 +90,15 @@ async fn live(
     let mut server = rpc::server(running.refusals.clone());
     let (index, raft) = services(watch::channel(Some(node.clone())).1);
     let router = server.add_service(index).add_service(raft);
-    let lonely = node.clone();
-    let is_alone = move || lonely.status().leader.is_none();
+    let for_status = node.clone();
+    let is_alone = move || for_status.status().leader.is_none();
     running.serve_members(router, listener, None, is_alone, &serving);
-    answer_calls(running, &node, &tasks);
+    enable_admin(running, &node, &tasks);
     let ready = async {
         loop {
             let (ready, reason) = readiness(&node.status());
             running.set_ready(ready, &reason);
-            tokio::time::sleep(READY_EVERY).await;
+            tokio::time::sleep(READY_CHECK_INTERVAL).await;
         }
     };
     let died = tokio::select! {
@@ -113,33 +119,36 @@ async fn live(
     }
 }
 
-/// Shows the super-node's status, and answers control calls.
-fn answer_calls(running: &Running, node: &Arc<SuperNode>, tasks: &Tasks) {
+/// Publishes the super-node's status, and enables the control calls.
+fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let view = node.view();
-    let (seen, members) = (node.clone(), view.clone());
+    let (for_mode, members) = (node.clone(), view.clone());
     let sight = move || {
-        let SuperStatus { leader, in_touch, .. } = seen.status();
-        Sight { tier: leader.is_some() && in_touch, voters: members.borrow().voters().count() }
+        let SuperStatus { leader, in_touch, .. } = for_mode.status();
+        TierObservation {
+            tier_reachable: leader.is_some() && in_touch,
+            voters: members.borrow().voters().count(),
+        }
     };
     let mode = mode::follow(running, sight, tasks);
-    let (shown, members) = (node.clone(), view.clone());
+    let (for_status, members) = (node.clone(), view.clone());
     running.set_status(move |base| {
-        let SuperStatus { applied, in_touch, .. } = shown.status();
+        let SuperStatus { applied, in_touch, .. } = for_status.status();
         let mut document = base.with_view(&members.borrow(), in_touch);
         document.applied_position = applied;
-        document.selection = selection::status(&shown, &members.borrow());
+        document.selection = selection::status(&for_status, &members.borrow());
         document.mode = mode.borrow().clone();
         document
     });
-    let here = watch::channel(Some(node.clone())).1;
+    let node_watch = watch::channel(Some(node.clone())).1;
     let cluster_id = running.config.cluster.id.clone();
-    let may_stop = MayStop { node: Some(here.clone()), copies: None };
+    let may_stop = MayStopCall { node: Some(node_watch.clone()), copies: None };
     let admin = &running.config.admin;
     let relay =
         Relay { view: view.clone(), trust: admin.trust.clone(), is_secure: admin.tls.is_some() };
-    let members = Members { cluster_id, node: here, view };
+    let members = MemberCalls { cluster_id, node: node_watch, view };
     let tier = TierCalls::SuperNode(node.clone());
-    let control = calls::all(&may_stop, None, Some(&members), &tier);
+    let control = calls::build_router(&may_stop, None, Some(&members), &tier);
     running.set_control(calls::with_relay(control, &relay));
 }
 
@@ -152,9 +161,9 @@ fn readiness(status: &SuperStatus) -> (bool, Cow<'static, str>) {
     } else if status.leader.is_none() {
         "no leader is known".into()
     } else if !status.voter && !status.held_back {
-        "not taken into the tier yet".into()
+        "not a member of the tier yet".into()
     } else if !status.in_touch {
-        "what the tier has committed lately is not known here".into()
+        "has not received the tier's latest commits".into()
     } else if status.voter {
         return (true, "ready".into());
     } else {

@@ -19,7 +19,7 @@ pub(super) struct Absent {
 }
 
 impl Absent {
-    /// No chunk is here.
+    /// All chunks are missing.
     pub(super) fn all(chunks: u32) -> Self {
         Self::new(chunks, vec![u8::MAX; bytes_for(chunks)])
     }
@@ -55,14 +55,14 @@ impl Absent {
 
     /// The bits to be stored; empty if no chunk is missing.
     pub(super) fn bits(&self) -> Vec<u8> {
-        written(lock(&self.bits).clone())
+        empty_if_all_zero(lock(&self.bits).clone())
     }
 
     /// The bits to be stored once this chunk is present.
     pub(super) fn bits_with(&self, chunk: u32) -> Vec<u8> {
         let mut bits = lock(&self.bits).clone();
         set(&mut bits, chunk, false);
-        written(bits)
+        empty_if_all_zero(bits)
     }
 
     /// Marks a chunk as present.
@@ -118,7 +118,7 @@ pub(super) fn bytes_for(chunks: u32) -> usize {
     chunks.div_ceil(8) as usize
 }
 
-fn written(bits: Vec<u8>) -> Vec<u8> {
+fn empty_if_all_zero(bits: Vec<u8>) -> Vec<u8> {
     if bits.iter().all(|byte| *byte == 0) { Vec::new() } else { bits }
 }
 
@@ -138,12 +138,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_come_and_leave() {
+    fn chunks_can_be_marked_present_and_missing() {
         let absent = Absent::all(10);
         assert_eq!((absent.count(), absent.bits()), (10, vec![0xff, 0b11]));
         assert_eq!(absent.held(), [0, 0]);
         assert_eq!(absent.bits_with(9), [0xff, 0b01]);
-        assert!(absent.has(9), "nothing has come yet");
+        assert!(absent.has(9), "no chunk is present yet");
         (0..9).for_each(|chunk| absent.mark_present(chunk));
         assert_eq!((absent.runs(true), absent.runs(false)), (vec![9..10; 1], vec![0..9; 1]));
         assert_eq!(absent.held(), [0xff, 0b01]);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_or_refused() {
+    fn stored_bits_round_trip_and_a_wrong_length_is_rejected() {
         let absent = Absent::none(17);
         absent.mark_missing(0..1);
         absent.mark_missing(16..17);
@@ -164,6 +164,10 @@ mod tests {
         let read = Absent::read(17, &absent.bits()).unwrap();
         assert_eq!(read.runs(true), [0..1, 16..17]);
         assert!(Absent::read(17, &[1, 2]).is_none());
-        assert_eq!(Absent::read(3, &[0xff]).unwrap().count(), 3, "bits behind the end are none");
+        assert_eq!(
+            Absent::read(3, &[0xff]).unwrap().count(),
+            3,
+            "bits after the last chunk are ignored"
+        );
     }
 }

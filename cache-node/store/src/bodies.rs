@@ -46,7 +46,7 @@ pub(super) struct Bodies {
     /// ended.
     created: Mutex<Option<HashSet<FileId>>>,
     #[cfg(test)]
-    pub(super) faults: super::tests::Faults,
+    pub(super) faults: super::tests::DiskFaults,
 }
 
 impl Bodies {
@@ -56,7 +56,7 @@ impl Bodies {
             buffers: Buffers::default(),
             created: Mutex::new(Some(HashSet::new())),
             #[cfg(test)]
-            faults: super::tests::Faults::default(),
+            faults: super::tests::DiskFaults::default(),
         })
     }
 
@@ -80,7 +80,7 @@ impl Bodies {
     }
 
     /// Lists the body files whose names begin with this byte. Files with other names are ignored.
-    pub(super) fn part(&self, part: u8) -> Result<Vec<FileId>> {
+    pub(super) fn list_with_prefix(&self, part: u8) -> Result<Vec<FileId>> {
         let path = self.dir.join(format!("{part:02x}"));
         let failed = |error| StoreError::body(&path, "list it", error);
         let files = match std::fs::read_dir(&path) {
@@ -101,7 +101,7 @@ impl Bodies {
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         let punched = Self::options().write(true).open(self.path(id)).and_then(|file| {
             #[cfg(test)]
-            self.faults.meet(id, super::tests::Act::Punch)?;
+            self.faults.inject(id, super::tests::FileOperation::Punch)?;
             let punch =
                 |range: &Range<u64>| fallocate(&file, flags, range.start, range.end - range.start);
             ranges.iter().try_for_each(punch).map_err(io::Error::from)
@@ -109,9 +109,8 @@ impl Bodies {
         match is_supported(punched) {
             // A file that is gone takes no space.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-            punched => {
-                punched.map_err(|error| StoreError::body(&self.path(id), "give space back", error))
-            }
+            punched => punched
+                .map_err(|error| StoreError::body(&self.path(id), "punch holes in it", error)),
         }
     }
 
@@ -132,7 +131,7 @@ impl Bodies {
     pub(super) fn length(&self, id: FileId) -> io::Result<Option<u64>> {
         match std::fs::symlink_metadata(self.path(id)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            facts => facts.map(|facts| Some(facts.len())),
+            metadata => metadata.map(|facts| Some(facts.len())),
         }
     }
 
@@ -194,29 +193,29 @@ impl BodyFile {
     pub(super) fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
         self.change("write to it", |file| {
             #[cfg(test)]
-            self.bodies.faults.meet(self.id, super::tests::Act::Write)?;
+            self.bodies.faults.inject(self.id, super::tests::FileOperation::Write)?;
             file.write_all_at(data, offset)
         })
     }
 
     /// Allocates space without changing the file's length. Returns false if the file system does
     /// not support that.
-    pub(super) fn set_aside(&self, bytes: u64) -> Result<bool> {
-        self.change("set space aside", |file| {
+    pub(super) fn preallocate(&self, bytes: u64) -> Result<bool> {
+        self.change("preallocate space", |file| {
             is_supported(fallocate(file, FallocateFlags::KEEP_SIZE, 0, bytes).map_err(Into::into))
         })
     }
 
     /// Sets the file's length without allocating space.
     pub(super) fn outline(&self, bytes: u64) -> Result<()> {
-        self.change("size it", |file| file.set_len(bytes))
+        self.change("set its length", |file| file.set_len(bytes))
     }
 
     /// Writes the file's data and length to disk.
     pub(super) fn sync(&self) -> Result<()> {
         self.change("sync it", |file| {
             #[cfg(test)]
-            self.bodies.faults.meet(self.id, super::tests::Act::Sync)?;
+            self.bodies.faults.inject(self.id, super::tests::FileOperation::Sync)?;
             file.sync_data()
         })
     }
@@ -227,7 +226,7 @@ impl BodyFile {
         let mut buffer = Vec::with_capacity(length);
         let read = Bodies::options().open(self.bodies.path(self.id)).and_then(|file| {
             #[cfg(test)]
-            self.bodies.faults.meet(self.id, super::tests::Act::Read)?;
+            self.bodies.faults.inject(self.id, super::tests::FileOperation::Read)?;
             while buffer.len() < length {
                 let at = offset + buffer.len() as u64;
                 if retry_on_intr(|| pread(&file, spare_capacity(&mut buffer), at))? == 0 {
@@ -275,15 +274,15 @@ mod tests {
     }
 
     #[test]
-    fn space_is_set_aside_and_the_file_no_longer_for_it() {
+    fn preallocation_does_not_change_the_file_length() {
         use std::os::unix::fs::MetadataExt;
         let (_dir, bodies) = bodies();
         let file = BodyFile::new(FileId(7), Arc::clone(&bodies));
-        assert!(file.set_aside(1 << 20).unwrap(), "the tests' file system can do it");
+        assert!(file.preallocate(1 << 20).unwrap(), "the test file system supports preallocation");
         file.write_at(b"head", 0).unwrap();
-        let facts = std::fs::metadata(bodies.path(FileId(7))).unwrap();
-        assert_eq!(facts.len(), 4);
-        assert!(facts.blocks() * 512 >= 1 << 20, "{} blocks", facts.blocks());
+        let metadata = std::fs::metadata(bodies.path(FileId(7))).unwrap();
+        assert_eq!(metadata.len(), 4);
+        assert!(metadata.blocks() * 512 >= 1 << 20, "{} blocks", metadata.blocks());
     }
 
     #[test]
@@ -293,8 +292,8 @@ mod tests {
         std::fs::write(dir.path().join("00/notes.txt"), "not ours").unwrap();
         std::fs::write(dir.path().join("00/ff00000000000000"), "in the wrong folder").unwrap();
         std::fs::write(dir.path().join("README"), "not ours").unwrap();
-        assert_eq!(bodies.part(0).unwrap(), [FileId(1)]);
-        assert_eq!(bodies.part(0xff).unwrap(), []);
+        assert_eq!(bodies.list_with_prefix(0).unwrap(), [FileId(1)]);
+        assert_eq!(bodies.list_with_prefix(0xff).unwrap(), []);
         assert_eq!(bodies.length(FileId(1)).unwrap(), Some(3));
         assert_eq!(bodies.length(FileId(2)).unwrap(), None);
         assert!(bodies.was_created_here(FileId(1)) && !bodies.was_created_here(FileId(0xff << 56)));
@@ -309,13 +308,13 @@ mod tests {
         file.write_at(b"head", 0).unwrap();
         assert_eq!(file.read_at(4, 0).unwrap(), "head");
         file.write_at(b"tail", 4).unwrap();
-        file.set_aside(4096).unwrap();
+        file.preallocate(4096).unwrap();
         file.sync().unwrap();
         assert_eq!(file.read_at(8, 0).unwrap(), "headtail");
     }
 
     #[test]
-    fn a_link_in_a_files_place_is_not_followed() {
+    fn symlink_in_place_of_a_body_file_is_not_followed() {
         let (dir, bodies) = bodies();
         let secret = dir.path().join("secret");
         std::fs::write(&secret, "secret").unwrap();

@@ -14,8 +14,8 @@ use super::bodies::{Bodies, BodyFile};
 use super::budget::{Budget, Pin, Reservation};
 use super::catalog::Catalog;
 use super::error::{Fault, Result};
-use super::memory::Memory;
-use super::record::{BodyRow, Place};
+use super::memory::MemoryCache;
+use super::record::{BodyLocation, BodyRow};
 use super::{FileId, lock};
 use crate::tasks::{self, Tasks};
 
@@ -24,7 +24,7 @@ use crate::tasks::{self, Tasks};
 pub(super) struct Disk {
     pub(super) catalog: Catalog,
     pub(super) bodies: Arc<Bodies>,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryCache,
     pub(super) background: Tasks,
     /// Pending releases; a task that processes them has been spawned.
     waiting: Mutex<Vec<Reclaim>>,
@@ -42,7 +42,7 @@ pub(super) struct Reclaim {
 }
 
 impl Disk {
-    pub(super) fn new(catalog: Catalog, bodies: Arc<Bodies>, memory: Memory) -> Self {
+    pub(super) fn new(catalog: Catalog, bodies: Arc<Bodies>, memory: MemoryCache) -> Self {
         let background = Tasks::new();
         let (waiting, freeing) = (Mutex::default(), Mutex::default());
         Self { catalog, bodies, memory, background, waiting, freeing }
@@ -56,17 +56,17 @@ impl Disk {
         let Reclaim { body, chunks, reservation, is_deleted } = reclaim;
         self.memory.forget(body.file, chunks);
         let freed = match body.place {
-            Place::Inline if is_deleted => Ok(()),
-            Place::Inline => self.catalog.forget_leftover(body),
+            BodyLocation::Inline if is_deleted => Ok(()),
+            BodyLocation::Inline => self.catalog.forget_leftover(body),
             // If the leftover stays noted, the next start checks it again.
-            Place::File => self.bodies.remove(body.file).map(|()| {
+            BodyLocation::File => self.bodies.remove(body.file).map(|()| {
                 drop(self.catalog.forget_leftover(body));
             }),
         };
         match freed {
             Ok(()) => drop(reservation),
             // A small body is deleted once the catalog accepts writes again.
-            Err(_) if body.place == Place::Inline => reservation.owe(),
+            Err(_) if body.place == BodyLocation::Inline => reservation.owe(),
             Err(_) => reservation.forfeit(),
         }
         freed
@@ -131,7 +131,7 @@ impl Disk {
 
 /// Frees the space of a body without a record, and forgets it.
 pub(super) fn free_leftover(body: BodyRow, catalog: &Catalog, bodies: &Bodies) -> Result<()> {
-    if body.place == Place::File {
+    if body.place == BodyLocation::File {
         bodies.remove(body.file)?;
     }
     catalog.forget_leftover(body)
@@ -143,7 +143,7 @@ pub(super) struct Body {
     disk: Arc<Disk>,
     pub(super) file: BodyFile,
     pin: Pin,
-    doom: Mutex<Option<Reclaim>>,
+    pending_reclaim: Mutex<Option<Reclaim>>,
 }
 
 impl Body {
@@ -153,7 +153,7 @@ impl Body {
         let file = BodyFile::new(id, Arc::clone(&disk.bodies));
         let pin = budget.pin();
         pin.grow(bytes);
-        Arc::new(Self { disk: Arc::clone(disk), file, pin, doom: Mutex::new(None) })
+        Arc::new(Self { disk: Arc::clone(disk), file, pin, pending_reclaim: Mutex::new(None) })
     }
 
     pub(super) fn id(&self) -> FileId {
@@ -167,7 +167,7 @@ impl Body {
 
     /// Frees the space when the last user drops the body.
     pub(super) fn free_after_use(&self, reclaim: Reclaim) {
-        *lock(&self.doom) = Some(reclaim);
+        *lock(&self.pending_reclaim) = Some(reclaim);
     }
 
     /// Reads a chunk with this hash from disk, and caches it in memory. Only a whole body can be as
@@ -178,11 +178,11 @@ impl Body {
         hash: ChunkHash,
     ) -> Result<Bytes, Fault> {
         let missing = || Fault::Damaged("its small body is missing".to_owned());
-        let chunk = match (offset, Place::of(length.into())) {
-            (0, Place::Inline) => self.disk.catalog.body(self.id())?.ok_or_else(missing)?,
+        let chunk = match (offset, BodyLocation::for_length(length.into())) {
+            (0, BodyLocation::Inline) => self.disk.catalog.body(self.id())?.ok_or_else(missing)?,
             _ => self.file.read_at(length as usize, offset)?,
         };
-        if ChunkHash::of(&chunk) != hash {
+        if ChunkHash::from_chunk(&chunk) != hash {
             return Err(Fault::Damaged("its bytes do not match their hash".to_owned()));
         }
         self.disk.memory.put_chunk(self.id(), index, chunk.clone());
@@ -192,8 +192,8 @@ impl Body {
 
 impl Drop for Body {
     fn drop(&mut self) {
-        let doom = self.doom.get_mut().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(reclaim) = doom {
+        let pending = self.pending_reclaim.get_mut().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(reclaim) = pending {
             self.disk.release(None, reclaim);
             self.disk.reclaim_later();
         }

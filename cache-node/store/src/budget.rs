@@ -49,7 +49,7 @@ impl Budget {
     }
 
     /// A reservation of no bytes.
-    pub(super) fn nothing(self: &Arc<Self>) -> Reservation {
+    pub(super) fn empty_reservation(self: &Arc<Self>) -> Reservation {
         Reservation { budget: Arc::clone(self), bytes: 0 }
     }
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn gives_no_more_than_it_has() {
+    fn reservations_never_exceed_the_limit() {
         let budget = budget(10);
         let mut all = budget.reserve(6).unwrap();
         assert!(budget.reserve(5).is_none());
@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(budget.used(), 10);
         drop(moved.split(3));
         assert_eq!((moved.bytes(), budget.used()), (7, 7));
-        assert_eq!(moved.split(8).bytes(), 7, "no more than it has");
+        assert_eq!(moved.split(8).bytes(), 7, "a split is limited to the reserved bytes");
         drop(moved);
         assert_eq!((budget.used(), budget.gauge.get()), (0, 0));
     }
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn pinned_bytes_cannot_be_made_free() {
+    fn pinned_bytes_do_not_count_as_evictable() {
         let budget = budget(10);
         let pin = budget.pin();
         pin.grow(4);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn holds_under_contention() {
+    fn limit_holds_under_contention() {
         let budget = budget(100);
         std::thread::scope(|scope| {
             for step in 1..=4u64 {

@@ -27,7 +27,7 @@ use shoal_proto::{Manifest, ObjectKey};
 use super::database::{self, BODIES, MANIFESTS, RECORDS};
 use super::error::{Fault, Result, StoreError};
 use super::health::Health;
-use super::record::{BodyRow, LEFTOVER_PREFIX, Place, Record};
+use super::record::{BodyLocation, BodyRow, LEFTOVER_PREFIX, ObjectRecord};
 use super::{FileId, lock, read, write};
 
 /// The key of the catalog's format version, in the default column family.
@@ -52,7 +52,7 @@ const SYNC_BYTES: u64 = 64 * 1024 * 1024;
 const SYNC_OBJECT_BYTES: u64 = 4096;
 
 /// An object whose record is to be deleted.
-pub(super) struct Removed {
+pub(super) struct RemovedRecord {
     pub(super) key: ObjectKey,
     pub(super) body: Option<BodyRow>,
     /// Whether no reader uses the body.
@@ -75,7 +75,7 @@ pub(super) struct Catalog {
 }
 
 /// The tables of the database, for one operation.
-struct Tables<'a> {
+struct ColumnFamilies<'a> {
     records: &'a ColumnFamily,
     manifests: &'a ColumnFamily,
     bodies: &'a ColumnFamily,
@@ -85,19 +85,19 @@ impl Catalog {
     /// Opens the catalog, or creates a new one.
     pub(super) fn open(path: &Path) -> Result<Self, Fault> {
         if path.join(DAMAGED_FILE).exists() {
-            return Err(Fault::Damaged("a write failed on damage".to_owned()));
+            return Err(Fault::Damaged("an earlier write detected corruption".to_owned()));
         }
-        Self::with(path, database::open(path))
+        Self::from_opened(path, database::open(path))
     }
 
     /// Opens the catalog on a disk that refuses writes with `error`, until [`Catalog::reopen`].
     pub(super) fn open_read_only(path: &Path, error: &StoreError) -> Result<Self, Fault> {
-        let catalog = Self::with(path, database::open_read_only(path))?;
+        let catalog = Self::from_opened(path, database::open_read_only(path))?;
         catalog.health.fail(error);
         Ok(catalog)
     }
 
-    fn with(path: &Path, opened: Result<DB, rocksdb::Error>) -> Result<Self, Fault> {
+    fn from_opened(path: &Path, opened: Result<DB, rocksdb::Error>) -> Result<Self, Fault> {
         let mut catalog = Self {
             db: RwLock::new(Some(opened.map_err(|error| fault(path, &error))?)),
             health: Health::default(),
@@ -123,7 +123,7 @@ impl Catalog {
     /// them.
     fn run<T>(
         &self,
-        work: impl FnOnce(&DB, &Tables<'_>) -> Result<T, rocksdb::Error>,
+        work: impl FnOnce(&DB, &ColumnFamilies<'_>) -> Result<T, rocksdb::Error>,
     ) -> Result<Result<T, rocksdb::Error>> {
         let db = read(&self.db);
         let closed = "it could not be opened again after a failed write";
@@ -133,12 +133,12 @@ impl Catalog {
             db.cf_handle(name).ok_or_else(missing)
         };
         let (records, manifests, bodies) = (find(RECORDS)?, find(MANIFESTS)?, find(BODIES)?);
-        Ok(work(db, &Tables { records, manifests, bodies }))
+        Ok(work(db, &ColumnFamilies { records, manifests, bodies }))
     }
 
     fn read<T>(
         &self,
-        work: impl FnOnce(&DB, &Tables<'_>) -> Result<T, rocksdb::Error>,
+        work: impl FnOnce(&DB, &ColumnFamilies<'_>) -> Result<T, rocksdb::Error>,
     ) -> Result<T, Fault> {
         self.run(work)?.map_err(|error| fault(&self.path, &error))
     }
@@ -168,7 +168,7 @@ impl Catalog {
     }
 
     /// Writes all changes that `fill` adds, or none.
-    fn write(&self, fill: impl FnOnce(&Tables<'_>, &mut WriteBatch)) -> Result<()> {
+    fn write(&self, fill: impl FnOnce(&ColumnFamilies<'_>, &mut WriteBatch)) -> Result<()> {
         let written = self.run(|db, tables| {
             let mut batch = WriteBatch::default();
             fill(tables, &mut batch);
@@ -180,7 +180,7 @@ impl Catalog {
     /// Stores an object and notes the body that it replaces as a leftover.
     pub(super) fn put(
         &self,
-        record: &Record,
+        record: &ObjectRecord,
         manifest: &Manifest,
         body: Option<&[u8]>,
         replaced: Option<BodyRow>,
@@ -195,7 +195,7 @@ impl Catalog {
             if let Some(replaced) = replaced {
                 batch.put(replaced.key(), replaced.value());
             }
-            if record.body().place == Place::File {
+            if record.body().place == BodyLocation::File {
                 batch.delete(record.body().key());
             }
         })?;
@@ -217,12 +217,12 @@ impl Catalog {
         &self,
         key: &ObjectKey,
         manifest: Option<&Manifest>,
-        change: impl FnOnce(&mut Record),
+        change: impl FnOnce(&mut ObjectRecord),
     ) -> Result<()> {
         let found = self.run(|db, from| db.get_cf(from.records, key.as_bytes()))?;
         let found = found.map_err(|error| StoreError::catalog(&self.path, &error))?;
         self.write(|to, batch| {
-            if let Some(mut record) = found.and_then(|bytes| Record::decode(&bytes)) {
+            if let Some(mut record) = found.and_then(|bytes| ObjectRecord::decode(&bytes)) {
                 change(&mut record);
                 batch.put_cf(to.records, key.as_bytes(), record.encode());
             }
@@ -258,13 +258,13 @@ impl Catalog {
 
     /// Deletes the records of objects in one write. Their bodies stay leftovers until
     /// [`Catalog::forget_leftover`], except the small ones of unused objects, which are deleted too.
-    pub(super) fn delete(&self, removed: &[Removed]) -> Result<()> {
+    pub(super) fn delete(&self, removed: &[RemovedRecord]) -> Result<()> {
         self.write(|from, batch| {
-            for Removed { key, body, unused } in removed {
+            for RemovedRecord { key, body, unused } in removed {
                 batch.delete_cf(from.records, key.as_bytes());
                 batch.delete_cf(from.manifests, key.as_bytes());
                 match body {
-                    Some(body) if *unused && body.place == Place::Inline => {
+                    Some(body) if *unused && body.place == BodyLocation::Inline => {
                         batch.delete_cf(from.bodies, body.file.0.to_be_bytes());
                     }
                     Some(body) => batch.put(body.key(), body.value()),
@@ -282,7 +282,7 @@ impl Catalog {
     /// Removes the note about a leftover whose file was deleted; deletes a small body as well.
     pub(super) fn forget_leftover(&self, body: BodyRow) -> Result<()> {
         self.write(|from, batch| {
-            if body.place == Place::Inline {
+            if body.place == BodyLocation::Inline {
                 batch.delete_cf(from.bodies, body.file.0.to_be_bytes());
             }
             batch.delete(body.key());
@@ -367,7 +367,7 @@ impl Catalog {
     /// Calls `visit` with every key and its record; `None` if the record is unreadable.
     pub(super) fn visit_records(
         &self,
-        mut visit: impl FnMut(ObjectKey, Option<Record>),
+        mut visit: impl FnMut(ObjectKey, Option<ObjectRecord>),
     ) -> Result<(), Fault> {
         let mut options = ReadOptions::default();
         // Each record is read only once, so do not evict anything from the block cache.
@@ -377,7 +377,7 @@ impl Catalog {
             for row in db.iterator_cf_opt(from.records, options, IteratorMode::Start) {
                 let (key, value) = row?;
                 if let Ok(key) = ObjectKey::try_from(&key[..]) {
-                    visit(key, Record::decode(&value));
+                    visit(key, ObjectRecord::decode(&value));
                 }
             }
             Ok(())
@@ -388,7 +388,7 @@ impl Catalog {
     pub(super) fn flush(&self) -> Result<()> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
-        let flushed = self.run(|db, Tables { records, manifests, bodies }| {
+        let flushed = self.run(|db, ColumnFamilies { records, manifests, bodies }| {
             db.flush_wal(true)?;
             db.flush_cfs_opt(&[*records, *manifests, *bodies], &options)
         });
@@ -433,7 +433,7 @@ impl Catalog {
         if is_damage(error)
             && let Err(error) = std::fs::write(self.path.join(DAMAGED_FILE), [])
         {
-            tracing::warn!(%error, "the catalog's damage was not noted");
+            tracing::warn!(%error, "cannot mark the catalog as damaged");
         }
         let error = StoreError::catalog(&self.path, error);
         self.health.fail(&error);

@@ -11,7 +11,7 @@ use shoal_proto::ObjectHead;
 use shoal_proto::manifest::chunk_count;
 use shoal_proto::wire::v1;
 
-use super::record::Place;
+use super::record::BodyLocation;
 
 /// Block size of the file system, in bytes.
 const BLOCK_BYTES: u64 = 4096;
@@ -29,32 +29,32 @@ const RUNS_PER_BLOCK: u64 = 256;
 
 /// The charge for everything except the body and its hashes. RocksDB also compresses headers, which
 /// cannot be known in advance.
-pub(super) fn of_head(head: &ObjectHead) -> u64 {
+pub(super) fn for_head(head: &ObjectHead) -> u64 {
     ROWS_BYTES + v1::ObjectHead::from(head).encoded_len() as u64
 }
 
 /// The charge for another chunk of a body of unknown length, with its hash. Only the first chunk
 /// may turn out to be the whole body and too small for a file.
-pub(super) fn of_chunk(index: u32, bytes: u64) -> u64 {
+pub(super) fn for_chunk(index: u32, bytes: u64) -> u64 {
     let body = if index == 0 { in_blocks(bytes) } else { whole_blocks(bytes) };
     body.saturating_add(HASH_BYTES)
 }
 
 /// The charge for a complete object.
-pub(super) fn of_object(head: &ObjectHead, length: u64) -> u64 {
+pub(super) fn for_object(head: &ObjectHead, length: u64) -> u64 {
     let hashes = u64::from(chunk_count(length, head.chunk_size)) * HASH_BYTES;
-    in_blocks(length).saturating_add(hashes).saturating_add(of_head(head))
+    in_blocks(length).saturating_add(hashes).saturating_add(for_head(head))
 }
 
 /// The charge for an object without any chunks: its manifest and one bit per chunk.
-pub(super) fn of_outline(head: &ObjectHead, length: u64) -> u64 {
+pub(super) fn for_outline(head: &ObjectHead, length: u64) -> u64 {
     let chunks = u64::from(chunk_count(length, head.chunk_size));
-    of_head(head) + chunks * HASH_BYTES + of_bits(chunks)
+    for_head(head) + chunks * HASH_BYTES + for_bitmap(chunks)
 }
 
 /// The charge for tracking which chunks are present: one bit per chunk, and the blocks in which the
 /// file system describes a sparse file.
-pub(super) fn of_bits(chunks: u64) -> u64 {
+pub(super) fn for_bitmap(chunks: u64) -> u64 {
     let runs = chunks.div_ceil(2);
     let leaves = runs.div_ceil(RUNS_PER_BLOCK);
     let above = u64::from(leaves > 1);
@@ -62,19 +62,19 @@ pub(super) fn of_bits(chunks: u64) -> u64 {
 }
 
 /// The charge for a chunk in a file.
-pub(super) fn of_piece(bytes: u32) -> u64 {
+pub(super) fn for_piece(bytes: u32) -> u64 {
     whole_blocks(u64::from(bytes))
 }
 
 /// The estimated charge of a record that was written before charges were stored; at least the body.
-pub(super) fn of_old_record(length: u64, chunks: u32) -> u64 {
+pub(super) fn for_old_record(length: u64, chunks: u32) -> u64 {
     in_blocks(length).saturating_add(u64::from(chunks) * HASH_BYTES).saturating_add(OLD_ROWS_BYTES)
 }
 
 fn in_blocks(bytes: u64) -> u64 {
-    match Place::of(bytes) {
-        Place::Inline => bytes,
-        Place::File => whole_blocks(bytes),
+    match BodyLocation::for_length(bytes) {
+        BodyLocation::Inline => bytes,
+        BodyLocation::File => whole_blocks(bytes),
     }
 }
 
@@ -123,13 +123,13 @@ mod tests {
             length in 0..20 * SIZE,
         ) {
             let head = head(headers, labels);
-            let charge = of_object(&head, length);
-            let mut grown = of_head(&head);
+            let charge = for_object(&head, length);
+            let mut grown = for_head(&head);
             let count = chunk_count(length, head.chunk_size);
             let whole = length / SIZE;
-            grown += (0..whole).map(|index| of_chunk(index as u32, SIZE)).sum::<u64>();
-            grown += if length % SIZE > 0 { of_chunk(whole as u32, length % SIZE) } else { 0 };
-            let hashes = vec![ChunkHash::of(&Bytes::new()); count as usize];
+            grown += (0..whole).map(|index| for_chunk(index as u32, SIZE)).sum::<u64>();
+            grown += if length % SIZE > 0 { for_chunk(whole as u32, length % SIZE) } else { 0 };
+            let hashes = vec![ChunkHash::from_chunk(&Bytes::new()); count as usize];
             let manifest = Manifest::new(head, length, hashes).unwrap();
             let written = v1::Manifest::from(&manifest).encoded_len() as u64 + 128 + length;
             prop_assert!(charge >= written, "{charge} charged, {written} written");
@@ -141,8 +141,8 @@ mod tests {
     #[test]
     fn nothing_overflows() {
         let head = head(Vec::new(), 0);
-        assert!(of_object(&head, u64::MAX - 4096) >= u64::MAX - 4096);
-        assert_eq!(of_chunk(1, u64::MAX), u64::MAX);
-        assert!(of_old_record(5, 1) > 5);
+        assert!(for_object(&head, u64::MAX - 4096) >= u64::MAX - 4096);
+        assert_eq!(for_chunk(1, u64::MAX), u64::MAX);
+        assert!(for_old_record(5, 1) > 5);
     }
 }

@@ -7,13 +7,13 @@
 use shoal_proto::manifest::chunk_length;
 
 use super::charge;
-use super::record::Place;
-use super::table::Entry;
+use super::record::BodyLocation;
+use super::table::TableEntry;
 
 /// Objects at least this large are evicted piece by piece, in bytes.
 pub const CUT_FROM_BYTES: u64 = 64 * 1024 * 1024;
-/// At least one in this many bytes of [`CUT_FROM_BYTES`] is evicted at a time, and at least as much
-/// remains.
+/// The smallest part that is evicted, and the smallest remainder, is [`CUT_FROM_BYTES`] divided by
+/// this.
 const STEP_PART: u64 = 4;
 /// Most parts in which an object is evicted.
 const STEPS_MAX: u64 = 64;
@@ -29,15 +29,18 @@ pub(super) struct Cut {
 
 /// Plans the eviction of an unused object, to free `needed_bytes`; `None` if the whole object is to
 /// be evicted.
-pub(super) fn plan(entry: &Entry, needed_bytes: u64, cut_from_bytes: u64) -> Option<Cut> {
-    let Entry { length, chunks, chunk_size, .. } = *entry;
-    if Place::of(length) == Place::Inline || chunk_size == 0 || length < cut_from_bytes {
+pub(super) fn plan(entry: &TableEntry, needed_bytes: u64, cut_from_bytes: u64) -> Option<Cut> {
+    let TableEntry { length, chunks, chunk_size, .. } = *entry;
+    if BodyLocation::for_length(length) == BodyLocation::Inline
+        || chunk_size == 0
+        || length < cut_from_bytes
+    {
         return None;
     }
     let step_bytes = needed_bytes.max(cut_from_bytes / STEP_PART).max(length / STEPS_MAX);
     let (mut first, mut freed_bytes, mut left_bytes) = (chunks, 0, 0);
     for chunk in (0..chunks).rev().filter(|chunk| entry.has(*chunk)) {
-        let bytes = charge::of_piece(chunk_length(length, chunk_size, chunk));
+        let bytes = charge::for_piece(chunk_length(length, chunk_size, chunk));
         if freed_bytes < step_bytes {
             (first, freed_bytes) = (chunk, freed_bytes + bytes);
         } else {
@@ -45,7 +48,7 @@ pub(super) fn plan(entry: &Entry, needed_bytes: u64, cut_from_bytes: u64) -> Opt
         }
     }
     // The first partial eviction adds one bit per chunk to the record.
-    let bits_bytes = entry.absent.as_ref().map_or(charge::of_bits(chunks.into()), |_| 0);
+    let bits_bytes = entry.absent.as_ref().map_or(charge::for_bitmap(chunks.into()), |_| 0);
     let enough_is_left = left_bytes >= (cut_from_bytes / STEP_PART).max(1);
     (enough_is_left && freed_bytes > bits_bytes)
         .then(|| Cut { first, freed_bytes: freed_bytes - bits_bytes })
@@ -59,16 +62,16 @@ mod tests {
 
     use super::super::FileId;
     use super::super::budget::Budget;
-    use super::super::record::Record;
+    use super::super::record::ObjectRecord;
     use super::*;
 
     const MIB: u64 = 1024 * 1024;
 
-    fn entry(length: u64, absent: &[u32]) -> Entry {
+    fn entry(length: u64, absent: &[u32]) -> TableEntry {
         let chunks = length.div_ceil(MIB) as u32;
         let bits = super::super::absent::Absent::none(chunks);
         absent.iter().for_each(|chunk| bits.mark_missing(*chunk..chunk + 1));
-        let record = Record {
+        let record = ObjectRecord {
             file: FileId(7),
             object_id: ObjectId::new([1; 32]),
             length,
@@ -79,17 +82,17 @@ mod tests {
             chunk_size: MIB as u32,
         };
         let budget = Budget::new(u64::MAX, prometheus::IntGauge::new("b", "b").unwrap());
-        Entry::new(&record, budget.reserve(length).unwrap(), Weak::new())
+        TableEntry::new(&record, budget.reserve(length).unwrap(), Weak::new())
     }
 
     /// The present chunks that are evicted, last first.
-    fn chunks(entry: &Entry, needed_bytes: u64) -> Option<Vec<u32>> {
+    fn chunks(entry: &TableEntry, needed_bytes: u64) -> Option<Vec<u32>> {
         let cut = plan(entry, needed_bytes, 8 * MIB)?;
         Some((cut.first..entry.chunks).rev().filter(|chunk| entry.has(*chunk)).collect())
     }
 
     #[test]
-    fn the_end_goes_first_in_steps() {
+    fn the_end_is_evicted_first_in_steps() {
         assert_eq!(chunks(&entry(10 * MIB, &[]), 1), Some(vec![9, 8]));
         assert_eq!(chunks(&entry(10 * MIB, &[8, 3]), 3 * MIB), Some(vec![9, 7, 6]));
         assert_eq!(chunks(&entry(256 * MIB, &[]), 1).unwrap().len(), 4, "at most 64 times");
@@ -97,12 +100,12 @@ mod tests {
         assert_eq!(odd.freed_bytes, 2 * MIB, "it was cut before");
         assert_eq!(odd.first, 7);
         let last = plan(&entry(10 * MIB - 5000, &[]), 1, 8 * MIB).unwrap();
-        assert_eq!(last.freed_bytes, 3 * MIB - 4096 - charge::of_bits(10));
+        assert_eq!(last.freed_bytes, 3 * MIB - 4096 - charge::for_bitmap(10));
         assert_eq!(last.first, 7);
     }
 
     #[test]
-    fn what_is_small_or_would_be_of_no_use_goes_as_a_whole() {
+    fn object_is_evicted_whole_if_it_or_its_remainder_is_small() {
         assert_eq!(chunks(&entry(7 * MIB, &[]), 1), None, "small");
         assert_eq!(chunks(&entry(10 * MIB, &[]), 9 * MIB), None, "too little would be left");
         assert_eq!(chunks(&entry(10 * MIB, &[2, 3, 4, 5, 6, 7, 8]), 1), None, "no more to cut");

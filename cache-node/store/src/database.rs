@@ -20,7 +20,7 @@ const PROBE_KEY: &[u8] = b"probe";
 
 // These limits bound RocksDB's memory: block cache, write buffers and readers of table files.
 const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
-/// Few parts, so that each has room for the index of a table file of an earlier version.
+/// Few shards, so that each has room for the index of a table file written by an earlier version.
 const BLOCK_CACHE_SHARD_BITS: i32 = 2;
 const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
 const WRITE_BUFFERS_BYTES_MAX: usize = 24 * 1024 * 1024;

@@ -137,7 +137,7 @@ impl StoreError {
     }
 
     /// Whether the cause is the disk or its free space, rather than the object.
-    pub fn is_of_disk(&self) -> bool {
+    pub fn is_disk_error(&self) -> bool {
         matches!(
             self,
             Self::NoRoom { .. }
@@ -157,7 +157,7 @@ impl StoreError {
             io::ErrorKind::ReadOnlyFilesystem => "mount it for writing, or name another directory",
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free space there",
             io::ErrorKind::NotADirectory | io::ErrorKind::AlreadyExists => {
-                "a file stands in its way: move that, or name another directory"
+                "a file is in the way: move it, or name another directory"
             }
             _ => "check the disk under it, or name another directory",
         };
@@ -185,9 +185,10 @@ impl StoreError {
     /// A failed read of a body file: damage, unless the process has run out of descriptors or
     /// memory.
     pub(super) fn read_fault(path: &Path, source: io::Error) -> Fault {
-        let means = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE, rustix::io::Errno::NOMEM];
+        let exhausted =
+            [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE, rustix::io::Errno::NOMEM];
         let errno = rustix::io::Errno::from_io_error(&source);
-        if errno.is_some_and(|errno| means.contains(&errno)) {
+        if errno.is_some_and(|errno| exhausted.contains(&errno)) {
             return Fault::Failed(Self::body(path, "read it", source));
         }
         Fault::Damaged(source.to_string())
@@ -208,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_no_room_whoever_says_so() {
+    fn enospc_is_reported_as_no_room() {
         let dir = Path::new("/var/lib/shoal");
         let full = || io::Error::from_raw_os_error(rustix::io::Errno::NOSPC.raw_os_error());
         let error = StoreError::body(&dir.join("bodies/ab"), "write", full());
@@ -223,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_error_names_place_and_remedy() {
+    fn directory_error_names_path_and_remedy() {
         let denied = io::Error::from(io::ErrorKind::PermissionDenied);
         let text = StoreError::directory(Path::new("/data"), "create it", denied).to_string();
         assert_eq!(

@@ -52,9 +52,9 @@ impl Evictions {
 fn list_newest_first(bodies: &Bodies) -> Result<Vec<(FileId, u64)>> {
     let mut files = Vec::new();
     for part in 0..=u8::MAX {
-        for file in bodies.part(part)? {
-            let Ok(facts) = std::fs::symlink_metadata(bodies.path(file)) else { continue };
-            files.push((facts.modified().ok(), file, facts.blocks() * BLOCK_BYTES));
+        for file in bodies.list_with_prefix(part)? {
+            let Ok(metadata) = std::fs::symlink_metadata(bodies.path(file)) else { continue };
+            files.push((metadata.modified().ok(), file, metadata.blocks() * BLOCK_BYTES));
         }
     }
     files.sort_unstable_by_key(|(modified, ..)| Reverse(*modified));

@@ -13,9 +13,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::body::{Body, free_leftover};
-use super::catalog::Removed;
+use super::catalog::RemovedRecord;
 use super::error::{Result, StoreError};
-use super::shared::Shared;
+use super::shared::StoreState;
 use super::{lock, read, write};
 
 /// Pause before the first attempt.
@@ -50,7 +50,7 @@ impl Health {
 }
 
 /// Watches the store's health and recovers it, until the store is closed or dropped.
-pub(super) fn keep(shared: &Arc<Shared>) {
+pub(super) fn spawn_recovery(shared: &Arc<StoreState>) {
     let (store, mut health) = (Arc::downgrade(shared), shared.disk.catalog.health.watch());
     let writable = shared.metrics.writable.clone();
     writable.set(1);
@@ -62,7 +62,7 @@ pub(super) fn keep(shared: &Arc<Shared>) {
                 tokio::time::sleep(pause).await;
                 pause = (pause * 2).min(PAUSE_MAX);
                 let Some(shared) = store.upgrade() else { return };
-                if let Err(error) = shared.mend().await {
+                if let Err(error) = shared.recover().await {
                     tracing::warn!(%error, "the disk still refuses writes");
                 }
             }
@@ -71,8 +71,8 @@ pub(super) fn keep(shared: &Arc<Shared>) {
     });
 }
 
-impl Shared {
-    async fn mend(self: &Arc<Self>) -> Result<()> {
+impl StoreState {
+    async fn recover(self: &Arc<Self>) -> Result<()> {
         self.restore_reserve().await?;
         let mend = |shared: &Arc<Self>| {
             shared.disk.bodies.probe()?;
@@ -80,11 +80,12 @@ impl Shared {
             shared.reconcile()
         };
         self.run("store-mend", mend).await?;
-        // A catalog that took no writes looks like a file system that frees no parts of files.
+        // While the catalog refused writes, a failed partial eviction may have been mistaken for a
+        // file system that cannot punch holes.
         self.cannot_cut.store(false, Ordering::Relaxed);
-        self.metrics.mended.inc();
+        self.metrics.recoveries.inc();
         self.disk.catalog.health.0.send_replace(None);
-        tracing::info!("the disk accepts writes again, and so does the store");
+        tracing::info!("the disk accepts writes again; the store has recovered");
         Ok(())
     }
 
@@ -97,7 +98,7 @@ impl Shared {
     }
 
     /// Deletes records that differ from the table: their objects were removed while the catalog
-    /// refused writes. An entry of the same key has lost its manifest, and goes too.
+    /// refused writes. A table entry with the same key has lost its manifest, and is removed too.
     fn reconcile(&self) -> Result<()> {
         let turn = self.commit_turn();
         // Held until the end, so that the last user frees a body only after its record is deleted.
@@ -109,7 +110,7 @@ impl Shared {
             if listed.is_none() || listed != record.as_ref().map(|record| record.file) {
                 let body = record.map(|it| it.body());
                 let unused = body.is_none_or(|body| !in_use.contains_key(&body.file));
-                stale.push(Removed { key, body, unused });
+                stale.push(RemovedRecord { key, body, unused });
             }
         });
         let damaged = |reason| StoreError::Catalog { path: self.dir.clone(), reason };

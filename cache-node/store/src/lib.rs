@@ -91,8 +91,8 @@ pub use passing::Position;
 pub use sizing::{BUDGET_BYTES_MIN, Sizing};
 pub use slices::Slices;
 
-use memory::Described;
-use shared::Shared;
+use memory::CachedManifest;
+use shared::StoreState;
 
 use crate::metrics::StoreMetrics;
 
@@ -145,7 +145,7 @@ pub struct Usage {
 /// The local store.
 #[derive(Debug)]
 pub struct Store {
-    shared: Arc<Shared>,
+    shared: Arc<StoreState>,
 }
 
 impl Store {
@@ -172,7 +172,7 @@ impl Store {
         let (shared, scrub) = tasks::blocking("store-open", open).await??;
         let shared = Arc::new(shared);
         scrub.run(&shared);
-        health::keep(&shared);
+        health::spawn_recovery(&shared);
         Ok(Arc::new(Self { shared }))
     }
 
@@ -184,14 +184,14 @@ impl Store {
             let mut described = self.shared.disk.memory.manifest(found.body.id());
             if described.is_none() {
                 let (key, found) = (*key, found.clone());
-                let load = move |shared: &Arc<Shared>| shared.load(&key, &found);
+                let load = move |shared: &Arc<StoreState>| shared.load(&key, &found);
                 let loaded = self.shared.run("store-load", load).await.inspect_err(
                     |error| tracing::warn!(%key, %error, "a stored object could not be loaded"),
                 );
                 described = loaded.ok()?;
             }
             if let Some(described) = described {
-                return Some(StoredObject::found(Arc::clone(&self.shared), described, found));
+                return Some(StoredObject::from_lookup(Arc::clone(&self.shared), described, found));
             }
         }
         None
@@ -236,19 +236,19 @@ impl Store {
     /// [`StoreError::NoRoom`] if there is no room for longer headers.
     pub async fn refresh(&self, manifest: Manifest) -> Result<Arc<StoredObject>> {
         let (head, length) = (manifest.head(), manifest.length());
-        let more = |entry: &table::Entry| {
+        let more = |entry: &table::TableEntry| {
             let charge_bytes = match entry.pieces_bytes() {
-                Some(pieces_bytes) => charge::of_outline(head, length) + pieces_bytes,
-                None => charge::of_object(head, length),
+                Some(pieces_bytes) => charge::for_outline(head, length) + pieces_bytes,
+                None => charge::for_object(head, length),
             };
             charge_bytes.saturating_sub(entry.bytes())
         };
         let growth_bytes = read(&self.shared.table).get(&head.key).map_or(0, more);
         let growth = self.shared.reserve(growth_bytes).await?;
-        let renew = move |shared: &Arc<Shared>| {
-            let described = Described::new(manifest);
+        let renew = move |shared: &Arc<StoreState>| {
+            let described = CachedManifest::new(manifest);
             let found = shared.renew(&described, growth)?;
-            Ok(StoredObject::found(Arc::clone(shared), described, found))
+            Ok(StoredObject::from_lookup(Arc::clone(shared), described, found))
         };
         self.shared.run("store-refresh", renew).await
     }
@@ -346,7 +346,7 @@ impl Store {
             tracing::warn!(%error, "the store was not flushed");
         }
         if !self.shared.disk.background.shutdown(CLOSE_DEADLINE).await {
-            tracing::warn!("space of dropped bodies is freed at the next start");
+            tracing::warn!("the space of dropped bodies will be freed at the next start");
         }
     }
 }

@@ -31,20 +31,20 @@ const FORGET_STEP: usize = 512;
 type Note = Box<dyn Any + Send + Sync>;
 
 /// A manifest with its ids, which are expensive to compute.
-pub(super) struct Described {
+pub(super) struct CachedManifest {
     pub(super) manifest: Arc<Manifest>,
     pub(super) manifest_id: ManifestId,
     pub(super) object_id: ObjectId,
     pub(super) note: OnceLock<Note>,
 }
 
-impl std::fmt::Debug for Described {
+impl std::fmt::Debug for CachedManifest {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Described").field("object_id", &self.object_id).finish_non_exhaustive()
+        f.debug_struct("CachedManifest").field("object_id", &self.object_id).finish_non_exhaustive()
     }
 }
 
-impl Described {
+impl CachedManifest {
     /// Computes the ids, which takes about a millisecond for large objects.
     pub(super) fn new(manifest: Manifest) -> Arc<Self> {
         let (manifest_id, object_id) = (manifest.id(), manifest.object_id());
@@ -62,16 +62,16 @@ impl Described {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-enum Part {
+enum CachePart {
     Manifest,
     Chunk(u32),
 }
 
-type Slot = (FileId, Part);
+type CacheSlot = (FileId, CachePart);
 
 #[derive(Clone, Debug)]
-enum Held {
-    Manifest(Arc<Described>),
+enum CachedValue {
+    Manifest(Arc<CachedManifest>),
     Chunk(Bytes),
     /// A chunk of a large body that clients of plain HTTP/1 read, and the chunks that were moved
     /// together with it.
@@ -79,18 +79,18 @@ enum Held {
 }
 
 #[derive(Debug)]
-struct State {
-    held: HashMap<Slot, Held>,
-    eviction: S3Fifo<Slot>,
+struct MemoryState {
+    held: HashMap<CacheSlot, CachedValue>,
+    eviction: S3Fifo<CacheSlot>,
 }
 
-impl State {
+impl MemoryState {
     /// Removes what is held in `slot`, and the chunks that share its memory, which would otherwise
     /// not be freed.
-    fn take(&mut self, slot: Slot, freed: &mut Vec<Held>) {
+    fn take(&mut self, slot: CacheSlot, freed: &mut Vec<CachedValue>) {
         let held = self.held.remove(&slot);
-        if let Some(Held::Pages(_, group)) = &held {
-            for other in group.clone().map(|index| (slot.0, Part::Chunk(index))) {
+        if let Some(CachedValue::Pages(_, group)) = &held {
+            for other in group.clone().map(|index| (slot.0, CachePart::Chunk(index))) {
                 if let Some(held) = self.held.remove(&other) {
                     self.eviction.on_remove(&other);
                     freed.push(held);
@@ -103,20 +103,20 @@ impl State {
 
 /// The memory cache.
 #[derive(Debug)]
-pub(super) struct Memory {
+pub(super) struct MemoryCache {
     limit_bytes: u64,
     gauge: IntGauge,
     buffers: Buffers,
     /// Locked while chunks move, so that each moves once.
     pager: Mutex<Pager>,
     /// A read-write lock, so that lookups do not block each other.
-    state: RwLock<State>,
+    state: RwLock<MemoryState>,
 }
 
-impl Memory {
+impl MemoryCache {
     /// Creates the cache. Its chunks are counted in `buffers`.
     pub(super) fn new(limit_bytes: u64, gauge: IntGauge, buffers: Buffers) -> Self {
-        let state = State { held: HashMap::new(), eviction: S3Fifo::new(limit_bytes) };
+        let state = MemoryState { held: HashMap::new(), eviction: S3Fifo::new(limit_bytes) };
         let pager = Mutex::new(Pager::new(buffers.clone()));
         Self { limit_bytes, gauge, buffers, pager, state: RwLock::new(state) }
     }
@@ -131,24 +131,25 @@ impl Memory {
 
     /// Returns a chunk and counts a use.
     pub(super) fn chunk(&self, file: FileId, index: u32) -> Option<Bytes> {
-        match self.get((file, Part::Chunk(index)))? {
-            Held::Chunk(chunk) => Some(chunk),
-            Held::Pages(pages, _) => Some(pages.bytes().clone()),
-            Held::Manifest(_) => None,
+        match self.get((file, CachePart::Chunk(index)))? {
+            CachedValue::Chunk(chunk) => Some(chunk),
+            CachedValue::Pages(pages, _) => Some(pages.bytes().clone()),
+            CachedValue::Manifest(_) => None,
         }
     }
 
-    /// Returns a chunk that the kernel can send, if it is in such memory, and counts a use.
+    /// Returns a chunk if it is stored in [`Pages`], from which the kernel can send it, and counts
+    /// a use.
     pub(super) fn pages(&self, file: FileId, index: u32) -> Option<Pages> {
-        let slot = (file, Part::Chunk(index));
+        let slot = (file, CachePart::Chunk(index));
         let state = read(&self.state);
-        let Held::Pages(pages, _) = state.held.get(&slot)? else { return None };
+        let CachedValue::Pages(pages, _) = state.held.get(&slot)? else { return None };
         state.eviction.on_use(&slot);
         Some(pages.clone())
     }
 
-    /// Moves a cached chunk into such memory, with the others of its `group` if all are cached. This
-    /// takes as long as to copy them.
+    /// Moves a cached chunk into [`Pages`], together with the rest of its `group` if all of it is
+    /// cached. This copies the chunks.
     pub(super) fn move_to_pages(
         &self,
         file: FileId,
@@ -161,11 +162,12 @@ impl Memory {
         }
         let (group, chunks) = [group, index..index + 1].into_iter().find_map(|group| {
             let state = read(&self.state);
-            let chunks =
-                group.clone().map(|index| match state.held.get(&(file, Part::Chunk(index)))? {
-                    Held::Chunk(chunk) => Some(chunk.clone()),
-                    Held::Manifest(_) | Held::Pages(..) => None,
-                });
+            let chunks = group.clone().map(|index| {
+                match state.held.get(&(file, CachePart::Chunk(index)))? {
+                    CachedValue::Chunk(chunk) => Some(chunk.clone()),
+                    CachedValue::Manifest(_) | CachedValue::Pages(..) => None,
+                }
+            });
             Some((group, chunks.collect::<Option<Vec<_>>>()?))
         })?;
         let pages = pager.copy(&chunks)?;
@@ -176,12 +178,12 @@ impl Memory {
 
     /// Replaces chunks by the same bytes in other memory, if all are still cached.
     fn exchange(&self, file: FileId, group: Range<u32>, pages: Vec<Pages>) {
-        let slots = group.clone().map(|index| (file, Part::Chunk(index)));
+        let slots = group.clone().map(|index| (file, CachePart::Chunk(index)));
         let mut state = write(&self.state);
         if !slots.clone().all(|slot| state.held.contains_key(&slot)) {
             return;
         }
-        let held = pages.into_iter().map(|pages| Held::Pages(pages, group.clone()));
+        let held = pages.into_iter().map(|pages| CachedValue::Pages(pages, group.clone()));
         let old: Vec<_> =
             slots.zip(held).map(|(slot, held)| state.held.insert(slot, held)).collect();
         drop(state);
@@ -190,40 +192,42 @@ impl Memory {
 
     /// Whether the chunk is cached; does not count as a use.
     pub(super) fn has_chunk(&self, file: FileId, index: u32) -> bool {
-        read(&self.state).held.contains_key(&(file, Part::Chunk(index)))
+        read(&self.state).held.contains_key(&(file, CachePart::Chunk(index)))
     }
 
     /// Returns a manifest and counts a use.
-    pub(super) fn manifest(&self, file: FileId) -> Option<Arc<Described>> {
-        match self.get((file, Part::Manifest))? {
-            Held::Manifest(described) => Some(described),
-            Held::Chunk(_) | Held::Pages(..) => None,
+    pub(super) fn manifest(&self, file: FileId) -> Option<Arc<CachedManifest>> {
+        match self.get((file, CachePart::Manifest))? {
+            CachedValue::Manifest(described) => Some(described),
+            CachedValue::Chunk(_) | CachedValue::Pages(..) => None,
         }
     }
 
     /// Returns the manifest and the chunk of an object with one chunk; does not count as a use.
-    pub(super) fn whole(&self, file: FileId) -> Option<(Arc<Described>, Bytes)> {
+    pub(super) fn whole(&self, file: FileId) -> Option<(Arc<CachedManifest>, Bytes)> {
         let state = read(&self.state);
-        let Held::Manifest(described) = state.held.get(&(file, Part::Manifest))? else {
+        let CachedValue::Manifest(described) = state.held.get(&(file, CachePart::Manifest))? else {
             return None;
         };
-        let Held::Chunk(chunk) = state.held.get(&(file, Part::Chunk(0)))? else { return None };
+        let CachedValue::Chunk(chunk) = state.held.get(&(file, CachePart::Chunk(0)))? else {
+            return None;
+        };
         let is_all = described.manifest.length() == chunk.len() as u64;
         is_all.then(|| (Arc::clone(described), chunk.clone()))
     }
 
-    /// Counts a use of what [`Memory::whole`] returned.
+    /// Counts a use of what [`MemoryCache::whole`] returned.
     pub(super) fn on_use_of_whole(&self, file: FileId) {
         let state = read(&self.state);
-        state.eviction.on_use(&(file, Part::Manifest));
-        state.eviction.on_use(&(file, Part::Chunk(0)));
+        state.eviction.on_use(&(file, CachePart::Manifest));
+        state.eviction.on_use(&(file, CachePart::Chunk(0)));
     }
 
     /// Caches a chunk. Its bytes must not be a slice of a larger allocation, which would need more
     /// memory than is charged.
     pub(super) fn put_chunk(&self, file: FileId, index: u32, chunk: Bytes) {
         let bytes = chunk.len() as u64;
-        self.put((file, Part::Chunk(index)), Held::Chunk(chunk), bytes);
+        self.put((file, CachePart::Chunk(index)), CachedValue::Chunk(chunk), bytes);
     }
 
     /// Caches a copy of a chunk if it fits into the cache at all.
@@ -234,33 +238,33 @@ impl Memory {
     }
 
     /// Caches a manifest, replacing the object's previous one.
-    pub(super) fn put_manifest(&self, file: FileId, described: Arc<Described>) {
+    pub(super) fn put_manifest(&self, file: FileId, described: Arc<CachedManifest>) {
         let bytes = described.bytes();
-        self.put((file, Part::Manifest), Held::Manifest(described), bytes);
+        self.put((file, CachePart::Manifest), CachedValue::Manifest(described), bytes);
     }
 
     /// Removes everything that belongs to a file with this many chunks.
     pub(super) fn forget(&self, file: FileId, chunks: u32) {
-        self.remove(&[(file, Part::Manifest)]);
+        self.remove(&[(file, CachePart::Manifest)]);
         self.forget_chunks(file, 0..chunks);
     }
 
     /// Removes these chunks.
     pub(super) fn forget_chunks(&self, file: FileId, chunks: impl Iterator<Item = u32>) {
-        let mut slots = chunks.map(|index| (file, Part::Chunk(index))).peekable();
+        let mut slots = chunks.map(|index| (file, CachePart::Chunk(index))).peekable();
         while slots.peek().is_some() {
             self.remove(&slots.by_ref().take(FORGET_STEP).collect::<Vec<_>>());
         }
     }
 
-    fn get(&self, slot: Slot) -> Option<Held> {
+    fn get(&self, slot: CacheSlot) -> Option<CachedValue> {
         let state = read(&self.state);
         let held = state.held.get(&slot).cloned()?;
         state.eviction.on_use(&slot);
         Some(held)
     }
 
-    fn put(&self, slot: Slot, held: Held, bytes: u64) {
+    fn put(&self, slot: CacheSlot, held: CachedValue, bytes: u64) {
         let charge = bytes.saturating_add(ENTRY_BYTES);
         let mut freed = Vec::new();
         let mut state = write(&self.state);
@@ -280,13 +284,13 @@ impl Memory {
         } else {
             state.eviction.on_remove(&slot);
         }
-        self.show(&state);
+        self.update_gauge(&state);
         drop(state);
         // Freed after the lock was released, since freeing megabytes takes time.
         drop(freed);
     }
 
-    fn remove(&self, slots: &[Slot]) {
+    fn remove(&self, slots: &[CacheSlot]) {
         let mut state = write(&self.state);
         let mut freed = Vec::new();
         for slot in slots {
@@ -294,12 +298,12 @@ impl Memory {
                 state.take(*slot, &mut freed);
             }
         }
-        self.show(&state);
+        self.update_gauge(&state);
         drop(state);
         drop(freed);
     }
 
-    fn show(&self, state: &State) {
+    fn update_gauge(&self, state: &MemoryState) {
         self.gauge.set(i64::try_from(state.eviction.bytes()).unwrap_or(i64::MAX));
     }
 }
@@ -309,8 +313,12 @@ mod tests {
     use super::super::pages;
     use super::*;
 
-    fn memory(limit_bytes: u64) -> Memory {
-        Memory::new(limit_bytes, IntGauge::new("memory", "memory").unwrap(), Buffers::default())
+    fn memory(limit_bytes: u64) -> MemoryCache {
+        MemoryCache::new(
+            limit_bytes,
+            IntGauge::new("memory", "memory").unwrap(),
+            Buffers::default(),
+        )
     }
 
     fn chunk(bytes: usize) -> Bytes {
@@ -329,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_all_of_it_is_not_kept() {
+    fn chunk_larger_than_the_cache_is_not_cached() {
         let memory = memory(1000);
         memory.put_chunk(FileId(1), 0, chunk(500));
         memory.put_chunk(FileId(1), 1, chunk(1000));
@@ -341,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_of_nothing_keeps_nothing() {
+    fn zero_limit_caches_nothing() {
         let memory = memory(0);
         memory.put_chunk(FileId(1), 0, chunk(0));
         assert_eq!(memory.chunk(FileId(1), 0), None);
@@ -375,10 +383,10 @@ mod tests {
     }
 
     #[test]
-    fn chunks_that_share_memory_leave_together() {
+    fn chunks_that_share_memory_are_evicted_together() {
         let buffers = Buffers::default();
         let gauge = IntGauge::new("memory", "memory").unwrap();
-        let memory = Memory::new(10_000, gauge, buffers.clone());
+        let memory = MemoryCache::new(10_000, gauge, buffers.clone());
         (0..4).for_each(|index| memory.copy_chunk(FileId(1), index, &chunk(1000)));
         memory.move_to_pages(FileId(1), 0, 0..2).unwrap();
         assert_eq!(buffers.bytes(), 4000);
@@ -400,6 +408,6 @@ mod tests {
         assert_eq!(memory.bytes(), 300 + ENTRY_BYTES);
         memory.put_chunk(FileId(1), 1, chunk(9000));
         memory.put_chunk(FileId(1), 1, chunk(9000));
-        assert!(memory.has_chunk(FileId(1), 0), "nobody goes for what is replaced");
+        assert!(memory.has_chunk(FileId(1), 0), "replacing a chunk evicts no other chunk");
     }
 }

@@ -14,18 +14,18 @@ use shoal_proto::{Manifest, ManifestId, ObjectHead, ObjectId};
 use super::absent::Absent;
 use super::body::Body;
 use super::error::{Result, StoreError};
-use super::memory::Described;
+use super::memory::CachedManifest;
 use super::pages::group;
-use super::shared::Shared;
-use super::table::Found;
-use crate::metrics::Tier;
+use super::shared::StoreState;
+use super::table::ObjectLookup;
+use crate::metrics::ResponseSource;
 
 /// A stored object, possibly with missing chunks. While this exists, its space is not freed and
 /// nothing of it is evicted.
 #[derive(Clone, Debug)]
 pub struct StoredObject {
-    pub(super) shared: Arc<Shared>,
-    pub(super) described: Arc<Described>,
+    pub(super) shared: Arc<StoreState>,
+    pub(super) described: Arc<CachedManifest>,
     pub(super) body: Arc<Body>,
     /// The missing chunks; `None` if no chunk was ever missing.
     pub(super) absent: Option<Arc<Absent>>,
@@ -34,7 +34,7 @@ pub struct StoredObject {
 /// An object that is entirely in memory. It may be evicted while this exists.
 #[derive(Clone, Debug)]
 pub struct Hit {
-    pub(super) described: Arc<Described>,
+    pub(super) described: Arc<CachedManifest>,
     pub(super) body: Bytes,
 }
 
@@ -57,13 +57,17 @@ impl Hit {
     }
 
     /// Creates a hit without a store, for tests and measurements of servers.
-    pub fn of(manifest: Manifest, body: Bytes) -> Self {
-        Self { described: Described::new(manifest), body }
+    pub fn new(manifest: Manifest, body: Bytes) -> Self {
+        Self { described: CachedManifest::new(manifest), body }
     }
 }
 
 impl StoredObject {
-    pub(super) fn found(shared: Arc<Shared>, described: Arc<Described>, found: Found) -> Arc<Self> {
+    pub(super) fn from_lookup(
+        shared: Arc<StoreState>,
+        described: Arc<CachedManifest>,
+        found: ObjectLookup,
+    ) -> Arc<Self> {
         Arc::new(Self { shared, described, body: found.body, absent: found.absent })
     }
 
@@ -99,11 +103,15 @@ impl StoredObject {
         self.described.manifest_id
     }
 
-    /// The current source of the first chunk: [`Tier::Memory`] or [`Tier::Disk`].
-    pub fn tier(&self) -> Tier {
+    /// The current source of the first chunk: [`ResponseSource::Memory`] or [`ResponseSource::Disk`].
+    pub fn tier(&self) -> ResponseSource {
         let memory = &self.shared.disk.memory;
         let empty = self.described.manifest.chunk_count() == 0;
-        if empty || memory.has_chunk(self.body.id(), 0) { Tier::Memory } else { Tier::Disk }
+        if empty || memory.has_chunk(self.body.id(), 0) {
+            ResponseSource::Memory
+        } else {
+            ResponseSource::Disk
+        }
     }
 
     /// Reads and verifies a chunk, and returns its source. Chunks in memory are returned without
@@ -112,16 +120,16 @@ impl StoredObject {
     /// # Errors
     /// [`StoreError::NoChunk`] if the chunk is missing; [`StoreError::Corrupt`] if it is damaged,
     /// in which case the object was dropped and must be fetched elsewhere.
-    pub async fn read_chunk(&self, index: u32) -> Result<(Bytes, Tier)> {
+    pub async fn read_chunk(&self, index: u32) -> Result<(Bytes, ResponseSource)> {
         let manifest = &self.described.manifest;
         let Some(hash) = manifest.hash(index).filter(|_| self.has_chunk(index)) else {
             return Err(StoreError::NoChunk { key: manifest.head().key, chunk: index });
         };
         if let Some(chunk) = self.shared.disk.memory.chunk(self.body.id(), index) {
-            return Ok((chunk, Tier::Memory));
+            return Ok((chunk, ResponseSource::Memory));
         }
         let object = self.clone();
-        let read = move |shared: &Arc<Shared>| {
+        let read = move |shared: &Arc<StoreState>| {
             let manifest = &object.described.manifest;
             let (key, file) = (manifest.head().key, object.body.id());
             let place = (index, object.offset(index), manifest.chunk_length(index));
@@ -134,11 +142,11 @@ impl StoredObject {
                 })
             })
         };
-        Ok((self.shared.run("store-read", read).await?, Tier::Disk))
+        Ok((self.shared.run("store-read", read).await?, ResponseSource::Disk))
     }
 
-    /// Returns a chunk in memory from which the kernel can send it; `None` if it is not in memory, or
-    /// is better read. The first call for a chunk copies it.
+    /// Returns a chunk in memory from which the kernel can send it; `None` if it is not in memory,
+    /// or if a normal read is preferable. The first call for a chunk copies it.
     pub async fn pages(&self, index: u32) -> Option<Pages> {
         let manifest = &self.described.manifest;
         // Bodies of one chunk are served as a whole.
@@ -154,8 +162,9 @@ impl StoredObject {
         }
         let mut group = group(index, manifest.head().chunk_size);
         group.end = group.end.min(manifest.chunk_count());
-        let copy =
-            move |shared: &Arc<Shared>| Ok(shared.disk.memory.move_to_pages(file, index, group));
+        let copy = move |shared: &Arc<StoreState>| {
+            Ok(shared.disk.memory.move_to_pages(file, index, group))
+        };
         self.shared.run("store-pages", copy).await.ok()?
     }
 

@@ -15,7 +15,7 @@ use super::slices::Buffers;
 /// Most groups; Linux allows a process 65,530 mappings.
 const GROUPS_MAX: usize = 32_768;
 
-/// Copies chunks into such memory.
+/// Copies chunks into [`Pages`].
 #[derive(Debug)]
 pub(super) struct Pager {
     buffers: Buffers,
@@ -32,7 +32,11 @@ impl Pager {
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
         let loan = self.buffers.lend(chunks.iter().map(|chunk| chunk.len() as u64).sum());
         let copied = Pages::copy(chunks, (loan, permit));
-        copied.inspect_err(|error| tracing::debug!(%error, "chunks stay in other memory")).ok()
+        copied
+            .inspect_err(
+                |error| tracing::debug!(%error, "cannot map pages; the chunks stay on the heap"),
+            )
+            .ok()
     }
 }
 
@@ -53,7 +57,7 @@ mod tests {
         let pager = Pager { buffers: buffers.clone(), free: Arc::new(Semaphore::new(1)) };
         let mut pages =
             pager.copy(&[Bytes::from_static(b"one"), Bytes::from_static(b"two")]).unwrap();
-        assert!(pager.copy(&[Bytes::from_static(b"more")]).is_none(), "as many as allowed");
+        assert!(pager.copy(&[Bytes::from_static(b"more")]).is_none(), "the group limit is reached");
         pages.pop();
         assert_eq!((&**pages[0].bytes(), buffers.bytes()), (&b"one"[..], 6));
         drop(pages);

@@ -16,12 +16,12 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::body::{Body, Reclaim};
 use super::budget::Reservation;
 use super::error::{Full, Result, StoreError};
-use super::memory::Described;
+use super::memory::CachedManifest;
 use super::object::StoredObject;
-use super::passing::Passing;
-use super::record::{BodyRow, Place};
-use super::shared::{PARTIALS_MAX, Shared};
-use super::written::Written;
+use super::passing::PassThrough;
+use super::record::{BodyLocation, BodyRow};
+use super::shared::{PARTIALS_MAX, StoreState};
+use super::written::WrittenChunks;
 use super::{Store, charge, lock};
 
 /// How much is evicted if the disk is too full for an object's record, in bytes.
@@ -33,20 +33,20 @@ const SYNC_BYTES: u64 = 64 * 1024 * 1024;
 /// An object being filled. Dropping the last reference abandons it.
 #[derive(Debug)]
 pub struct PartialObject {
-    pub(super) shared: Arc<Shared>,
+    pub(super) shared: Arc<StoreState>,
     head: Arc<ObjectHead>,
     pub(super) body: Arc<Body>,
-    state: Mutex<State>,
+    state: Mutex<PartialState>,
     file: Mutex<FileState>,
     unsynced_bytes: AtomicU64,
     finish_turn: Mutex<()>,
-    pub(super) passing: Passing,
+    pub(super) passing: PassThrough,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 #[derive(Debug)]
-struct State {
-    written: Written,
+struct PartialState {
+    written: WrittenChunks,
     reservation: Reservation,
     /// The whole body, if it is small enough for the catalog.
     inline: Option<Bytes>,
@@ -58,11 +58,11 @@ struct State {
 /// The state of the file before and during writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FileState {
-    Nothing,
+    NotCreated,
     /// Space is allocated as the file grows.
     Growing,
     /// Space was allocated in advance.
-    SetAside,
+    Preallocated,
 }
 
 impl Store {
@@ -74,14 +74,14 @@ impl Store {
     /// [`StoreError::Invalid`] if the head exceeds the limits.
     pub async fn begin(&self, head: ObjectHead) -> Result<Arc<PartialObject>> {
         let shared = &self.shared;
-        let written = Written::new(&head)?;
+        let written = WrittenChunks::new(&head)?;
         shared.check_health(head.key)?;
         let permit = Arc::clone(&shared.partials).try_acquire_owned().map_err(|_| {
             let cause = Full::Partials { partials_max: PARTIALS_MAX };
             shared.full(head.length.unwrap_or(0), cause)
         })?;
-        let whole_bytes = head.length.map(|length| charge::of_object(&head, length));
-        let reservation = shared.reserve(whole_bytes.unwrap_or(charge::of_head(&head))).await?;
+        let whole_bytes = head.length.map(|length| charge::for_object(&head, length));
+        let reservation = shared.reserve(whole_bytes.unwrap_or(charge::for_head(&head))).await?;
         PartialObject::new(shared, head, written, reservation, Some(permit))
     }
 
@@ -95,7 +95,8 @@ impl Store {
         head: ObjectHead,
         error: &StoreError,
     ) -> Result<Arc<PartialObject>> {
-        let (written, nothing) = (Written::new(&head)?, self.shared.budget.nothing());
+        let (written, nothing) =
+            (WrittenChunks::new(&head)?, self.shared.budget.empty_reservation());
         let partial = PartialObject::new(&self.shared, head, written, nothing, None)?;
         partial.stop_storing(error);
         Ok(partial)
@@ -104,23 +105,23 @@ impl Store {
 
 impl PartialObject {
     fn new(
-        shared: &Arc<Shared>,
+        shared: &Arc<StoreState>,
         head: ObjectHead,
-        written: Written,
+        written: WrittenChunks,
         reservation: Reservation,
         _permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Arc<Self>> {
         let body = shared.new_body(reservation.bytes())?;
-        let state = State { written, reservation, inline: None, damaged: None, done: None };
+        let state = PartialState { written, reservation, inline: None, damaged: None, done: None };
         Ok(Arc::new(Self {
             shared: Arc::clone(shared),
             head: Arc::new(head),
             body,
             state: Mutex::new(state),
-            file: Mutex::new(FileState::Nothing),
+            file: Mutex::new(FileState::NotCreated),
             unsynced_bytes: AtomicU64::new(0),
             finish_turn: Mutex::default(),
-            passing: Passing::default(),
+            passing: PassThrough::default(),
             _permit,
         }))
     }
@@ -185,7 +186,7 @@ impl PartialObject {
         }
         match self.put_once(index, data.clone(), hash).await {
             Err(error) if error.is_disk_full() => {
-                let is_new = *lock(&self.file) == FileState::Nothing;
+                let is_new = *lock(&self.file) == FileState::NotCreated;
                 let needed_bytes = self.head.length.filter(|_| is_new).unwrap_or(data.len() as u64);
                 self.shared.free_disk_space(needed_bytes).await?;
                 self.put_once(index, data, hash).await
@@ -197,17 +198,17 @@ impl PartialObject {
     async fn put_once(self: &Arc<Self>, index: u32, data: Bytes, hash: ChunkHash) -> Result<bool> {
         let bytes = data.len() as u64;
         let growth = match self.head.length {
-            Some(_) => self.shared.budget.nothing(),
-            None => self.shared.reserve(charge::of_chunk(index, bytes)).await?,
+            Some(_) => self.shared.budget.empty_reservation(),
+            None => self.shared.reserve(charge::for_chunk(index, bytes)).await?,
         };
         // `lacks` has ensured that a first chunk this short is the whole body.
-        if index == 0 && Place::of(bytes) == Place::Inline {
+        if index == 0 && BodyLocation::for_length(bytes) == BodyLocation::Inline {
             // Copied, since it may be a slice of a much larger buffer.
             lock(&self.state).inline = Some(Bytes::copy_from_slice(&data));
             return Ok(self.record(index, data.len(), hash, growth));
         }
         let partial = Arc::clone(self);
-        let write = move |shared: &Arc<Shared>| {
+        let write = move |shared: &Arc<StoreState>| {
             let file = &partial.body.file;
             let written = partial
                 .prepare(bytes)
@@ -248,7 +249,7 @@ impl PartialObject {
             return Ok(chunk);
         }
         let partial = Arc::clone(self);
-        self.shared.run("store-read", move |_| partial.read_now(index)).await
+        self.shared.run("store-read", move |_| partial.read_blocking(index)).await
     }
 
     /// Makes the object available and replaces an older one with the same key, whose readers
@@ -273,8 +274,10 @@ impl PartialObject {
 
     async fn finish_once(self: &Arc<Self>, length: u64) -> Result<Arc<StoredObject>> {
         let partial = Arc::clone(self);
-        let finish = move |shared: &Arc<Shared>| {
-            partial.finish_now(length).map_err(|error| error.while_writing(&shared.dir, length))
+        let finish = move |shared: &Arc<StoreState>| {
+            partial
+                .finish_blocking(length)
+                .map_err(|error| error.while_writing(&shared.dir, length))
         };
         self.shared.run("store-finish", finish).await
     }
@@ -283,17 +286,17 @@ impl PartialObject {
     fn prepare(&self, bytes: u64) -> Result<()> {
         let mut file = lock(&self.file);
         match *file {
-            FileState::SetAside => return Ok(()),
+            FileState::Preallocated => return Ok(()),
             FileState::Growing => return self.shared.check_disk(bytes),
-            FileState::Nothing => {}
+            FileState::NotCreated => {}
         }
         let length = self.head.length;
         self.shared.check_disk(length.unwrap_or(bytes))?;
-        let row = BodyRow { file: self.body.id(), place: Place::File };
+        let row = BodyRow { file: self.body.id(), place: BodyLocation::File };
         self.shared.disk.catalog.note_leftover(row)?;
         *file = FileState::Growing;
-        if length.map_or(Ok(false), |length| self.body.file.set_aside(length))? {
-            *file = FileState::SetAside;
+        if length.map_or(Ok(false), |length| self.body.file.preallocate(length))? {
+            *file = FileState::Preallocated;
         }
         Ok(())
     }
@@ -330,7 +333,7 @@ impl PartialObject {
         is_new
     }
 
-    fn read_now(&self, index: u32) -> Result<Bytes> {
+    fn read_blocking(&self, index: u32) -> Result<Bytes> {
         let key = self.head.key;
         let (hash, length) = {
             let written = &lock(&self.state).written;
@@ -347,7 +350,7 @@ impl PartialObject {
         })
     }
 
-    fn finish_now(&self, length: u64) -> Result<Arc<StoredObject>> {
+    fn finish_blocking(&self, length: u64) -> Result<Arc<StoredObject>> {
         let _turn = lock(&self.finish_turn);
         let inline = {
             let state = lock(&self.state);
@@ -361,7 +364,7 @@ impl PartialObject {
             if length == 0 { Some(Bytes::new()) } else { state.inline.clone() }
         };
         let (shared, body) = (Arc::clone(&self.shared), Arc::clone(&self.body));
-        let described = Described::new(self.manifest(length)?);
+        let described = CachedManifest::new(self.manifest(length)?);
         shared.check_disk(inline.as_ref().map_or(0, |body| body.len() as u64))?;
         if inline.is_none() {
             self.sync()?;
@@ -369,7 +372,7 @@ impl PartialObject {
         let mut reservation = lock(&self.state).reservation.take();
         let stored = shared.commit(&described, &body, inline.as_deref(), None, &mut reservation);
         let mut state = lock(&self.state);
-        // Nothing is left of it unless this failed.
+        // The reservation is empty unless the commit failed.
         state.reservation.merge(reservation);
         stored?;
         if let Some(inline) = inline.filter(|body| !body.is_empty()) {
@@ -384,9 +387,9 @@ impl PartialObject {
 impl Drop for PartialObject {
     fn drop(&mut self) {
         let mut state = lock(&self.state);
-        if state.done.is_none() && *lock(&self.file) != FileState::Nothing {
+        if state.done.is_none() && *lock(&self.file) != FileState::NotCreated {
             self.body.free_after_use(Reclaim {
-                body: BodyRow { file: self.body.id(), place: Place::File },
+                body: BodyRow { file: self.body.id(), place: BodyLocation::File },
                 chunks: state.written.chunks_end(),
                 reservation: state.reservation.take(),
                 is_deleted: false,

@@ -25,16 +25,16 @@ const READER_WAIT: Duration = Duration::from_secs(5);
 
 /// The chunks of one object that are held in memory, and their readers.
 #[derive(Debug, Default)]
-pub(super) struct Passing {
-    window: Mutex<Window>,
+pub(super) struct PassThrough {
+    window: Mutex<PassThroughWindow>,
     moved: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Window {
+struct PassThroughWindow {
     /// Why the object is not stored; `None` while it is.
     reason: Option<String>,
-    held: BTreeMap<u32, Held>,
+    held: BTreeMap<u32, BufferedChunk>,
     dropped: BTreeSet<u32>,
     /// The chunk that each reader needs next.
     readers: BTreeMap<u64, u32>,
@@ -44,11 +44,11 @@ struct Window {
     /// Other nodes fetch chunks from here.
     has_followers: bool,
     /// Other nodes fetched nothing for so long that they are ignored.
-    left_followers: bool,
+    ignores_followers: bool,
 }
 
 #[derive(Debug)]
-struct Held {
+struct BufferedChunk {
     data: Bytes,
     /// Another node has fetched the chunk.
     sent: bool,
@@ -78,7 +78,7 @@ impl Drop for Position {
     }
 }
 
-impl Window {
+impl PassThroughWindow {
     /// The first chunk that a local reader needs.
     fn first_needed(&self) -> u32 {
         match (self.expected, self.readers.values().min()) {
@@ -99,7 +99,7 @@ impl Window {
     fn drop_one(&mut self) -> bool {
         let first_needed = self.first_needed();
         let has_followers = self.has_followers;
-        let unneeded = |(index, held): (&u32, &Held)| {
+        let unneeded = |(index, held): (&u32, &BufferedChunk)| {
             (*index < first_needed && (held.sent || !has_followers)).then_some(*index)
         };
         let Some(index) = self.held.iter().find_map(unneeded) else { return false };
@@ -109,7 +109,7 @@ impl Window {
     }
 }
 
-impl Passing {
+impl PassThrough {
     /// Why the object is not stored; `None` while it is.
     pub(super) fn reason(&self) -> Option<String> {
         lock(&self.window).reason.clone()
@@ -125,15 +125,15 @@ impl Passing {
         lock(&self.window).dropped.contains(&index)
     }
 
-    /// Changes the window, and lets everybody who waits look at it again.
-    fn change<T>(&self, change: impl FnOnce(&mut Window) -> T) -> T {
+    /// Changes the window, and wakes all waiters.
+    fn change<T>(&self, change: impl FnOnce(&mut PassThroughWindow) -> T) -> T {
         let changed = change(&mut lock(&self.window));
         self.moved.notify_waiters();
         changed
     }
 
     /// Waits until `is_ready`; false after [`READER_WAIT`] without progress.
-    async fn wait(&self, mut is_ready: impl FnMut(&mut Window) -> bool) -> bool {
+    async fn wait(&self, mut is_ready: impl FnMut(&mut PassThroughWindow) -> bool) -> bool {
         loop {
             let mut moved = std::pin::pin!(self.moved.notified());
             moved.as_mut().enable();
@@ -150,13 +150,13 @@ impl Passing {
     async fn make_room(&self, index: u32, has_followers: bool) -> bool {
         {
             let mut window = lock(&self.window);
-            window.has_followers = has_followers && !window.left_followers;
+            window.has_followers = has_followers && !window.ignores_followers;
         }
         while !self.wait(|window| window.admits(index)).await {
-            // Expected readers and followers do not come.
+            // The expected readers and the followers did not arrive in time.
             let mut window = lock(&self.window);
             window.expected = 0;
-            (window.has_followers, window.left_followers) = (false, true);
+            (window.has_followers, window.ignores_followers) = (false, true);
             if window.readers.is_empty() {
                 return false;
             }
@@ -183,7 +183,7 @@ impl PartialObject {
     ) -> Result<bool> {
         if self.is_storing() {
             match self.put_chunk(index, data.clone(), hash).await {
-                Err(error) if error.is_of_disk() => self.stop_storing(&error),
+                Err(error) if error.is_disk_error() => self.stop_storing(&error),
                 put => return put,
             }
         }
@@ -196,9 +196,9 @@ impl PartialObject {
         {
             let mut window = lock(&self.passing.window);
             window.dropped.remove(&index);
-            window.held.insert(index, Held { data, sent: false });
+            window.held.insert(index, BufferedChunk { data, sent: false });
         }
-        Ok(self.record(index, bytes, hash, self.shared.budget.nothing()))
+        Ok(self.record(index, bytes, hash, self.shared.budget.empty_reservation()))
     }
 
     /// Stops storing the object after the disk refused a part of it.
@@ -254,7 +254,7 @@ impl PartialObject {
     /// Returns the manifest of a complete object that was not stored because the disk failed with
     /// `error`; `None` if there was another reason.
     pub fn passed_whole(&self, length: u64, error: &StoreError) -> Option<Manifest> {
-        error.is_of_disk().then(|| self.manifest(length).ok()).flatten()
+        error.is_disk_error().then(|| self.manifest(length).ok()).flatten()
     }
 
     /// Waits until other nodes have fetched the last chunks of an object that is not stored, or

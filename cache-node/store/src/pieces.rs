@@ -18,11 +18,11 @@ use super::absent::Absent;
 use super::body::free_leftover;
 use super::budget::Reservation;
 use super::error::{Result, StoreError};
-use super::memory::Described;
+use super::memory::CachedManifest;
 use super::object::StoredObject;
-use super::record::{BodyRow, Place};
-use super::shared::{Shared, Turn};
-use super::table::{Entry, Part};
+use super::record::{BodyLocation, BodyRow};
+use super::shared::{StoreState, Turn};
+use super::table::{EvictedPart, TableEntry};
 use super::{FileId, Store, charge, read, write};
 
 impl Store {
@@ -34,20 +34,20 @@ impl Store {
     /// body is so short that it must be stored as a whole.
     pub async fn outline(&self, manifest: Manifest) -> Result<Arc<StoredObject>> {
         let (key, length) = (manifest.head().key, manifest.length());
-        if Place::of(length) == Place::Inline {
+        if BodyLocation::for_length(length) == BodyLocation::Inline {
             let wanted = "longer than bodies stored in the catalog";
             return Err(WireError::field("length", length, wanted).into());
         }
         self.shared.check_health(key)?;
-        let charge_bytes = charge::of_outline(manifest.head(), length);
+        let charge_bytes = charge::for_outline(manifest.head(), length);
         let mut reservation = self.shared.reserve(charge_bytes).await?;
-        let store = move |shared: &Arc<Shared>| {
+        let store = move |shared: &Arc<StoreState>| {
             let body = shared.new_body(charge_bytes)?;
-            let leftover = BodyRow::of(body.id(), length);
+            let leftover = BodyRow::new(body.id(), length);
             shared.check_disk(0)?;
             shared.disk.catalog.note_leftover(leftover)?;
             let absent = Some(Absent::all(manifest.chunk_count()));
-            let described = Described::new(manifest);
+            let described = CachedManifest::new(manifest);
             let made = body.file.outline(length).and_then(|()| body.file.sync());
             let stored = made
                 .and_then(|()| shared.commit(&described, &body, None, absent, &mut reservation));
@@ -59,7 +59,7 @@ impl Store {
             // Another version may have been stored in the meantime.
             let found = shared.find(&key).filter(|found| found.body.id() == body.id());
             let found = found.ok_or(StoreError::NotFound { key })?;
-            Ok(StoredObject::found(Arc::clone(shared), described, found))
+            Ok(StoredObject::from_lookup(Arc::clone(shared), described, found))
         };
         self.shared.run("store-outline", store).await
     }
@@ -77,10 +77,10 @@ impl StoredObject {
         }
         let wanted = self.described.manifest.chunk_length(index);
         if wanted == 0 || data.len() as u64 != u64::from(wanted) {
-            let place = format!("{wanted} bytes");
-            return Err(WireError::field("chunk length", data.len(), place).into());
+            let expected = format!("{wanted} bytes");
+            return Err(WireError::field("chunk length", data.len(), expected).into());
         }
-        let bytes = charge::of_piece(wanted);
+        let bytes = charge::for_piece(wanted);
         match self.put_once(index, data.clone(), bytes).await {
             Err(error) if error.is_disk_full() => {
                 self.shared.free_disk_space(bytes).await?;
@@ -93,7 +93,7 @@ impl StoredObject {
     async fn put_once(&self, index: u32, data: Bytes, bytes: u64) -> Result<()> {
         let mut growth = self.shared.reserve(bytes).await?;
         let object = self.clone();
-        let put = move |shared: &Arc<Shared>| {
+        let put = move |shared: &Arc<StoreState>| {
             let Some(absent) = &object.absent else { return Ok(()) };
             let _writing = absent.writing();
             if !absent.has(index) {
@@ -124,8 +124,10 @@ impl StoredObject {
     fn admit(&self, chunk: u32, absent: &Absent, growth: &mut Reservation) -> Result<()> {
         let (shared, key) = (&self.shared, self.described.manifest.head().key);
         let _turn = shared.commit_turn();
-        let here =
-            read(&shared.table).get(&key).filter(|e| e.file == self.body.id()).map(Entry::bytes);
+        let here = read(&shared.table)
+            .get(&key)
+            .filter(|e| e.file == self.body.id())
+            .map(TableEntry::bytes);
         let charge_bytes = here.ok_or(StoreError::NotFound { key })? + growth.bytes();
         shared.disk.catalog.update(&key, None, |record| {
             (record.absent, record.charge_bytes) = (absent.bits_with(chunk), charge_bytes);
@@ -138,16 +140,17 @@ impl StoredObject {
     }
 }
 
-impl Shared {
+impl StoreState {
     /// Frees the space of evicted chunks and returns the number of freed bytes.
     pub(super) fn evict_chunks(
         &self,
         key: &ObjectKey,
-        part: Part,
+        part: EvictedPart,
         turn: Turn<'_>,
         writing: Option<MutexGuard<'_, ()>>,
     ) -> Result<u64> {
-        let Part { file, object_id, absent, chunks, bytes, reservation, charge_bytes } = part;
+        let EvictedPart { file, object_id, absent, chunks, bytes, reservation, charge_bytes } =
+            part;
         let catalog = &self.disk.catalog;
         let noted = catalog.note_change(file).and_then(|()| {
             catalog.update(key, None, |record| {

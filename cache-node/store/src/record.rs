@@ -14,23 +14,23 @@ pub(super) const LEFTOVER_PREFIX: &[u8] = b"leftover/";
 
 /// Where a body is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum BodyLocation {
     /// In its own file.
     File,
     /// In the catalog; an empty body is not stored at all.
     Inline,
 }
 
-impl Place {
-    /// The place of a body of this length.
-    pub(super) fn of(length: u64) -> Self {
+impl BodyLocation {
+    /// Where a body of this length is stored.
+    pub(super) fn for_length(length: u64) -> Self {
         if length <= u64::from(INLINE_BODY_BYTES_MAX) { Self::Inline } else { Self::File }
     }
 }
 
 /// The facts about an object that are needed without its manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct ObjectRecord {
     pub(super) file: FileId,
     pub(super) object_id: ObjectId,
     pub(super) length: u64,
@@ -45,9 +45,9 @@ pub(super) struct Record {
     pub(super) chunk_size: u32,
 }
 
-impl Record {
+impl ObjectRecord {
     pub(super) fn body(&self) -> BodyRow {
-        BodyRow::of(self.file, self.length)
+        BodyRow::new(self.file, self.length)
     }
 }
 
@@ -55,12 +55,12 @@ impl Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BodyRow {
     pub(super) file: FileId,
-    pub(super) place: Place,
+    pub(super) place: BodyLocation,
 }
 
 impl BodyRow {
-    pub(super) fn of(file: FileId, length: u64) -> Self {
-        Self { file, place: Place::of(length) }
+    pub(super) fn new(file: FileId, length: u64) -> Self {
+        Self { file, place: BodyLocation::for_length(length) }
     }
 
     pub(super) fn key(self) -> Vec<u8> {
@@ -68,17 +68,17 @@ impl BodyRow {
     }
 
     pub(super) fn value(self) -> [u8; 1] {
-        [u8::from(self.place == Place::Inline)]
+        [u8::from(self.place == BodyLocation::Inline)]
     }
 
     pub(super) fn read(key: &[u8], value: &[u8]) -> Option<Self> {
         let number = key.strip_prefix(LEFTOVER_PREFIX)?.try_into().ok()?;
-        let place = if value == [1] { Place::Inline } else { Place::File };
+        let place = if value == [1] { BodyLocation::Inline } else { BodyLocation::File };
         Some(Self { file: FileId(u64::from_be_bytes(number)), place })
     }
 }
 
-/// The encoding of [`Record`].
+/// The encoding of [`ObjectRecord`].
 #[derive(Clone, PartialEq, Message)]
 struct StoredRecord {
     #[prost(fixed64, tag = "1")]
@@ -102,11 +102,11 @@ struct StoredRecord {
     chunk_size: u32,
 }
 
-impl Record {
+impl ObjectRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
         let stored = StoredRecord {
             file: self.file.0,
-            inline: Place::of(self.length) == Place::Inline,
+            inline: BodyLocation::for_length(self.length) == BodyLocation::Inline,
             object_id: self.object_id.as_bytes().to_vec(),
             length: self.length,
             chunks: self.chunks,
@@ -121,7 +121,7 @@ impl Record {
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let stored = StoredRecord::decode(bytes).ok()?;
         let StoredRecord { length, chunks, absent, .. } = stored;
-        let is_inline = Place::of(length) == Place::Inline;
+        let is_inline = BodyLocation::for_length(length) == BodyLocation::Inline;
         let is_known = absent.is_empty() || absent.len() == bytes_for(chunks);
         if !is_known || stored.inline != is_inline {
             return None;
@@ -133,7 +133,7 @@ impl Record {
             chunks,
             stored_ms: stored.stored_ms,
             charge_bytes: match stored.charge_bytes {
-                0 => charge::of_old_record(length, chunks),
+                0 => charge::for_old_record(length, chunks),
                 bytes => bytes,
             },
             absent,
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn a_record_round_trips() {
-        let record = Record {
+        let record = ObjectRecord {
             file: FileId(u64::MAX),
             object_id: ObjectId::new([3; 32]),
             length: 1 << 36,
@@ -158,17 +158,17 @@ mod tests {
             absent: Vec::new(),
             chunk_size: 1 << 20,
         };
-        assert_eq!(Record::decode(&record.encode()), Some(record.clone()));
-        let some = Record { absent: vec![7; 8192], ..record.clone() };
-        assert_eq!(Record::decode(&some.encode()), Some(some));
-        let short = Record { absent: vec![7; 8191], ..record.clone() };
-        assert_eq!(Record::decode(&short.encode()), None);
-        let inline = Record { file: FileId(0), length: 0, ..record.clone() };
-        assert_eq!(Record::decode(&inline.encode()), Some(inline));
-        assert_eq!(Record::decode(b"\xff"), None);
-        assert_eq!(Record::decode(b""), None, "no object id");
-        let old = Record { charge_bytes: 0, ..record };
-        assert!(Record::decode(&old.encode()).unwrap().charge_bytes >= old.length);
+        assert_eq!(ObjectRecord::decode(&record.encode()), Some(record.clone()));
+        let some = ObjectRecord { absent: vec![7; 8192], ..record.clone() };
+        assert_eq!(ObjectRecord::decode(&some.encode()), Some(some));
+        let short = ObjectRecord { absent: vec![7; 8191], ..record.clone() };
+        assert_eq!(ObjectRecord::decode(&short.encode()), None);
+        let inline = ObjectRecord { file: FileId(0), length: 0, ..record.clone() };
+        assert_eq!(ObjectRecord::decode(&inline.encode()), Some(inline));
+        assert_eq!(ObjectRecord::decode(b"\xff"), None);
+        assert_eq!(ObjectRecord::decode(b""), None, "no object id");
+        let old = ObjectRecord { charge_bytes: 0, ..record };
+        assert!(ObjectRecord::decode(&old.encode()).unwrap().charge_bytes >= old.length);
     }
 
     proptest::proptest! {
@@ -176,15 +176,15 @@ mod tests {
         fn a_record_of_any_bytes_is_refused_or_read(
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200),
         ) {
-            if let Some(record) = Record::decode(&bytes) {
-                proptest::prop_assert_eq!(Record::decode(&record.encode()), Some(record));
+            if let Some(record) = ObjectRecord::decode(&bytes) {
+                proptest::prop_assert_eq!(ObjectRecord::decode(&record.encode()), Some(record));
             }
         }
     }
 
     #[test]
     fn a_leftover_round_trips() {
-        for place in [Place::File, Place::Inline] {
+        for place in [BodyLocation::File, BodyLocation::Inline] {
             let row = BodyRow { file: FileId(u64::MAX - 1), place };
             assert_eq!(BodyRow::read(&row.key(), &row.value()), Some(row));
         }

@@ -21,16 +21,16 @@ use super::absent::Absent;
 use super::bodies::{Bodies, make_directory};
 use super::body::{Disk, free_leftover};
 use super::budget::Budget;
-use super::catalog::{Catalog, Removed};
+use super::catalog::{Catalog, RemovedRecord};
 use super::error::{Fault, Result, StoreError};
 use super::full_start::Evictions;
-use super::memory::Memory;
-use super::record::{Place, Record};
+use super::memory::MemoryCache;
+use super::record::{BodyLocation, ObjectRecord};
 use super::room::space;
 use super::scrub::Scrub;
-use super::shared::{LOSSES_MAX, PARTIALS_MAX, Shared};
+use super::shared::{LOSSES_MAX, PARTIALS_MAX, StoreState};
 use super::sizing::{BUDGET_BYTES_MIN, Sizing};
-use super::table::{Entry, Table};
+use super::table::{ObjectTable, TableEntry};
 use super::{FileId, StoreConfig, objects_max};
 use crate::metrics::StoreMetrics;
 
@@ -42,7 +42,7 @@ const LOCK_FILE: &str = "LOCK";
 const LOCK_MODE: u32 = 0o600;
 
 /// All objects in the catalog, and the numbers of bodies and records that were left over.
-type Recovered = (Vec<(ObjectKey, Record)>, usize, usize);
+type RecoveredRecords = (Vec<(ObjectKey, ObjectRecord)>, usize, usize);
 
 /// Opens the store, creating its directory if necessary. Also returns the pending check of its
 /// files. Blocks.
@@ -50,7 +50,7 @@ pub(super) fn open(
     config: &StoreConfig,
     sizing: Sizing,
     metrics: StoreMetrics,
-) -> Result<(Shared, Scrub)> {
+) -> Result<(StoreState, Scrub)> {
     let dir = config.dir.join(STORE_DIR);
     let lock_file = lock_directory(&dir)?;
     let bodies_dir = dir.join(BODIES_DIR);
@@ -64,14 +64,14 @@ pub(super) fn open(
     if sizing.nodes_on_disk.is_some() && config.budget_bytes <= BUDGET_BYTES_MIN {
         tracing::warn!(
             dir = %dir.display(), budget_bytes = config.budget_bytes,
-            "hardly anything is stored, since less than a tenth of the disk is free: free more, or \
-             set store.budget"
+            "the store has its minimum budget because less than a tenth of the disk is free; \
+             free disk space, or set store.budget"
         );
     }
     metrics.budget_bytes.set(i64::try_from(config.budget_bytes).unwrap_or(i64::MAX));
     let budget = Budget::new(config.budget_bytes, metrics.bytes.clone());
     let memory =
-        Memory::new(config.memory_bytes, metrics.memory_bytes.clone(), bodies.buffers.clone());
+        MemoryCache::new(config.memory_bytes, metrics.memory_bytes.clone(), bodies.buffers.clone());
     let disk = Arc::new(Disk::new(catalog, bodies, memory));
     let scrub = Scrub::new(&records);
     let objects_max = objects_max(&config);
@@ -81,8 +81,8 @@ pub(super) fn open(
         budget_bytes = config.budget_bytes, leftover_bodies, leftover_records, "store opened"
     );
     metrics.objects.set(i64::try_from(objects.len()).unwrap_or(i64::MAX));
-    let table = Table::new(config.budget_bytes, objects_max, metrics.clone(), objects);
-    let shared = Shared {
+    let table = ObjectTable::new(config.budget_bytes, objects_max, metrics.clone(), objects);
+    let shared = StoreState {
         dir,
         disk,
         budget,
@@ -118,7 +118,7 @@ fn lock_directory(dir: &Path) -> Result<File> {
 
 /// Opens the catalog, and evicts files while the disk is too full for that. If that does not help, the
 /// catalog is opened for reading, and [`super::health`] repairs it once there is room.
-fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, Recovered)> {
+fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, RecoveredRecords)> {
     let (path, mut evictions) = (dir.join(CATALOG_DIR), Evictions::default());
     let full = loop {
         match open_catalog(&path, bodies, &evictions.evicted) {
@@ -135,7 +135,7 @@ fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, Rec
     let Ok(catalog) = Catalog::open_read_only(&path, &full) else { return Err(full) };
     let mut records = Vec::new();
     let visited = catalog.visit_records(|key, record| {
-        let has_body = record.filter(|record| record.body().place == Place::Inline);
+        let has_body = record.filter(|record| record.body().place == BodyLocation::Inline);
         records.extend(has_body.map(|record| (key, record)));
     });
     visited.map_err(|fault| fault.into_error(|_| full))?;
@@ -148,7 +148,7 @@ fn open_catalog(
     path: &Path,
     bodies: &Bodies,
     evicted: &HashSet<FileId>,
-) -> Result<(Catalog, Recovered)> {
+) -> Result<(Catalog, RecoveredRecords)> {
     let attempt = || {
         let catalog = Catalog::open(path)?;
         let recovered = recover(&catalog, bodies, evicted)?;
@@ -171,11 +171,11 @@ fn recover(
     catalog: &Catalog,
     bodies: &Bodies,
     evicted: &HashSet<FileId>,
-) -> Result<Recovered, Fault> {
+) -> Result<RecoveredRecords, Fault> {
     let (mut records, mut unusable) = (Vec::new(), Vec::new());
     catalog.visit_records(|key, record| match record {
         Some(record) if !evicted.contains(&record.file) => records.push((key, record)),
-        _ => unusable.push(Removed { key, body: None, unused: true }),
+        _ => unusable.push(RemovedRecord { key, body: None, unused: true }),
     })?;
     catalog.delete(&unusable)?;
     let leftover_bodies = match catalog.is_new {
@@ -189,7 +189,7 @@ fn recover(
 fn remove_all(bodies: &Bodies) -> Result<usize> {
     let mut count = 0;
     for part in 0..=u8::MAX {
-        let files = bodies.part(part)?;
+        let files = bodies.list_with_prefix(part)?;
         files.iter().try_for_each(|file| bodies.remove(*file))?;
         count += files.len();
     }
@@ -198,7 +198,7 @@ fn remove_all(bodies: &Bodies) -> Result<usize> {
 
 /// Frees bodies without a record, and missing chunks of files that were being changed.
 fn free_leftovers(
-    records: &[(ObjectKey, Record)],
+    records: &[(ObjectKey, ObjectRecord)],
     catalog: &Catalog,
     bodies: &Bodies,
 ) -> Result<usize, Fault> {
@@ -222,20 +222,21 @@ fn free_leftovers(
 
 /// Returns the newest objects that fit into the budget, newest first, and removes the others.
 fn restore(
-    mut records: Vec<(ObjectKey, Record)>,
+    mut records: Vec<(ObjectKey, ObjectRecord)>,
     disk: &Disk,
     budget: &Arc<Budget>,
     objects_max: usize,
-) -> Result<Vec<(ObjectKey, Entry)>> {
+) -> Result<Vec<(ObjectKey, TableEntry)>> {
     records.sort_by_key(|(_, record)| std::cmp::Reverse(record.stored_ms));
     let mut objects = Vec::with_capacity(records.len().min(objects_max));
     for (key, record) in records {
         let fits = objects.len() < objects_max;
         if let Some(reservation) = fits.then(|| budget.reserve(record.charge_bytes)).flatten() {
-            objects.push((key, Entry::new(&record, reservation, Weak::new())));
+            objects.push((key, TableEntry::new(&record, reservation, Weak::new())));
         } else if disk.catalog.health.reason().is_none() {
             let body = record.body();
-            let deleted = disk.catalog.delete(&[Removed { key, body: Some(body), unused: true }]);
+            let deleted =
+                disk.catalog.delete(&[RemovedRecord { key, body: Some(body), unused: true }]);
             match deleted.and_then(|()| free_leftover(body, &disk.catalog, &disk.bodies)) {
                 // Recovery deletes the records that the table lacks, once there is room.
                 Err(error) if error.is_disk_full() => {}

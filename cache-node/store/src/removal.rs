@@ -1,16 +1,16 @@
 //! Removes objects: from the table first, then from the catalog, and finally their data.
 //!
-//! Invariants: an object that replaces another one meanwhile is judged separately. Space is freed
+//! Invariants: an object that replaces another one meanwhile is checked separately. Space is freed
 //! before its bytes return to the budget.
 
 use std::sync::Arc;
 
 use shoal_proto::{ObjectHead, ObjectKey};
 
-use super::catalog::Removed;
+use super::catalog::RemovedRecord;
 use super::error::Result;
-use super::shared::{Shared, Turn};
-use super::table::Entry;
+use super::shared::{StoreState, Turn};
+use super::table::TableEntry;
 use super::{FileId, Store, read, write};
 
 impl Store {
@@ -36,7 +36,7 @@ impl Store {
         keys: Vec<ObjectKey>,
         which: impl Fn(&ObjectHead) -> bool + Send + 'static,
     ) -> Result<u64> {
-        let remove = move |shared: &Arc<Shared>| {
+        let remove = move |shared: &Arc<StoreState>| {
             let select = |keys: Vec<ObjectKey>| -> Result<Vec<ObjectKey>> {
                 let manifests = shared.disk.catalog.manifests(&keys)?;
                 let found = keys.into_iter().zip(manifests);
@@ -44,7 +44,7 @@ impl Store {
                     found.filter(|(_, it)| it.as_ref().is_some_and(|it| which(it.head())));
                 Ok(selected.map(|(key, _)| key).collect())
             };
-            // Most objects usually stay, so check first without holding the turn.
+            // Most objects usually stay, so check first without the commit lock.
             let keys = select(keys)?;
             if keys.is_empty() {
                 return Ok(0);
@@ -61,21 +61,21 @@ impl Store {
     }
 }
 
-impl Shared {
+impl StoreState {
     /// Deletes the records of objects that were removed from the table. Their space is freed later:
     /// [`super::body::Disk::reclaim_waiting`] completes that, except for objects in use.
     pub(super) fn delete_records(
         &self,
-        entries: Vec<(ObjectKey, Entry)>,
+        entries: Vec<(ObjectKey, TableEntry)>,
         _: &Turn<'_>,
     ) -> Result<()> {
         self.metrics.objects.set(read(&self.table).len() as i64);
-        let remove = |(key, entry): (ObjectKey, Entry)| {
+        let remove = |(key, entry): (ObjectKey, TableEntry)| {
             self.report_loss(key, entry.object_id);
             // No reader can start to use a body that is not in the table any more.
             let (reader, reclaim) = entry.into_reclaim();
             let body = Some(reclaim.body);
-            (Removed { key, body, unused: reader.is_none() }, (reader, reclaim))
+            (RemovedRecord { key, body, unused: reader.is_none() }, (reader, reclaim))
         };
         let (removed, bodies): (Vec<_>, Vec<_>) = entries.into_iter().map(remove).unzip();
         let deleted = self.disk.catalog.delete(&removed);
@@ -90,7 +90,7 @@ impl Shared {
     }
 
     /// Removes objects that were taken from the table, and returns their number. Blocks.
-    fn remove_taken(&self, taken: Vec<(ObjectKey, Entry)>, turn: Turn<'_>) -> Result<u64> {
+    fn remove_taken(&self, taken: Vec<(ObjectKey, TableEntry)>, turn: Turn<'_>) -> Result<u64> {
         if taken.is_empty() {
             return Ok(0);
         }
@@ -104,7 +104,7 @@ impl Shared {
     pub(super) fn remove(
         &self,
         key: &ObjectKey,
-        which: impl FnOnce(&Entry) -> bool,
+        which: impl FnOnce(&TableEntry) -> bool,
     ) -> Result<bool> {
         let turn = self.commit_turn();
         let mut table = write(&self.table);

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use super::budget::Reservation;
 use super::error::{Full, Result};
-use super::record::Place;
-use super::shared::Shared;
+use super::record::BodyLocation;
+use super::shared::StoreState;
 use super::sizing::Space;
 use super::table::{Victim, Victims};
 use super::write;
@@ -38,7 +38,7 @@ pub(super) fn space(dir: &Path) -> Option<Space> {
     Some(Space { size_bytes: bytes(space.f_blocks), free_bytes: bytes(space.f_bavail) })
 }
 
-impl Shared {
+impl StoreState {
     /// Reserves bytes of the budget, evicting objects if necessary.
     pub(super) async fn reserve(self: &Arc<Self>, bytes: u64) -> Result<Reservation> {
         if let Some(reservation) = self.budget.reserve(bytes) {
@@ -60,7 +60,7 @@ impl Shared {
             while freed_bytes < bytes {
                 match shared.evict_next(Victims::Files, bytes)? {
                     Some((evicted_bytes, true)) => freed_bytes += evicted_bytes,
-                    // Too many small ones come first: files may follow.
+                    // The search skipped too many small objects and evicted one; files may follow.
                     Some((_, false)) => {}
                     None => return Err(shared.full(bytes, Full::Disk)),
                 }
@@ -134,7 +134,7 @@ impl Shared {
             None => Ok(None),
             Some(Victim::Whole(key, entry)) => {
                 drop(table);
-                let (bytes, is_file) = (entry.bytes(), entry.body().place == Place::File);
+                let (bytes, is_file) = (entry.bytes(), entry.body().place == BodyLocation::File);
                 let deleted = self.evicted(key, entry, &turn);
                 drop(turn);
                 let freed = self.disk.try_reclaim_waiting();

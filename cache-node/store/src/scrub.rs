@@ -16,15 +16,15 @@ use std::time::Duration;
 use shoal_proto::ObjectKey;
 
 use super::error::Result;
-use super::record::{Place, Record};
-use super::shared::Shared;
-use super::table::Entry;
+use super::record::{BodyLocation, ObjectRecord};
+use super::shared::StoreState;
+use super::table::TableEntry;
 use super::{FileId, read};
 use crate::tasks;
 
 /// Objects checked per step.
 const STEP_OBJECTS: usize = 512;
-/// Pause after so many files; limits the check to about 10,000 files per second.
+/// Pause per [`STEP_OBJECTS`] files; limits the check to about 10,000 files per second.
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// The state of the check.
@@ -41,16 +41,16 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    pub(super) fn new(records: &[(ObjectKey, Record)]) -> Self {
+    pub(super) fn new(records: &[(ObjectKey, ObjectRecord)]) -> Self {
         let bodies = records.iter().map(|(_, record)| record.body());
-        let files = bodies.filter(|body| body.place == Place::File);
+        let files = bodies.filter(|body| body.place == BodyLocation::File);
         let mut known: Vec<FileId> = files.map(|body| body.file).collect();
         known.sort_unstable();
         Self { known, parts: 0..=u8::MAX, after: None, removed: 0, dropped: 0 }
     }
 
     /// Checks everything, until the store is closed or dropped.
-    pub(super) fn run(mut self, shared: &Arc<Shared>) {
+    pub(super) fn run(mut self, shared: &Arc<StoreState>) {
         let (store, background) = (Arc::downgrade(shared), shared.disk.background.clone());
         shared.disk.background.spawn("store-scrub", async move {
             while !background.is_stopped() {
@@ -69,14 +69,14 @@ impl Scrub {
     }
 
     /// Checks the next files or objects; returns their number, or `None` after the last. Blocks.
-    fn step(&mut self, shared: &Shared) -> Option<usize> {
+    fn step(&mut self, shared: &StoreState) -> Option<usize> {
         if let Some(part) = self.parts.next() {
             return Some(self.remove_orphans(shared, part).unwrap_or_else(|error| {
                 tracing::warn!(%error, part, "some body files were not checked");
                 0
             }));
         }
-        let facts = |(key, entry): (&ObjectKey, &Entry)| (*key, entry.file, entry.length);
+        let facts = |(key, entry): (&ObjectKey, &TableEntry)| (*key, entry.file, entry.length);
         let page: Vec<_> = {
             let table = read(&shared.table);
             table.after(self.after).take(STEP_OBJECTS).map(facts).collect()
@@ -89,26 +89,28 @@ impl Scrub {
             return None;
         };
         self.after = Some(*last);
-        let files = page.iter().filter(|(_, _, length)| Place::of(*length) == Place::File);
+        let files = page
+            .iter()
+            .filter(|(_, _, length)| BodyLocation::for_length(*length) == BodyLocation::File);
         files.for_each(|(key, file, length)| self.check(shared, key, *file, *length));
         Some(page.len())
     }
 
-    fn remove_orphans(&mut self, shared: &Shared, part: u8) -> Result<usize> {
+    fn remove_orphans(&mut self, shared: &StoreState, part: u8) -> Result<usize> {
         let bodies = &shared.disk.bodies;
-        let files = bodies.part(part)?;
-        let looked = files.len();
+        let files = bodies.list_with_prefix(part)?;
+        let checked = files.len();
         for file in files {
             if self.known.binary_search(&file).is_err() && !bodies.was_created_here(file) {
                 bodies.remove(file)?;
                 self.removed += 1;
             }
         }
-        Ok(looked)
+        Ok(checked)
     }
 
     /// Drops an object whose file is missing or has another length.
-    fn check(&mut self, shared: &Shared, key: &ObjectKey, file: FileId, wanted: u64) {
+    fn check(&mut self, shared: &StoreState, key: &ObjectKey, file: FileId, wanted: u64) {
         // If the check fails now, the next reader will detect damage.
         let Ok(found) = shared.disk.bodies.length(file) else { return };
         if found == Some(wanted) {
@@ -121,7 +123,7 @@ impl Scrub {
 }
 
 /// Runs a step on the blocking pool; `None` if it was the last, or the store was dropped.
-async fn step(mut scrub: Scrub, store: Weak<Shared>) -> Option<(Scrub, usize)> {
+async fn step(mut scrub: Scrub, store: Weak<StoreState>) -> Option<(Scrub, usize)> {
     let work = move || {
         let shared = store.upgrade()?;
         let checked = scrub.step(&shared)?;
@@ -132,6 +134,6 @@ async fn step(mut scrub: Scrub, store: Weak<Shared>) -> Option<(Scrub, usize)> {
 
 /// Waits for the end of the check.
 #[cfg(test)]
-pub(super) async fn done(shared: &Shared) {
+pub(super) async fn done(shared: &StoreState) {
     shared.scrub.subscribe().wait_for(|done| *done).await.unwrap();
 }

@@ -14,9 +14,9 @@ use super::absent::Absent;
 use super::body::{Body, Disk};
 use super::budget::{Budget, Reservation};
 use super::error::{Fault, Full, Result, StoreError};
-use super::memory::Described;
-use super::record::Record;
-use super::table::{Entry, Found, Table, Victims};
+use super::memory::CachedManifest;
+use super::record::ObjectRecord;
+use super::table::{ObjectLookup, ObjectTable, TableEntry, Victims};
 use super::{FileId, lock, read, write};
 use crate::metrics::StoreMetrics;
 use crate::{clock, tasks};
@@ -28,14 +28,14 @@ pub(super) const PARTIALS_MAX: usize = 2048;
 
 /// The store's parts.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct StoreState {
     pub(super) dir: PathBuf,
     pub(super) disk: Arc<Disk>,
     pub(super) budget: Arc<Budget>,
     pub(super) metrics: StoreMetrics,
     pub(super) losses: broadcast::Sender<(ObjectKey, ObjectId)>,
     pub(super) partials: Arc<Semaphore>,
-    pub(super) table: RwLock<Table>,
+    pub(super) table: RwLock<ObjectTable>,
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) objects_max: usize,
     pub(super) cut_from_bytes: u64,
@@ -49,27 +49,28 @@ pub(super) struct Shared {
     pub(super) _lock_file: std::fs::File,
 }
 
-/// Permission to change catalog and table.
+/// The guard of the commit lock, which is required to change catalog and table.
 pub(super) type Turn<'a> = MutexGuard<'a, ()>;
 
-impl Shared {
+impl StoreState {
     pub(super) fn commit_turn(&self) -> Turn<'_> {
         lock(&self.commit_turn)
     }
 
     /// Creates a body with a number of its own, for which `bytes` are reserved.
     pub(super) fn new_body(&self, bytes: u64) -> Result<Arc<Body>> {
-        let id = FileId::draw().map_err(|e| StoreError::body(&self.dir, "name a file", e))?;
+        let id =
+            FileId::draw().map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
         Ok(Body::new(id, &self.disk, &self.budget, bytes))
     }
 
     /// Finds an object for a reader, which then uses it. Never waits for the disk.
-    pub(super) fn find(&self, key: &ObjectKey) -> Option<Found> {
+    pub(super) fn find(&self, key: &ObjectKey) -> Option<ObjectLookup> {
         read(&self.table).find(key, &self.disk, &self.budget)
     }
 
-    /// Like [`Shared::find`], but also counts misses that a larger store would have avoided.
-    pub(super) fn find_wanted(&self, key: &ObjectKey) -> Option<Found> {
+    /// Like [`StoreState::find`], but also counts misses that a larger store would have avoided.
+    pub(super) fn find_wanted(&self, key: &ObjectKey) -> Option<ObjectLookup> {
         let found = self.find(key);
         if found.is_none() {
             write(&self.table).on_miss(key);
@@ -92,7 +93,7 @@ impl Shared {
     /// if nothing fails. Blocks.
     pub(super) fn commit(
         &self,
-        described: &Arc<Described>,
+        described: &Arc<CachedManifest>,
         body: &Arc<Body>,
         inline: Option<&[u8]>,
         absent: Option<Absent>,
@@ -102,7 +103,7 @@ impl Shared {
         let key = manifest.head().key;
         let turn = self.commit_turn();
         self.evict_surplus(&key, &turn)?;
-        let record = Record {
+        let record = ObjectRecord {
             file: body.id(),
             object_id: described.object_id,
             length: manifest.length(),
@@ -112,12 +113,12 @@ impl Shared {
             absent: absent.as_ref().map(Absent::bits).unwrap_or_default(),
             chunk_size: manifest.head().chunk_size,
         };
-        let replaced = read(&self.table).get(&key).map(Entry::body);
+        let replaced = read(&self.table).get(&key).map(TableEntry::body);
         let inline = inline.filter(|body| !body.is_empty());
         let put = self.disk.catalog.put(&record, manifest, inline, replaced);
         // A write that failed may have reached the log nevertheless.
         put.inspect_err(|_| self.note_unlisted([body]))?;
-        let entry = Entry::new(&record, reservation.take(), Arc::downgrade(body));
+        let entry = TableEntry::new(&record, reservation.take(), Arc::downgrade(body));
         let mut table = write(&self.table);
         self.disk.memory.put_manifest(record.file, Arc::clone(described));
         let replaced = table.insert(key, entry);
@@ -153,14 +154,18 @@ impl Shared {
     }
 
     /// Counts an evicted object, which was already removed from the table, and deletes its record.
-    pub(super) fn evicted(&self, key: ObjectKey, entry: Entry, turn: &Turn<'_>) -> Result<()> {
+    pub(super) fn evicted(&self, key: ObjectKey, entry: TableEntry, turn: &Turn<'_>) -> Result<()> {
         self.metrics.evictions.inc();
         self.metrics.evicted_bytes.inc_by(entry.bytes());
         self.delete_records(vec![(key, entry)], turn)
     }
 
     /// Replaces a stored object's manifest, which needs `growth` more of the budget. Blocks.
-    pub(super) fn renew(&self, described: &Arc<Described>, growth: Reservation) -> Result<Found> {
+    pub(super) fn renew(
+        &self,
+        described: &Arc<CachedManifest>,
+        growth: Reservation,
+    ) -> Result<ObjectLookup> {
         let key = described.manifest.head().key;
         let _turn = self.commit_turn();
         let stored = self.find(&key).filter(|found| found.object_id == described.object_id);
@@ -178,27 +183,31 @@ impl Shared {
 
     /// Loads the manifest of a found object from the catalog; `None` if the object has changed, was
     /// removed or is damaged. Blocks.
-    pub(super) fn load(&self, key: &ObjectKey, found: &Found) -> Result<Option<Arc<Described>>> {
+    pub(super) fn load(
+        &self,
+        key: &ObjectKey,
+        found: &ObjectLookup,
+    ) -> Result<Option<Arc<CachedManifest>>> {
         let reason = match self.disk.catalog.manifest(key) {
             Ok(Some(manifest)) => {
-                let described = Described::new(manifest);
+                let described = CachedManifest::new(manifest);
                 let table = read(&self.table);
-                if !table.get(key).is_some_and(|entry| entry.is(found)) {
+                if !table.get(key).is_some_and(|entry| entry.matches(found)) {
                     return Ok(None);
                 }
                 if described.object_id == found.object_id {
                     self.disk.memory.put_manifest(found.body.id(), Arc::clone(&described));
                     return Ok(Some(described));
                 }
-                "its manifest is another object's".to_owned()
+                "its manifest belongs to another object".to_owned()
             }
             Ok(None) => "its manifest is missing".to_owned(),
             Err(Fault::Damaged(reason)) => reason,
             Err(Fault::Failed(error)) => return Err(error),
         };
         // A commit writes the catalog before the table, so a mismatch may just mean a newer object.
-        // In that case the table has changed as well once this has its turn, and nothing is
-        // removed.
+        // In that case the table has changed as well once the commit lock is acquired, and nothing
+        // is removed.
         if self.drop_damaged(key, found.body.id()) {
             tracing::warn!(%key, reason, "dropped a damaged object");
         }

@@ -64,11 +64,11 @@ fn budget_bytes(stored_bytes: u64, space: Option<Space>, nodes: u32) -> u64 {
     };
     let nodes = u64::from(nodes.max(1));
     let left_free = (size_bytes / FREE_PART).max(reserve_bytes(size_bytes));
-    let follows = match free_bytes.checked_sub(left_free) {
+    let from_disk_bytes = match free_bytes.checked_sub(left_free) {
         Some(room_bytes) => stored_bytes.saturating_add(room_bytes / nodes),
         None => stored_bytes.saturating_sub((left_free - free_bytes) / nodes),
     };
-    follows.max(stored_bytes.min(FORMER_BUDGET_BYTES)).max(BUDGET_BYTES_MIN)
+    from_disk_bytes.max(stored_bytes.min(FORMER_BUDGET_BYTES)).max(BUDGET_BYTES_MIN)
 }
 
 fn objects_max(budget_bytes: u64, memory_bytes: u64) -> usize {
@@ -88,11 +88,15 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_follows_the_disk_and_what_others_take() {
+    fn budget_depends_on_disk_size_and_free_space() {
         assert_eq!(budget_bytes(0, disk(1000, 1000), 1), 900 * GIB);
-        assert_eq!(budget_bytes(0, disk(1000, 400), 1), 300 * GIB, "others have 600");
+        assert_eq!(budget_bytes(0, disk(1000, 400), 1), 300 * GIB, "other programs use 600 GiB");
         assert_eq!(budget_bytes(300 * GIB, disk(1000, 100), 1), 300 * GIB, "as at its first start");
-        assert_eq!(budget_bytes(300 * GIB, disk(1000, 50), 1), 250 * GIB, "others took 50 more");
+        assert_eq!(
+            budget_bytes(300 * GIB, disk(1000, 50), 1),
+            250 * GIB,
+            "other programs took another 50 GiB"
+        );
         assert_eq!(budget_bytes(0, None, 1), 10 * GIB);
         assert_eq!(budget_bytes(0, disk(1, 0), 1), BUDGET_BYTES_MIN);
     }
@@ -108,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_version_stored_stays() {
+    fn data_of_an_earlier_version_still_fits() {
         // Earlier versions always used a budget of 10 GiB and 1,048,576 objects.
         assert_eq!(budget_bytes(10 * GIB, disk(11, 0), 1), 10 * GIB);
         assert_eq!(budget_bytes(10 * GIB, disk(40, 0), 4), 10 * GIB);
@@ -116,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_objects_follows_the_budget_within_the_memory() {
+    fn object_limit_grows_with_the_budget_and_is_capped_by_memory() {
         let filled = |objects: usize| objects as u64 * 50 * 1024;
         assert!(filled(objects_max(1024 * GIB, 64 * GIB)) >= 1024 * GIB);
         let few = objects_max(1024 * GIB, 8 * GIB);

@@ -16,7 +16,7 @@ use super::body::Body;
 use super::error::Result;
 use super::object::StoredObject;
 use super::partial::PartialObject;
-use super::shared::Shared;
+use super::shared::StoreState;
 use crate::tasks;
 
 /// Size of a slice in bytes.
@@ -43,12 +43,12 @@ impl Drop for Loan {
 }
 
 /// A buffer that is counted while it exists.
-struct Counted {
+struct CountedBuffer {
     data: Vec<u8>,
     _loan: Loan,
 }
 
-impl AsRef<[u8]> for Counted {
+impl AsRef<[u8]> for CountedBuffer {
     fn as_ref(&self) -> &[u8] {
         &self.data
     }
@@ -58,7 +58,7 @@ impl Buffers {
     /// Counts the buffer of a chunk.
     pub(super) fn count(&self, data: Vec<u8>) -> Bytes {
         let _loan = self.lend(data.len() as u64);
-        Bytes::from_owner(Counted { data, _loan })
+        Bytes::from_owner(CountedBuffer { data, _loan })
     }
 
     /// Counts that many bytes while the result exists.
@@ -72,7 +72,7 @@ impl Buffers {
     }
 }
 
-impl Shared {
+impl StoreState {
     /// Whether readers hold so much memory that they should read slices.
     pub(super) fn is_memory_short(&self) -> bool {
         let memory = &self.disk.memory;
@@ -96,7 +96,7 @@ impl Slices {
     /// or one slice if memory is short. `chunk` reads the whole verified chunk.
     async fn read(
         &mut self,
-        (shared, body): (&Shared, &Arc<Body>),
+        (shared, body): (&StoreState, &Arc<Body>),
         (index, start): (u32, u64),
         from: usize,
         chunk: impl Future<Output = Result<Bytes>>,
@@ -114,7 +114,7 @@ impl Slices {
         let slice = Bytes::copy_from_slice(&chunk[from..end]);
         if self.chunk != index || self.hashes.is_empty() {
             (self.chunk, self.length) = (index, chunk.len());
-            let hash = move || chunk.chunks(SLICE_BYTES).map(ChunkHash::of).collect();
+            let hash = move || chunk.chunks(SLICE_BYTES).map(ChunkHash::from_chunk).collect();
             self.hashes = tasks::blocking("store-slices", hash).await?;
         }
         Ok(slice)
@@ -135,7 +135,7 @@ impl Slices {
         let (body, offset) = (Arc::clone(body), start + (at * SLICE_BYTES) as u64);
         let read = move || {
             let slice = body.file.read_at(length, offset).ok()?;
-            (ChunkHash::of(&slice) == hash).then_some(slice)
+            (ChunkHash::from_chunk(&slice) == hash).then_some(slice)
         };
         let slice = tasks::blocking("store-slice", read).await.ok()??;
         Some(slice.slice((from % SLICE_BYTES).min(length)..))

@@ -18,7 +18,7 @@ use super::absent::Absent;
 use super::body::{Body, Disk, Reclaim};
 use super::budget::{Budget, Reservation};
 use super::eviction::{Ghost, S3Fifo};
-use super::record::{BodyRow, Place, Record};
+use super::record::{BodyLocation, BodyRow, ObjectRecord};
 use super::{FileId, charge, cut, lock};
 use crate::metrics::StoreMetrics;
 
@@ -40,18 +40,18 @@ pub(super) enum Victims {
 /// An evicted object, or a part of one.
 #[derive(Debug)]
 pub(super) enum Victim {
-    Whole(ObjectKey, Entry),
-    Part(ObjectKey, Part),
+    Whole(ObjectKey, TableEntry),
+    Part(ObjectKey, EvictedPart),
 }
 
 /// The evicted end of a large object whose other chunks stay.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct EvictedPart {
     pub(super) file: FileId,
     pub(super) object_id: ObjectId,
     pub(super) absent: Arc<Absent>,
     pub(super) chunks: Range<u32>,
-    /// The same in the file.
+    /// The byte range of these chunks in the file.
     pub(super) bytes: Range<u64>,
     /// The budget of the evicted chunks.
     pub(super) reservation: Reservation,
@@ -61,7 +61,7 @@ pub(super) struct Part {
 
 /// One stored object.
 #[derive(Debug)]
-pub(super) struct Entry {
+pub(super) struct TableEntry {
     pub(super) object_id: ObjectId,
     pub(super) file: FileId,
     pub(super) length: u64,
@@ -83,8 +83,8 @@ pub(super) struct Entry {
     others: Option<u32>,
 }
 
-impl Entry {
-    pub(super) fn new(record: &Record, reservation: Reservation, reader: Weak<Body>) -> Self {
+impl TableEntry {
+    pub(super) fn new(record: &ObjectRecord, reservation: Reservation, reader: Weak<Body>) -> Self {
         Self {
             object_id: record.object_id,
             file: record.file,
@@ -103,7 +103,7 @@ impl Entry {
 
     /// The catalog's name for the body.
     pub(super) fn body(&self) -> BodyRow {
-        BodyRow::of(self.file, self.length)
+        BodyRow::new(self.file, self.length)
     }
 
     /// The charged bytes of the budget.
@@ -112,7 +112,7 @@ impl Entry {
     }
 
     /// Whether the entry is unchanged since `found` was returned, including its manifest.
-    pub(super) fn is(&self, found: &Found) -> bool {
+    pub(super) fn matches(&self, found: &ObjectLookup) -> bool {
         self.file == found.body.id() && self.generation == found.generation
     }
 
@@ -134,7 +134,7 @@ impl Entry {
 
     /// The charge of the present chunks; `None` if no chunk was ever missing.
     pub(super) fn pieces_bytes(&self) -> Option<u64> {
-        let piece = |chunk| charge::of_piece(chunk_length(self.length, self.chunk_size, chunk));
+        let piece = |chunk| charge::for_piece(chunk_length(self.length, self.chunk_size, chunk));
         let pieces = (0..self.chunks).filter(|chunk| self.has(*chunk)).map(piece);
         self.absent.is_some().then(|| pieces.sum())
     }
@@ -175,7 +175,7 @@ impl Entry {
 
 /// The facts about an entry that a reader needs.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
+pub(super) struct ObjectLookup {
     pub(super) body: Arc<Body>,
     pub(super) object_id: ObjectId,
     pub(super) generation: u32,
@@ -186,51 +186,54 @@ pub(super) struct Found {
 /// The first eight bytes of a key, used in the eviction queues to save memory. Keys are hashes, so
 /// collisions are practically impossible; if two keys collided, the later one would be evicted
 /// later than it should.
-type Short = u64;
+type KeyPrefix = u64;
 
-fn short(key: &ObjectKey) -> Short {
-    let mut first = [0; size_of::<Short>()];
-    first.copy_from_slice(&key.as_bytes()[..size_of::<Short>()]);
-    Short::from_be_bytes(first)
+fn key_prefix(key: &ObjectKey) -> KeyPrefix {
+    let mut first = [0; size_of::<KeyPrefix>()];
+    first.copy_from_slice(&key.as_bytes()[..size_of::<KeyPrefix>()]);
+    KeyPrefix::from_be_bytes(first)
 }
 
 /// The lowest key with this prefix.
-fn lowest(short: Short) -> ObjectKey {
+fn lowest(short: KeyPrefix) -> ObjectKey {
     let mut key = [0; 32];
-    key[..size_of::<Short>()].copy_from_slice(&short.to_be_bytes());
+    key[..size_of::<KeyPrefix>()].copy_from_slice(&short.to_be_bytes());
     ObjectKey::new(key)
 }
 
 /// Entries sorted by key.
-type Entries = BTreeMap<ObjectKey, Entry>;
+type TableEntries = BTreeMap<ObjectKey, TableEntry>;
 
-fn by_short(entries: &mut Entries, shortened: Short) -> Option<(&ObjectKey, &mut Entry)> {
+fn find_by_prefix(
+    entries: &mut TableEntries,
+    shortened: KeyPrefix,
+) -> Option<(&ObjectKey, &mut TableEntry)> {
     let found = entries.range_mut(lowest(shortened)..).next();
-    found.filter(|(key, _)| short(key) == shortened)
+    found.filter(|(key, _)| key_prefix(key) == shortened)
 }
 
 /// All entries.
 #[derive(Debug)]
-pub(super) struct Table {
-    entries: Entries,
-    eviction: S3Fifo<Short>,
+pub(super) struct ObjectTable {
+    entries: TableEntries,
+    eviction: S3Fifo<KeyPrefix>,
     /// What a store with 50 percent more budget would still contain.
     departed: Ghost,
     metrics: StoreMetrics,
 }
 
-impl Table {
+impl ObjectTable {
     /// Creates the table with objects of an earlier process, newest first.
     pub(super) fn new(
         budget_bytes: u64,
         objects_max: usize,
         metrics: StoreMetrics,
-        objects: Vec<(ObjectKey, Entry)>,
+        objects: Vec<(ObjectKey, TableEntry)>,
     ) -> Self {
         let mut eviction = S3Fifo::new(budget_bytes);
-        eviction.expect(objects.len());
+        eviction.reserve(objects.len());
         for (key, entry) in objects.iter().rev() {
-            eviction.on_restore(short(key), entry.bytes());
+            eviction.on_restore(key_prefix(key), entry.bytes());
         }
         let departed = Ghost::new(budget_bytes / 2, objects_max / 2);
         Self { entries: objects.into_iter().collect(), eviction, departed, metrics }
@@ -240,7 +243,7 @@ impl Table {
         self.entries.len()
     }
 
-    pub(super) fn get(&self, key: &ObjectKey) -> Option<&Entry> {
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<&TableEntry> {
         self.entries.get(key)
     }
 
@@ -250,7 +253,7 @@ impl Table {
         key: &ObjectKey,
         disk: &Arc<Disk>,
         budget: &Arc<Budget>,
-    ) -> Option<Found> {
+    ) -> Option<ObjectLookup> {
         let entry = self.on_use(key)?;
         let mut reader = lock(&entry.reader);
         let body = reader.upgrade().unwrap_or_else(|| {
@@ -258,15 +261,15 @@ impl Table {
             *reader = Arc::downgrade(&body);
             body
         });
-        let Entry { object_id, generation, .. } = *entry;
+        let TableEntry { object_id, generation, .. } = *entry;
         let (charge_bytes, absent) = (entry.bytes(), entry.absent.clone());
-        Some(Found { body, object_id, generation, charge_bytes, absent })
+        Some(ObjectLookup { body, object_id, generation, charge_bytes, absent })
     }
 
     /// Counts a use of an object.
-    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&Entry> {
+    pub(super) fn on_use(&self, key: &ObjectKey) -> Option<&TableEntry> {
         let entry = self.entries.get(key)?;
-        self.eviction.on_use(&short(key));
+        self.eviction.on_use(&key_prefix(key));
         entry.on_use();
         Some(entry)
     }
@@ -281,8 +284,8 @@ impl Table {
     }
 
     /// Inserts an object and returns the one that it replaces.
-    pub(super) fn insert(&mut self, key: ObjectKey, entry: Entry) -> Option<Entry> {
-        self.eviction.on_insert(short(&key), entry.bytes());
+    pub(super) fn insert(&mut self, key: ObjectKey, entry: TableEntry) -> Option<TableEntry> {
+        self.eviction.on_insert(key_prefix(&key), entry.bytes());
         self.departed.recall(&key);
         self.entries.insert(key, entry)
     }
@@ -299,19 +302,19 @@ impl Table {
     pub(super) fn grow(&mut self, key: &ObjectKey, growth: Reservation) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.reservation.merge(growth);
-            self.eviction.on_insert(short(key), entry.bytes());
+            self.eviction.on_insert(key_prefix(key), entry.bytes());
         }
     }
 
     /// Requested objects among the next `limit` victims for which the number of other holders is
     /// unknown.
     pub(super) fn victims_without_holder_count(&self, limit: usize) -> Vec<(ObjectKey, ObjectId)> {
-        let doubtful = |shortened: Short| {
+        let without_count = |shortened: KeyPrefix| {
             let (key, entry) = self.entries.range(lowest(shortened)..).next()?;
-            let is_wanted = short(key) == shortened && entry.wanted.load(Ordering::Relaxed);
+            let is_wanted = key_prefix(key) == shortened && entry.wanted.load(Ordering::Relaxed);
             (is_wanted && entry.others.is_none()).then_some((*key, entry.object_id))
         };
-        self.eviction.next_victims(limit).filter_map(doubtful).collect()
+        self.eviction.next_victims(limit).filter_map(without_count).collect()
     }
 
     /// Sets the number of other holders of an object.
@@ -322,12 +325,12 @@ impl Table {
     }
 
     /// Removes an object.
-    pub(super) fn take(&mut self, key: &ObjectKey) -> Option<Entry> {
-        self.eviction.on_remove(&short(key));
+    pub(super) fn take(&mut self, key: &ObjectKey) -> Option<TableEntry> {
+        self.eviction.on_remove(&key_prefix(key));
         self.entries.remove(key)
     }
 
-    /// Like [`Table::take_victim`], but evicts only the end of objects with at least
+    /// Like [`ObjectTable::take_victim`], but evicts only the end of objects with at least
     /// `cut_from_bytes`, if enough remains. `needed_bytes` is how much space is needed.
     pub(super) fn take_part(
         &mut self,
@@ -343,7 +346,7 @@ impl Table {
         let none = || Arc::new(Absent::none(entry.chunks));
         let absent = Arc::clone(entry.absent.get_or_insert_with(none));
         absent.mark_missing(chunks.clone());
-        let part = Part {
+        let part = EvictedPart {
             file: entry.file,
             object_id: entry.object_id,
             absent,
@@ -352,29 +355,29 @@ impl Table {
             reservation: entry.reservation.split(cut.freed_bytes),
             charge_bytes: entry.bytes(),
         };
-        self.eviction.put_back(short(&key), entry.bytes());
+        self.eviction.put_back(key_prefix(&key), entry.bytes());
         self.departed.recall(&key);
         self.entries.insert(key, entry);
         Some(Victim::Part(key, part))
     }
 
     /// Removes the next victim; `None` if all are in use.
-    pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, Entry)> {
+    pub(super) fn take_victim(&mut self, victims: Victims) -> Option<(ObjectKey, TableEntry)> {
         let Self { entries, eviction, departed, metrics } = self;
         let (promoted, mut passed) = (eviction.promoted(), 0);
         let victim = eviction.victim_sparing(|shortened, is_next| {
-            let Some((_, entry)) = by_short(entries, *shortened) else { return false };
+            let Some((_, entry)) = find_by_prefix(entries, *shortened) else { return false };
             if is_next {
                 let spared = entry.spare();
                 metrics.last_copies_spared.inc_by(spared.into());
                 return spared;
             }
-            let is_small = victims == Victims::Files && entry.body().place == Place::Inline;
+            let is_small = victims == Victims::Files && entry.body().place == BodyLocation::Inline;
             passed += usize::from(is_small);
             entry.is_held() || (is_small && passed <= PASSED_MAX)
         })?;
         metrics.admitted.inc_by(eviction.promoted() - promoted);
-        let key = *by_short(entries, victim)?.0;
+        let key = *find_by_prefix(entries, victim)?.0;
         let entry = entries.remove(&key)?;
         departed.remember(&key, entry.bytes());
         Some((key, entry))
@@ -384,7 +387,7 @@ impl Table {
     pub(super) fn after(
         &self,
         key: Option<ObjectKey>,
-    ) -> impl Iterator<Item = (&ObjectKey, &Entry)> {
+    ) -> impl Iterator<Item = (&ObjectKey, &TableEntry)> {
         self.entries.range((key.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
     }
 }

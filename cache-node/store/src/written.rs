@@ -10,14 +10,14 @@ use shoal_proto::{ChunkHash, ObjectHead};
 
 /// The chunks received so far.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct WrittenChunks {
     chunk_size: u32,
     /// Known from the beginning, or from a short chunk, which must be the last.
     length: Option<u64>,
     hashes: Vec<Option<ChunkHash>>,
 }
 
-impl Written {
+impl WrittenChunks {
     /// Creates an empty list.
     ///
     /// # Errors
@@ -119,8 +119,8 @@ mod tests {
 
     const SIZE: usize = CHUNK_BYTES_MIN as usize;
 
-    fn written(length: Option<u64>) -> Written {
-        Written::new(&head(length)).unwrap()
+    fn written(length: Option<u64>) -> WrittenChunks {
+        WrittenChunks::new(&head(length)).unwrap()
     }
 
     fn head(length: Option<u64>) -> ObjectHead {
@@ -137,9 +137,9 @@ mod tests {
         }
     }
 
-    fn put(written: &mut Written, index: u32, bytes: usize) -> bool {
+    fn put(written: &mut WrittenChunks, index: u32, bytes: usize) -> bool {
         written.check(index, bytes).unwrap();
-        written.record(index, bytes, ChunkHash::of(&index.to_le_bytes()))
+        written.record(index, bytes, ChunkHash::from_chunk(&index.to_le_bytes()))
     }
 
     #[test]
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn of_an_unknown_length_a_short_chunk_is_the_last() {
+    fn short_chunk_ends_a_body_of_unknown_length() {
         let mut written = written(None);
         assert!(put(&mut written, 2, 7));
         assert!(written.check(3, SIZE).is_err());
@@ -182,11 +182,11 @@ mod tests {
     }
 
     #[test]
-    fn limits_hold() {
-        assert!(Written::new(&ObjectHead { chunk_size: 1, ..head(None) }).is_err());
+    fn chunk_size_and_count_limits_are_enforced() {
+        assert!(WrittenChunks::new(&ObjectHead { chunk_size: 1, ..head(None) }).is_err());
         let long = u64::from(CHUNKS_MAX) * SIZE as u64;
-        assert!(Written::new(&head(Some(long))).is_ok());
-        assert!(Written::new(&head(Some(long + 1))).is_err());
+        assert!(WrittenChunks::new(&head(Some(long))).is_ok());
+        assert!(WrittenChunks::new(&head(Some(long + 1))).is_err());
         assert!(written(None).check(CHUNKS_MAX, SIZE).is_err());
         assert_eq!(written(Some(0)).complete(0), Ok(Vec::new()));
         assert!(written(None).complete(u64::MAX).is_err());

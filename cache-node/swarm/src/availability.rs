@@ -1,8 +1,8 @@
 //! Streams the numbers of available chunks to another node.
 //!
-//! Every chunk is reported to every mate, and a message costs both sides far more than what it says.
-//! So arrivals are collected for as long as a few chunks take: mates, which have several chunks in
-//! flight, do not wait longer for that.
+//! Every chunk is reported to every mate, and the overhead of a message far exceeds its payload. So
+//! arrivals are batched for as long as a few chunks take. This does not delay mates, which have
+//! several chunks in flight.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -12,15 +12,15 @@ use shoal_proto::wire::v1;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::live::{End, Live};
+use super::live::{Live, LiveEnd};
 use super::produce::produce;
-use super::source::Source;
+use super::source::ChunkSource;
 use crate::clock;
 
 /// Arrivals are collected for as long as this many chunks take.
 const GATHER_CHUNKS: u32 = 3;
-/// But not for a larger part of the time since the first one: mates need the first chunks soon, to
-/// have something to exchange.
+/// Batching lasts at most the time since the first arrival divided by this: mates need the first
+/// chunks soon, to have something to exchange.
 const GATHER_PART: u32 = 32;
 /// Shortest and longest time for which arrivals are collected.
 const GATHER_MIN: Duration = Duration::from_millis(5);
@@ -31,17 +31,17 @@ const ARRIVALS_MAX: usize = 4_096;
 type Message = Result<v1::AvailabilityEvent, Status>;
 
 /// Sends the available chunks and then new ones, until all are available or the transfer fails.
-pub(super) fn stream(source: Source) -> BoxStream<'static, Message> {
+pub(super) fn stream(source: ChunkSource) -> BoxStream<'static, Message> {
     produce(|events| async move {
         let is_whole = match source {
-            Source::Stored(stored) if stored.is_whole() => true,
-            Source::Stored(stored) => {
+            ChunkSource::Stored(stored) if stored.is_whole() => true,
+            ChunkSource::Stored(stored) => {
                 let has = stored.held().into_iter().map(range).collect();
                 let _ = events.send(Ok(v1::AvailabilityEvent { has, all: false })).await;
                 // The receiver relies on this node until the stream ends.
                 std::future::pending().await
             }
-            Source::Growing(live) => send_arrivals(&live, &events).await,
+            ChunkSource::Growing(live) => send_arrivals(&live, &events).await,
         };
         if is_whole {
             let _ = events.send(Ok(v1::AvailabilityEvent { has: Vec::new(), all: true })).await;
@@ -60,8 +60,8 @@ async fn send_arrivals(live: &Live, events: &mpsc::Sender<Message>) -> bool {
         let mut arrived = live.arrivals_after(reported);
         arrived.truncate(ARRIVALS_MAX);
         match end {
-            Some(End::Done(_) | End::Passed(_)) => return true,
-            Some(End::Failed(_)) => return false,
+            Some(LiveEnd::Done(_) | LiveEnd::Passed(_)) => return true,
+            Some(LiveEnd::Failed(_)) => return false,
             None if !arrived.is_empty() => {
                 reported += arrived.len();
                 first.get_or_insert_with(|| (clock::monotonic(), reported));
@@ -104,9 +104,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_make_ranges() {
-        let told = ranges(vec![7, 3, 4, 9, 8]);
-        let pairs: Vec<_> = told.iter().map(|range| (range.first, range.count)).collect();
+    fn adjacent_chunks_are_merged_into_ranges() {
+        let merged = ranges(vec![7, 3, 4, 9, 8]);
+        let pairs: Vec<_> = merged.iter().map(|range| (range.first, range.count)).collect();
         assert_eq!(pairs, [(3, 2), (7, 3)]);
     }
 

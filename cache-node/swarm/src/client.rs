@@ -17,11 +17,11 @@ use shoal_proto::{
 };
 
 use super::lane::Lanes;
-use super::members::{Follower, Others};
+use super::members::{Follower, OtherFollowers};
 use super::sealed::{Sealer, Source};
 use super::server::CopyRequest;
 use super::skew::Skew;
-use super::swarm::Place;
+use super::swarm::ZonePosition;
 use crate::membership::Member;
 use crate::metrics::TransferMetrics;
 use crate::rpc::{Channel, Channels, MESSAGE_BYTES_MAX, with_deadline};
@@ -46,7 +46,7 @@ pub struct Peers {
 
 /// The object of which chunks are requested.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct ChunkTarget {
     /// The object's key.
     pub key: ObjectKey,
     /// The object's id, if known.
@@ -57,7 +57,7 @@ pub struct Wanted {
 
 /// An event of a followed fill.
 #[derive(Clone, Debug)]
-pub enum Followed {
+pub enum FillEvent {
     /// The response head; always the first event.
     Head(Box<ObjectHead>),
     /// A chunk that matches the hash sent with it. The data is empty if the chunk must be
@@ -73,7 +73,7 @@ pub enum Followed {
     /// The other followers, and the number of the growing object.
     Members {
         /// The other followers.
-        others: Others,
+        others: OtherFollowers,
         /// The number of the growing object.
         growth: u64,
     },
@@ -114,7 +114,7 @@ impl Peers {
 
     /// Counts verified bytes from `peer`.
     pub fn received(&self, peer: &Member, bytes: u64) {
-        self.metrics.received(bytes, peer.zone == self.zone);
+        self.metrics.count_received_bytes(bytes, peer.zone == self.zone);
         let mut received = self.received.lock();
         if received.len() >= MEMBERS_MAX {
             received.clear();
@@ -129,7 +129,7 @@ impl Peers {
     }
 
     fn client(&self, peer: &Member) -> Result<PeerClient<Channel>, RpcError> {
-        let channel = self.channels.to(&peer.cluster_address, &peer.name)?;
+        let channel = self.channels.channel_to(&peer.cluster_address, &peer.name)?;
         Ok(PeerClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -163,7 +163,8 @@ impl Peers {
             return Ok((manifest, None));
         }
         let whole = reply.body.len() as u64 == manifest.length() && manifest.chunk_count() <= 1;
-        let matches = manifest.hash(0).is_none_or(|hash| hash == ChunkHash::of(&reply.body));
+        let matches =
+            manifest.hash(0).is_none_or(|hash| hash == ChunkHash::from_chunk(&reply.body));
         if !whole || !matches {
             self.metrics.bad_chunks.inc();
             return Err(corrupt(peer, "sent a body that does not match its manifest"));
@@ -179,7 +180,7 @@ impl Peers {
     pub async fn chunks(
         &self,
         peer: &Member,
-        wanted: Wanted,
+        wanted: ChunkTarget,
         chunks: &[u32],
     ) -> Result<BoxStream<'static, Result<(u32, Bytes), RpcError>>, RpcError> {
         let range = |chunk: &u32| v1::ChunkRange { first: *chunk, count: 1 };
@@ -191,7 +192,7 @@ impl Peers {
             trace: None,
         };
         let by_lane = match &self.lanes {
-            Some(lanes) => lanes.ask(peer, &request, chunks).await?,
+            Some(lanes) => lanes.request_chunks(peer, &request, chunks).await?,
             None => None,
         };
         let (pieces, received) = match by_lane {
@@ -215,7 +216,7 @@ impl Peers {
     pub async fn availability(
         &self,
         peer: &Member,
-        wanted: Wanted,
+        wanted: ChunkTarget,
     ) -> Result<tonic::Streaming<v1::AvailabilityEvent>, RpcError> {
         let request = v1::AvailabilityRequest {
             key: wanted.key.to_wire(),
@@ -234,8 +235,8 @@ impl Peers {
         peer: &Member,
         (key, lease): (ObjectKey, LeaseId),
         (me, copy): (Follower, bool),
-    ) -> Result<BoxStream<'static, Result<Followed, RpcError>>, RpcError> {
-        let request = v1::FollowRequest { lease_id: lease.0, copy, ..following(key, me) };
+    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
+        let request = v1::FollowRequest { lease_id: lease.0, copy, ..follow_request(key, me) };
         self.follow_as(peer, request).await
     }
 
@@ -249,8 +250,8 @@ impl Peers {
         key: ObjectKey,
         object: ObjectId,
         me: Follower,
-    ) -> Result<BoxStream<'static, Result<Followed, RpcError>>, RpcError> {
-        let request = v1::FollowRequest { object_id: object.to_wire(), ..following(key, me) };
+    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
+        let request = v1::FollowRequest { object_id: object.to_wire(), ..follow_request(key, me) };
         self.follow_as(peer, request).await
     }
 
@@ -258,7 +259,7 @@ impl Peers {
         &self,
         peer: &Member,
         request: v1::FollowRequest,
-    ) -> Result<BoxStream<'static, Result<Followed, RpcError>>, RpcError> {
+    ) -> Result<BoxStream<'static, Result<FillEvent, RpcError>>, RpcError> {
         let mut client = self.client(peer)?;
         let (skew, events) = with_deadline(DEADLINE, Skew::measure(client.follow(request))).await?;
         let (peers, peer) = (self.clone(), peer.clone());
@@ -324,7 +325,7 @@ fn limit_silence<T: Send + 'static>(
     })
 }
 
-fn following(key: ObjectKey, me: Follower) -> v1::FollowRequest {
+fn follow_request(key: ObjectKey, me: Follower) -> v1::FollowRequest {
     let (key, node_id, zone) = (key.to_wire(), me.id.0, me.zone);
     v1::FollowRequest { key, node_id, zone, ..Default::default() }
 }
@@ -334,34 +335,37 @@ fn read_event(
     skew: Skew,
     peer: &Member,
     peers: &Peers,
-) -> Result<Followed, RpcError> {
+) -> Result<FillEvent, RpcError> {
     match event.event {
         Some(Event::Head(mut head)) => {
             skew.convert(Some(&mut head));
-            Ok(Followed::Head(Box::new(ObjectHead::try_from(head)?)))
+            Ok(FillEvent::Head(Box::new(ObjectHead::try_from(head)?)))
         }
         Some(Event::Chunk(chunk)) => {
             let hash: ChunkHash = shoal_proto::wire::id_from("hash", &chunk.hash)?;
-            if !chunk.data.is_empty() && ChunkHash::of(&chunk.data) != hash {
+            if !chunk.data.is_empty() && ChunkHash::from_chunk(&chunk.data) != hash {
                 peers.metrics.bad_chunks.inc();
                 return Err(corrupt(peer, "sent a chunk that does not match its hash"));
             }
             peers.received(peer, chunk.data.len() as u64);
-            Ok(Followed::Chunk { index: chunk.index, hash, data: chunk.data })
+            Ok(FillEvent::Chunk { index: chunk.index, hash, data: chunk.data })
         }
         Some(Event::Members(members)) => {
             let nodes = members.node_ids.into_iter().map(NodeId).collect();
             let (number, of) = (members.place, members.places);
-            let place = (number < of).then_some(Place { number, of });
-            Ok(Followed::Members { others: Others { nodes, place }, growth: members.growth })
+            let place = (number < of).then_some(ZonePosition { number, total: of });
+            Ok(FillEvent::Members {
+                others: OtherFollowers { nodes, place },
+                growth: members.growth,
+            })
         }
         Some(Event::Done(done)) => {
             let missing = || RpcError::new(ErrorKind::Bug, "the fill ended without a manifest");
             let mut manifest = done.manifest.ok_or_else(missing)?;
             skew.convert(manifest.head.as_mut());
-            Ok(Followed::Done(Box::new(Manifest::try_from(manifest)?)))
+            Ok(FillEvent::Done(Box::new(Manifest::try_from(manifest)?)))
         }
-        Some(Event::Failed(failed)) => Ok(Followed::Failed(failed.reason(), failed.message)),
+        Some(Event::Failed(failed)) => Ok(FillEvent::Failed(failed.reason(), failed.message)),
         None => Err(RpcError::new(ErrorKind::Bug, "a fill sent an empty message")),
     }
 }

@@ -13,8 +13,8 @@ use shoal_proto::{ChunkHash, LeaseId, Manifest, ObjectKey};
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use super::live::{End, Live};
-use super::members::{Membership, Others};
+use super::live::{Live, LiveEnd};
+use super::members::{OtherFollowers, SwarmMembership};
 use super::produce::produce;
 use super::registry::Fills;
 use super::server::store_error;
@@ -27,38 +27,38 @@ pub const FOLLOWED_WHOLE_CHUNKS: u64 = 4;
 
 type Message = Result<v1::FollowEvent, Status>;
 /// The store, the fills, and the metrics.
-pub(super) type Parts = (Arc<Store>, Arc<Fills>, TransferMetrics);
+pub(super) type FollowContext = (Arc<Store>, Arc<Fills>, TransferMetrics);
 
 /// What to follow.
-pub(super) enum Find {
+pub(super) enum FollowTarget {
     /// A running fill, or the object that resulted from it. `copy` means that the follower has no
     /// reader.
     Fill { key: ObjectKey, lease: LeaseId, copy: bool },
     /// An object that is stored here: only other followers are reported.
-    Held,
+    Stored,
 }
 
-enum Source {
+enum FollowSource {
     Growing(Arc<Live>),
     Stored(Arc<StoredObject>),
 }
 
-struct Follower {
+struct FollowerStream {
     messages: mpsc::Sender<Message>,
-    membership: Membership,
+    membership: SwarmMembership,
     growth: u64,
     metrics: TransferMetrics,
 }
 
 /// Why a stream ends before its object is complete.
-enum Ended {
+enum FollowError {
     /// The fill has failed, or there is none.
     Failed(Reason, String),
     /// A chunk cannot be read.
     Broken(Status),
 }
 
-impl From<StoreError> for Ended {
+impl From<StoreError> for FollowError {
     fn from(error: StoreError) -> Self {
         Self::Broken(store_error(error))
     }
@@ -66,29 +66,31 @@ impl From<StoreError> for Ended {
 
 /// Creates the event stream of one follower.
 pub(super) fn stream(
-    find: Find,
-    membership: Membership,
-    (store, fills, metrics): Parts,
+    find: FollowTarget,
+    membership: SwarmMembership,
+    (store, fills, metrics): FollowContext,
 ) -> BoxStream<'static, Message> {
     produce(|messages| async move {
-        let mut follower = Follower { messages, membership, growth: 0, metrics };
+        let mut follower = FollowerStream { messages, membership, growth: 0, metrics };
         let ended = match find {
-            Find::Held => {
+            FollowTarget::Stored => {
                 follower.send_members().await;
                 follower.report_members().await
             }
-            Find::Fill { key, lease, copy } => match find_fill(&store, &fills, key, lease).await {
-                Ok(source) => follower.follow(source, lease, copy).await,
-                Err((reason, message)) => Err(Ended::Failed(reason, message)),
-            },
+            FollowTarget::Fill { key, lease, copy } => {
+                match find_fill(&store, &fills, key, lease).await {
+                    Ok(source) => follower.follow(source, lease, copy).await,
+                    Err((reason, message)) => Err(FollowError::Failed(reason, message)),
+                }
+            }
         };
         match ended {
             Ok(()) => {}
-            Err(Ended::Failed(reason, message)) => {
+            Err(FollowError::Failed(reason, message)) => {
                 let reason = reason.into();
                 follower.send(Event::Failed(v1::FollowFailed { reason, message })).await;
             }
-            Err(Ended::Broken(status)) => drop(follower.messages.send(Err(status)).await),
+            Err(FollowError::Broken(status)) => drop(follower.messages.send(Err(status)).await),
         }
     })
 }
@@ -99,20 +101,20 @@ async fn find_fill(
     fills: &Fills,
     key: ObjectKey,
     lease: LeaseId,
-) -> Result<Source, (Reason, String)> {
+) -> Result<FollowSource, (Reason, String)> {
     let idle = Duration::from_millis(STREAM_IDLE_MS);
     let silent = Err((Reason::Gone, "the fill has no head yet".to_owned()));
     let (reason, message) =
         match tokio::time::timeout(idle, fills.follow(&key, lease)).await.unwrap_or(silent) {
-            Ok(live) => return Ok(Source::Growing(live)),
+            Ok(live) => return Ok(FollowSource::Growing(live)),
             Err(ended) => ended,
         };
     if reason == Reason::Gone
         && let Some(stored) = store.get(&key).await.filter(|stored| stored.is_whole())
         && is_result(fills, lease, &stored)
     {
-        fills.grown(key, lease.0, stored.object_id());
-        return Ok(Source::Stored(stored));
+        fills.record_grown(key, lease.0, stored.object_id());
+        return Ok(FollowSource::Stored(stored));
     }
     Err((reason, message))
 }
@@ -124,16 +126,21 @@ fn is_result(fills: &Fills, lease: LeaseId, stored: &StoredObject) -> bool {
         || fills.grown_object(&head.key, lease.0) == Some(stored.object_id())
 }
 
-impl Follower {
+impl FollowerStream {
     /// Sends everything about an object, and then changes among its followers.
-    async fn follow(&mut self, source: Source, lease: LeaseId, copy: bool) -> Result<(), Ended> {
+    async fn follow(
+        &mut self,
+        source: FollowSource,
+        lease: LeaseId,
+        copy: bool,
+    ) -> Result<(), FollowError> {
         let (head, reading) = match &source {
-            Source::Growing(live) => {
+            FollowSource::Growing(live) => {
                 live.add_follower();
                 self.growth = live.growth();
                 (&**live.head(), (!copy).then(|| live.read()))
             }
-            Source::Stored(stored) => {
+            FollowSource::Stored(stored) => {
                 self.growth = lease.0;
                 (stored.manifest().head(), None)
             }
@@ -143,8 +150,8 @@ impl Follower {
         self.send(Event::Head(head.into())).await;
         self.send_members().await;
         let manifest = match source {
-            Source::Growing(live) => self.send_growth(&live, whole).await?,
-            Source::Stored(stored) => {
+            FollowSource::Growing(live) => self.send_growth(&live, whole).await?,
+            FollowSource::Stored(stored) => {
                 let manifest = stored.manifest();
                 for index in (0..manifest.chunk_count()).filter(|_| whole) {
                     let data = stored.read_chunk(index).await?.0;
@@ -161,7 +168,11 @@ impl Follower {
     }
 
     /// Sends the chunks of a growing object, or their hashes, until it is complete.
-    async fn send_growth(&mut self, live: &Arc<Live>, whole: bool) -> Result<Arc<Manifest>, Ended> {
+    async fn send_growth(
+        &mut self,
+        live: &Arc<Live>,
+        whole: bool,
+    ) -> Result<Arc<Manifest>, FollowError> {
         let (mut progress, mut next) = (live.watch(), 0);
         loop {
             // Read the end first, so that the loop below sees everything that led to it.
@@ -172,18 +183,18 @@ impl Follower {
                 next += 1;
             }
             match end {
-                Some(End::Done(stored)) => return Ok(stored.manifest().clone()),
-                Some(End::Passed(manifest)) => return Ok(manifest),
-                Some(End::Failed(message)) => {
+                Some(LiveEnd::Done(stored)) => return Ok(stored.manifest().clone()),
+                Some(LiveEnd::Passed(manifest)) => return Ok(manifest),
+                Some(LiveEnd::Failed(message)) => {
                     let reason = if live.is_unread() { Reason::Unread } else { Reason::Origin };
-                    return Err(Ended::Failed(reason, message));
+                    return Err(FollowError::Failed(reason, message));
                 }
                 None => tokio::select! {
                     biased;
                     () = self.membership.changed() => self.send_members().await,
                     changed = progress.changed() => if changed.is_err() {
                         let message = "the fill was abandoned".to_owned();
-                        return Err(Ended::Failed(Reason::Gone, message));
+                        return Err(FollowError::Failed(Reason::Gone, message));
                     },
                 },
             }
@@ -191,7 +202,7 @@ impl Follower {
     }
 
     /// Reports the other followers whenever they change.
-    async fn report_members(&mut self) -> Result<(), Ended> {
+    async fn report_members(&mut self) -> Result<(), FollowError> {
         loop {
             self.membership.changed().await;
             self.send_members().await;
@@ -199,9 +210,9 @@ impl Follower {
     }
 
     async fn send_members(&mut self) {
-        let Others { nodes, place } = self.membership.others();
+        let OtherFollowers { nodes, place } = self.membership.others();
         let node_ids = nodes.into_iter().map(|id| id.0).collect();
-        let (place, places) = place.map_or((0, 0), |place| (place.number, place.of));
+        let (place, places) = place.map_or((0, 0), |place| (place.number, place.total));
         let growth = self.growth;
         self.send(Event::Members(v1::FollowMembers { node_ids, growth, place, places })).await;
     }

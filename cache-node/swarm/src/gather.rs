@@ -16,11 +16,13 @@ use shoal_proto::{ChunkHash, ErrorKind, Manifest, NodeId, RpcError};
 use tokio::sync::{mpsc, watch};
 
 use self::calls::{listen, receive};
-use super::client::{Followed, Peers, Wanted};
+use super::client::{ChunkTarget, FillEvent, Peers};
 use super::live::Live;
-use super::members::{Follower, Others, zone};
+use super::members::{Follower, OtherFollowers, zone};
 use super::pace::Pace;
-use super::swarm::{Action, Ending, Event, Facts, Swarm, TICK_MS, choose_mates};
+use super::swarm::{
+    PeerInfo, RequestOutcome, Swarm, SwarmAction, SwarmEvent, TICK_MS, choose_mates,
+};
 use crate::clock;
 use crate::membership::{ClusterView, Member};
 use crate::store::StoreError;
@@ -71,7 +73,7 @@ pub enum GatherError {
 }
 
 /// Messages from tasks. A request's end always follows its last chunk.
-enum Received {
+enum TaskMessage {
     Chunk { request: u64, index: u32, data: Bytes },
     Ended { request: u64, ended: Result<(), RpcError> },
     Has { peer: NodeId, ranges: Vec<v1::ChunkRange>, all: bool },
@@ -79,7 +81,7 @@ enum Received {
 }
 
 /// The event stream of a followed fill.
-pub type Control<'a> = stream::BoxStream<'a, Result<Followed, RpcError>>;
+pub type FillEventStream<'a> = stream::BoxStream<'a, Result<FillEvent, RpcError>>;
 
 impl Gatherer {
     /// This node's zone; empty if unknown.
@@ -87,7 +89,7 @@ impl Gatherer {
         self.view.borrow().member(self.me).map_or_else(String::new, |me| me.zone.clone())
     }
 
-    /// This node, as it introduces itself to those that it follows.
+    /// This node's id and zone, as sent to the nodes that it follows.
     pub fn follower(&self) -> Follower {
         Follower { id: self.me, zone: zone(&self.zone()) }
     }
@@ -118,12 +120,14 @@ impl Gatherer {
         live: &Live,
     ) -> Result<(), GatherError> {
         let (key, object) = (manifest.head().key, manifest.object_id());
-        let mut run = Run::new(self, live, Wanted { key, object: Some(object), growth: 0 });
+        let mut run =
+            GatherRun::new(self, live, ChunkTarget { key, object: Some(object), growth: 0 });
         (run.manifest, run.pace) = (Some(manifest.clone()), pace);
-        holders.iter().for_each(|holder| run.meet(holder, false));
-        run.know(manifest.chunk_count(), true);
+        holders.iter().for_each(|holder| run.add_peer(holder, false));
+        run.set_known_chunks(manifest.chunk_count(), true);
         let members = match holders.first().filter(|_| manifest.chunk_count() > 1) {
-            // Nothing waits for it: it may be gone, and the others have the object too.
+            // The transfer does not wait for this call: the first holder may be gone, and the other
+            // holders have the object too.
             Some(first) => stream::once(self.peers.members(first, key, object, self.follower()))
                 .try_flatten()
                 .boxed(),
@@ -140,12 +144,12 @@ impl Gatherer {
         &self,
         filler: &Member,
         live: &Live,
-        others: Others,
-        control: Control<'_>,
+        others: OtherFollowers,
+        control: FillEventStream<'_>,
     ) -> Result<Manifest, GatherError> {
-        let mut run = Run::of_growing(self, live);
-        run.meet(filler, false);
-        run.meet_others(others);
+        let mut run = GatherRun::for_growing(self, live);
+        run.add_peer(filler, false);
+        run.update_others(others);
         run.run(control).await?.ok_or(GatherError::OtherVersion)
     }
 
@@ -155,18 +159,18 @@ impl Gatherer {
     /// # Errors
     /// When no mate delivered them in time.
     pub async fn mend(&self, live: &Live, count: u32) -> Result<(), GatherError> {
-        let mut run = Run::of_growing(self, live);
+        let mut run = GatherRun::for_growing(self, live);
         run.swarm.give_up_after(MEND_STUCK_MS);
-        run.meet_members(live.mates());
-        run.know(count, true);
+        run.update_members(live.mates());
+        run.set_known_chunks(count, true);
         run.run(stream::pending().boxed()).await.map(drop)
     }
 }
 
-struct Run<'a> {
+struct GatherRun<'a> {
     gatherer: &'a Gatherer,
     live: &'a Live,
-    wanted: Wanted,
+    wanted: ChunkTarget,
     swarm: Swarm,
     started: Instant,
     /// The number of chunks whose hashes are known.
@@ -175,37 +179,37 @@ struct Run<'a> {
     reading: u32,
     /// Peers that have all chunks, including future ones.
     complete: BTreeSet<NodeId>,
-    met: HashMap<NodeId, Member>,
-    /// The mates among them, with the tasks that listen to them.
+    peers: HashMap<NodeId, Member>,
+    /// The peers that are mates, with the tasks that receive their availability.
     mates: HashMap<NodeId, AbortHandle>,
-    /// Members that are no mates any more, because they were lost or sent a wrong chunk.
+    /// Members that are no longer mates, because they were lost or sent a wrong chunk.
     avoided: BTreeSet<NodeId>,
     /// The nodes that fetch the object, as last reported.
     members: BTreeSet<NodeId>,
-    sender: mpsc::Sender<Received>,
-    received: mpsc::Receiver<Received>,
+    sender: mpsc::Sender<TaskMessage>,
+    received: mpsc::Receiver<TaskMessage>,
     tasks: FuturesUnordered<BoxFuture<'static, ()>>,
     aborts: HashMap<u64, AbortHandle>,
-    actions: Vec<Action>,
+    actions: Vec<SwarmAction>,
     /// The manifest, once it is known; until then, the filling node announces the hashes.
     manifest: Option<Manifest>,
     pace: Option<Pace>,
-    last: RpcError,
+    last_error: RpcError,
 }
 
-impl<'a> Run<'a> {
+impl<'a> GatherRun<'a> {
     /// Fetches an object that has no id yet.
-    fn of_growing(gatherer: &'a Gatherer, live: &'a Live) -> Self {
-        let wanted = Wanted { key: live.head().key, object: None, growth: live.growth() };
+    fn for_growing(gatherer: &'a Gatherer, live: &'a Live) -> Self {
+        let wanted = ChunkTarget { key: live.head().key, object: None, growth: live.growth() };
         Self::new(gatherer, live, wanted)
     }
 
-    fn new(gatherer: &'a Gatherer, live: &'a Live, wanted: Wanted) -> Self {
+    fn new(gatherer: &'a Gatherer, live: &'a Live, wanted: ChunkTarget) -> Self {
         let (sender, received) = mpsc::channel(RECEIVED_MAX);
         let zone = zone(&gatherer.zone());
         let salt = wanted.key.as_bytes().iter().take(8).fold(0, |s, b| s << 8 | u64::from(*b));
         let mut swarm = Swarm::new(0, gatherer.me, zone, salt, live.head().chunk_size);
-        live.arrivals_after(0).into_iter().for_each(|chunk| swarm.has(chunk));
+        live.arrivals_after(0).into_iter().for_each(|chunk| swarm.mark_present(chunk));
         Self {
             gatherer,
             live,
@@ -215,7 +219,7 @@ impl<'a> Run<'a> {
             known: 0,
             reading: 0,
             complete: BTreeSet::new(),
-            met: HashMap::new(),
+            peers: HashMap::new(),
             mates: HashMap::new(),
             avoided: BTreeSet::new(),
             members: BTreeSet::new(),
@@ -226,17 +230,20 @@ impl<'a> Run<'a> {
             actions: Vec::new(),
             manifest: None,
             pace: None,
-            last: RpcError::new(ErrorKind::NotFound, "no peer is known"),
+            last_error: RpcError::new(ErrorKind::NotFound, "no peer is known"),
         }
     }
 
-    fn on(&mut self, event: Event) {
+    fn on(&mut self, event: SwarmEvent) {
         let now_ms = u64::try_from(clock::since(self.started).as_millis()).unwrap_or(u64::MAX);
         let actions = self.swarm.on(now_ms, event);
         self.actions.extend(actions);
     }
 
-    async fn run(&mut self, mut control: Control<'_>) -> Result<Option<Manifest>, GatherError> {
+    async fn run(
+        &mut self,
+        mut control: FillEventStream<'_>,
+    ) -> Result<Option<Manifest>, GatherError> {
         let mut tick = tokio::time::interval(Duration::from_millis(TICK_MS));
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut controlled = true;
@@ -263,9 +270,9 @@ impl<'a> Run<'a> {
                     }
                     let chunk = self.live.reading();
                     if std::mem::replace(&mut self.reading, chunk) != chunk {
-                        self.on(Event::Reads { chunk });
+                        self.on(SwarmEvent::Reads { chunk });
                     }
-                    self.on(Event::Tick);
+                    self.on(SwarmEvent::Tick);
                 }
             }
         }
@@ -274,7 +281,7 @@ impl<'a> Run<'a> {
     /// Counts a tick; returns true if a reader waits for peers that are too slow.
     fn is_slow(&mut self) -> bool {
         let Some(pace) = &mut self.pace else { return false };
-        let total_bytes = self.gatherer.peers.received_from(self.met.keys().copied());
+        let total_bytes = self.gatherer.peers.received_from(self.peers.keys().copied());
         let mates = self.members.iter().filter(|id| **id != self.gatherer.me).count();
         pace.is_slow(total_bytes, mates) && self.live.readers() > 0
     }
@@ -283,41 +290,43 @@ impl<'a> Run<'a> {
     fn run_actions(&mut self) -> Result<bool, GatherError> {
         for action in std::mem::take(&mut self.actions) {
             match action {
-                Action::Request { request, peer, chunks, again } => {
+                SwarmAction::Request { request, peer, chunks, again } => {
                     self.gatherer.peers.metrics().hedges.inc_by(again);
                     self.request(request, peer, chunks);
                 }
-                Action::Cancel { request } => {
+                SwarmAction::Cancel { request } => {
                     if let Some(abort) = self.aborts.remove(&request) {
                         abort.abort();
                     }
                 }
-                Action::Done => return Ok(true),
-                Action::Stuck => return Err(GatherError::Stuck { last: self.last.clone() }),
+                SwarmAction::Done => return Ok(true),
+                SwarmAction::Stuck => {
+                    return Err(GatherError::Stuck { last: self.last_error.clone() });
+                }
             }
         }
         Ok(false)
     }
 
-    fn on_control(&mut self, event: Followed) -> Result<(), GatherError> {
+    fn on_control(&mut self, event: FillEvent) -> Result<(), GatherError> {
         match event {
-            Followed::Head(_) => {}
-            Followed::Chunk { index, hash, .. } => {
+            FillEvent::Head(_) => {}
+            FillEvent::Chunk { index, hash, .. } => {
                 if !self.live.announce(index, hash) {
                     return Err(GatherError::OtherVersion);
                 }
-                self.know(index + 1, false);
+                self.set_known_chunks(index + 1, false);
             }
-            Followed::Members { others, .. } => self.meet_others(others),
-            Followed::Done(manifest) => {
+            FillEvent::Members { others, .. } => self.update_others(others),
+            FillEvent::Done(manifest) => {
                 if !(0..self.known).all(|index| manifest.hash(index) == self.hash(index)) {
                     return Err(GatherError::OtherVersion);
                 }
                 let count = manifest.chunk_count();
                 self.manifest = Some(*manifest);
-                self.know(count, true);
+                self.set_known_chunks(count, true);
             }
-            Followed::Failed(reason, message) => {
+            FillEvent::Failed(reason, message) => {
                 return Err(GatherError::FillFailed(reason, message));
             }
         }
@@ -331,64 +340,64 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn know(&mut self, count: u32, all: bool) {
+    fn set_known_chunks(&mut self, count: u32, all: bool) {
         let before = self.known;
         self.known = before.max(count);
-        self.on(Event::Known { count, all });
+        self.on(SwarmEvent::Known { count, all });
         for peer in self.complete.clone() {
-            self.on(Event::Has { peer, first: before, count: self.known - before });
+            self.on(SwarmEvent::Has { peer, first: before, count: self.known - before });
         }
     }
 
-    fn meet_others(&mut self, others: Others) {
-        self.swarm.take_place(others.place);
-        self.meet_members(others.nodes.into_iter().collect());
+    fn update_others(&mut self, others: OtherFollowers) {
+        self.swarm.set_position(others.place);
+        self.update_members(others.nodes.into_iter().collect());
     }
 
-    fn meet_members(&mut self, members: BTreeSet<NodeId>) {
+    fn update_members(&mut self, members: BTreeSet<NodeId>) {
         let view = self.gatherer.view.borrow().clone();
         // Nodes that are not in the view yet are reported again later.
         let known = |id: &NodeId| view.member(*id).is_some();
         let members: BTreeSet<_> = members.into_iter().filter(known).collect();
         for gone in self.members.difference(&members).copied().collect::<Vec<_>>() {
-            self.part(gone, Event::Lost(gone));
+            self.remove_peer(gone, SwarmEvent::Lost(gone));
         }
-        self.live.meet_mates(&members);
+        self.live.set_mates(&members);
         let before = std::mem::replace(&mut self.members, members);
         self.avoided.retain(|id| self.members.contains(id));
         for id in self.members.difference(&before).copied().collect::<Vec<_>>() {
             let zone = view.member(id).map_or(0, |member| zone(&member.zone));
-            self.on(Event::Pulls { id, zone });
+            self.on(SwarmEvent::Pulls { id, zone });
         }
-        // All are chosen again: otherwise nobody would choose those that come last.
+        // Choose all mates again: otherwise no node would choose the members that joined last.
         let members = self.members.difference(&self.avoided).copied();
         let chosen = choose_mates(self.gatherer.me, members, MATES_MAX);
         let parted = self.mates.keys().filter(|id| !chosen.contains(id));
         for id in parted.copied().collect::<Vec<_>>() {
-            self.part(id, Event::Parted(id));
+            self.remove_peer(id, SwarmEvent::Parted(id));
         }
         for member in chosen.iter().filter_map(|id| view.member(*id)) {
-            self.meet(member, true);
+            self.add_peer(member, true);
         }
     }
 
-    fn part(&mut self, id: NodeId, event: Event) {
+    fn remove_peer(&mut self, id: NodeId, event: SwarmEvent) {
         if let Some(listening) = self.mates.remove(&id) {
             listening.abort();
         }
-        self.met.remove(&id);
+        self.peers.remove(&id);
         self.complete.remove(&id);
         self.on(event);
     }
 
     /// Starts to receive which chunks a peer has.
-    fn meet(&mut self, member: &Member, mate: bool) {
+    fn add_peer(&mut self, member: &Member, mate: bool) {
         let id = member.id;
-        if id == self.gatherer.me || self.met.contains_key(&id) {
+        if id == self.gatherer.me || self.peers.contains_key(&id) {
             return;
         }
-        self.met.insert(id, member.clone());
-        self.on(Event::Met(Facts { id, zone: zone(&member.zone), mate }));
+        self.peers.insert(id, member.clone());
+        self.on(SwarmEvent::Met(PeerInfo { id, zone: zone(&member.zone), mate }));
         let (peers, sender) = (self.gatherer.peers.clone(), self.sender.clone());
         let (abort, registration) = AbortHandle::new_pair();
         let listening = listen(peers, member.clone(), mate, self.wanted, sender);
@@ -399,50 +408,52 @@ impl<'a> Run<'a> {
     }
 
     fn request(&mut self, request: u64, peer: NodeId, chunks: Vec<u32>) {
-        let Some(member) = self.met.get(&peer).cloned() else { return };
+        let Some(member) = self.peers.get(&peer).cloned() else { return };
         let (abort, registration) = AbortHandle::new_pair();
         self.aborts.insert(request, abort);
         let (peers, wanted, sender) =
             (self.gatherer.peers.clone(), self.wanted, self.sender.clone());
-        let asked = async move {
+        let task = async move {
             let ended = receive(&peers, &member, wanted, request, &chunks, &sender).await;
             // Sending cannot fail while this run is polled.
-            let _ = sender.send(Received::Ended { request, ended }).await;
+            let _ = sender.send(TaskMessage::Ended { request, ended }).await;
         };
-        self.tasks.push(Abortable::new(asked, registration).map(drop).boxed());
+        self.tasks.push(Abortable::new(task, registration).map(drop).boxed());
     }
 
-    async fn on_received(&mut self, received: Received) -> Result<(), GatherError> {
+    async fn on_received(&mut self, received: TaskMessage) -> Result<(), GatherError> {
         match received {
-            Received::Chunk { request, index, data } => self.on_chunk(request, index, data).await?,
-            Received::Ended { request, ended } => {
+            TaskMessage::Chunk { request, index, data } => {
+                self.on_chunk(request, index, data).await?
+            }
+            TaskMessage::Ended { request, ended } => {
                 self.aborts.remove(&request);
                 let ending = match ended {
-                    Ok(()) => Ending::Served,
+                    Ok(()) => RequestOutcome::Served,
                     Err(error) => {
                         let busy = error.kind == ErrorKind::Retry;
                         self.gatherer.peers.metrics().failures.inc();
-                        self.last = error;
-                        if busy { Ending::Busy } else { Ending::Failed }
+                        self.last_error = error;
+                        if busy { RequestOutcome::Busy } else { RequestOutcome::Failed }
                     }
                 };
-                self.on(Event::Ended { request, ending });
+                self.on(SwarmEvent::Ended { request, ending });
             }
-            Received::Has { peer, ranges, all } => {
+            TaskMessage::Has { peer, ranges, all } => {
                 if let Some((last, others)) = ranges.split_last() {
                     // Recorded first, so that requests are chosen once per message.
                     for v1::ChunkRange { first, count } in others {
                         self.swarm.peer_has(peer, *first, *count);
                     }
-                    self.on(Event::Has { peer, first: last.first, count: last.count });
+                    self.on(SwarmEvent::Has { peer, first: last.first, count: last.count });
                 }
                 if all && self.complete.insert(peer) {
-                    self.on(Event::Has { peer, first: 0, count: self.known });
+                    self.on(SwarmEvent::Has { peer, first: 0, count: self.known });
                 }
             }
-            Received::Gone { peer } => {
+            TaskMessage::Gone { peer } => {
                 self.avoided.insert(peer);
-                self.part(peer, Event::Lost(peer));
+                self.remove_peer(peer, SwarmEvent::Lost(peer));
             }
         }
         Ok(())
@@ -451,26 +462,26 @@ impl<'a> Run<'a> {
     async fn on_chunk(&mut self, request: u64, index: u32, data: Bytes) -> Result<(), GatherError> {
         // Ignore chunks that a dropped peer had already sent.
         let Some(peer) = self.swarm.peer_of(request) else { return Ok(()) };
-        let hash = ChunkHash::of(&data);
+        let hash = ChunkHash::from_chunk(&data);
         let metrics = self.gatherer.peers.metrics();
         if self.hash(index) != Some(hash) {
             metrics.bad_chunks.inc();
-            let name = self.met.get(&peer).map_or("", |member| member.name.as_str());
+            let name = self.peers.get(&peer).map_or("", |member| member.name.as_str());
             tracing::warn!(
                 peer = name,
                 index,
                 "a chunk does not match its hash; dropping the peer"
             );
             self.avoided.insert(peer);
-            self.on(Event::Bad { request });
+            self.on(SwarmEvent::Bad { request });
             return Ok(());
         }
-        if let Some(member) = self.met.get(&peer) {
+        if let Some(member) = self.peers.get(&peer) {
             self.gatherer.peers.received(member, data.len() as u64);
         }
         self.live.put_chunk(index, data, hash).await?;
         self.live.sources().count_from_peer(peer);
-        self.on(Event::Good { request, chunk: index });
+        self.on(SwarmEvent::Good { request, chunk: index });
         Ok(())
     }
 }

@@ -40,16 +40,16 @@ mod swarm;
 use shoal_base::{clock, membership, metrics, rpc, tasks, tls, trace};
 use shoal_store as store;
 
-pub use client::{Followed, Peers, Wanted};
+pub use client::{ChunkTarget, FillEvent, Peers};
 pub use follow::FOLLOWED_WHOLE_CHUNKS;
-pub use gather::{Control, GatherError, Gatherer};
+pub use gather::{FillEventStream, GatherError, Gatherer};
 pub use lane::{LaneService, Lanes};
-pub use live::{End, Live, Progress, Reading, Tail};
-pub use members::{Follower, Others};
+pub use live::{Live, LiveEnd, LiveProgress, ReaderGuard, Tail};
+pub use members::{Follower, OtherFollowers};
 pub use pace::Pace;
-pub use registry::{Entry, FillEntry, Fills};
+pub use registry::{FillEntry, FillState, Fills};
 pub use sealed::{Sealer, Source, SourcePart};
-pub use server::{CopyRequest, CopyWishes, PeerService, PrefetchWish};
+pub use server::{CopyQueues, CopyRequest, PeerService, PrefetchJob};
 
 /// Whether `bytes` begin with a valid frame header; for fuzzing.
 pub fn is_frame(bytes: &[u8]) -> bool {

@@ -17,14 +17,14 @@ use parking_lot::Mutex;
 use shoal_proto::{ChunkHash, LeaseId, Manifest, NodeId, ObjectId};
 use tokio::sync::watch;
 
-use self::tail::Begun;
+use self::tail::IncompleteChunk;
 pub use self::tail::Tail;
 use super::survey::Sources;
 use crate::store::{PartialObject, StoreError, StoredObject};
 
 /// The final state of a growing object.
 #[derive(Clone)]
-pub enum End {
+pub enum LiveEnd {
     /// Complete, verified and stored.
     Done(Arc<StoredObject>),
     /// Complete but not stored, because the disk refused it. The last chunks are in memory.
@@ -35,18 +35,18 @@ pub enum End {
 
 /// The state that readers wait for. They are woken by every chunk and every hash.
 #[derive(Clone, Default)]
-pub struct Progress {
+pub struct LiveProgress {
     /// Set once, at the end.
-    pub end: Option<End>,
+    pub end: Option<LiveEnd>,
 }
 
 /// Counts as a reader while it exists: a client of this node, or another node that follows.
-pub struct Reading {
+pub struct ReaderGuard {
     live: Arc<Live>,
 }
 
-/// A growing object: its place in the store, to which this dereferences, and all who take part in
-/// it. Its writer uses the methods here, which also wake the readers.
+/// A growing object: its [`PartialObject`] in the store, to which this dereferences, and its
+/// readers, followers and mates. The writer uses the methods here, which also wake the readers.
 pub struct Live {
     partial: Arc<PartialObject>,
     lease: Mutex<Option<LeaseId>>,
@@ -61,9 +61,9 @@ pub struct Live {
     sources: Arc<Sources>,
     /// The next chunk that the most advanced reader needs.
     reading: AtomicU32,
-    tails: Mutex<BTreeMap<u64, Begun>>,
+    tails: Mutex<BTreeMap<u64, IncompleteChunk>>,
     next_tail: AtomicU64,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<LiveProgress>,
     followers: AtomicU32,
     readers: watch::Sender<u32>,
     /// Whether the writer stopped because there were no readers.
@@ -79,7 +79,7 @@ impl Deref for Live {
 }
 
 impl Live {
-    /// Creates a growing object from its place in the store.
+    /// Wraps a partial object of the store.
     pub fn new(partial: Arc<PartialObject>, lease: Option<LeaseId>) -> Arc<Self> {
         Arc::new(Self {
             partial,
@@ -127,18 +127,18 @@ impl Live {
     }
 
     /// Sets the object's id.
-    pub fn name_object(&self, object: ObjectId) {
+    pub fn set_object_id(&self, object: ObjectId) {
         // The first id is kept, since a growing object never becomes another one.
         let _ = self.object.set(object);
     }
 
     /// Returns a receiver for changes of the state.
-    pub fn watch(&self) -> watch::Receiver<Progress> {
+    pub fn watch(&self) -> watch::Receiver<LiveProgress> {
         self.progress.subscribe()
     }
 
     /// The final state, if the object has ended.
-    pub fn end(&self) -> Option<End> {
+    pub fn end(&self) -> Option<LiveEnd> {
         self.progress.borrow().end.clone()
     }
 
@@ -148,7 +148,7 @@ impl Live {
     }
 
     /// Sets the number that the filling node has assigned.
-    pub fn name_growth(&self, growth: u64) {
+    pub fn set_growth(&self, growth: u64) {
         self.growth.store(growth, Ordering::Relaxed);
     }
 
@@ -186,7 +186,7 @@ impl Live {
     }
 
     /// Records that a reader waits for this chunk.
-    pub fn reads(&self, chunk: u32) {
+    pub fn note_read_position(&self, chunk: u32) {
         self.reading.fetch_max(chunk, Ordering::Relaxed);
     }
 
@@ -243,8 +243,8 @@ impl Live {
 
     /// Whether other nodes get chunks from this object: while it grows, and afterwards if it was
     /// not stored.
-    pub(super) fn gives_chunks(&self) -> bool {
-        matches!(self.progress.borrow().end, None | Some(End::Passed(_)))
+    pub(super) fn serves_chunks(&self) -> bool {
+        matches!(self.progress.borrow().end, None | Some(LiveEnd::Passed(_)))
     }
 
     /// Completes the object: it is stored, and readers see its end.
@@ -255,11 +255,11 @@ impl Live {
     pub async fn finish(&self, length: u64) -> Result<Arc<StoredObject>, StoreError> {
         let finished = self.partial.finish(length).await;
         match &finished {
-            Ok(stored) => self.close(End::Done(stored.clone())),
+            Ok(stored) => self.close(LiveEnd::Done(stored.clone())),
             Err(error) => match self.passed_whole(length, error) {
                 Some(manifest) => {
                     self.stop_storing(error);
-                    self.close(End::Passed(Arc::new(manifest)));
+                    self.close(LiveEnd::Passed(Arc::new(manifest)));
                     if self.followers() > 0 {
                         self.wait_for_followers().await;
                     }
@@ -272,11 +272,11 @@ impl Live {
 
     /// Ends the object with an error.
     pub fn fail(&self, reason: impl Into<String>) {
-        self.close(End::Failed(reason.into()));
+        self.close(LiveEnd::Failed(reason.into()));
     }
 
     /// Records the other nodes that fetch the object, in case the filling node is lost.
-    pub fn meet_mates(&self, mates: &BTreeSet<NodeId>) {
+    pub fn set_mates(&self, mates: &BTreeSet<NodeId>) {
         self.mates.lock().clone_from(mates);
     }
 
@@ -296,9 +296,9 @@ impl Live {
     }
 
     /// Registers a reader: a client of this node, or another node that follows for its clients.
-    pub fn read(self: &Arc<Self>) -> Reading {
+    pub fn read(self: &Arc<Self>) -> ReaderGuard {
         self.readers.send_modify(|count| *count += 1);
-        Reading { live: self.clone() }
+        ReaderGuard { live: self.clone() }
     }
 
     /// The current number of readers. Nodes that only take a copy are not counted.
@@ -327,7 +327,7 @@ impl Live {
         self.progress.send_modify(|_| ());
     }
 
-    fn close(&self, end: End) {
+    fn close(&self, end: LiveEnd) {
         // The first end is kept; an error after success does not matter.
         self.progress.send_modify(|progress| {
             progress.end.get_or_insert(end);
@@ -335,7 +335,7 @@ impl Live {
     }
 }
 
-impl Drop for Reading {
+impl Drop for ReaderGuard {
     fn drop(&mut self) {
         self.live.readers.send_modify(|count| *count -= 1);
     }

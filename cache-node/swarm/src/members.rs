@@ -10,14 +10,14 @@ use shoal_proto::limits::MEMBERS_MAX;
 use shoal_proto::{NodeId, ObjectKey};
 use tokio::sync::watch;
 
-use super::swarm::{Place, choose_mates};
+use super::swarm::{ZonePosition, choose_mates};
 use crate::clock;
 
-/// Most followers that are reported to another one. Of more, each is told of those that it may choose
-/// as mates, and of its place among all.
+/// Most followers that are reported to one follower. If there are more, each receives only its
+/// candidates for mates, and its position among all followers.
 const REPORTED_MAX: usize = 1_024;
-/// Pause between two reports to a follower, in microseconds per reported node: if many nodes come at
-/// once, few reports have all of them.
+/// Pause between two reports to a follower, in microseconds per reported node, so that a burst of
+/// joining nodes causes only a few reports.
 const PAUSE_PER_MEMBER_US: u64 = 1_000;
 
 /// A node that fetches an object.
@@ -29,13 +29,13 @@ pub struct Follower {
     pub zone: u32,
 }
 
-/// What a follower is told about the others.
+/// The other followers, as reported to one follower.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Others {
+pub struct OtherFollowers {
     /// The other followers, or some of them.
     pub(crate) nodes: Vec<NodeId>,
-    /// If these are not all: the follower's own place.
-    pub(crate) place: Option<Place>,
+    /// The follower's own position, if `nodes` is only a subset.
+    pub(crate) place: Option<ZonePosition>,
 }
 
 /// A key's followers, with their zones and the number of their streams.
@@ -48,7 +48,7 @@ pub(super) struct Swarms {
 }
 
 /// Registers a follower while it exists.
-pub(super) struct Membership {
+pub(super) struct SwarmMembership {
     swarms: Arc<Swarms>,
     key: ObjectKey,
     me: Follower,
@@ -59,7 +59,7 @@ pub(super) struct Membership {
 
 impl Swarms {
     /// Registers a node.
-    pub(super) fn join(self: &Arc<Self>, key: ObjectKey, me: Follower) -> Membership {
+    pub(super) fn join(self: &Arc<Self>, key: ObjectKey, me: Follower) -> SwarmMembership {
         let mut by_key = self.by_key.lock();
         let sender = by_key.entry(key).or_default();
         sender.send_modify(|followers| {
@@ -68,13 +68,13 @@ impl Swarms {
             }
         });
         let (followers, next) = (sender.subscribe(), clock::monotonic());
-        Membership { swarms: self.clone(), key, me, followers, next }
+        SwarmMembership { swarms: self.clone(), key, me, followers, next }
     }
 }
 
-impl Membership {
+impl SwarmMembership {
     /// Returns the other followers.
-    pub(super) fn others(&mut self) -> Others {
+    pub(super) fn others(&mut self) -> OtherFollowers {
         let followers = self.followers.borrow_and_update();
         let pause = Duration::from_micros(PAUSE_PER_MEMBER_US * followers.len() as u64);
         self.next = clock::monotonic() + pause;
@@ -93,7 +93,7 @@ impl Membership {
     }
 }
 
-impl Drop for Membership {
+impl Drop for SwarmMembership {
     fn drop(&mut self) {
         let mut by_key = self.swarms.by_key.lock();
         let Some(sender) = by_key.get(&self.key) else { return };
@@ -120,17 +120,17 @@ pub(super) fn zone(name: &str) -> u32 {
     u32::from_le_bytes([a, b, c, d])
 }
 
-/// What `me` is told about the other followers, which come in the order of their ids.
-pub(crate) fn others(me: Follower, all: impl Iterator<Item = Follower> + Clone) -> Others {
+/// Builds the report about the other followers for `me`. `all` must be sorted by id.
+pub(crate) fn others(me: Follower, all: impl Iterator<Item = Follower> + Clone) -> OtherFollowers {
     let nodes = all.clone().map(|one| one.id).filter(|id| *id != me.id);
     if nodes.clone().nth(REPORTED_MAX).is_none() {
-        return Others { nodes: nodes.collect(), place: None };
+        return OtherFollowers { nodes: nodes.collect(), place: None };
     }
     let near = all.filter(|one| one.zone == me.zone && one.id != me.id);
     let place = near.clone().take_while(|one| one.id < me.id).count() as u32;
-    let place = Place { number: place, of: near.count() as u32 + 1 };
+    let place = ZonePosition { number: place, total: near.count() as u32 + 1 };
     let nodes = choose_mates(me.id, nodes, REPORTED_MAX).into_iter().collect();
-    Others { nodes, place: Some(place) }
+    OtherFollowers { nodes, place: Some(place) }
 }
 
 #[cfg(test)]
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn followers_hear_of_one_another() {
+    async fn followers_are_reported_to_each_other() {
         let swarms = Arc::new(Swarms::default());
         let mut first = swarms.join(KEY, follower(1));
         assert!(first.others().nodes.is_empty());
@@ -163,15 +163,16 @@ mod tests {
         assert!(swarms.by_key.lock().is_empty(), "nothing is left behind");
     }
     #[test]
-    fn of_many_each_follower_is_told_of_some_and_of_its_place() {
+    fn large_swarm_reports_a_subset_and_the_position() {
         let few = (0..=1_024).map(follower);
-        let told = others(follower(3), few);
-        assert_eq!((told.nodes.len(), told.place), (1_024, None));
+        let report = others(follower(3), few);
+        assert_eq!((report.nodes.len(), report.place), (1_024, None));
         let many = (0..3_000).map(follower);
-        let told: Vec<Others> = (0..3_000).map(|id| others(follower(id), many.clone())).collect();
+        let told: Vec<OtherFollowers> =
+            (0..3_000).map(|id| others(follower(id), many.clone())).collect();
         assert!(told.iter().all(|told| told.nodes.len() == 1_024));
         let places = told.iter().map(|told| told.place.unwrap());
-        let expected = (0..3_000).map(|id| Place { number: id / 2, of: 1_500 });
+        let expected = (0..3_000).map(|id| ZonePosition { number: id / 2, total: 1_500 });
         assert!(places.eq(expected), "one for each in its zone");
     }
 }

@@ -24,8 +24,9 @@ impl Pace {
     /// The interval at which [`Pace::is_slow`] must be called.
     pub const TICK: Duration = Duration::from_millis(TICK_MS);
 
-    /// Counts a tick. `total_bytes` is what the peers have sent so far. Each of the `mates`, which fetch
-    /// the same object, makes the period longer: a crowd starts slowly, and would burden the origin.
+    /// Counts a tick. `total_bytes` is what the peers have sent so far. Each of the `mates`, which
+    /// fetch the same object, makes the period longer: a large swarm starts slowly, and would
+    /// overload the origin.
     pub fn is_slow(&mut self, total_bytes: u64, mates: usize) -> bool {
         // The total falls when a peer leaves.
         let is_enough = total_bytes.abs_diff(self.total_bytes) >= PERIOD_BYTES_MIN;
@@ -41,19 +42,20 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// After how many milliseconds peers with this rate are left, within a minute.
-    fn left_after_ms(bytes_per_s: u64, mates: usize) -> Option<u64> {
+    /// After how many milliseconds peers with this rate count as slow; `None` if not within a
+    /// minute.
+    fn slow_after_ms(bytes_per_s: u64, mates: usize) -> Option<u64> {
         let mut pace = Pace::default();
         let mut moments = (0..60_000).step_by(TICK_MS as usize);
         moments.find(|ms| pace.is_slow(7_000_000 + bytes_per_s * ms / 1_000, mates))
     }
 
     #[test]
-    fn only_slow_peers_are_left_and_later_by_a_crowd() {
-        assert_eq!(left_after_ms(0, 0), Some(3_000));
-        assert_eq!(left_after_ms(200_000, 0), Some(3_000));
-        assert_eq!(left_after_ms(400_000, 0), None);
-        assert_eq!(left_after_ms(100_000, 1), Some(6_000));
-        assert_eq!(left_after_ms(100_000, 30), None);
+    fn only_slow_peers_are_abandoned_and_mates_delay_that() {
+        assert_eq!(slow_after_ms(0, 0), Some(3_000));
+        assert_eq!(slow_after_ms(200_000, 0), Some(3_000));
+        assert_eq!(slow_after_ms(400_000, 0), None);
+        assert_eq!(slow_after_ms(100_000, 1), Some(6_000));
+        assert_eq!(slow_after_ms(100_000, 30), None);
     }
 }

@@ -15,7 +15,7 @@ use shoal_proto::{LeaseId, ObjectId, ObjectKey};
 use tokio::sync::watch;
 
 use super::live::Live;
-use super::survey::Remembered;
+use super::survey::RecentSources;
 
 /// Most completed objects whose growth numbers are remembered, since other nodes may still use
 /// them.
@@ -23,7 +23,7 @@ const GROWN_MAX: usize = 1_024;
 
 /// The state of a fill.
 #[derive(Clone)]
-pub enum Entry {
+pub enum FillState {
     /// The origin has not sent a head yet.
     Pending,
     /// The object is growing.
@@ -35,26 +35,26 @@ pub enum Entry {
 /// This node's fills.
 #[derive(Default)]
 pub struct Fills {
-    by_key: Mutex<HashMap<ObjectKey, Vec<State>>>,
+    by_key: Mutex<HashMap<ObjectKey, Vec<FillStateSender>>>,
     growing: Mutex<HashMap<ObjectKey, Weak<Live>>>,
     grown: Mutex<VecDeque<(ObjectKey, u64, ObjectId)>>,
-    pub(super) remembered: Remembered,
+    pub(super) remembered: RecentSources,
 }
 
 /// The lease of a fill, once this node has received it, and its state.
-type State = watch::Sender<(Option<LeaseId>, Entry)>;
+type FillStateSender = watch::Sender<(Option<LeaseId>, FillState)>;
 
 /// Updates the state of a key's fill; dropping this removes the entry.
 pub struct FillEntry {
     fills: Arc<Fills>,
     key: ObjectKey,
-    state: State,
+    state: FillStateSender,
 }
 
 impl Fills {
     /// Registers a key whose fill may begin soon.
     pub fn expect(self: &Arc<Self>, key: ObjectKey) -> FillEntry {
-        let state = State::new((None, Entry::Pending));
+        let state = FillStateSender::new((None, FillState::Pending));
         self.by_key.lock().entry(key).or_default().push(state.clone());
         FillEntry { fills: self.clone(), key, state }
     }
@@ -66,7 +66,7 @@ impl Fills {
     }
 
     /// Registers a growing object, whose chunks other nodes may request.
-    pub fn grows(&self, live: &Arc<Live>) {
+    pub fn register_growing(&self, live: &Arc<Live>) {
         self.remembered.remember(live.head().key, live.sources().clone());
         let mut growing = self.growing.lock();
         growing.retain(|_, known| known.strong_count() > 0);
@@ -80,7 +80,7 @@ impl Fills {
     }
 
     /// Records which object a growth number belongs to after the object was completed.
-    pub fn grown(&self, key: ObjectKey, growth: u64, object: ObjectId) {
+    pub fn record_grown(&self, key: ObjectKey, growth: u64, object: ObjectId) {
         if growth == 0 {
             return;
         }
@@ -118,14 +118,14 @@ impl Fills {
         };
         let mut watched = watched.ok_or_else(gone)?;
         let entry = watched
-            .wait_for(|(_, entry)| !matches!(entry, Entry::Pending))
+            .wait_for(|(_, entry)| !matches!(entry, FillState::Pending))
             .await
             .map(|state| state.1.clone())
             .map_err(|_| gone())?;
         match entry {
-            Entry::Live(live) if live.lease() == Some(lease) => Ok(live),
-            Entry::Ended(reason, message) => Err((reason, message)),
-            Entry::Live(_) | Entry::Pending => Err(gone()),
+            FillState::Live(live) if live.lease() == Some(lease) => Ok(live),
+            FillState::Ended(reason, message) => Err((reason, message)),
+            FillState::Live(_) | FillState::Pending => Err(gone()),
         }
     }
 }
@@ -133,17 +133,17 @@ impl Fills {
 impl FillEntry {
     /// Begins a fill under this lease. Followers wait for its head.
     pub fn begin(&self, lease: Option<LeaseId>) {
-        self.state.send_replace((lease, Entry::Pending));
+        self.state.send_replace((lease, FillState::Pending));
     }
 
     /// Publishes the growing object to followers.
     pub fn live(&self, live: Arc<Live>) {
-        self.state.send_modify(|(_, entry)| *entry = Entry::Live(live));
+        self.state.send_modify(|(_, entry)| *entry = FillState::Live(live));
     }
 
     /// Reports that there is nothing to follow.
     pub fn ended(&self, reason: Reason, message: impl Into<String>) {
-        self.state.send_modify(|(_, entry)| *entry = Entry::Ended(reason, message.into()));
+        self.state.send_modify(|(_, entry)| *entry = FillState::Ended(reason, message.into()));
     }
 }
 

@@ -56,13 +56,13 @@ impl Sealer {
     /// # Errors
     /// `Bug` when the operating system provides no randomness.
     pub fn seal(&self, key: &ObjectKey, source: Source) -> Result<Bytes, RpcError> {
-        let bug = |_| RpcError::new(ErrorKind::Bug, "no randomness to seal with");
+        let bug = |_| RpcError::new(ErrorKind::Bug, "cannot get random bytes for encryption");
         let mut salt = [0; SALT_BYTES];
         clock::random(&mut salt).map_err(bug)?;
         let mut text = source.encode_length_delimited_to_vec();
         text.resize(text.len().next_multiple_of(STEP_BYTES), 0);
         let sealed = self.cipher(&salt)?.seal_in_place_append_tag(nonce(), aad(key), &mut text);
-        sealed.map_err(|_| RpcError::new(ErrorKind::Bug, "a source cannot be sealed"))?;
+        sealed.map_err(|_| RpcError::new(ErrorKind::Bug, "cannot encrypt the origin request"))?;
         Ok([salt.to_vec(), text].concat().into())
     }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_under_the_same_secret_and_key_alone() {
+    fn sealed_source_opens_only_with_the_same_secret_and_key() {
         let sealer = Sealer::new(&[1; 32]);
         let sealed = sealer.seal(&KEY, source("/a?token=secret")).unwrap();
         assert_eq!(sealer.open(&KEY, &sealed), Ok(source("/a?token=secret")));
@@ -137,12 +137,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_shows_but_a_coarse_length() {
+    fn ciphertext_reveals_only_a_coarse_length() {
         let sealer = Sealer::new(&[1; 32]);
         let sealed = |target: &str| sealer.seal(&KEY, source(target)).unwrap();
         let (short, long) = (sealed("/"), sealed("/canary-canary-canary"));
         assert_eq!(short.len(), long.len());
-        assert_ne!(sealed("/"), short, "two messages under one key");
+        assert_ne!(sealed("/"), short, "each message has its own key");
         assert!(!long.windows(6).any(|bytes| bytes == b"canary"));
         assert_ne!(sealed(&"x".repeat(300)).len(), short.len());
     }

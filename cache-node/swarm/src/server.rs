@@ -14,14 +14,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
 use super::availability;
-use super::follow::{self, Find};
+use super::follow::{self, FollowTarget};
 use super::lane::LaneService;
 use super::members::{Follower, Swarms};
 use super::registry::Fills;
 use super::sealed::{Sealer, Source as CopySource};
-use super::skew::dated;
-use super::slots::{Counted, Discipline, Leaving, Slots};
-use super::source::Source;
+use super::skew::timestamped;
+use super::slots::{GaugeGuard, PendingSlots, SlotHoldingService, UploadSlots};
+use super::source::ChunkSource;
 use super::survey;
 use crate::metrics::TransferMetrics;
 use crate::rpc::MESSAGE_BYTES_MAX;
@@ -49,7 +49,7 @@ pub struct CopyRequest {
 /// Another node's request to fetch an object, and a channel for the result: the received bytes, or
 /// why it failed.
 #[derive(Debug)]
-pub struct PrefetchWish {
+pub struct PrefetchJob {
     /// The request for the origin.
     pub source: CopySource,
     /// Receives the result.
@@ -58,11 +58,11 @@ pub struct PrefetchWish {
 
 /// Bounded queues for requests from other nodes.
 #[derive(Clone, Debug)]
-pub struct CopyWishes {
+pub struct CopyQueues {
     /// Requests to take copies.
     pub queue: mpsc::Sender<CopyRequest>,
     /// Requests to fetch objects.
-    pub prefetches: mpsc::Sender<PrefetchWish>,
+    pub prefetches: mpsc::Sender<PrefetchJob>,
     /// Decrypts the origin requests.
     pub sealer: Sealer,
 }
@@ -72,10 +72,10 @@ pub struct PeerService {
     me: NodeId,
     store: Arc<Store>,
     fills: Arc<Fills>,
-    copies: CopyWishes,
+    copies: CopyQueues,
     uploads: Arc<Semaphore>,
     /// Limit the chunks that are sent at the same time.
-    pub(super) slots: Arc<Slots>,
+    pub(super) slots: Arc<UploadSlots>,
     swarms: Arc<Swarms>,
     pub(super) metrics: TransferMetrics,
 }
@@ -83,14 +83,14 @@ pub struct PeerService {
 type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
 /// A valid request for chunks, which counts as an upload while it exists.
-pub(super) struct Opened {
-    source: Source,
+pub(super) struct ChunkUpload {
+    source: ChunkSource,
     /// What remains of the requested chunks.
     chunks: std::vec::IntoIter<u32>,
-    _upload: (OwnedSemaphorePermit, Counted),
+    _upload: (OwnedSemaphorePermit, GaugeGuard),
 }
 
-impl Opened {
+impl ChunkUpload {
     /// Reads the next requested chunk that is available, with its number.
     pub(super) async fn next(&mut self) -> Option<Result<(u32, Bytes), Status>> {
         for index in self.chunks.by_ref() {
@@ -108,57 +108,64 @@ impl PeerService {
         me: NodeId,
         store: Arc<Store>,
         fills: Arc<Fills>,
-        copies: CopyWishes,
+        copies: CopyQueues,
         metrics: TransferMetrics,
     ) -> Self {
         let uploads = Arc::new(Semaphore::new(UPLOADS_MAX));
-        let (slots, swarms) = (Slots::shown_by(metrics.waiting.clone()), Arc::default());
+        let (slots, swarms) = (UploadSlots::with_gauge(metrics.waiting.clone()), Arc::default());
         Self { me, store, fills, copies, uploads, slots, swarms, metrics }
     }
 
     /// Creates the gRPC service with its message limits, and the service for lanes.
-    pub fn into_servers(self) -> (Discipline<PeerServer<Self>>, LaneService) {
+    pub fn into_servers(self) -> (SlotHoldingService<PeerServer<Self>>, LaneService) {
         Self::servers(Arc::new(self))
     }
 
-    pub(super) fn servers(service: Arc<Self>) -> (Discipline<PeerServer<Self>>, LaneService) {
+    pub(super) fn servers(
+        service: Arc<Self>,
+    ) -> (SlotHoldingService<PeerServer<Self>>, LaneService) {
         let server = PeerServer::from_arc(service.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        (Discipline(server), LaneService::new(service))
+        (SlotHoldingService(server), LaneService::new(service))
     }
 
     /// Validates a request for chunks that was received by gRPC or on a lane.
-    pub(super) async fn open(&self, request: &v1::GetChunksRequest) -> Result<Opened, Status> {
+    pub(super) async fn open(&self, request: &v1::GetChunksRequest) -> Result<ChunkUpload, Status> {
         let source = self.source(&request.key, &request.object_id, request.growth).await?;
         let chunks = wanted_chunks(&request.ranges, source.chunk_count())?.into_iter();
         let permit = self.uploads.clone().try_acquire_owned().map_err(|_| {
             RpcError::new(ErrorKind::Retry, format!("{UPLOADS_MAX} uploads are under way"))
         })?;
-        Ok(Opened { source, chunks, _upload: (permit, Counted::new(&self.metrics.uploads)) })
+        Ok(ChunkUpload {
+            source,
+            chunks,
+            _upload: (permit, GaugeGuard::new(&self.metrics.uploads)),
+        })
     }
 
     /// Describes what this node has of an object, and where it came from.
     pub(super) fn surveyed(&self, key: &ObjectKey) -> v1::SurveyReply {
-        survey::answer(&self.store, self.fills.growing(key), &self.fills.remembered, key)
+        survey::build_reply(&self.store, self.fills.growing(key), &self.fills.remembered, key)
     }
 
     /// Finds the requested object, stored or growing.
-    async fn source(&self, key: &[u8], object: &[u8], growth: u64) -> Result<Source, Status> {
+    async fn source(&self, key: &[u8], object: &[u8], growth: u64) -> Result<ChunkSource, Status> {
         let key: ObjectKey = id_from("key", key)?;
-        let growing = self.fills.growing(&key).filter(|live| live.gives_chunks());
+        let growing = self.fills.growing(&key).filter(|live| live.serves_chunks());
         if growth != 0 {
             if let Some(live) = growing.filter(|live| live.growth() == growth) {
-                return Ok(Source::Growing(live));
+                return Ok(ChunkSource::Growing(live));
             }
-            let missing = || RpcError::new(ErrorKind::NotFound, "no such object grows here");
+            let missing =
+                || RpcError::new(ErrorKind::NotFound, "no such growing object on this node");
             let object = self.fills.grown_object(&key, growth).ok_or_else(missing)?;
-            return Ok(Source::Stored(self.stored(key, object).await?));
+            return Ok(ChunkSource::Stored(self.stored(key, object).await?));
         }
         let object: ObjectId = id_from("object_id", object)?;
         match growing.filter(|live| live.object() == Some(object)) {
-            Some(live) => Ok(Source::Growing(live)),
-            None => Ok(Source::Stored(self.stored(key, object).await?)),
+            Some(live) => Ok(ChunkSource::Growing(live)),
+            None => Ok(ChunkSource::Stored(self.stored(key, object).await?)),
         }
     }
 
@@ -205,7 +212,7 @@ impl Peer for PeerService {
         };
         self.metrics.bytes_out.inc_by(body.len() as u64);
         let manifest = Some(manifest.as_ref().into());
-        Ok(dated(v1::GetManifestReply { manifest, has_body, body }))
+        Ok(timestamped(v1::GetManifestReply { manifest, has_body, body }))
     }
 
     async fn get_chunks(
@@ -214,7 +221,7 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::GetChunksStream>, Status> {
         let opened = self.open(&request.into_inner()).await?;
         let (slots, metrics, leaving) =
-            (self.slots.clone(), self.metrics.clone(), Leaving::default());
+            (self.slots.clone(), self.metrics.clone(), PendingSlots::default());
         let slots_of = leaving.clone();
         let pieces = stream::unfold(opened, move |mut opened| {
             let (slots, metrics, leaving) = (slots.clone(), metrics.clone(), leaving.clone());
@@ -254,14 +261,14 @@ impl Peer for PeerService {
         let membership =
             self.swarms.join(key, Follower { id: NodeId(request.node_id), zone: request.zone });
         let find = if request.object_id.is_empty() {
-            Find::Fill { key, lease: LeaseId(request.lease_id), copy: request.copy }
+            FollowTarget::Fill { key, lease: LeaseId(request.lease_id), copy: request.copy }
         } else {
             self.stored(key, id_from("object_id", &request.object_id)?).await?;
-            Find::Held
+            FollowTarget::Stored
         };
         let parts = (self.store.clone(), self.fills.clone(), self.metrics.clone());
         // The response starts at once; its first message follows when the origin has sent a head.
-        Ok(dated(follow::stream(find, membership, parts)))
+        Ok(timestamped(follow::stream(find, membership, parts)))
     }
 
     async fn take_copy(
@@ -293,7 +300,7 @@ impl Peer for PeerService {
         let source = self.copies.sealer.open(&key, &request.sealed_source)?;
         let (done, outcome) = oneshot::channel();
         let full = |_| RpcError::new(ErrorKind::Retry, "too many prefetches are under way here");
-        self.copies.prefetches.try_send(PrefetchWish { source, done }).map_err(full)?;
+        self.copies.prefetches.try_send(PrefetchJob { source, done }).map_err(full)?;
         let ended = |_| RpcError::new(ErrorKind::Closed, "the node is shutting down");
         let (bytes, failure) = match outcome.await.map_err(ended)? {
             Ok(bytes) => (bytes, String::new()),

@@ -15,7 +15,7 @@ use crate::clock;
 const TIME_HEADER: &str = "shoal-time-ms";
 
 /// Creates a response that states this node's time.
-pub(super) fn dated<T>(message: T) -> Response<T> {
+pub(super) fn timestamped<T>(message: T) -> Response<T> {
     let mut response = Response::new(message);
     response.metadata_mut().insert(TIME_HEADER, clock::unix_ms().into());
     response

@@ -29,7 +29,7 @@ const SLOTS: usize = 8;
 const HELD_MS_MAX: u64 = 1_000;
 
 /// The upload slots of a node.
-pub(super) struct Slots {
+pub(super) struct UploadSlots {
     free: Semaphore,
     /// When each slot in use was taken, by its number.
     taken: Mutex<BTreeMap<u64, Instant>>,
@@ -40,36 +40,36 @@ pub(super) struct Slots {
 }
 
 /// Counts in a gauge while it exists.
-pub(super) struct Counted(IntGauge);
+pub(super) struct GaugeGuard(IntGauge);
 
-impl Counted {
+impl GaugeGuard {
     pub(super) fn new(gauge: &IntGauge) -> Self {
         gauge.inc();
         Self(gauge.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }
 }
 
 /// A slot in use. It is freed on drop, or earlier if it is held for too long.
-pub(super) struct Slot {
-    slots: Arc<Slots>,
+pub(super) struct UploadSlot {
+    slots: Arc<UploadSlots>,
     number: u64,
 }
 
-impl Drop for Slot {
+impl Drop for UploadSlot {
     fn drop(&mut self) {
         self.slots.release(self.number);
     }
 }
 
-impl Slots {
+impl UploadSlots {
     /// Creates a node's slots; `waiting` shows the number of waiting chunks.
-    pub(super) fn shown_by(waiting: IntGauge) -> Arc<Self> {
+    pub(super) fn with_gauge(waiting: IntGauge) -> Arc<Self> {
         Self::new(SLOTS, Duration::from_millis(HELD_MS_MAX), waiting)
     }
 
@@ -79,8 +79,8 @@ impl Slots {
     }
 
     /// Waits for a slot in first-come, first-served order.
-    pub(super) async fn take(self: &Arc<Self>) -> Slot {
-        let _waiting = Counted::new(&self.waiting);
+    pub(super) async fn take(self: &Arc<Self>) -> UploadSlot {
+        let _waiting = GaugeGuard::new(&self.waiting);
         let mut free = std::pin::pin!(self.free.acquire());
         loop {
             let oldest = self.taken.lock().first_key_value().map(|(slot, since)| (*slot, *since));
@@ -95,7 +95,7 @@ impl Slots {
         }
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         self.taken.lock().insert(number, clock::monotonic());
-        Slot { slots: self.clone(), number }
+        UploadSlot { slots: self.clone(), number }
     }
 
     /// Frees a slot, unless that was done before.
@@ -108,30 +108,30 @@ impl Slots {
 
 /// The slots of chunks that are part of a response body.
 #[derive(Clone, Default)]
-pub(super) struct Leaving(Arc<Mutex<Vec<Slot>>>);
+pub(super) struct PendingSlots(Arc<Mutex<Vec<UploadSlot>>>);
 
-impl Leaving {
+impl PendingSlots {
     /// Assigns a slot to the next chunk of the body.
-    pub(super) fn push(&self, slot: Slot) {
+    pub(super) fn push(&self, slot: UploadSlot) {
         self.0.lock().push(slot);
     }
 }
 
 /// Data that holds slots until it was sent.
-struct Held {
+struct BytesWithSlots {
     bytes: Bytes,
-    _slots: Vec<Slot>,
+    _slots: Vec<UploadSlot>,
 }
 
 /// Wraps the peer service, so that response bodies hold their upload slots.
 #[derive(Clone)]
-pub struct Discipline<S>(pub(super) S);
+pub struct SlotHoldingService<S>(pub(super) S);
 
-impl<S: NamedService> NamedService for Discipline<S> {
+impl<S: NamedService> NamedService for SlotHoldingService<S> {
     const NAME: &'static str = S::NAME;
 }
 
-impl<S, R> Service<R> for Discipline<S>
+impl<S, R> Service<R> for SlotHoldingService<S>
 where
     S: Service<R, Response = http::Response<Body>>,
     S::Future: Send + 'static,
@@ -148,28 +148,28 @@ where
         let answer = self.0.call(request);
         Box::pin(async move {
             let mut answer = answer.await?;
-            Ok(match answer.extensions_mut().remove::<Leaving>() {
-                Some(leaving) => answer.map(|body| holding(body, leaving)),
+            Ok(match answer.extensions_mut().remove::<PendingSlots>() {
+                Some(leaving) => answer.map(|body| hold_slots_until_sent(body, leaving)),
                 None => answer,
             })
         })
     }
 }
 
-impl AsRef<[u8]> for Held {
+impl AsRef<[u8]> for BytesWithSlots {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
 }
 
 /// Makes each piece of a body hold the slots of its chunks until it was sent.
-fn holding(body: Body, leaving: Leaving) -> Body {
+fn hold_slots_until_sent(body: Body, leaving: PendingSlots) -> Body {
     Body::new(body.map_frame(move |frame| {
         frame.map_data(|bytes| {
             let slots = std::mem::take(&mut *leaving.0.lock());
             match slots.is_empty() {
                 true => bytes,
-                false => Bytes::from_owner(Held { bytes, _slots: slots }),
+                false => Bytes::from_owner(BytesWithSlots { bytes, _slots: slots }),
             }
         })
     }))
@@ -182,9 +182,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn chunks_leave_in_the_order_in_which_they_were_asked_for() {
+    async fn slots_are_granted_in_request_order() {
         let waiting = IntGauge::new("waiting", "waiting").unwrap();
-        let slots = Slots::new(2, Duration::from_secs(3600), waiting.clone());
+        let slots = UploadSlots::new(2, Duration::from_secs(3600), waiting.clone());
         let (one, _two) = (slots.take().await, slots.take().await);
         let (first, second) = (slots.take(), slots.take());
         let (mut first, mut second) = (std::pin::pin!(first), std::pin::pin!(second));
@@ -192,14 +192,14 @@ mod tests {
         assert!(second.as_mut().now_or_never().is_none());
         assert_eq!(waiting.get(), 2);
         let body = Body::new(http_body_util::Full::new(Bytes::from_static(b"a chunk")));
-        let leaving = Leaving::default();
+        let leaving = PendingSlots::default();
         leaving.push(one);
-        let mut body = holding(body, leaving);
+        let mut body = hold_slots_until_sent(body, leaving);
         let bytes = body.frame().await.unwrap().unwrap().into_data().unwrap();
         assert_eq!(&bytes[..], b"a chunk");
         let tail = bytes.slice(5..);
         drop(bytes);
-        assert!(first.as_mut().now_or_never().is_none(), "its tail has not left");
+        assert!(first.as_mut().now_or_never().is_none(), "the end of the chunk was not sent yet");
         drop(tail);
         assert!(second.as_mut().now_or_never().is_none(), "it is not its turn");
         assert!(first.as_mut().now_or_never().is_some());
@@ -207,13 +207,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_takes_it_slowly_does_not_hold_up_the_others() {
+    async fn slow_receiver_does_not_block_others() {
         let waiting = IntGauge::new("waiting", "waiting").unwrap();
-        let slots = Slots::new(1, Duration::from_millis(20), waiting);
+        let slots = UploadSlots::new(1, Duration::from_millis(20), waiting);
         let slow = slots.take().await;
         let next = slots.take().await;
         drop(slow);
-        assert!(slots.free.available_permits() == 0, "what was taken away is not given back twice");
+        assert!(slots.free.available_permits() == 0, "an expired slot is not released twice");
         drop(next);
         assert_eq!(slots.free.available_permits(), 1);
     }

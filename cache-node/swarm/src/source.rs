@@ -5,20 +5,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Status;
 
-use super::live::{End, Live};
+use super::live::{Live, LiveEnd};
 use super::server::store_error;
 use crate::store::{StoreError, StoredObject};
 
 /// A stored or growing object.
 #[derive(Clone)]
-pub(super) enum Source {
+pub(super) enum ChunkSource {
     /// Stored, possibly with missing chunks.
     Stored(Arc<StoredObject>),
     /// Being filled or fetched.
     Growing(Arc<Live>),
 }
 
-impl Source {
+impl ChunkSource {
     /// The number of chunks; `None` if unknown.
     pub(super) fn chunk_count(&self) -> Option<u32> {
         match self {
@@ -32,7 +32,7 @@ impl Source {
         let read = match self {
             Self::Stored(stored) => stored.read_chunk(index).await.map(|(data, _)| data),
             Self::Growing(live) => match live.end() {
-                Some(End::Done(stored)) => stored.read_chunk(index).await.map(|(data, _)| data),
+                Some(LiveEnd::Done(stored)) => stored.read_chunk(index).await.map(|(data, _)| data),
                 _ => live.send_chunk(index).await,
             },
         };

@@ -21,10 +21,10 @@ const RUNS_MAX: usize = 4_096;
 
 /// Counts an object's chunks by source.
 #[derive(Debug, Default)]
-pub(super) struct Sources(Mutex<Counts>);
+pub(super) struct Sources(Mutex<SourceCounts>);
 
 #[derive(Debug, Default)]
-struct Counts {
+struct SourceCounts {
     by_peer: BTreeMap<NodeId, u32>,
     all: u32,
 }
@@ -52,9 +52,9 @@ impl Sources {
 
 /// The sources of recent objects.
 #[derive(Debug, Default)]
-pub(super) struct Remembered(Mutex<VecDeque<(ObjectKey, Arc<Sources>)>>);
+pub(super) struct RecentSources(Mutex<VecDeque<(ObjectKey, Arc<Sources>)>>);
 
-impl Remembered {
+impl RecentSources {
     /// Remembers the sources of the object that is growing under `key`.
     pub(super) fn remember(&self, key: ObjectKey, sources: Arc<Sources>) {
         let mut all = self.0.lock();
@@ -72,15 +72,15 @@ impl Remembered {
 }
 
 /// Describes the object under `key`: the growing one, or else the stored one.
-pub(super) fn answer(
+pub(super) fn build_reply(
     store: &Store,
     growing: Option<Arc<Live>>,
-    remembered: &Remembered,
+    remembered: &RecentSources,
     key: &ObjectKey,
 ) -> v1::SurveyReply {
     let sources = remembered.find(key).map(|sources| sources.to_wire());
     let (from, from_origin) = sources.unwrap_or_default();
-    let growing = growing.filter(|live| live.gives_chunks());
+    let growing = growing.filter(|live| live.serves_chunks());
     let mut reply = v1::SurveyReply { from, from_origin, ..v1::SurveyReply::default() };
     if let Some(live) = growing {
         reply.growing = true;
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_no_peer_gave_came_from_the_origin() {
+    fn chunks_without_a_peer_count_as_from_the_origin() {
         let sources = Sources::default();
         for chunk in 0..5 {
             sources.count_chunk();
@@ -116,7 +116,7 @@ mod tests {
 
     #[test]
     fn the_newest_objects_are_remembered() {
-        let remembered = Remembered::default();
+        let remembered = RecentSources::default();
         let key = |number: usize| {
             let mut bytes = [0; 32];
             bytes[..8].copy_from_slice(&number.to_le_bytes());

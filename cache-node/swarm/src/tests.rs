@@ -3,7 +3,7 @@
 mod bad_peers;
 mod liar;
 mod refused;
-pub(super) mod ways;
+pub(super) mod transports;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -24,8 +24,8 @@ use tonic::body::Body;
 use tonic::server::NamedService;
 use tower_service::Service;
 
-use super::slots::Discipline;
-use super::{CopyWishes, End, Fills, Followed, Follower, GatherError, Gatherer};
+use super::slots::SlotHoldingService;
+use super::{CopyQueues, FillEvent, Fills, Follower, GatherError, Gatherer, LiveEnd};
 use super::{LaneService, Lanes, Live, PeerService, Peers, Sealer};
 use crate::membership::{ClusterView, Member};
 use crate::metrics::{Metrics, StoreMetrics, TransferMetrics};
@@ -33,8 +33,8 @@ use crate::rpc::{self, Channels};
 use crate::store::{Store, StoreConfig};
 use crate::tasks::Tasks;
 use crate::tls::Security;
-use liar::{Liar, Lie};
-use ways::Way;
+use liar::{Liar, PeerLie};
+use transports::TestTransport;
 
 pub(super) const KEY: ObjectKey = ObjectKey::new([5; 32]);
 pub(super) const LENGTH: usize = 20 * CHUNK_BYTES_MIN as usize + 1234;
@@ -59,7 +59,7 @@ fn head(length: Option<usize>) -> ObjectHead {
     }
 }
 
-pub(super) struct Node {
+pub(super) struct TestPeer {
     pub(super) store: Arc<Store>,
     pub(super) fills: Arc<Fills>,
     pub(super) peers: Peers,
@@ -88,25 +88,25 @@ async fn store(dir: &Path, metrics: &Metrics) -> Arc<Store> {
     Store::open(config, StoreMetrics::new(metrics).unwrap()).await.unwrap()
 }
 
-async fn node(id: u64) -> Node {
-    node_by(Way::Grpc, id).await
+async fn node(id: u64) -> TestPeer {
+    node_by(TestTransport::Grpc, id).await
 }
 
 /// A node that serves and requests chunks by this transport.
-pub(super) async fn node_by(way: Way, id: u64) -> Node {
+pub(super) async fn node_by(way: TestTransport, id: u64) -> TestPeer {
     let dir = tempfile::tempdir().unwrap();
     let m = Metrics::new().unwrap();
     let metrics = TransferMetrics::new(&m).unwrap();
     let store = store(dir.path(), &m).await;
     let fills = Arc::new(Fills::default());
     let sealer = Sealer::new(&[7; 32]);
-    let wishes = CopyWishes {
+    let queues = CopyQueues {
         queue: mpsc::channel(1).0,
         prefetches: mpsc::channel(1).0,
         sealer: sealer.clone(),
     };
     let service =
-        PeerService::new(NodeId(id), store.clone(), fills.clone(), wishes, metrics.clone());
+        PeerService::new(NodeId(id), store.clone(), fills.clone(), queues, metrics.clone());
     let tasks = Tasks::new();
     let service = Arc::new(service);
     let (grpc, lanes) = PeerService::servers(service.clone());
@@ -114,18 +114,18 @@ pub(super) async fn node_by(way: Way, id: u64) -> Node {
     let security = way.security(id);
     let lanes = Lanes::new(&security, tasks.clone());
     let peers = Peers::new(Channels::new(security), sealer, metrics.clone()).with_lanes(lanes);
-    Node { store, fills, peers, metrics, me, tasks, service, _dir: dir }
+    TestPeer { store, fills, peers, metrics, me, tasks, service, _dir: dir }
 }
 
 /// A peer that sends wrong data on any transport.
-async fn liar(way: Way, lie: (Bytes, Lie), tasks: &Tasks) -> Member {
+async fn liar(way: TestTransport, lie: (Bytes, PeerLie), tasks: &Tasks) -> Member {
     let (body, lie) = lie;
-    let lanes = Arc::new(ways::LaneLiar(body.clone(), lie));
+    let lanes = Arc::new(transports::LaneLiar(body.clone(), lie));
     way.listen(PeerServer::new(Liar(body, lie)), lanes, 3, tasks).await
 }
 
-impl Node {
-    pub(super) fn grpc(&self) -> Discipline<PeerServer<PeerService>> {
+impl TestPeer {
+    pub(super) fn grpc(&self) -> SlotHoldingService<PeerServer<PeerService>> {
         PeerService::servers(self.service.clone()).0
     }
 
@@ -150,7 +150,7 @@ impl Node {
         stored.manifest().as_ref().clone()
     }
 
-    async fn holds(&self, body: &Bytes) {
+    async fn assert_holds(&self, body: &Bytes) {
         let stored = self.store.get(&KEY).await.unwrap();
         let mut read = Vec::new();
         for index in 0..stored.manifest().chunk_count() {
@@ -164,46 +164,46 @@ async fn put(live: &Live, body: &Bytes, chunks: std::ops::Range<usize>) {
     let size = CHUNK_BYTES_MIN as usize;
     for (index, chunk) in body.chunks(size).enumerate().filter(|(i, _)| chunks.contains(i)) {
         let data = body.slice_ref(chunk);
-        live.put_chunk(index as u32, data, ChunkHash::of(chunk)).await.unwrap();
+        live.put_chunk(index as u32, data, ChunkHash::from_chunk(chunk)).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lying_peer_is_dropped_and_its_chunks_come_from_an_honest_one() {
-    for way in Way::ALL {
-        dropped_and_taken_elsewhere(way).await;
+    for way in TestTransport::ALL {
+        assert_liar_is_replaced(way).await;
     }
 }
 
-async fn dropped_and_taken_elsewhere(way: Way) {
+async fn assert_liar_is_replaced(way: TestTransport) {
     let (honest, taker) = (node_by(way, 1).await, node_by(way, 2).await);
     let body = body(LENGTH);
     let manifest = Arc::new(honest.hold(&body).await);
-    let liar = liar(way, (body.clone(), Lie::Flipped), &honest.tasks).await;
+    let liar = liar(way, (body.clone(), PeerLie::Flipped), &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let holders = [honest.me.clone(), liar];
     taker.gatherer(&[]).pull(&manifest, &holders, &live).await.unwrap();
     let stored = live.finish(LENGTH as u64).await.unwrap();
     assert_eq!(stored.object_id(), manifest.object_id());
-    taker.holds(&body).await;
+    taker.assert_holds(&body).await;
     // Other chunks from this peer are ignored.
     assert_eq!(taker.metrics.bad_chunks.get(), 1, "one bad chunk is enough to drop a peer");
     assert_eq!(taker.metrics.bytes_in.get(), LENGTH as u64);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_an_honest_peer_the_pull_says_so_and_stores_nothing() {
-    for way in Way::ALL {
-        nothing_stored_of_a_liar(way).await;
+async fn pull_without_an_honest_peer_fails_and_stores_nothing() {
+    for way in TestTransport::ALL {
+        assert_nothing_is_stored_from_a_liar(way).await;
     }
 }
 
-async fn nothing_stored_of_a_liar(way: Way) {
+async fn assert_nothing_is_stored_from_a_liar(way: TestTransport) {
     let taker = node_by(way, 1).await;
     let holder = node_by(way, 2).await;
     let body = body(LENGTH);
     let manifest = Arc::new(holder.hold(&body).await);
-    let liar = liar(way, (body, Lie::Flipped), &holder.tasks).await;
+    let liar = liar(way, (body, PeerLie::Flipped), &holder.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let failed = taker.gatherer(&[]).pull(&manifest, &[liar], &live).await;
     assert!(matches!(failed, Err(GatherError::Stuck { .. })), "{failed:?}");
@@ -215,7 +215,7 @@ async fn nothing_stored_of_a_liar(way: Way) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_manifest_of_another_object_is_refused() {
     let node = node(1).await;
-    let liar = liar(Way::Grpc, (Bytes::new(), Lie::Flipped), &node.tasks).await;
+    let liar = liar(TestTransport::Grpc, (Bytes::new(), PeerLie::Flipped), &node.tasks).await;
     let wanted = ObjectId::new([9; 32]);
     let refused = node.peers.manifest(&liar, KEY, wanted).await.unwrap_err();
     assert_eq!(refused.kind, shoal_proto::ErrorKind::Corrupt, "{refused}");
@@ -230,39 +230,39 @@ async fn a_small_object_comes_with_its_manifest() {
     assert_eq!(got, (manifest, Some(body)));
 }
 
-fn follower(node: &Node) -> Follower {
+fn follower(node: &TestPeer) -> Follower {
     Follower { id: node.me.id, zone: 0 }
 }
 
-async fn follows(taker: Node, filler: Member, others: Vec<Member>) -> Node {
+async fn follows(taker: TestPeer, filler: Member, others: Vec<Member>) -> TestPeer {
     let (me, others) = (follower(&taker), others.iter().collect::<Vec<_>>());
     let events = taker.peers.follow(&filler, (KEY, LeaseId(77)), (me, false)).await.unwrap();
     let mut events = events.boxed();
     let head_sent = events.next().await.unwrap().unwrap();
-    assert!(matches!(head_sent, Followed::Head(got) if *got == head(Some(LENGTH))));
-    let Followed::Members { growth, others: mates } = events.next().await.unwrap().unwrap() else {
+    assert!(matches!(head_sent, FillEvent::Head(got) if *got == head(Some(LENGTH))));
+    let FillEvent::Members { growth, others: mates } = events.next().await.unwrap().unwrap() else {
         panic!()
     };
     let live = taker.begin(Some(LENGTH), None).await;
-    live.name_growth(growth);
-    taker.fills.grows(&live);
+    live.set_growth(growth);
+    taker.fills.register_growing(&live);
     let gatherer = taker.gatherer(&others);
     let manifest = gatherer.follow(&filler, &live, mates, events).await.unwrap();
     let stored = live.finish(LENGTH as u64).await.unwrap();
-    taker.fills.grown(KEY, growth, stored.object_id());
+    taker.fills.record_grown(KEY, growth, stored.object_id());
     assert_eq!(stored.manifest().as_ref(), &manifest);
     taker
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_of_a_fill_give_to_one_another() {
+async fn followers_of_a_fill_exchange_chunks() {
     let (filler, one, two) = (node(1).await, node(2).await, node(3).await);
     let body = body(LENGTH);
     let entry = filler.fills.expect(KEY);
     let lease = LeaseId(77);
     entry.begin(Some(lease));
     let live = filler.begin(Some(LENGTH), Some(lease)).await;
-    filler.fills.grows(&live);
+    filler.fills.register_growing(&live);
     entry.live(live.clone());
     let everybody = vec![filler.me.clone(), one.me.clone(), two.me.clone()];
     let (of_one, of_two) = (filler.me.clone(), filler.me.clone());
@@ -274,12 +274,12 @@ async fn followers_of_a_fill_give_to_one_another() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let stored = live.finish(LENGTH as u64).await.unwrap();
-        filler.fills.grown(KEY, live.growth(), stored.object_id());
+        filler.fills.record_grown(KEY, live.growth(), stored.object_id());
     };
     let (one, two, ()) = tokio::join!(one, two, fills);
-    assert!(matches!(live.end(), Some(End::Done(_))));
-    one.holds(&body).await;
-    two.holds(&body).await;
+    assert!(matches!(live.end(), Some(LiveEnd::Done(_))));
+    one.assert_holds(&body).await;
+    two.assert_holds(&body).await;
     let given = one.metrics.bytes_out.get() + two.metrics.bytes_out.get();
     let sent = filler.metrics.bytes_out.get();
     // On a busy machine, a few chunks may be requested from a second node too.
@@ -292,7 +292,7 @@ async fn followers_of_a_fill_give_to_one_another() {
 async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     let node = node(1).await;
     let live = node.begin(Some(LENGTH), None).await;
-    assert!(live.announce(0, ChunkHash::of(b"known")));
+    assert!(live.announce(0, ChunkHash::from_chunk(b"known")));
     let (rest, hole, known) = (live.open_tail(), live.open_tail(), live.open_tail());
     rest.push(4, b"four");
     hole.push(1, b"one");
@@ -302,7 +302,7 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
     assert_eq!(live.tail_from(4, 4).unwrap(), "teen");
     assert_eq!(live.tail_from(1, 1).unwrap(), "ne");
     assert_eq!(known.bytes(0), "kn");
-    assert!(live.tail_from(0, 0).is_none(), "it is not held against its hash yet");
+    assert!(live.tail_from(0, 0).is_none(), "it was not verified against its hash yet");
     drop(hole);
     assert!(live.tail_from(1, 0).is_none());
     rest.push(5, b"next");
@@ -325,23 +325,23 @@ async fn a_wait_ends_when_readers_come_or_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn mates_mend_what_a_lost_filler_left_unfinished() {
+async fn mates_supply_missing_chunks_after_the_filler_is_lost() {
     let (one, two) = (node(1).await, node(2).await);
     let body = body(LENGTH);
     let (mine, theirs) = (one.begin(Some(LENGTH), None).await, two.begin(Some(LENGTH), None).await);
     put(&mine, &body, 0..3).await;
     put(&theirs, &body, 2..12).await;
     for (index, chunk) in body.chunks(CHUNK_BYTES_MIN as usize).enumerate().take(12) {
-        assert!(mine.announce(index as u32, ChunkHash::of(chunk)));
+        assert!(mine.announce(index as u32, ChunkHash::from_chunk(chunk)));
     }
     for live in [&mine, &theirs] {
-        live.name_growth(5);
+        live.set_growth(5);
     }
-    mine.meet_mates(&[two.me.id].into());
+    mine.set_mates(&[two.me.id].into());
     let gatherer = one.gatherer(&[&two.me]);
     let late = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        two.fills.grows(&theirs);
+        two.fills.register_growing(&theirs);
     };
     // The mate is reported before it has prepared the object.
     let (mended, ()) = tokio::join!(gatherer.mend(&mine, 12), late);
@@ -351,7 +351,7 @@ async fn mates_mend_what_a_lost_filler_left_unfinished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_followed_is_said_with_its_reason() {
+async fn failed_follow_reports_its_reason() {
     let (filler, taker) = (node(1).await, node(2).await);
     let reason = async |lease: u64| {
         let events = taker
@@ -361,7 +361,7 @@ async fn what_cannot_be_followed_is_said_with_its_reason() {
             .unwrap();
         let mut events = std::pin::pin!(events);
         match events.next().await.unwrap().unwrap() {
-            Followed::Failed(reason, _) => reason,
+            FillEvent::Failed(reason, _) => reason,
             other => panic!("{other:?}"),
         }
     };
@@ -375,14 +375,14 @@ async fn what_cannot_be_followed_is_said_with_its_reason() {
     drop(entry);
     let manifest = filler.hold(&body(900)).await;
     assert_eq!(reason(1).await, Reason::Gone, "the fill was to replace what is stored");
-    filler.fills.grown(KEY, 1, manifest.object_id());
+    filler.fills.record_grown(KEY, 1, manifest.object_id());
     let late = taker.peers.follow(&filler.me, (KEY, LeaseId(1)), (follower(&taker), false)).await;
     let first = late.unwrap().next().await.unwrap().unwrap();
-    assert!(matches!(first, Followed::Head(_)), "the fill led to it: {first:?}");
+    assert!(matches!(first, FillEvent::Head(_)), "the fill led to it: {first:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fill_that_breaks_off_tells_its_followers() {
+async fn failed_fill_is_reported_to_its_followers() {
     let (filler, taker) = (node(1).await, node(2).await);
     let entry = filler.fills.expect(KEY);
     entry.begin(Some(LeaseId(5)));
@@ -394,13 +394,15 @@ async fn a_fill_that_breaks_off_tells_its_followers() {
     live.fail("the origin closed early");
     let seen: Vec<_> = events.collect().await;
     assert_eq!(seen.len(), 5, "head, members, two chunks, failure");
-    assert!(matches!(&seen[4], Ok(Followed::Failed(Reason::Origin, why)) if why.contains("early")));
+    assert!(
+        matches!(&seen[4], Ok(FillEvent::Failed(Reason::Origin, why)) if why.contains("early"))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_chunk_that_belies_its_own_hash_is_refused() {
+async fn chunk_that_does_not_match_its_hash_is_refused() {
     let node = node(1).await;
-    let liar = liar(Way::Grpc, (Bytes::new(), Lie::Flipped), &node.tasks).await;
+    let liar = liar(TestTransport::Grpc, (Bytes::new(), PeerLie::Flipped), &node.tasks).await;
     let events =
         node.peers.follow(&liar, (KEY, LeaseId(1)), (follower(&node), false)).await.unwrap();
     let seen: Vec<_> = events.collect().await;

@@ -1,5 +1,5 @@
-//! The command line of the real binary: where settings come from, what is refused, exit codes.
-//! Nothing here starts a member.
+//! Tests the command line of the real binary: the precedence of settings, error messages and exit
+//! codes. No test here starts a member.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use pages::{Done, done, program};
+use pages::{CommandOutput, program, run_to_completion};
 
 /// The command line or the configuration is wrong.
 const EX_USAGE: i32 = 64;
@@ -34,9 +34,9 @@ hosts = ["docs.example.com"]
 origin = "http://127.0.0.1:8000"
 "#;
 
-struct Folder(tempfile::TempDir);
+struct ConfigFolder(tempfile::TempDir);
 
-impl Folder {
+impl ConfigFolder {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("shoal.toml"), FILE).unwrap();
@@ -49,10 +49,10 @@ impl Folder {
     }
 
     /// `shoal node --check` with these flags and variables.
-    fn check(&self, flags: &[&str], variables: &[(&str, &str)]) -> Done {
+    fn check(&self, flags: &[&str], variables: &[(&str, &str)]) -> CommandOutput {
         let mut command = shoal(&["node", "--check"]);
         command.env("SHOAL_CONFIG", self.file()).args(flags).envs(variables.iter().copied());
-        done(&mut command)
+        run_to_completion(&mut command)
     }
 }
 
@@ -63,9 +63,9 @@ fn shoal(args: &[&str]) -> Command {
 }
 
 #[test]
-fn a_valid_configuration_is_told_and_nothing_is_made() {
-    let folder = Folder::new();
-    let Done { code, output, errors } = folder.check(&[], &[]);
+fn check_prints_a_valid_configuration_and_creates_no_files() {
+    let folder = ConfigFolder::new();
+    let CommandOutput { code, output, errors } = folder.check(&[], &[]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     for fact in
         ["from-file", "plain text", "127.0.0.1:7500", "docs", "derived from the free disk space"]
@@ -76,11 +76,11 @@ fn a_valid_configuration_is_told_and_nothing_is_made() {
 }
 
 #[test]
-fn flags_win_over_variables_and_variables_over_the_file() {
-    let folder = Folder::new();
+fn flags_override_variables_and_variables_override_the_file() {
+    let folder = ConfigFolder::new();
     let variables = [("SHOAL_NAME", "from-variable"), ("SHOAL_ZONE", "")];
-    let told = folder.check(&[], &variables).output;
-    assert!(told.contains("from-variable") && !told.contains("from-file"), "{told}");
+    let output = folder.check(&[], &variables).output;
+    assert!(output.contains("from-variable") && !output.contains("from-file"), "{output}");
     let told = folder.check(&["--name", "from-flag"], &variables).output;
     assert!(told.contains("from-flag") && !told.contains("from-variable"), "{told}");
     let empty = folder.check(&[], &[("SHOAL_NAME", "")]).output;
@@ -88,8 +88,8 @@ fn flags_win_over_variables_and_variables_over_the_file() {
 }
 
 #[test]
-fn every_fault_is_told_at_once_with_its_place() {
-    let folder = Folder::new();
+fn check_reports_all_errors_with_their_locations() {
+    let folder = ConfigFolder::new();
     fs::write(folder.file(), FILE.replace("data_dir", "datadir")).unwrap();
     let refused = folder.check(&["--edge-listen", "here"], &[("SHOAL_COPIES", "9")]);
     assert_eq!(refused.code, Some(EX_USAGE));
@@ -106,16 +106,16 @@ fn every_fault_is_told_at_once_with_its_place() {
 }
 
 #[test]
-fn the_version_names_commit_and_build() {
-    let told = done(&mut shoal(&["version"])).output;
-    let (version, build) = told.split_once(" (").unwrap();
-    assert!(version.starts_with("shoal ") && version.split(' ').count() == 2, "{told}");
-    assert!(build.contains("commit ") && build.contains(" build for "), "{told}");
+fn version_prints_commit_and_build() {
+    let output = run_to_completion(&mut shoal(&["version"])).output;
+    let (version, build) = output.split_once(" (").unwrap();
+    assert!(version.starts_with("shoal ") && version.split(' ').count() == 2, "{output}");
+    assert!(build.contains("commit ") && build.contains(" build for "), "{output}");
 }
 
 #[test]
-fn a_truth_may_stand_alone_or_be_said() {
-    let folder = Folder::new();
+fn boolean_flag_works_with_or_without_a_value() {
+    let folder = ConfigFolder::new();
     fs::write(folder.file(), FILE.replace("insecure = true", "")).unwrap();
     for flag in ["--insecure", "--insecure=true"] {
         assert_eq!(folder.check(&[flag], &[]).code, Some(0), "{flag}");
@@ -128,15 +128,15 @@ fn a_truth_may_stand_alone_or_be_said() {
 
 #[test]
 fn a_misspelt_variable_is_a_warning() {
-    let folder = Folder::new();
-    let told = folder.check(&[], &[("SHOAL_EGDE_LISTEN", "a"), ("SHOAL_PORT", "tcp://a:1")]);
-    assert_eq!(told.code, Some(0));
-    assert!(told.output.contains("did you mean SHOAL_EDGE_LISTEN?"), "{}", told.output);
-    assert!(!told.output.contains("SHOAL_PORT"), "{}", told.output);
+    let folder = ConfigFolder::new();
+    let result = folder.check(&[], &[("SHOAL_EGDE_LISTEN", "a"), ("SHOAL_PORT", "tcp://a:1")]);
+    assert_eq!(result.code, Some(0));
+    assert!(result.output.contains("did you mean SHOAL_EDGE_LISTEN?"), "{}", result.output);
+    assert!(!result.output.contains("SHOAL_PORT"), "{}", result.output);
 }
 
 #[test]
-fn exit_codes_tell_usage_from_failure() {
+fn exit_codes_distinguish_usage_errors_from_failures() {
     let usage: [&[&str]; 6] = [
         &[],
         &["nonsense"],
@@ -146,21 +146,21 @@ fn exit_codes_tell_usage_from_failure() {
         &["status", "--admin", "nowhere"],
     ];
     for args in usage {
-        let told = done(&mut shoal(args));
-        assert_eq!((told.code, told.output.as_str()), (Some(EX_USAGE), ""), "{args:?}");
-        assert!(!told.errors.is_empty(), "{args:?}");
+        let result = run_to_completion(&mut shoal(args));
+        assert_eq!((result.code, result.output.as_str()), (Some(EX_USAGE), ""), "{args:?}");
+        assert!(!result.errors.is_empty(), "{args:?}");
     }
-    let silent = done(&mut shoal(&["status", "--admin", "127.0.0.1:1"]));
-    assert_eq!(silent.code, Some(1));
-    assert!(silent.errors.contains("--admin"), "{}", silent.errors);
-    for right in [&["version"][..], &["--version"], &["node", "--help"], &["help"]] {
-        assert_eq!(done(&mut shoal(right)).code, Some(0), "{right:?}");
+    let unreachable = run_to_completion(&mut shoal(&["status", "--admin", "127.0.0.1:1"]));
+    assert_eq!(unreachable.code, Some(1));
+    assert!(unreachable.errors.contains("--admin"), "{}", unreachable.errors);
+    for valid in [&["version"][..], &["--version"], &["node", "--help"], &["help"]] {
+        assert_eq!(run_to_completion(&mut shoal(valid)).code, Some(0), "{valid:?}");
     }
 }
 
 #[test]
 fn bash_completes_commands_flags_and_values() {
-    let offered = |line: &[&str]| pages::offered(SHOAL, line);
+    let offered = |line: &[&str]| pages::bash_completions(SHOAL, line);
     assert_eq!(offered(&["shoal", "pre"]), ["prefetch"]);
     assert_eq!(offered(&["shoal", "site", "se"]), ["set"]);
     let flags = offered(&["shoal", "purge", "--so"]);
@@ -169,15 +169,15 @@ fn bash_completes_commands_flags_and_values() {
     assert_eq!(flags, ["--otlp-endpoint", "--otlp-ratio"]);
     assert_eq!(offered(&["shoal", "completion", "fi"]), ["fish"]);
     for shell in ["zsh", "fish", "elvish", "powershell"] {
-        let script = done(&mut shoal(&["completion", shell]));
+        let script = run_to_completion(&mut shoal(&["completion", shell]));
         assert!(script.code == Some(0) && script.output.contains("prefetch"), "{shell}");
     }
-    assert_eq!(done(&mut shoal(&["completion", "tcsh"])).code, Some(EX_USAGE));
+    assert_eq!(run_to_completion(&mut shoal(&["completion", "tcsh"])).code, Some(EX_USAGE));
 }
 
 #[test]
 fn every_command_has_a_man_page_with_examples() {
-    let pages = pages::checked_pages(SHOAL);
+    let pages = pages::check_man_pages(SHOAL);
     for page in ["shoal", "shoal-site-set", "shoal-members-replace", "shoal-up", "shoal-purge"] {
         assert!(pages.contains(page), "{page} is not among {pages:?}");
     }

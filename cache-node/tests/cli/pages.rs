@@ -1,19 +1,19 @@
-//! What each program of the workspace has beside its commands: completions, man pages, and examples
-//! that it understands. The tests of all three programs share this file.
+//! Checks a program's shell completions, its man pages and the examples in them. The tests of all
+//! three programs share this file.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// What a command said, and how it ended.
-pub(crate) struct Done {
+/// The exit code and output of a finished command.
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) output: String,
     pub(crate) errors: String,
 }
 
-/// The program at `path`, with nothing of the caller's configuration in it.
+/// Builds a command for the program at `path`, without the caller's `SHOAL_` variables.
 pub(crate) fn program(path: &str, args: &[&str]) -> Command {
     let mut command = Command::new(path);
     for (variable, _) in std::env::vars_os() {
@@ -25,21 +25,25 @@ pub(crate) fn program(path: &str, args: &[&str]) -> Command {
     command
 }
 
-pub(crate) fn done(command: &mut Command) -> Done {
+pub(crate) fn run_to_completion(command: &mut Command) -> CommandOutput {
     let output = command.output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Done { code: output.status.code(), output: text(output.stdout), errors: text(output.stderr) }
+    CommandOutput {
+        code: output.status.code(),
+        output: text(output.stdout),
+        errors: text(output.stderr),
+    }
 }
 
-/// What bash offers for a line whose last word is being written, by the program's own script.
-pub(crate) fn offered(path: &str, line: &[&str]) -> Vec<String> {
-    let script = done(&mut program(path, &["completion", "bash"]));
+/// Returns what bash offers for the last word of `line`, using the program's completion script.
+pub(crate) fn bash_completions(path: &str, line: &[&str]) -> Vec<String> {
+    let script = run_to_completion(&mut program(path, &["completion", "bash"]));
     assert_eq!(script.code, Some(0), "{}", script.errors);
-    let (_, named) = script.output.split_once("complete -F ").unwrap();
-    let function = named.split_whitespace().next().unwrap();
+    let (_, declaration) = script.output.split_once("complete -F ").unwrap();
+    let function = declaration.split_whitespace().next().unwrap();
     let (last, before) = (line.len() - 1, line[line.len() - 2]);
     let words: Vec<String> = line.iter().map(|word| format!("'{word}'")).collect();
-    let ask = format!(
+    let query = format!(
         "{}\nCOMP_WORDS=({})\nCOMP_CWORD={last}\n{function} '{}' '{}' '{before}'\n\
          printf '%s\\n' \"${{COMPREPLY[@]}}\"\n",
         script.output,
@@ -47,17 +51,18 @@ pub(crate) fn offered(path: &str, line: &[&str]) -> Vec<String> {
         line[0],
         line[last],
     );
-    let told = done(Command::new("bash").args(["--norc", "--noprofile", "-c", &ask]));
-    assert_eq!((told.code, told.errors.as_str()), (Some(0), ""), "{line:?}");
-    told.output.lines().map(str::to_owned).collect()
+    let result =
+        run_to_completion(Command::new("bash").args(["--norc", "--noprofile", "-c", &query]));
+    assert_eq!((result.code, result.errors.as_str()), (Some(0), ""), "{line:?}");
+    result.output.lines().map(str::to_owned).collect()
 }
 
-/// Has the program write its man pages, and fails unless each formats and has examples that the
-/// program understands. The pages' names, without their section.
-pub(crate) fn checked_pages(path: &str) -> BTreeSet<String> {
+/// Generates the program's man pages, and checks that each can be formatted and has examples that
+/// the program accepts. Returns the names of the pages, without their section.
+pub(crate) fn check_man_pages(path: &str) -> BTreeSet<String> {
     let folder = tempfile::tempdir().unwrap();
-    let made = done(program(path, &["man"]).arg(folder.path()));
-    assert_eq!(made.code, Some(0), "{}", made.errors);
+    let generated = run_to_completion(program(path, &["man"]).arg(folder.path()));
+    assert_eq!(generated.code, Some(0), "{}", generated.errors);
     let name = Path::new(path).file_name().unwrap().to_str().unwrap();
     let can_format = Command::new("groff").arg("--version").output().is_ok();
     if !can_format {
@@ -65,39 +70,40 @@ pub(crate) fn checked_pages(path: &str) -> BTreeSet<String> {
     }
     let mut pages = BTreeSet::new();
     for page in fs::read_dir(folder.path()).unwrap().map(|page| page.unwrap().path()) {
-        let of = page.file_stem().unwrap().to_str().unwrap().to_owned();
-        let examples = examples(name, &fs::read_to_string(&page).unwrap());
-        assert!(of == name || !examples.is_empty(), "{of} has no examples");
+        let page_name = page.file_stem().unwrap().to_str().unwrap().to_owned();
+        let examples = extract_examples(name, &fs::read_to_string(&page).unwrap());
+        assert!(page_name == name || !examples.is_empty(), "{page_name} has no examples");
         for words in examples {
             let words: Vec<_> = words.iter().map(String::as_str).collect();
-            // Everything before that flag is read, and nothing is done.
-            let understood = done(program(path, &words).arg("--help"));
-            assert_eq!(understood.code, Some(0), "{of}: {words:?}: {}", understood.errors);
+            // With `--help` last, the program parses all other arguments but runs nothing.
+            let parsed = run_to_completion(program(path, &words).arg("--help"));
+            assert_eq!(parsed.code, Some(0), "{page_name}: {words:?}: {}", parsed.errors);
         }
         if can_format {
             let mut groff = Command::new("groff");
-            let formatted = done(groff.args(["-ww", "-man", "-Tutf8", "-P-cbou"]).arg(&page));
-            assert_eq!((formatted.code, formatted.errors.as_str()), (Some(0), ""), "{of}");
-            assert!(formatted.output.contains("SYNOPSIS"), "{of}: {}", formatted.output);
+            let formatted =
+                run_to_completion(groff.args(["-ww", "-man", "-Tutf8", "-P-cbou"]).arg(&page));
+            assert_eq!((formatted.code, formatted.errors.as_str()), (Some(0), ""), "{page_name}");
+            assert!(formatted.output.contains("SYNOPSIS"), "{page_name}: {}", formatted.output);
         }
-        pages.insert(of);
+        pages.insert(page_name);
     }
     pages
 }
 
-/// The program's own lines among a page's examples, as words after its name.
-fn examples(name: &str, page: &str) -> Vec<Vec<String>> {
+/// Extracts the example lines that call the program, each as a list of arguments.
+fn extract_examples(name: &str, page: &str) -> Vec<Vec<String>> {
     let plain = page.replace("\\-", "-").replace("\\&", "").replace("\\e", "\\");
     let joined: String = plain.split("\\\n").map(str::trim_start).collect();
     let lines = joined.lines().filter_map(|line| {
         let line = line.strip_prefix("  ")?.trim_start_matches("source <(").trim_end_matches(')');
         line.strip_prefix(name)?.strip_prefix(' ')
     });
-    lines.map(words).collect()
+    lines.map(split_shell_words).collect()
 }
 
-/// A line's words as a shell has them, up to where it goes on with something else.
-fn words(line: &str) -> Vec<String> {
+/// Splits a line into shell words, up to the first pipe, redirection or `&`.
+fn split_shell_words(line: &str) -> Vec<String> {
     let plain = line.split("  ").next().unwrap_or(line);
     let mut words = Vec::new();
     for (at, part) in plain.split('\'').enumerate() {

@@ -18,7 +18,7 @@ use crate::scenario::{Condition, Extra, MockHost, Visit};
 use crate::wire::{HeaderLines, WireRequest, WireResponse, split_url};
 use crate::world::{DEFAULT_NAMESPACE, SECOND_NAMESPACE, World};
 
-/// For one exchange, on a machine that does much else.
+/// The deadline for one request and its response. It allows for a busy machine.
 const EXCHANGE_DEADLINE: Duration = Duration::from_secs(60);
 
 /// The target under which Shoal serves a resource.
@@ -80,8 +80,8 @@ pub(crate) fn compose_request(world: &World, visit: &Visit, serial: u128) -> Wir
     request
 }
 
-/// The request for the redirect or the next page that a response names at the cache. As containerd
-/// does, the client keeps its headers, and adds no `ns`.
+/// Builds the request that follows a redirect or a next-page link, if it points at the cache. Like
+/// containerd, the client keeps its headers and adds no `ns`.
 pub(crate) fn compose_follow_up(
     world: &World,
     request: &WireRequest,
@@ -95,7 +95,7 @@ pub(crate) fn compose_follow_up(
         .then(|| WireRequest { target: target.to_owned(), ..request.clone() })
 }
 
-/// Where a request goes, and how.
+/// The addresses, host name and protocol of a request.
 pub(crate) struct Dial {
     pub(crate) from: Ipv4Addr,
     pub(crate) to: SocketAddr,
@@ -103,7 +103,8 @@ pub(crate) struct Dial {
     pub(crate) http2: bool,
 }
 
-/// Sends one request on a new connection. A failure yields what had arrived, marked as cut.
+/// Sends one request on a new connection. After a failure, returns the partial response, marked as
+/// cut.
 pub(crate) async fn send_request(dial: &Dial, request: &WireRequest, body: String) -> WireResponse {
     let (mut response, mut received) = (WireResponse::default(), Vec::new());
     let exchange = exchange(dial, (request, body), &mut response, &mut received);
@@ -132,9 +133,9 @@ pub(crate) async fn open_stream(to: SocketAddr, host: &str, path: &str) -> Optio
     tokio::time::timeout(EXCHANGE_DEADLINE, open).await.ok()?
 }
 
-/// Holds the client's error in a response that is cut.
+/// The header that holds the client's error in a truncated response.
 pub(crate) const FAILURE_HEADER: &str = "client-failure";
-/// That error after [`EXCHANGE_DEADLINE`].
+/// The client's error when [`EXCHANGE_DEADLINE`] has passed.
 pub(crate) const HUNG: &str = "the response did not end";
 
 async fn exchange(

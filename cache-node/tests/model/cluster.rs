@@ -20,8 +20,8 @@ use crate::wire::{WireRequest, WireResponse};
 
 const MEMBERS: [&str; 3] = ["node-0", "node-1", "super-0"];
 const ADMIN_TOKEN: &str = "0123456789abcdef0123456789abcdef";
-/// For members to become ready, and for a control call to succeed, on a machine that does much
-/// else.
+/// The deadline for members to become ready and for a control call to succeed. It allows for a busy
+/// machine.
 const CONTROL_DEADLINE: Duration = Duration::from_secs(120);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The first ports of the edge, admin and cluster listeners. They lie below the ports of the
@@ -30,7 +30,7 @@ const EDGE_PORT: u16 = 17_080;
 const ADMIN_PORT: u16 = 17_090;
 const CLUSTER_PORT: u16 = 17_100;
 
-/// The members end when this goes out of scope.
+/// A running cluster. Dropping it kills the members.
 pub(crate) struct ModelCluster {
     members: Vec<Child>,
     /// Derived from the process ID, so that several tests can run on one machine.
@@ -192,7 +192,7 @@ impl ModelCluster {
 impl Drop for ModelCluster {
     fn drop(&mut self) {
         for member in &mut self.members {
-            // Both fail only if it has ended already.
+            // Both calls fail only if the process has already exited.
             let _ = member.kill();
             let _ = member.wait();
         }

@@ -74,11 +74,11 @@ impl World {
         if resource.has(Quirk::LinkedDigest) && resource.delivery != Delivery::Direct {
             return Some(format!("\"{}\"", self.body_and_digest(edition).1));
         }
-        self.own_etag(edition)
+        self.origin_etag(edition)
     }
 
     /// The `ETag` that the host with the bytes sends, if it is stable.
-    pub(crate) fn own_etag(&self, edition: Edition) -> Option<String> {
+    pub(crate) fn origin_etag(&self, edition: Edition) -> Option<String> {
         let resource = &self.scenario.resources[edition.resource];
         let counter = format!("\"{}{}\"", edition.version, if edition.german { "-de" } else { "" });
         match resource.validator {
@@ -147,7 +147,7 @@ impl World {
         self.describe(&mut response, edition);
         let headers = &mut response.headers;
         let changing = resource.validator == Validator::Changing;
-        let etag = self.own_etag(edition).or(changing.then(|| format!("\"changing-{serial}\"")));
+        let etag = self.origin_etag(edition).or(changing.then(|| format!("\"changing-{serial}\"")));
         let hidden = request.method == "HEAD" && resource.has(Quirk::HeadWithoutEtag);
         if let Some(etag) = etag.filter(|_| !hidden) {
             headers.set("etag", etag);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::history::{ClientExchange, RunHistory};
-use crate::oracle::{count_promises, count_stalled_crowds};
+use crate::oracle::{count_shared_reads, count_stalled_crowds};
 use crate::scenario::{Extra, User};
 
 type ResponseTest = fn(&RunHistory, &ClientExchange) -> bool;
@@ -61,9 +61,10 @@ impl CoverageCounts {
                 clients.iter().filter(|it| applies(history, it)).count();
         }
         *self.0.entry("responses").or_default() += clients.len();
-        *self.0.entry("reads that must be shared").or_default() += count_promises(history);
+        *self.0.entry("reads that must be shared").or_default() += count_shared_reads(history);
         *self.0.entry("crowds at a stalled origin").or_default() += count_stalled_crowds(history);
-        *self.0.entry("requests to a broken origin").or_default() += history.events.detours.len();
+        *self.0.entry("requests to a broken origin").or_default() +=
+            history.events.broken_origin_requests.len();
         *self.0.entry("purges").or_default() += history.events.purges.len();
     }
 

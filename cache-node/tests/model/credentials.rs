@@ -11,7 +11,7 @@ use crate::world::World;
 /// Every secret that no log may contain begins with this.
 pub(crate) const SECRET_MARK: &str = "s3cr3t";
 /// A parameter that Shoal knows as a credential only if the site lists it.
-pub(crate) const OWN_PARAMETER: &str = "ticket";
+pub(crate) const CUSTOM_PARAMETER: &str = "ticket";
 /// Every header that carries credentials in some world.
 pub(crate) const CREDENTIAL_HEADERS: [&str; 5] =
     ["authorization", "cookie", "x-api-key", "x-forwarded-user", "x-forwarded-for"];
@@ -23,10 +23,10 @@ impl World {
         format!("{SECRET_MARK}-{purpose}-seed{}-run{}", self.scenario.seed, self.run)
     }
 
-    /// What identifies a user at that host. The site gets its own from the token host.
+    /// The token that identifies `user` at `host`. The site gets its token from the token host.
     pub(crate) fn token(&self, user: User, host: MockHost) -> String {
         let token = self.make_secret(&format!("{}-{}", user.name(), host.name()));
-        let unlisted = self.scenario.carrier == Carrier::Parameter(OWN_PARAMETER)
+        let unlisted = self.scenario.carrier == Carrier::Parameter(CUSTOM_PARAMETER)
             && !self.scenario.sets("credential_parameters");
         // The access log cannot know that an unlisted parameter is secret.
         if unlisted { token.replace(SECRET_MARK, "unlisted") } else { token }
@@ -49,7 +49,7 @@ impl World {
         self.make_secret("signature")
     }
 
-    /// A secret that clients put where only the access log could keep it.
+    /// A secret that clients send in places that the access log might record.
     pub(crate) fn logged_secret(&self) -> String {
         self.make_secret("logged")
     }
@@ -122,7 +122,8 @@ impl World {
         })
     }
 
-    /// Whom that host takes the sender for. Invalid credentials count as none.
+    /// Returns the user that `host` authenticates the sender as. Invalid credentials count as
+    /// anonymous.
     pub(crate) fn identify(&self, host: MockHost, request: &WireRequest) -> User {
         if self.is_from_site(request) {
             return User::Site;

@@ -1,7 +1,7 @@
-//! Turns a seed into a scenario. Steps come in short episodes, because independent random
-//! requests would rarely meet what another client has left in the cache.
+//! Turns a seed into a scenario. Steps come in short episodes, because independent random requests
+//! would rarely hit an object that another client has cached.
 
-use shoal_origin::rng::Rng;
+use shoal_origin::rng::Xoshiro256;
 
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
 use crate::overload::{add_origin_burdens, generate_overload};
@@ -14,12 +14,12 @@ use crate::scenario::{
 const STEPS_MIN: usize = 17;
 /// Each wait costs real time.
 const WAITS_MAX: usize = 2;
-/// One of this many seeds is a scenario about an overloaded origin.
+/// One in this many seeds produces a scenario with an overloaded origin.
 const OVERLOAD_EVERY: u64 = 10;
 
-pub(crate) struct Dice(Rng);
+pub(crate) struct ScenarioRng(Xoshiro256);
 
-impl Dice {
+impl ScenarioRng {
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         self.0.below(bound)
     }
@@ -34,14 +34,14 @@ impl Dice {
 }
 
 pub(crate) fn generate_scenario(seed: u64) -> Scenario {
-    let mut dice = Dice(Rng::new(seed, 0));
+    let mut rng = ScenarioRng(Xoshiro256::new(seed, 0));
     if seed.is_multiple_of(OVERLOAD_EVERY) {
-        return generate_overload(&mut dice, seed, seed / OVERLOAD_EVERY);
+        return generate_overload(&mut rng, seed, seed / OVERLOAD_EVERY);
     }
-    let scenario = generate_upstream(&mut dice, seed);
-    let mut writer = StepWriter { dice, scenario, node: 0 };
-    // Objects in parts are rare because they cost much, so each is used for what only they can
-    // show.
+    let scenario = generate_upstream(&mut rng, seed);
+    let mut writer = StepWriter { rng, scenario, node: 0 };
+    // Objects fetched in parts are expensive and therefore rare, so each one gets the steps that
+    // only such an object can test.
     let is_large = |it: &Resource| it.length >= PARTS_FROM_BYTES && it.names_its_digest();
     if let Some(resource) = writer.scenario.resources.iter().position(is_large) {
         let range = Some("0-");
@@ -55,18 +55,18 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     if let Some(resource) = missing.filter(|_| writer.scenario.kind == UpstreamKind::Hub) {
         writer.add_trouble_episode(User::Anonymous, resource);
     }
-    if writer.dice.chance(55) {
+    if writer.rng.chance(55) {
         writer.add_tour();
     }
     while writer.scenario.steps.len() < STEPS_MIN {
         writer.add_episode();
     }
-    add_origin_burdens(&mut writer.dice, &mut writer.scenario);
+    add_origin_burdens(&mut writer.rng, &mut writer.scenario);
     writer.scenario
 }
 
 struct StepWriter {
-    dice: Dice,
+    rng: ScenarioRng,
     scenario: Scenario,
     /// Most requests of an episode go to this node, because permissions are per node.
     node: usize,
@@ -75,12 +75,12 @@ struct StepWriter {
 impl StepWriter {
     /// A reader requests each resource, and then a stranger requests what is not meant for them.
     fn add_tour(&mut self) {
-        self.node = self.dice.below(2);
+        self.node = self.rng.below(2);
         for resource in 0..self.scenario.resources.len() {
             let reader = self.pick_reader(resource);
             self.add_plain(reader, resource);
         }
-        let stranger = self.dice.pick(&[User::Anonymous, User::Anonymous, User::Mallory]);
+        let stranger = self.rng.pick(&[User::Anonymous, User::Anonymous, User::Mallory]);
         for index in 0..self.scenario.resources.len() {
             let resource = &self.scenario.resources[index];
             if resource.has(Quirk::Personal)
@@ -92,11 +92,11 @@ impl StepWriter {
     }
 
     fn add_episode(&mut self) {
-        self.node = self.dice.below(2);
+        self.node = self.rng.below(2);
         let count = self.scenario.resources.len();
-        let (resource, neighbour) = (self.dice.below(count), self.dice.below(count));
-        let (owner, other) = (self.pick_reader(resource), self.dice.pick(&User::CLIENTS));
-        match self.dice.below(20) {
+        let (resource, neighbour) = (self.rng.below(count), self.rng.below(count));
+        let (owner, other) = (self.pick_reader(resource), self.rng.pick(&User::CLIENTS));
+        match self.rng.below(20) {
             0..=3 => {
                 self.add_plain(owner, resource);
                 self.add_varied(other, resource);
@@ -120,7 +120,7 @@ impl StepWriter {
             14..=15 => self.add_crowd(resource),
             16..=17 => self.add_trouble_episode(owner, resource),
             _ => {
-                // The same request on every way of serving.
+                // Send the same request through every serving path.
                 self.add_plain(owner, resource);
                 let visit = self.vary(owner, resource);
                 for (node, http2) in [(0, false), (0, false), (0, true), (1, false), (1, true)] {
@@ -138,13 +138,13 @@ impl StepWriter {
             *index != resource && (it.content == own.content || it.digest_from == Some(resource))
         };
         let twins: Vec<_> = (0..resources.len()).filter(is_twin).collect();
-        let twin = if twins.is_empty() { resource } else { self.dice.pick(&twins) };
+        let twin = if twins.is_empty() { resource } else { self.rng.pick(&twins) };
         let group = resources[twin].group;
         let siblings: Vec<_> =
             (0..resources.len()).filter(|it| resources[*it].group == group).collect();
-        let (other, sibling) = (self.pick_reader(twin), self.dice.pick(&siblings));
+        let (other, sibling) = (self.pick_reader(twin), self.rng.pick(&siblings));
         self.add_plain(owner, resource);
-        if self.dice.chance(50) {
+        if self.rng.chance(50) {
             self.add_plain(other, sibling);
         }
         self.add_plain(other, twin);
@@ -155,7 +155,7 @@ impl StepWriter {
         self.add_plain(owner, resource);
         let change = self.pick_change(owner, resource);
         self.scenario.steps.push(Step::Change(change));
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..=5 => self.add_wait(),
             6..=8 => {
                 let purge = self.pick_purge(resource);
@@ -163,8 +163,8 @@ impl StepWriter {
             }
             _ => {}
         }
-        let other = self.dice.pick(&User::CLIENTS);
-        if self.dice.chance(40) {
+        let other = self.rng.pick(&User::CLIENTS);
+        if self.rng.chance(40) {
             self.add_varied(other, resource);
         }
         self.add_varied(owner, resource);
@@ -172,22 +172,22 @@ impl StepWriter {
     }
 
     fn add_crowd(&mut self, resource: usize) {
-        let (plain, mut steps) = (self.dice.chance(50), Vec::new());
-        for _ in 0..3 + self.dice.below(3) {
-            let user = if self.dice.chance(70) {
+        let (plain, mut steps) = (self.rng.chance(50), Vec::new());
+        for _ in 0..3 + self.rng.below(3) {
+            let user = if self.rng.chance(70) {
                 self.pick_reader(resource)
             } else {
-                self.dice.pick(&User::CLIENTS)
+                self.rng.pick(&User::CLIENTS)
             };
-            let node = self.dice.below(2);
+            let node = self.rng.below(2);
             let visit =
                 if plain { Visit::plain(user, resource, node) } else { self.vary(user, resource) };
             steps.push(Step::Visit(visit));
         }
-        if !plain && self.dice.chance(50) {
+        if !plain && self.rng.chance(50) {
             let change = Step::Change(self.pick_change(User::Alice, resource));
             steps.insert(2, change);
-            if self.dice.chance(50) {
+            if self.rng.chance(50) {
                 steps.insert(3, self.pick_purge(resource));
             }
         }
@@ -196,18 +196,18 @@ impl StepWriter {
 
     fn add_trouble_episode(&mut self, owner: User, resource: usize) {
         let mut troubles = vec![
-            Trouble::Errors(self.dice.pick(&[408, 425, 429, 500, 502, 503, 504, 520, 522, 530])),
+            Trouble::Errors(self.rng.pick(&[408, 425, 429, 500, 502, 503, 504, 520, 522, 530])),
             Trouble::Unreachable,
-            self.dice.pick(&[Trouble::CutsWholeBodies, Trouble::CutsAllBodies]),
+            self.rng.pick(&[Trouble::CutsWholeBodies, Trouble::CutsAllBodies]),
         ];
         // Shoal answers a hub's `HEAD` from the redirect, whatever the store would answer.
         troubles.extend((self.scenario.kind != UpstreamKind::Hub).then_some(Trouble::StoreErrors));
         let verified = self.scenario.resources[resource].names_its_digest();
-        let damage = verified && self.dice.chance(60);
+        let damage = verified && self.rng.chance(60);
         if damage {
             troubles = vec![Trouble::FlipsBytes, Trouble::EmptiesBodies];
         }
-        let (trouble, warm) = (self.dice.pick(&troubles), !damage && self.dice.chance(65));
+        let (trouble, warm) = (self.rng.pick(&troubles), !damage && self.rng.chance(65));
         if warm {
             self.add_plain(owner, resource);
         }
@@ -216,13 +216,13 @@ impl StepWriter {
             self.add_wait();
         }
         let range =
-            self.dice.pick(&[None, None, Some("0-")]).filter(|_| self.takes_ranges(resource));
+            self.rng.pick(&[None, None, Some("0-")]).filter(|_| self.takes_ranges(resource));
         let first = Visit { range, ..Visit::plain(owner, resource, self.node) };
         self.scenario.steps.push(Step::Visit(first));
-        let other = self.dice.pick(&User::CLIENTS);
+        let other = self.rng.pick(&User::CLIENTS);
         self.add_varied(other, resource);
         self.scenario.steps.push(Step::Change(UpstreamChange::Recover));
-        if !warm && self.dice.chance(40) {
+        if !warm && self.rng.chance(40) {
             self.add_crowd(resource);
         }
         self.add_plain(owner, resource);
@@ -230,26 +230,26 @@ impl StepWriter {
 
     fn pick_change(&mut self, owner: User, resource: usize) -> UpstreamChange {
         let mutable = !self.scenario.resources[resource].has(Quirk::Immutable);
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..=3 if mutable => UpstreamChange::Overwrite(resource),
             0 | 4 => UpstreamChange::Delete(resource),
             5 => UpstreamChange::Create(resource),
-            6 => UpstreamChange::Grant(self.dice.pick(&User::CLIENTS), resource),
+            6 => UpstreamChange::Grant(self.rng.pick(&User::CLIENTS), resource),
             _ => UpstreamChange::Withdraw(owner, resource),
         }
     }
 
     fn pick_purge(&mut self, resource: usize) -> Step {
         use PurgeScope::{Prefix, Site, Tag, Url};
-        let scope = self.dice.pick(&[Url(resource), Prefix(resource), Tag(resource), Site]);
-        Step::Purge { scope, soft: self.dice.chance(25) }
+        let scope = self.rng.pick(&[Url(resource), Prefix(resource), Tag(resource), Site]);
+        Step::Purge { scope, soft: self.rng.chance(25) }
     }
 
     /// A client who may read the resource at first, if there is one.
     fn pick_reader(&mut self, resource: usize) -> User {
         let mut readers = self.scenario.readers[self.scenario.resources[resource].group].clone();
         readers.retain(|user| *user != User::Site);
-        if readers.is_empty() { User::Anonymous } else { self.dice.pick(&readers) }
+        if readers.is_empty() { User::Anonymous } else { self.rng.pick(&readers) }
     }
 
     fn add_wait(&mut self) {
@@ -278,9 +278,9 @@ impl StepWriter {
 
     /// A visit with a random method, range, condition and extras.
     fn vary(&mut self, user: User, resource: usize) -> Visit {
-        let node = if self.dice.chance(35) { 1 - self.node } else { self.node };
-        let mut visit = Visit { http2: self.dice.chance(20), ..Visit::plain(user, resource, node) };
-        visit.method = match self.dice.below(40) {
+        let node = if self.rng.chance(35) { 1 - self.node } else { self.node };
+        let mut visit = Visit { http2: self.rng.chance(20), ..Visit::plain(user, resource, node) };
+        visit.method = match self.rng.below(40) {
             0 => "POST",
             1..=5 => "HEAD",
             _ => "GET",
@@ -288,10 +288,10 @@ impl StepWriter {
         if visit.method != "POST" && self.takes_ranges(resource) {
             let large = self.scenario.resources[resource].length >= PARTS_FROM_BYTES;
             let ranges = ["0-0", "0-", "0-99", "10-149", "-50", "100-", "99999999-"];
-            let ranged = visit.method == "GET" && self.dice.chance(if large { 70 } else { 25 });
-            visit.range = ranged.then(|| self.dice.pick(&ranges));
-            let version = self.dice.pick(&[1, 1, 2]);
-            visit.condition = match self.dice.below(20) {
+            let ranged = visit.method == "GET" && self.rng.chance(if large { 70 } else { 25 });
+            visit.range = ranged.then(|| self.rng.pick(&ranges));
+            let version = self.rng.pick(&[1, 1, 2]);
+            visit.condition = match self.rng.below(20) {
                 0..=2 => Some(Condition::NoneMatch(version)),
                 3..=4 => Some(Condition::Match(version)),
                 5 => Some(Condition::ModifiedSince(version)),
@@ -322,9 +322,9 @@ impl StepWriter {
             (20 * usize::from(registry), Extra::DefaultNamespace),
             (30 * usize::from(scenario.kind == UpstreamKind::Registry), Extra::RegistryPrefix),
             (10 * signed, Extra::SignedForOtherMethod),
-            (10 * signed, Extra::SignedFor(self.dice.below(2))),
+            (10 * signed, Extra::SignedFor(self.rng.below(2))),
         ];
-        let chosen = possible.into_iter().filter(|(percent, _)| self.dice.chance(*percent));
+        let chosen = possible.into_iter().filter(|(percent, _)| self.rng.chance(*percent));
         chosen.map(|(_, extra)| extra).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What happened in one run, with times. The oracle reads nothing else.
+//! The timed record of one run. It is the oracle's only input.
 
 use std::fmt;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use crate::scenario::{MockHost, PurgeScope, StreamKind, UpstreamChange, User, Vi
 use crate::wire::{CONDITIONS, WireRequest, WireResponse};
 use crate::world::{UpstreamState, World};
 
-/// A request to a node, and its response. Times count from the start of the run.
+/// A request to a node, and its response. Times are relative to the start of the run.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientExchange {
     pub(crate) visit: Visit,
@@ -49,7 +49,7 @@ pub(crate) struct OpenStream {
     pub(crate) until: Duration,
 }
 
-/// A time in which the upstream did not change. It lasts until the next one begins.
+/// A period in which the upstream did not change. It lasts until the next period begins.
 #[derive(Clone, Debug)]
 pub(crate) struct Period {
     pub(crate) since: Duration,
@@ -58,17 +58,17 @@ pub(crate) struct Period {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Events {
+pub(crate) struct RunEvents {
     pub(crate) periods: Vec<Period>,
     pub(crate) clients: Vec<ClientExchange>,
     pub(crate) hosts: Vec<HostExchange>,
     pub(crate) purges: Vec<PurgeCall>,
     pub(crate) streams: Vec<OpenStream>,
     /// The requests that the broken origin received.
-    pub(crate) detours: Vec<HostExchange>,
+    pub(crate) broken_origin_requests: Vec<HostExchange>,
 }
 
-impl Events {
+impl RunEvents {
     pub(crate) fn begin(world: &World) -> Self {
         let state = UpstreamState::initial(&world.scenario);
         let first = Period { since: Duration::ZERO, cause: None, state };
@@ -89,7 +89,7 @@ pub(crate) struct RunHistory {
     pub(crate) world: Arc<World>,
     /// The site's keys as the cluster reports them, with the preset filled in.
     pub(crate) site: Value,
-    pub(crate) events: Events,
+    pub(crate) events: RunEvents,
 }
 
 fn describe_request(request: &WireRequest) -> String {
@@ -137,7 +137,7 @@ impl fmt::Display for RunHistory {
             lines.push((stream.since, format!("stream begins: {:?}", stream.kind)));
             lines.push((stream.until, format!("stream ends: {:?}", stream.kind)));
         }
-        for seen in self.events.hosts.iter().chain(&self.events.detours) {
+        for seen in self.events.hosts.iter().chain(&self.events.broken_origin_requests) {
             let user = Some(self.world.identify(seen.host, &seen.request));
             let user = user.filter(|user| *user != User::Anonymous);
             let user = user.map(|user| format!(" as {}", user.name())).unwrap_or_default();

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::credentials::run_address;
-use crate::history::{Events, HostExchange};
+use crate::history::{HostExchange, RunEvents};
 use crate::scenario::{MockHost, OriginFault, Quirk, Scenario, StreamKind, Trouble, User};
 use crate::wire::{NO_RESPONSE, WireRequest};
 use crate::world::World;
@@ -23,32 +23,32 @@ const SLOW_DELAY: Duration = Duration::from_millis(60);
 pub(crate) const STALL: Duration = Duration::from_millis(1300);
 
 /// A running world. One lock orders its changes and its answers.
-pub(crate) struct Stage {
+pub(crate) struct RunningWorld {
     pub(crate) world: Arc<World>,
-    pub(crate) events: Mutex<Events>,
+    pub(crate) events: Mutex<RunEvents>,
     pub(crate) start: Instant,
     /// Ends the bodies of all streams.
     pub(crate) end_streams: Notify,
 }
 
 /// Starts the hosts. They stop when the returned tasks are dropped.
-pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<Stage>, JoinSet<()>) {
+pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<RunningWorld>, JoinSet<()>) {
     let mut listeners = Vec::new();
     for host in MockHost::ALL {
         listeners.push(TcpListener::bind((run_address(110 + host as u8, run), 0)).await.unwrap());
     }
     let addresses = std::array::from_fn(|index| listeners[index].local_addr().unwrap());
     let world = Arc::new(World::new(scenario, run, addresses));
-    let events = Mutex::new(Events::begin(&world));
-    let stage =
-        Arc::new(Stage { world, events, start: Instant::now(), end_streams: Notify::new() });
+    let events = Mutex::new(RunEvents::begin(&world));
+    let running =
+        Arc::new(RunningWorld { world, events, start: Instant::now(), end_streams: Notify::new() });
     let mut tasks = JoinSet::new();
     for (host, listener) in MockHost::ALL.into_iter().zip(listeners) {
-        let fault = stage.world.scenario.origin_fault;
+        let fault = running.world.scenario.origin_fault;
         if host == MockHost::Broken && fault == Some(OriginFault::RefusesConnections) {
             continue;
         }
-        let stage = Arc::clone(&stage);
+        let stage = Arc::clone(&running);
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
@@ -56,7 +56,7 @@ pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<Stage>, Jo
             }
         });
     }
-    (stage, tasks)
+    (running, tasks)
 }
 
 async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireRequest> {
@@ -80,14 +80,18 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> io::Result<WireReque
 }
 
 /// Answers one request as the broken origin.
-async fn serve_fault(stage: &Stage, request: WireRequest, out: &mut TcpStream) -> io::Result<()> {
-    let status = match stage.world.scenario.origin_fault {
+async fn serve_fault(
+    running: &RunningWorld,
+    request: WireRequest,
+    out: &mut TcpStream,
+) -> io::Result<()> {
+    let status = match running.world.scenario.origin_fault {
         Some(OriginFault::Answers(status)) => status,
         _ => NO_RESPONSE,
     };
-    let (host, at) = (MockHost::Broken, stage.start.elapsed());
-    let seen = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
-    stage.events.lock().detours.push(seen);
+    let (host, at) = (MockHost::Broken, running.start.elapsed());
+    let exchange = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
+    running.events.lock().broken_origin_requests.push(exchange);
     if status == NO_RESPONSE {
         return Ok(());
     }
@@ -95,8 +99,12 @@ async fn serve_fault(stage: &Stage, request: WireRequest, out: &mut TcpStream) -
     out.write_all(head.as_bytes()).await
 }
 
-async fn serve_stream(stage: &Stage, kind: StreamKind, out: &mut TcpStream) -> io::Result<()> {
-    let ended = stage.end_streams.notified();
+async fn serve_stream(
+    running: &RunningWorld,
+    kind: StreamKind,
+    out: &mut TcpStream,
+) -> io::Result<()> {
+    let ended = running.end_streams.notified();
     let line = match kind {
         StreamKind::Events => "content-type: text/event-stream",
         StreamKind::Download => "content-length: 6",
@@ -107,22 +115,26 @@ async fn serve_stream(stage: &Stage, kind: StreamKind, out: &mut TcpStream) -> i
     out.write_all(b":\n\n").await
 }
 
-async fn serve_connection(stage: Arc<Stage>, host: MockHost, stream: TcpStream) -> io::Result<()> {
+async fn serve_connection(
+    running: Arc<RunningWorld>,
+    host: MockHost,
+    stream: TcpStream,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (world, mut stream) = (&stage.world, BufReader::new(stream));
+    let (world, mut stream) = (&running.world, BufReader::new(stream));
     loop {
         let request = read_request(&mut stream).await?;
         if host == MockHost::Broken {
-            return serve_fault(&stage, request, stream.get_mut()).await;
+            return serve_fault(&running, request, stream.get_mut()).await;
         }
         if let Some(kind) = StreamKind::ALL.into_iter().find(|it| it.path() == request.path()) {
-            return serve_stream(&stage, kind, stream.get_mut()).await;
+            return serve_stream(&running, kind, stream.get_mut()).await;
         }
         let (mut response, edition, trouble) = {
-            let mut events = stage.events.lock();
+            let mut events = running.events.lock();
             let answer = world.answer(events.state(), (host, &request), events.hosts.len());
             let response = world.finish(&answer, &request);
-            let (status, at) = (response.status, stage.start.elapsed());
+            let (status, at) = (response.status, running.start.elapsed());
             let has_body = request.method == "GET" && status < 300 && response.body.len() > 1;
             let transferred = answer.edition.filter(|_| has_body);
             events.hosts.push(HostExchange {

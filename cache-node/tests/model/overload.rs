@@ -1,7 +1,7 @@
-//! Generates what burdens an origin: a broken origin beside it, streams that stay open, crowds at a
-//! stalled page, and a budget that is used up.
+//! Generates the conditions that strain an origin: a second, broken origin, streams that stay open,
+//! many clients at a stalled page, and an exhausted budget.
 
-use crate::generate::Dice;
+use crate::generate::ScenarioRng;
 use crate::scenario::Quirk::{Absent, Aged, Personal, PrivateForUsers, Stalls};
 use crate::scenario::User::{Alice, Anonymous, Bob};
 use crate::scenario::{
@@ -9,15 +9,15 @@ use crate::scenario::{
     UpstreamKind, User, Visit,
 };
 
-/// Adds burdens that clients must not notice to a scenario of any kind.
-pub(crate) fn add_origin_burdens(dice: &mut Dice, scenario: &mut Scenario) {
+/// Adds a broken origin or open streams to a scenario of any kind. Clients must not notice either.
+pub(crate) fn add_origin_burdens(rng: &mut ScenarioRng, scenario: &mut Scenario) {
     // The secret's list of hosts would have to name the broken origin too.
-    if dice.chance(20) && scenario.secret_hosts.is_empty() {
-        add_broken_origin(dice, scenario);
+    if rng.chance(20) && scenario.secret_hosts.is_empty() {
+        add_broken_origin(rng, scenario);
     }
-    if dice.chance(12) {
-        // Each node has one stream, which would take its only place.
-        let (limit, kind) = dice.pick(&[
+    if rng.chance(12) {
+        // Each node gets one stream, which would use up its only request slot if streams counted.
+        let (limit, kind) = rng.pick(&[
             ("budget.node_requests = 1", StreamKind::Events),
             ("budget.node_requests = 1", StreamKind::Download),
             ("budget.concurrent_requests = 2", StreamKind::Events),
@@ -27,31 +27,31 @@ pub(crate) fn add_origin_burdens(dice: &mut Dice, scenario: &mut Scenario) {
     }
 }
 
-fn add_broken_origin(dice: &mut Dice, scenario: &mut Scenario) {
+fn add_broken_origin(rng: &mut ScenarioRng, scenario: &mut Scenario) {
     use OriginFault::{Answers, Closes, RefusesConnections};
-    let status = dice.pick(&[502, 503, 504]);
-    scenario.origin_fault = Some(dice.pick(&[RefusesConnections, Closes, Answers(status)]));
+    let status = rng.pick(&[502, 503, 504]);
+    scenario.origin_fault = Some(rng.pick(&[RefusesConnections, Closes, Answers(status)]));
     // A registry's `ns` names its first origin.
-    let lines = if scenario.kind != UpstreamKind::Registry && dice.chance(50) {
+    let lines = if scenario.kind != UpstreamKind::Registry && rng.chance(50) {
         ["origin = \"http://{broken:port}\"", "more_origins = [\"http://{origin:port}\"]"]
     } else {
         ["balance = \"round-robin\"", "more_origins = [\"http://{broken:port}\"]"]
     };
     scenario.settings.extend(lines.map(str::to_owned));
-    if dice.chance(70) {
+    if rng.chance(70) {
         scenario.optional_settings.push("health.failures = 1000".to_owned());
     }
-    // With `round-robin`, one of the two begins at the broken origin.
-    let post = Step::Visit(Visit { method: "POST", ..Visit::plain(Alice, 0, dice.below(2)) });
+    // With `round-robin`, one of the two `POST`s goes to the broken origin first.
+    let post = Step::Visit(Visit { method: "POST", ..Visit::plain(Alice, 0, rng.below(2)) });
     scenario.steps.extend([post.clone(), post]);
 }
 
-/// A public web site whose origin is overloaded. The themes take turns by `number`, so that every batch
-/// has each of them.
-pub(crate) fn generate_overload(dice: &mut Dice, seed: u64, number: u64) -> Scenario {
+/// Generates a public web site whose origin is overloaded. `number` rotates through the cases, so
+/// that every batch has each of them.
+pub(crate) fn generate_overload(rng: &mut ScenarioRng, seed: u64, number: u64) -> Scenario {
     let mut scenario = Scenario::empty(seed, UpstreamKind::Web);
     (scenario.carrier, scenario.readers) = (Carrier::Cookie, vec![User::ALL.to_vec()]);
-    let mut writer = OverloadWriter { node: dice.below(2), dice, scenario };
+    let mut writer = OverloadWriter { node: rng.below(2), rng, scenario };
     match number % 3 {
         0 => writer.add_stalled_crowd(),
         1 => writer.add_exhausted_budget(),
@@ -61,7 +61,7 @@ pub(crate) fn generate_overload(dice: &mut Dice, seed: u64, number: u64) -> Scen
 }
 
 struct OverloadWriter<'a> {
-    dice: &'a mut Dice,
+    rng: &'a mut ScenarioRng,
     scenario: Scenario,
     node: usize,
 }
@@ -84,10 +84,10 @@ impl OverloadWriter<'_> {
 
     /// A crowd on both nodes, after a 404, a temporary failure or one user's private page.
     fn add_stalled_crowd(&mut self) {
-        let caching = self.dice.pick(&["max-age=1", "s-maxage=1", "max-age=600"]);
+        let caching = self.rng.pick(&["max-age=1", "s-maxage=1", "max-age=600"]);
         let page = self.add_page("crowded", caching, &[Stalls]);
         let quirks = &mut self.scenario.resources[page].quirks;
-        match self.dice.below(3) {
+        match self.rng.below(3) {
             0 => {
                 quirks.push(Absent);
                 self.add_visit(Anonymous, page);
@@ -98,13 +98,13 @@ impl OverloadWriter<'_> {
                 self.add_visit(Alice, page);
             }
             _ => {
-                let trouble = Trouble::Errors(self.dice.pick(&[408, 429, 503, 530]));
+                let trouble = Trouble::Errors(self.rng.pick(&[408, 429, 503, 530]));
                 self.add_change(UpstreamChange::Begin(trouble));
                 self.add_visit(Anonymous, page);
                 self.add_change(UpstreamChange::Recover);
             }
         }
-        let crowd = (0..5).map(|_| Step::Visit(Visit::plain(Anonymous, page, self.dice.below(2))));
+        let crowd = (0..5).map(|_| Step::Visit(Visit::plain(Anonymous, page, self.rng.below(2))));
         self.scenario.steps.push(Step::Together(crowd.collect()));
     }
 
@@ -112,7 +112,7 @@ impl OverloadWriter<'_> {
     fn add_exhausted_budget(&mut self) {
         let budget = "budget = { concurrent_requests = 1, wait_ms = 300 }";
         self.scenario.settings.push(budget.to_owned());
-        let caching = self.dice.pick(&[
+        let caching = self.rng.pick(&[
             "max-age=1, stale-if-error=600",
             "max-age=1, stale-if-error=600",
             "max-age=1, must-revalidate, stale-if-error=600",
@@ -121,7 +121,7 @@ impl OverloadWriter<'_> {
         let (stored, cold) =
             (self.add_page("stored", caching, &[]), self.add_page("cold", caching, &[]));
         self.add_visit(Anonymous, stored);
-        let download = Step::OpenStream(StreamKind::Download, self.dice.below(2));
+        let download = Step::OpenStream(StreamKind::Download, self.rng.below(2));
         self.scenario.steps.extend([download, Step::Wait]);
         self.add_visit(Anonymous, stored);
         self.add_visit(Anonymous, cold);
@@ -139,7 +139,7 @@ impl OverloadWriter<'_> {
         let aged = self.add_page("aged", "", &[Aged]);
         self.add_visit(Anonymous, news);
         self.add_visit(Anonymous, aged);
-        if self.dice.chance(50) {
+        if self.rng.chance(50) {
             self.add_change(UpstreamChange::Overwrite(news));
         }
         self.scenario.steps.push(Step::Wait);

@@ -16,18 +16,18 @@ use crate::client::{
 };
 use crate::cluster::ModelCluster;
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
-use crate::hosts::{Stage, start_hosts};
+use crate::hosts::{RunningWorld, start_hosts};
 use crate::prefixes::resolve_exchange;
 use crate::scenario::{PurgeScope, Scenario, Step, StreamKind, Visit};
 use crate::world::World;
 
 /// Scenarios in a batch. Each takes one of the cluster's 256 sites.
 pub(crate) const BATCH_SCENARIOS_MAX: usize = 150;
-/// Scenarios that have begun and not ended. With more, a wait would last much longer than it
+/// The maximum number of scenarios in progress. With more, a wait would last much longer than it
 /// should.
 const RUNNING_SCENARIOS_MAX: usize = 32;
-/// Scenarios that send requests at the same time. With more, one second of lifetime would pass
-/// between the steps of each.
+/// The maximum number of scenarios that send requests at the same time. With more, a lifetime of
+/// one second would expire between two steps of a scenario.
 const ACTIVE_SCENARIOS_MAX: usize = 8;
 /// The length of [`Step::Wait`]: one second, the oracle's tolerance, and a little more.
 const WAIT: Duration = Duration::from_millis(1400);
@@ -57,7 +57,7 @@ fn assert_only_loopback(site: &Value) {
     let lists = lists.into_iter().chain([&site["credentials"]["token_hosts"]]);
     for host in lists.filter_map(Value::as_array).flatten().chain([&site["origin"]]) {
         let host = host.as_str().unwrap().rsplit("http://").next().unwrap();
-        assert!(host.starts_with("127."), "{host} is no mock host: {site}");
+        assert!(host.starts_with("127."), "{host} is not a mock host: {site}");
     }
 }
 
@@ -74,15 +74,20 @@ pub(crate) async fn run_batch(cluster: &ModelCluster, scenarios: Vec<Scenario>) 
     let sites = cluster.set_sites(&sites).await;
     sites.iter().for_each(assert_only_loopback);
     let active = Semaphore::new(ACTIVE_SCENARIOS_MAX);
-    let players: Vec<_> = stages
+    let runners: Vec<_> = stages
         .iter()
         .zip(&sites)
-        .map(|(stage, site)| Player { cluster, stage, site, streams: Mutex::default() })
+        .map(|(stage, site)| ScenarioRunner {
+            cluster,
+            running: stage,
+            site,
+            streams: Mutex::default(),
+        })
         .collect();
-    stream::iter(&players)
-        .for_each_concurrent(RUNNING_SCENARIOS_MAX, |player| player.play(&active))
+    stream::iter(&runners)
+        .for_each_concurrent(RUNNING_SCENARIOS_MAX, |runner| runner.run(&active))
         .await;
-    let finish = |(stage, site): (&Arc<Stage>, Value)| RunHistory {
+    let finish = |(stage, site): (&Arc<RunningWorld>, Value)| RunHistory {
         world: Arc::clone(&stage.world),
         site,
         events: stage.events.lock().clone(),
@@ -104,23 +109,23 @@ fn write_secrets(cluster: &ModelCluster, world: &World) {
 }
 
 /// Performs the steps of one run, and records them.
-struct Player<'a> {
+struct ScenarioRunner<'a> {
     cluster: &'a ModelCluster,
-    stage: &'a Stage,
+    running: &'a RunningWorld,
     site: &'a Value,
     /// The open streams, each with the time at which its head arrived.
     streams: Mutex<Vec<(StreamKind, Duration, TcpStream)>>,
 }
 
-impl Player<'_> {
-    async fn play(&self, active: &Semaphore) {
-        let stretches = self.stage.world.scenario.steps.split(|step| *step == Step::Wait);
-        for (index, stretch) in stretches.enumerate() {
+impl ScenarioRunner<'_> {
+    async fn run(&self, active: &Semaphore) {
+        let segments = self.running.world.scenario.steps.split(|step| *step == Step::Wait);
+        for (index, segment) in segments.enumerate() {
             if index > 0 {
                 tokio::time::sleep(WAIT).await;
             }
             let _turn = active.acquire().await.unwrap();
-            for step in stretch {
+            for step in segment {
                 self.perform(step).await;
             }
         }
@@ -131,8 +136,8 @@ impl Player<'_> {
         match step {
             Step::Visit(visit) => self.visit(visit).await,
             Step::Change(change) => {
-                let mut events = self.stage.events.lock();
-                events.change(&self.stage.world, *change, self.stage.start.elapsed());
+                let mut events = self.running.events.lock();
+                events.change(&self.running.world, *change, self.running.start.elapsed());
             }
             Step::Purge { scope, soft } => self.purge(*scope, *soft).await,
             Step::Wait => tokio::time::sleep(WAIT).await,
@@ -150,23 +155,24 @@ impl Player<'_> {
     }
 
     async fn open_stream(&self, kind: StreamKind, node: usize) {
-        let (edge, host) = (self.cluster.edge(node), self.stage.world.site_host());
+        let (edge, host) = (self.cluster.edge(node), self.running.world.site_host());
         for _ in 0..STREAM_ATTEMPTS_MAX {
             if let Some(connection) = open_stream(edge, &host, kind.path()).await {
-                return self.streams.lock().push((kind, self.stage.start.elapsed(), connection));
+                return self.streams.lock().push((kind, self.running.start.elapsed(), connection));
             }
         }
     }
 
     fn end_streams(&self) {
-        let (until, open) = (self.stage.start.elapsed(), std::mem::take(&mut *self.streams.lock()));
+        let (until, open) =
+            (self.running.start.elapsed(), std::mem::take(&mut *self.streams.lock()));
         let ended = open.iter().map(|&(kind, since, _)| OpenStream { kind, since, until });
-        self.stage.events.lock().streams.extend(ended);
-        self.stage.end_streams.notify_waiters();
+        self.running.events.lock().streams.extend(ended);
+        self.running.end_streams.notify_waiters();
     }
 
     async fn visit(&self, visit: &Visit) {
-        let Stage { world, events, start, .. } = self.stage;
+        let RunningWorld { world, events, start, .. } = self.running;
         let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
         let dial = Dial { from, to, host: world.site_host(), http2: visit.http2 };
         let mut next = Some(compose_request(world, visit, start.elapsed().as_micros()));
@@ -182,7 +188,7 @@ impl Player<'_> {
     }
 
     async fn purge(&self, scope: PurgeScope, soft: bool) {
-        let Stage { world, events, start, .. } = self.stage;
+        let RunningWorld { world, events, start, .. } = self.running;
         let url = |target: &str| format!("http://{}{target}", world.site_host());
         let purge = match scope {
             PurgeScope::Url(index) => json!({ "url": url(&site_target(world, index)) }),

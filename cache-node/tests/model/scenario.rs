@@ -79,7 +79,7 @@ pub(crate) enum Validator {
     Strong,
     /// A strong `ETag` that counts versions, so that other resources have the same one.
     Counter,
-    /// The same, but weak, and equal for all users.
+    /// Like `Counter`, but weak, and equal for all users.
     Weak,
     /// A new strong `ETag` in every response.
     Changing,
@@ -96,7 +96,7 @@ pub(crate) enum Delivery {
     Store,
     /// A redirect to another path of the same host, which checks rights again.
     Relative,
-    /// The same with an absolute URL.
+    /// Like `Relative`, but with an absolute URL.
     Absolute,
     /// A redirect to that resource, before any check of rights.
     Renamed(usize),
@@ -167,13 +167,13 @@ pub(crate) enum Quirk {
     Slow,
     /// The response to an anonymous client is delayed for more than a lifetime of one second.
     Stalls,
-    /// Users who are logged in get `private`, whatever the others get.
+    /// Logged-in users get `private`, whatever other clients get.
     PrivateForUsers,
     /// Does not exist at first.
     Absent,
     /// Is never overwritten.
     Immutable,
-    /// Is no content: a listing, a token, an ACL.
+    /// Is not content but, for example, a listing, a token or an ACL.
     Privileged,
 }
 
@@ -231,7 +231,7 @@ impl Resource {
 pub(crate) enum Trouble {
     /// Origin and second registry answer with this status.
     Errors(u16),
-    /// They close connections without a response.
+    /// The origin and the second registry close connections without a response.
     Unreachable,
     StoreErrors,
     /// Bodies of 200s end halfway; ranges work.
@@ -239,7 +239,7 @@ pub(crate) enum Trouble {
     CutsAllBodies,
     /// Content that is named by its digest has wrong bytes.
     FlipsBytes,
-    /// Such content is empty.
+    /// Content that is named by its digest has an empty body.
     EmptiesBodies,
 }
 
@@ -290,7 +290,7 @@ pub(crate) enum Extra {
     DefaultNamespace,
     /// The path names the registry, and the credentials are those for the default origin.
     RegistryPrefix,
-    /// The signature is for the other one of `GET` and `HEAD`.
+    /// The request is a `GET` signed as a `HEAD`, or the reverse.
     SignedForOtherMethod,
     /// The signature is for that resource.
     SignedFor(usize),
@@ -346,7 +346,7 @@ pub(crate) enum Step {
         scope: PurgeScope,
         soft: bool,
     },
-    /// Waits until everything that lasts one second has expired.
+    /// Waits until every one-second lifetime has expired.
     Wait,
     /// Requests a stream at that node, and waits for its head.
     OpenStream(StreamKind, usize),
@@ -399,7 +399,7 @@ impl Scenario {
         self.all_settings().any(|line| line.contains(text))
     }
 
-    /// Whether `NAME.hosts` keeps the site's password from the token host.
+    /// Whether `NAME.hosts` forbids sending the site's password to the token host.
     pub(crate) fn has_unusable_secret(&self) -> bool {
         !self.secret_hosts.is_empty() && !self.secret_hosts.contains(&MockHost::Tokens)
     }

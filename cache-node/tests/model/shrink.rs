@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::cluster::ModelCluster;
 use crate::history::RunHistory;
-use crate::oracle::{Violation, judge_history};
+use crate::oracle::{RuleViolation, judge_history};
 use crate::run::{BATCH_SCENARIOS_MAX, run_batch};
 use crate::scenario::{Quirk, Scenario, Step, Visit};
 
@@ -14,7 +14,7 @@ const SHRINK_DEADLINE: Duration = Duration::from_secs(45);
 
 pub(crate) struct FailedRun {
     pub(crate) history: RunHistory,
-    pub(crate) violation: Violation,
+    pub(crate) violation: RuleViolation,
 }
 
 /// The runs of these scenarios that break that rule, in their order.
@@ -48,7 +48,7 @@ pub(crate) async fn shrink_failure(cluster: &ModelCluster, mut smallest: FailedR
     smallest
 }
 
-/// The scenario without runs of steps, the shortest results first.
+/// Returns copies of the scenario with consecutive steps removed, the shortest first.
 fn list_shorter(scenario: &Scenario) -> Vec<Scenario> {
     let (steps, mut lists) = (&scenario.steps, Vec::new());
     for length in [2, 3, 5, 8].into_iter().filter(|length| *length < steps.len()) {

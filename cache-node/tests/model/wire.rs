@@ -103,7 +103,7 @@ pub(crate) struct WireResponse {
     pub(crate) status: u16,
     pub(crate) headers: HeaderLines,
     pub(crate) body: Bytes,
-    /// The body ended before its announced end.
+    /// The body was truncated.
     pub(crate) cut: bool,
 }
 

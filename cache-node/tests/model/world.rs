@@ -67,7 +67,7 @@ pub(crate) struct HostAnswer {
     pub(crate) response: WireResponse,
     /// The content in the body, if any.
     pub(crate) edition: Option<Edition>,
-    /// The body does not have the digest that names it.
+    /// The body does not match its digest.
     pub(crate) damaged: bool,
 }
 

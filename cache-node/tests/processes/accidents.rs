@@ -1,15 +1,16 @@
-//! Ordinary accidents of servers: clones, super-nodes that do not answer, a setting left in a file,
-//! and data that names no tier. The cluster stays correct, and its logs name the cause.
+//! Tests common operational accidents: cloned members, unreachable super-nodes, a setting left in a
+//! file, and data without a tier ID. The cluster stays correct, and its logs name the cause.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::common::{
-    Client, Cluster, Process, Setup, Versions, free_port, run, shoal, turn, until, version_of,
+    Client, Cluster, ClusterSetup, Process, VersionedOrigin, free_port, parse_version, run, shoal,
+    turn, until,
 };
 
-/// For what takes session leases and new leaders.
+/// Long enough for session leases to expire and for a new leader to be elected.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The log of a member that `shoal up` has started.
@@ -29,13 +30,13 @@ fn read_address(cluster: &Cluster, name: &str) -> String {
 }
 
 /// A member that runs on a copy of another's disk, on other ports.
-struct Cloned {
+struct ClonedMember {
     process: Process,
     edge: String,
     admin: String,
 }
 
-impl Cloned {
+impl ClonedMember {
     fn start(cluster: &Cluster, name: &str) -> Self {
         let copy = cluster.data_dir().join(format!("clone-of-{name}"));
         let paused = cluster.pause(name);
@@ -61,16 +62,16 @@ impl Cloned {
 #[test]
 fn clones_are_refused_and_miss_no_purge() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-    let served = |edge: &str| version_of(&Client::new(edge).get("/a").unwrap().body);
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let served = |edge: &str| parse_version(&Client::new(edge).get("/a").unwrap().body);
     assert_eq!(served(cluster.edge_url(0)), 0);
 
-    let mut second = Cloned::start(&cluster, "super-0");
+    let mut second = ClonedMember::start(&cluster, "super-0");
     assert!(!second.process.wait(DEADLINE).success());
     assert!(second.process.log().contains("runs as super-0"), "{}", second.process.log());
 
-    let clone = Cloned::start(&cluster, "node-0");
+    let clone = ClonedMember::start(&cluster, "node-0");
     let (status, why) = until("the clone is refused", DEADLINE, || {
         clone.readiness().filter(|(_, why)| why.contains("runs as node-0"))
     });
@@ -78,7 +79,7 @@ fn clones_are_refused_and_miss_no_purge() {
     assert!(why.contains(&read_address(&cluster, "node-0")) && why.contains("node.name"), "{why}");
     assert_eq!(read_log(&cluster, "node-0").matches("session begun").count(), 1);
 
-    // An original that does not answer loses its name, but its lease lasts a little longer.
+    // An unresponsive original loses its name, but its lease lasts a little longer.
     let paused = cluster.pause("node-0");
     until("the clone is admitted", DEADLINE, || clone.readiness().filter(|it| it.0 == 200));
     drop(paused);
@@ -90,10 +91,10 @@ fn clones_are_refused_and_miss_no_purge() {
 }
 
 #[test]
-fn super_nodes_that_do_not_answer_are_logged_once() {
+fn unresponsive_super_nodes_are_logged_once() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let supers = ["super-0", "super-1", "super-2"];
     let leader = cluster.status("super-0")["leader"].as_str().unwrap().to_owned();
     let dead = supers.into_iter().find(|name| *name != leader).unwrap();
@@ -123,8 +124,8 @@ fn super_nodes_that_do_not_answer_are_logged_once() {
 #[test]
 fn replace_lost_tier_works_once() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let found_with = |line: &str| {
         let file = cluster.config_file("super-0");
         let text = fs::read_to_string(&file).unwrap();
@@ -150,10 +151,10 @@ fn replace_lost_tier_works_once() {
 }
 
 #[test]
-fn a_node_whose_data_names_no_tier_joins_the_one_that_it_followed() {
+fn a_node_without_a_stored_tier_id_joins_only_its_previous_tier() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let data = cluster.member_data("node-0");
     until("the sites are stored", DEADLINE, || data.join("sites.json").exists().then_some(()));
     cluster.kill("node-0");

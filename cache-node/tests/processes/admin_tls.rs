@@ -1,4 +1,4 @@
-//! Admin listeners that speak HTTPS: tokens travel there.
+//! Tests admin listeners with HTTPS, which protects the tokens that callers send.
 
 use std::fs;
 use std::path::Path;
@@ -7,14 +7,15 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Client, Cluster, Finished, Origin, Process, Setup, hang_up, run, shoal, turn, until,
+    Client, Cluster, ClusterSetup, FinishedCommand, Origin, Process, run, send_sighup, shoal, turn,
+    until,
 };
 
-/// For a member to answer, and for a new certificate to be taken in.
-const SOON: Duration = Duration::from_secs(30);
+/// The deadline for a member to respond and for a new certificate to be loaded.
+const DEADLINE: Duration = Duration::from_secs(30);
 
-/// Starts a member again whose admin listener has the certificate and the key in `folder`.
-fn secured(cluster: &Cluster, name: &str, folder: &Path) -> Process {
+/// Restarts a member with TLS on its admin listener, using the certificate and key in `folder`.
+fn restart_with_tls(cluster: &Cluster, name: &str, folder: &Path) -> Process {
     cluster.stop_member(name);
     let file = cluster.config_file(name);
     let text = fs::read_to_string(&file).unwrap();
@@ -23,19 +24,19 @@ fn secured(cluster: &Cluster, name: &str, folder: &Path) -> Process {
     cluster.launch(name)
 }
 
-struct Caller<'a> {
+struct AdminCaller<'a> {
     cluster: &'a Cluster,
     ca: &'a Path,
 }
 
-impl Caller<'_> {
-    fn ask(&self, scheme: &str, name: &str, command: &[&str]) -> Finished {
+impl AdminCaller<'_> {
+    fn run_command(&self, scheme: &str, name: &str, command: &[&str]) -> FinishedCommand {
         let url = self.cluster.admin_url(name).replace("http://", scheme);
         run(shoal(command).args(["--admin", &url, "--admin-ca", self.ca.to_str().unwrap()]))
     }
 
-    fn refused(&self, scheme: &str, name: &str, expected: &str) {
-        let finished = self.ask(scheme, name, &["status"]);
+    fn assert_refused(&self, scheme: &str, name: &str, expected: &str) {
+        let finished = self.run_command(scheme, name, &["status"]);
         assert_eq!(finished.code, Some(1), "{}", finished.output);
         assert!(finished.errors.contains(expected), "{}", finished.errors);
     }
@@ -46,19 +47,19 @@ fn commands_and_members_speak_https_to_admin_listeners() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let ca = cluster.data_dir().join("ca/ca.pem");
-    let caller = Caller { cluster: &cluster, ca: &ca };
-    // The member's own certificate does.
-    let _node = secured(&cluster, "node-0", &cluster.data_dir().join("node-0/tls"));
-    until("the node shows both members by HTTPS", SOON, || {
-        let finished = caller.ask("https://", "node-0", &["status", "--json"]);
+    let caller = AdminCaller { cluster: &cluster, ca: &ca };
+    // The member's own certificate is sufficient.
+    let _node = restart_with_tls(&cluster, "node-0", &cluster.data_dir().join("node-0/tls"));
+    until("the node shows both members by HTTPS", DEADLINE, || {
+        let finished = caller.run_command("https://", "node-0", &["status", "--json"]);
         let status: Value = serde_json::from_str(&finished.output).ok()?;
         (status["members"].as_array()?.len() == 2).then_some(())
     });
 
-    // The other way round, members ask it too.
-    let shown = until("the super-node shows the node's figures", SOON, || {
+    // Other members also reach this listener over HTTPS.
+    let shown = until("the super-node shows the node's figures", DEADLINE, || {
         let reply = Client::new(cluster.admin_url("super-0")).get("/cluster").ok()?;
         let report: Value = serde_json::from_slice(&reply.body).unwrap();
         let members = report["members"].as_array()?.clone();
@@ -71,11 +72,11 @@ fn commands_and_members_speak_https_to_admin_listeners() {
     let token = cluster.data_dir().join("admin-token");
     let url = format!("{}/a", cluster.edge_url(0));
     let purge = ["purge", &url, "--token-file", token.to_str().unwrap()];
-    let purged = caller.ask("https://", "node-0", &purge);
+    let purged = caller.run_command("https://", "node-0", &purge);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
 
-    caller.refused("http://", "node-0", "write https://");
-    caller.refused("https://", "super-0", "write http://");
+    caller.assert_refused("http://", "node-0", "write https://");
+    caller.assert_refused("https://", "super-0", "write http://");
     let url = cluster.admin_url("node-0").replace("http://", "https://");
     let stranger = run(&mut shoal(&["status", "--admin", &url]));
     assert!(stranger.errors.contains("--admin-ca"), "{}", stranger.errors);
@@ -84,12 +85,12 @@ fn commands_and_members_speak_https_to_admin_listeners() {
 }
 
 #[test]
-fn a_new_certificate_is_shown_without_a_restart() {
+fn a_new_certificate_is_served_without_a_restart() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-    // Each is its own authority.
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    // The certificates are self-signed, so each is its own CA.
     let names = ["member.shoal.internal".to_owned()];
     let issue = || rcgen::generate_simple_self_signed(names.clone()).unwrap();
     let authorities = ["old.pem", "new.pem"].map(|name| folder.path().join(name));
@@ -100,13 +101,14 @@ fn a_new_certificate_is_shown_without_a_restart() {
         fs::write(folder.path().join("key.pem"), made.signing_key.serialize_pem()).unwrap();
     };
     let is_accepted = |ca: &Path| {
-        Caller { cluster: &cluster, ca }.ask("https://", "node-0", &["status"]).code == Some(0)
+        AdminCaller { cluster: &cluster, ca }.run_command("https://", "node-0", &["status"]).code
+            == Some(0)
     };
     use_new(&authorities[0]);
-    let node = secured(&cluster, "node-0", folder.path());
-    until("the listener answers", SOON, || is_accepted(&authorities[0]).then_some(()));
+    let node = restart_with_tls(&cluster, "node-0", folder.path());
+    until("the listener answers", DEADLINE, || is_accepted(&authorities[0]).then_some(()));
     use_new(&authorities[1]);
-    hang_up(node.pid());
-    until("the new certificate is shown", SOON, || is_accepted(&authorities[1]).then_some(()));
-    assert!(!is_accepted(&authorities[0]), "the old one is gone");
+    send_sighup(node.pid());
+    until("the new certificate is served", DEADLINE, || is_accepted(&authorities[1]).then_some(()));
+    assert!(!is_accepted(&authorities[0]), "the old certificate is still served");
 }

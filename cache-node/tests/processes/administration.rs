@@ -1,5 +1,5 @@
-//! Commands as the manual for servers uses them: against a super-node, with a lost super-node, and with
-//! input as people write it.
+//! Tests commands as the manual for servers uses them: against a super-node, with a lost
+//! super-node, and with loosely formatted input.
 
 use std::fs;
 use std::time::Duration;
@@ -7,12 +7,13 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::common::{
-    Client, Cluster, Finished, Origin, Process, Setup, Versions, free_port, run, shoal, turn, until,
+    Client, Cluster, ClusterSetup, FinishedCommand, Origin, Process, VersionedOrigin, free_port,
+    run, shoal, turn, until,
 };
 
 const SETTLE_DEADLINE: Duration = Duration::from_secs(45);
 
-fn done(cluster: &Cluster, name: &str, arguments: &[&str]) -> Finished {
+fn run_ok(cluster: &Cluster, name: &str, arguments: &[&str]) -> FinishedCommand {
     let finished = cluster.control(name, arguments);
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}{}", finished.output, finished.errors);
     finished
@@ -23,11 +24,11 @@ fn a_super_node_purges_and_prefetches() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let list = folder.path().join("urls");
     fs::write(&list, "\"http://localhost/o/10/a\"\r\n'http://localhost/o/10/b'\n").unwrap();
     let list = list.to_str().unwrap();
-    let fetched = done(&cluster, "super-0", &["prefetch", "--file", list]);
+    let fetched = run_ok(&cluster, "super-0", &["prefetch", "--file", list]);
     assert!(fetched.output.starts_with("4 of 4 fetched"), "{}", fetched.output);
     let requests = |target| {
         let mut client = Client::for_host(cluster.edge_url(1), "localhost");
@@ -36,9 +37,9 @@ fn a_super_node_purges_and_prefetches() {
     };
     assert_eq!(requests("/o/10/a"), 1);
 
-    // The call goes to a node that answers.
+    // The super-node forwards the call to a node that is still reachable.
     cluster.kill("node-0");
-    done(&cluster, "super-0", &["purge", "--file", list]);
+    run_ok(&cluster, "super-0", &["purge", "--file", list]);
     assert_eq!((requests("/o/10/a"), requests("/o/10/b")), (2, 2));
     let unknown = cluster.control("super-0", &["purge", "http://unknown.test/a"]);
     assert!(
@@ -55,17 +56,17 @@ fn a_super_node_purges_and_prefetches() {
 }
 
 #[test]
-fn sites_are_set_as_people_write_them() {
+fn site_set_accepts_plain_values_and_checks_origins() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let closed = format!("http://127.0.0.1:{}", free_port());
-    let mut cluster = Setup::new(folder.path(), &closed).members(1, 1).start();
+    let mut cluster = ClusterSetup::new(folder.path(), &closed).members(1, 1).start();
     let warning = format!("warning: origin {closed} does not answer");
     assert!(cluster.up().log().contains(&warning), "{}", cluster.up().log());
 
-    let origin = Versions::start();
+    let origin = VersionedOrigin::start();
     let (open, closed) = (format!("origin={}", origin.url()), format!("origin={closed}"));
-    let set = |keys: &[&str]| done(&cluster, "node-0", &[&["site", "set"], keys].concat()).errors;
+    let set = |keys: &[&str]| run_ok(&cluster, "node-0", &[&["site", "set"], keys].concat()).errors;
     assert_eq!(set(&["docs", "hosts=a.test", &open]), "");
     let site = cluster.call("node-0", ("GET", "/v1/sites/docs"), &json!({}));
     assert_eq!(site["hosts"], json!(["a.test"]));
@@ -92,11 +93,11 @@ fn voters(cluster: &Cluster) -> Option<Vec<String>> {
 }
 
 #[test]
-fn a_lost_super_node_is_replaced_and_a_lost_quorum_is_named() {
+fn a_lost_super_node_is_replaced_and_a_lost_quorum_is_reported() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let setup = Setup::new(folder.path(), origin.url()).flags(&["--insecure"]);
+    let origin = VersionedOrigin::start();
+    let setup = ClusterSetup::new(folder.path(), origin.url()).flags(&["--insecure"]);
     let cluster = setup.members(3, 1).start();
     cluster.kill("super-2");
     // A new server under a new name takes the ports of the lost one.
@@ -106,22 +107,22 @@ fn a_lost_super_node_is_replaced_and_a_lost_quorum_is_named() {
     until("the new super-node votes", SETTLE_DEADLINE, || {
         voters(&cluster)?.contains(&"super-3".to_owned()).then_some(())
     });
-    done(&cluster, "super-0", &["members", "replace", "super-2", "super-3"]);
+    run_ok(&cluster, "super-0", &["members", "replace", "super-2", "super-3"]);
     assert_eq!(voters(&cluster).unwrap(), ["super-0", "super-1", "super-3"]);
 
     drop(new);
     cluster.kill("super-1");
-    for asked in ["super-0", "node-0"] {
+    for member in ["super-0", "node-0"] {
         until("no leader is shown", SETTLE_DEADLINE, || {
-            cluster.status(asked)["leader"].is_null().then_some(())
+            cluster.status(member)["leader"].is_null().then_some(())
         });
-        let status = run(&mut shoal(&["status", "--admin", cluster.admin_url(asked)])).output;
+        let status = run(&mut shoal(&["status", "--admin", cluster.admin_url(member)])).output;
         assert!(status.contains("no quorum: 1 of 3 voters answer"), "{status}");
     }
     let commands: [&[&str]; 4] =
         [&["purge", "http://localhost/"], &["site", "list"], &["members"], &["verify"]];
-    for (command, asked) in commands.into_iter().zip(["node-0", "super-0"].into_iter().cycle()) {
-        let failed = cluster.control(asked, &[command, &["--timeout", "1s"]].concat());
+    for (command, member) in commands.into_iter().zip(["node-0", "super-0"].into_iter().cycle()) {
+        let failed = cluster.control(member, &[command, &["--timeout", "1s"]].concat());
         assert_eq!(failed.code, Some(1), "{command:?}: {}", failed.output);
         assert!(failed.errors.contains("no quorum: 1 of 3"), "{command:?}: {}", failed.errors);
     }

@@ -1,16 +1,20 @@
-//! Origins that do wrong: they reset, lie about lengths, trickle, ignore ranges, change versions in
-//! between. Clients get right bytes, or see that they did not; nothing wrong is kept.
+//! Tests misbehaving origins, which reset connections, send wrong lengths, trickle bytes, ignore
+//! ranges or change versions mid-transfer. Clients get either the correct bytes or a visible error,
+//! and nothing wrong is stored.
 
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::common::{Asked, Client, Cluster, Scripted, Setup, Then, trickle, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, ScriptedOrigin, ScriptedRequest, trickle, turn,
+    until,
+};
 
 const CHUNK: usize = 256 * 1024;
-/// For a test's node to notice something.
-const NOTICED: Duration = Duration::from_secs(20);
+/// The deadline for a node to react.
+const DEADLINE: Duration = Duration::from_secs(20);
 
 /// The bytes of a version of an object.
 fn body(version: u8, length: usize) -> Vec<u8> {
@@ -24,14 +28,18 @@ fn head(status: &str, version: u8, length: usize) -> String {
     )
 }
 
-fn whole(out: &mut TcpStream, version: u8, length: usize) -> std::io::Result<Then> {
+fn write_full_response(
+    out: &mut TcpStream,
+    version: u8,
+    length: usize,
+) -> std::io::Result<AfterReply> {
     out.write_all(format!("{}\r\n", head("200 OK", version, length)).as_bytes())?;
     out.write_all(&body(version, length))?;
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
-/// What a client got, and whether it looked whole.
-fn got(client: &mut Client, target: &str) -> (Vec<u8>, bool) {
+/// Returns the bytes that a client received, and whether the response looked complete.
+fn download(client: &mut Client, target: &str) -> (Vec<u8>, bool) {
     let mut bytes = Vec::new();
     let head = client.stream("GET", target, &[], &mut |piece| {
         bytes.extend_from_slice(piece);
@@ -41,191 +49,196 @@ fn got(client: &mut Client, target: &str) -> (Vec<u8>, bool) {
     (bytes, whole)
 }
 
-/// Waits until the node has so many objects: one is finished a moment after its body was sent.
-fn keeps(cluster: &Cluster, objects: f64) {
-    until(&format!("{objects} objects are stored"), NOTICED, || {
+/// Waits until the node stores that many objects. An object is stored shortly after its body was
+/// sent.
+fn await_stored_objects(cluster: &Cluster, objects: f64) {
+    until(&format!("{objects} objects are stored"), DEADLINE, || {
         (cluster.metric("node-0", "shoal_store_objects") == objects).then_some(())
     });
 }
 
 #[test]
-fn a_reset_at_any_byte_is_seen_and_nothing_is_kept() {
+fn a_reset_at_any_byte_fails_the_response_and_stores_nothing() {
     let _turn = turn();
     let length = CHUNK + 40_000;
-    let origin = Scripted::start(move |asked, out| {
+    let origin = ScriptedOrigin::start(move |request, out| {
         let mut answer = format!("{}\r\n", head("200 OK", 1, length)).into_bytes();
         let head_bytes = answer.len();
         answer.extend(body(1, length));
-        let (part, at) = asked.target[1..].split_once('/').unwrap();
+        let (part, at) = request.target[1..].split_once('/').unwrap();
         let at: usize = at.parse().unwrap();
         let end = if part == "head" { at.min(head_bytes) } else { head_bytes + at };
         out.write_all(&answer[..end])?;
-        // What was written is to arrive before the reset does.
+        // Let the written bytes arrive before the reset.
         std::thread::sleep(Duration::from_millis(100));
-        Ok(if end == answer.len() { Then::Keep } else { Then::Reset })
+        Ok(if end == answer.len() { AfterReply::Keep } else { AfterReply::Reset })
     });
     let folder = tempfile::tempdir().unwrap();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let in_head = [0, 1, 9, 17, 40].map(|at| format!("/head/{at}"));
     let in_body = [0, 1, 1_000, CHUNK - 1, CHUNK, CHUNK + 1, length - 1];
     let in_body = in_body.map(|at| format!("/body/{at}"));
     for target in in_head.iter().chain(&in_body) {
-        let (bytes, whole) = got(&mut cluster.edge(0), target);
+        let (bytes, whole) = download(&mut cluster.edge(0), target);
         assert!(!whole, "{target}: {} bytes looked like a whole body", bytes.len());
-        let right = body(1, length);
-        let came = &bytes[..];
-        assert!(target.starts_with("/head") || right.starts_with(came) || came.len() < 300);
+        let expected = body(1, length);
+        let received = &bytes[..];
+        assert!(
+            target.starts_with("/head") || expected.starts_with(received) || received.len() < 300
+        );
     }
     assert_eq!(cluster.metric("node-0", "shoal_store_objects"), 0.0);
     let target = format!("/body/{length}");
-    assert!(got(&mut cluster.edge(0), &target) == (body(1, length), true));
-    keeps(&cluster, 1.0);
+    assert!(download(&mut cluster.edge(0), &target) == (body(1, length), true));
+    await_stored_objects(&cluster, 1.0);
 }
 
 #[test]
-fn a_length_that_lies_spoils_neither_this_body_nor_the_next() {
+fn a_wrong_content_length_corrupts_neither_this_body_nor_the_next() {
     let _turn = turn();
-    let origin = Scripted::start(|asked, out| match asked.target.as_str() {
+    let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
         "/more" => {
-            whole(out, 1, 1_000)?;
+            write_full_response(out, 1, 1_000)?;
             out.write_all(format!("{}\r\nevil", head("200 OK", 9, 4)).as_bytes())?;
-            Ok(Then::Keep)
+            Ok(AfterReply::Keep)
         }
         "/less" => {
             out.write_all(format!("{}\r\n", head("200 OK", 1, 2_000)).as_bytes())?;
             out.write_all(&body(1, 1_000))?;
-            Ok(Then::Close)
+            Ok(AfterReply::Close)
         }
-        _ => whole(out, 2, 500),
+        _ => write_full_response(out, 2, 500),
     });
     let folder = tempfile::tempdir().unwrap();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-    let (_, looked_whole) = got(&mut cluster.edge(0), "/less");
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let (_, looked_whole) = download(&mut cluster.edge(0), "/less");
     assert!(!looked_whole, "half a body looked whole");
     for next in ["/a", "/b", "/c"] {
-        // The length is what the origin says; what follows it belongs to nobody.
-        assert!(got(&mut cluster.edge(0), "/more") == (body(1, 1_000), true));
-        assert!(got(&mut cluster.edge(0), next) == (body(2, 500), true), "{next}");
+        // The body ends at the declared length, and the bytes after it are discarded.
+        assert!(download(&mut cluster.edge(0), "/more") == (body(1, 1_000), true));
+        assert!(download(&mut cluster.edge(0), next) == (body(2, 500), true), "{next}");
     }
-    keeps(&cluster, 4.0);
+    await_stored_objects(&cluster, 4.0);
 }
 
 #[test]
-fn who_trickles_a_body_is_waited_for_and_who_trickles_a_head_is_not() {
+fn a_trickled_body_succeeds_and_a_trickled_head_times_out() {
     let _turn = turn();
     let second = Duration::from_secs(1);
-    let origin = Scripted::start(move |asked, out| {
+    let origin = ScriptedOrigin::start(move |request, out| {
         let answer = format!("{}\r\n", head("200 OK", 1, 4));
-        if asked.target == "/head" {
+        if request.target == "/head" {
             trickle(out, answer.as_bytes(), second)?;
         } else {
             out.write_all(answer.as_bytes())?;
             trickle(out, &body(1, 4), second)?;
         }
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     });
     let folder = tempfile::tempdir().unwrap();
     let flags = ["--first-byte-timeout", "3s"];
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
-    assert!(got(&mut cluster.edge(0), "/body") == (body(1, 4), true));
+    let cluster =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
+    assert!(download(&mut cluster.edge(0), "/body") == (body(1, 4), true));
     assert_eq!(cluster.edge(0).get("/head").unwrap().head.status, 504);
-    keeps(&cluster, 1.0);
+    await_stored_objects(&cluster, 1.0);
 }
 
-/// What an origin does when it is asked to go on with a body of which the first part is lost.
+/// How an origin answers the range request that resumes an interrupted body.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Continues {
-    /// As it should.
-    Rightly,
-    /// With all of it.
+enum ResumeReply {
+    /// With the requested range.
+    Correct,
+    /// With the whole body.
     FromTheStart,
-    /// With all of another version.
+    /// With the whole body of another version.
     OtherVersion,
     /// With the range of another version.
     OtherRange,
-    /// With other bytes than asked for.
-    Elsewhere,
-    /// With less than it says.
+    /// With a different range than requested.
+    WrongOffset,
+    /// With fewer bytes than it declares.
     Short,
 }
 
 const LENGTH: usize = 10 * CHUNK;
 
-impl Continues {
-    fn answer(self, asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+impl ResumeReply {
+    fn answer(self, request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
         let changed = matches!(self, Self::OtherVersion | Self::OtherRange);
-        let version = if changed && asked.before > 0 { 2 } else { 1 };
-        if asked.before == 0 {
+        let version = if changed && request.earlier_requests > 0 { 2 } else { 1 };
+        if request.earlier_requests == 0 {
             out.write_all(format!("{}\r\n", head("200 OK", 1, LENGTH)).as_bytes())?;
             out.write_all(&body(1, LENGTH)[..6 * CHUNK])?;
-            std::thread::sleep(NOTICED);
-            return Ok(Then::Close);
+            std::thread::sleep(DEADLINE);
+            return Ok(AfterReply::Close);
         }
         let ranged = !matches!(self, Self::FromTheStart | Self::OtherVersion);
-        let Some((from, last)) = asked.range.filter(|_| ranged) else {
-            return whole(out, version, LENGTH);
+        let Some((from, last)) = request.range.filter(|_| ranged) else {
+            return write_full_response(out, version, LENGTH);
         };
-        let back = if self == Self::Elsewhere { CHUNK } else { 0 };
+        let back = if self == Self::WrongOffset { CHUNK } else { 0 };
         let (from, end) = (from - back, last.min(LENGTH - 1) + 1 - back);
         let range = format!("content-range: bytes {from}-{}/{LENGTH}\r\n\r\n", end - 1);
         let answer = head("206 Partial Content", version, end - from) + &range;
         out.write_all(answer.as_bytes())?;
         let end = if self == Self::Short { end - 1_000 } else { end };
         out.write_all(&body(version, LENGTH)[from..end])?;
-        Ok(if self == Self::Short { Then::Close } else { Then::Keep })
+        Ok(if self == Self::Short { AfterReply::Close } else { AfterReply::Keep })
     }
 }
 
-/// One node fills half of it and is killed; what a client of the node that follows gets.
-fn taken_over(continues: Continues) {
-    let origin = Scripted::start(move |asked, out| continues.answer(asked, out));
+/// Kills the filling node halfway through the body, and checks what a client of the following node
+/// gets.
+fn check_takeover(resume: ResumeReply) {
+    let origin = ScriptedOrigin::start(move |request, out| resume.answer(request, out));
     let folder = tempfile::tempdir().unwrap();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let target = "/o";
-    let (told, heard) = mpsc::channel();
+    let (progress_tx, progress_rx) = mpsc::channel();
     std::thread::scope(|scope| {
-        scope.spawn(|| got(&mut cluster.edge(0), target));
-        until("the fill begins", NOTICED, || origin.asked_for(target).pop());
+        scope.spawn(|| download(&mut cluster.edge(0), target));
+        until("the fill begins", DEADLINE, || origin.requests_for(target).pop());
         let follower = scope.spawn(|| {
             let mut bytes = Vec::new();
             let head = cluster.edge(1).stream("GET", target, &[], &mut |piece| {
                 bytes.extend_from_slice(piece);
-                // Nobody listens any more once the filler is killed.
-                let _ = told.send(bytes.len());
+                // Nothing receives these messages once the filling node is killed.
+                let _ = progress_tx.send(bytes.len());
                 Ok(())
             });
             (bytes, head.is_ok())
         });
-        while heard.recv_timeout(NOTICED).unwrap() < 4 * CHUNK {}
+        while progress_rx.recv_timeout(DEADLINE).unwrap() < 4 * CHUNK {}
         cluster.kill("node-0");
         let (bytes, looked_whole) = follower.join().unwrap();
-        assert!(body(1, LENGTH).starts_with(&bytes), "{continues:?}: wrong bytes");
-        assert_eq!(looked_whole, bytes.len() == LENGTH, "{continues:?}: {} bytes", bytes.len());
-        let right = matches!(continues, Continues::Rightly | Continues::FromTheStart);
-        assert_eq!(looked_whole, right, "{continues:?}: {:?}", origin.asked_for(target));
+        assert!(body(1, LENGTH).starts_with(&bytes), "{resume:?}: wrong bytes");
+        assert_eq!(looked_whole, bytes.len() == LENGTH, "{resume:?}: {} bytes", bytes.len());
+        let right = matches!(resume, ResumeReply::Correct | ResumeReply::FromTheStart);
+        assert_eq!(looked_whole, right, "{resume:?}: {:?}", origin.requests_for(target));
         if !looked_whole {
-            assert_eq!(cluster.metric("node-1", "shoal_store_objects"), 0.0, "{continues:?}");
+            assert_eq!(cluster.metric("node-1", "shoal_store_objects"), 0.0, "{resume:?}");
         }
     });
-    let asked = origin.asked_for(target);
-    let rest = |asked: &Asked| asked.range.is_some_and(|(first, _)| first >= 4 * CHUNK);
-    assert!(rest(&asked[1]), "{continues:?}: {asked:?}");
-    if continues != Continues::Short {
-        // Whoever comes now gets the version that the origin has.
-        let changed = matches!(continues, Continues::OtherVersion | Continues::OtherRange);
+    let asked = origin.requests_for(target);
+    let rest = |asked: &ScriptedRequest| asked.range.is_some_and(|(first, _)| first >= 4 * CHUNK);
+    assert!(rest(&asked[1]), "{resume:?}: {asked:?}");
+    if resume != ResumeReply::Short {
+        // A new client gets the origin's current version.
+        let changed = matches!(resume, ResumeReply::OtherVersion | ResumeReply::OtherRange);
         let version = if changed { 2 } else { 1 };
-        let (bytes, looked_whole) = got(&mut cluster.edge(1), target);
-        assert!(looked_whole && bytes == body(version, LENGTH), "{continues:?}");
+        let (bytes, looked_whole) = download(&mut cluster.edge(1), target);
+        assert!(looked_whole && bytes == body(version, LENGTH), "{resume:?}");
     }
 }
 
 #[test]
-fn a_lost_fill_is_continued_with_right_bytes_or_not_at_all() {
+fn a_lost_fill_is_resumed_with_correct_bytes_or_fails() {
     let _turn = turn();
-    taken_over(Continues::Rightly);
-    taken_over(Continues::FromTheStart);
-    taken_over(Continues::OtherVersion);
-    taken_over(Continues::OtherRange);
-    taken_over(Continues::Elsewhere);
-    taken_over(Continues::Short);
+    check_takeover(ResumeReply::Correct);
+    check_takeover(ResumeReply::FromTheStart);
+    check_takeover(ResumeReply::OtherVersion);
+    check_takeover(ResumeReply::OtherRange);
+    check_takeover(ResumeReply::WrongOffset);
+    check_takeover(ResumeReply::Short);
 }

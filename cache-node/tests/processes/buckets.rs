@@ -1,5 +1,5 @@
-//! Reads of an object store as its clients make them: signed ranges at any offset, `If-Match`,
-//! `partNumber`, and objects that are written again.
+//! Tests reads of an object store as S3 clients make them: signed ranges at any offset, `If-Match`,
+//! `partNumber`, and objects that are rewritten.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use serde_json::json;
 
 use crate::common::{
-    Asked, Reply, Scripted, SharedCluster, Site, Then, generate_bytes, share_cluster,
+    AfterReply, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, Site, generate_bytes,
+    share_cluster,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -25,22 +26,26 @@ struct Bucket {
     content: Vec<u8>,
     /// How often the same bytes were written again.
     writes: AtomicUsize,
-    /// The next body breaks off in the middle.
+    /// Whether the next body is truncated halfway.
     breaks: AtomicBool,
-    /// Bytes of bodies, without probes.
+    /// Body bytes sent, excluding probes.
     sent: AtomicUsize,
 }
 
 impl Bucket {
-    fn answer(&self, asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+    fn answer(
+        &self,
+        request: &ScriptedRequest,
+        out: &mut TcpStream,
+    ) -> std::io::Result<AfterReply> {
         let header = |name: &str| {
             let start = format!("{name}: ");
-            asked.head.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_default()
+            request.head.lines().find_map(|line| line.strip_prefix(&start)).unwrap_or_default()
         };
         let signature = header("authorization").rsplit("signature=").next().unwrap_or_default();
-        let is_part = asked.target.contains("partNumber");
+        let is_part = request.target.contains("partNumber");
         let refusal = match signature.strip_prefix("ann-") {
-            _ if is_part && asked.range.is_some() => Some(400),
+            _ if is_part && request.range.is_some() => Some(400),
             Some(range) if !range.is_empty() && range != header("range") => Some(403),
             Some(_) if !["", TAG].contains(&header("if-match")) => Some(412),
             Some(_) => None,
@@ -48,7 +53,7 @@ impl Bucket {
         };
         if let Some(status) = refusal {
             write!(out, "HTTP/1.1 {status} No\r\nContent-Length: 0\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         let (write, total) = (self.writes.load(Relaxed), self.content.len());
         let version = format!(
@@ -57,9 +62,9 @@ impl Bucket {
         );
         if header("if-none-match") == TAG {
             write!(out, "HTTP/1.1 304 Not Modified\r\n{version}\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
-        let range = asked.range.map(|(first, last)| first..last.min(total - 1) + 1);
+        let range = request.range.map(|(first, last)| first..last.min(total - 1) + 1);
         let range = range.or(is_part.then_some(UPLOAD_PART));
         let status = range.as_ref().map_or("200 OK".to_owned(), |range| {
             format!("206 Part\r\nContent-Range: bytes {}-{}/{total}", range.start, range.end - 1)
@@ -75,11 +80,11 @@ impl Bucket {
             self.sent.fetch_add(body.len(), Relaxed);
             if self.breaks.swap(false, Relaxed) {
                 out.write_all(&body[..body.len() / 2])?;
-                return Ok(Then::Close);
+                return Ok(AfterReply::Close);
             }
         }
         out.write_all(body)?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     }
 }
 
@@ -99,8 +104,8 @@ impl BucketSite {
             breaks: AtomicBool::new(false),
             sent: AtomicUsize::new(0),
         });
-        let own = Arc::clone(&bucket);
-        let origin = Scripted::start(move |asked, out| own.answer(asked, out));
+        let shared_bucket = Arc::clone(&bucket);
+        let origin = ScriptedOrigin::start(move |request, out| shared_bucket.answer(request, out));
         let site = cluster.add_site_with(origin.url(), json!({ "preset": "s3" }));
         Self { bucket, site, cluster }
     }
@@ -132,14 +137,14 @@ impl BucketSite {
         self.cluster.add_site("http://127.0.0.1:1");
     }
 
-    /// The bytes that have left the bucket since the last call.
+    /// The bytes that the bucket has sent since the last call.
     fn take_sent(&self) -> usize {
         self.bucket.sent.swap(0, Relaxed)
     }
 }
 
 #[test]
-fn signed_ranges_at_any_offset_leave_the_bucket_once() {
+fn signed_ranges_at_any_offset_are_fetched_once() {
     for (length, ranges) in [
         (LARGE, vec![LARGE - 900..LARGE, 4..40, 1_500_004..2_500_004, 3 * MIB - 1..6 * MIB + 1]),
         (SMALL, vec![SMALL - 900..SMALL, 4..MIB + 9]),
@@ -169,7 +174,7 @@ fn signed_ranges_at_any_offset_leave_the_bucket_once() {
 }
 
 #[test]
-fn a_signed_download_that_breaks_off_is_continued() {
+fn an_interrupted_signed_download_is_resumed() {
     let bucket = BucketSite::start(LARGE);
     for range in [5..700_000, MIB + 5..5 * MIB + 5] {
         bucket.bucket.breaks.store(true, Relaxed);
@@ -185,7 +190,7 @@ fn a_signed_download_that_breaks_off_is_continued() {
 }
 
 #[test]
-fn parts_of_an_upload_and_objects_with_a_signed_condition_leave_the_bucket_once() {
+fn upload_parts_and_objects_with_a_signed_condition_are_fetched_once() {
     let bucket = BucketSite::start(SMALL);
     let matching = [("if-match", TAG)];
     for (node, headers) in [(0, &[][..]), (1, &matching), (0, &matching), (1, &[])] {

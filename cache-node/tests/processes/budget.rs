@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use shoal_node::clock;
 
-use crate::common::{Cluster, Reply, Scripted, Setup, Then, turn, until, wide_turn};
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, turn, until, wide_turn,
+};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const LARGE_BYTES: usize = 256 * 1024;
 
-/// What the origin has seen, and whether it answers `/held`.
+/// The origin's request counts, and whether it answers `/held`.
 #[derive(Default)]
 struct OriginState {
     running: AtomicUsize,
@@ -23,19 +25,19 @@ struct OriginState {
 }
 
 /// A cluster with a budget, and its origin.
-struct BudgetLab {
+struct BudgetCluster {
     cluster: Cluster,
-    origin: Scripted,
+    origin: ScriptedOrigin,
     state: Arc<OriginState>,
     _folder: tempfile::TempDir,
 }
 
-fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::Result<Then> {
+fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::Result<AfterReply> {
     let (mut status, mut length) = ("200 OK\r\nCache-Control: max-age=600", 2);
     match target.split('/').nth(1).unwrap() {
         "events" => {
             out.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n:\n\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         "held" => {
             until("the release", 3 * DEADLINE, || state.is_released.load(SeqCst).then_some(()))
@@ -51,15 +53,16 @@ fn respond(target: &str, state: &OriginState, out: &mut TcpStream) -> std::io::R
         _ => {}
     }
     write!(out, "HTTP/1.1 {status}\r\nContent-Length: {length}\r\n\r\n")?;
-    out.write_all(&vec![b'x'; length]).map(|()| Then::Keep)
+    out.write_all(&vec![b'x'; length]).map(|()| AfterReply::Keep)
 }
 
-impl BudgetLab {
+impl BudgetCluster {
     fn start(nodes: usize, settings: &[&str]) -> Self {
         let (folder, state) = (tempfile::tempdir().unwrap(), Arc::new(OriginState::default()));
         let shared = Arc::clone(&state);
-        let origin = Scripted::start(move |asked, out| respond(&asked.target, &shared, out));
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, nodes).start();
+        let origin =
+            ScriptedOrigin::start(move |request, out| respond(&request.target, &shared, out));
+        let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, nodes).start();
         let lab = Self { cluster, origin, state, _folder: folder };
         lab.set(settings);
         lab
@@ -82,10 +85,10 @@ impl BudgetLab {
         stream
     }
 
-    /// The same, once the origin has received it.
+    /// Like [`Self::open`], but waits until the origin has received the request.
     fn occupy(&self, target: &str) -> TcpStream {
         let stream = self.open(target);
-        until(target, DEADLINE, || self.origin.asked_for(target).pop());
+        until(target, DEADLINE, || self.origin.requests_for(target).pop());
         stream
     }
 
@@ -112,9 +115,9 @@ fn assert_refused(reply: &Reply, detail: &str) {
 }
 
 #[test]
-fn streams_leave_their_places_and_the_node_limit_names_itself() {
+fn streams_release_their_slots_and_a_refusal_names_the_node_limit() {
     let _turn = turn();
-    let lab = BudgetLab::start(1, &["budget={ node_requests = 1 }"]);
+    let lab = BudgetCluster::start(1, &["budget={ node_requests = 1 }"]);
     let _streams = ["/events/1", "/events/2"].map(|target| lab.occupy(target));
     assert_eq!(lab.get(0, "/page").head.status, 200);
     let _held = lab.occupy("/held");
@@ -126,7 +129,7 @@ fn streams_leave_their_places_and_the_node_limit_names_itself() {
 #[test]
 fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
     let _turn = wide_turn();
-    let lab = BudgetLab::start(3, &["budget={ concurrent_requests = 3, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(3, &["budget={ concurrent_requests = 3, wait_ms = 50000 }"]);
     let _stream = lab.occupy("/events");
     lab.crowd(3, "/slow/leased", 30);
     assert!(lab.state.peak.swap(0, SeqCst) <= 3);
@@ -144,7 +147,7 @@ fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
 fn requests_and_bytes_per_second_are_limited() {
     let _turn = wide_turn();
     let budget = r#"budget={ requests_per_s = 10, bytes_per_s = "512KiB", wait_ms = 50000 }"#;
-    let lab = BudgetLab::start(2, &[budget]);
+    let lab = BudgetCluster::start(2, &[budget]);
     lab.crowd(2, "/first", 2);
     assert!(lab.crowd(2, "/small", 30) > Duration::from_secs(2));
     assert!(lab.crowd(2, "/large", 6) > Duration::from_secs(2));
@@ -153,7 +156,7 @@ fn requests_and_bytes_per_second_are_limited() {
 #[test]
 fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_dropped() {
     let _turn = turn();
-    let lab = BudgetLab::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
+    let lab = BudgetCluster::start(1, &["budget={ concurrent_requests = 1, wait_ms = 50000 }"]);
     assert_eq!(lab.get(0, "/stale").head.status, 200);
     let _held = lab.occupy("/held");
     let metric = |name| lab.cluster.metric("node-0", name);
@@ -169,14 +172,14 @@ fn a_request_that_cannot_wait_gets_a_stale_copy_or_503_and_an_abandoned_one_is_d
     assert_eq!(lab.get(0, "/stale").head.status, 200);
     lab.state.is_released.store(true, SeqCst);
     until("a free budget", DEADLINE, || (lab.get(0, "/later").head.status == 200).then_some(()));
-    assert_eq!(lab.origin.asked_for("/stale").len(), 1);
-    assert!(lab.origin.asked_for("/abandoned").is_empty());
+    assert_eq!(lab.origin.requests_for("/stale").len(), 1);
+    assert!(lab.origin.requests_for("/abandoned").is_empty());
 }
 
 #[test]
 fn retry_after_pauses_all_nodes_unless_it_concerns_one_client() {
     let _turn = turn();
-    let lab = BudgetLab::start(2, &["budget={ max_pause_s = 200, wait_ms = 30000 }"]);
+    let lab = BudgetCluster::start(2, &["budget={ max_pause_s = 200, wait_ms = 30000 }"]);
     let with = |header, target| lab.cluster.edge(0).request("GET", target, &[header]).unwrap();
     for header in [("authorization", "Bearer a"), ("cookie", "a=b"), ("x-api-key", "a")] {
         assert_eq!(with(header, "/busy/own").head.status, 429);

@@ -1,7 +1,7 @@
-//! Members' certificates that have expired, or expire while members run: who has them says so, with the
-//! file, the date and the remedy, and takes in new ones without a restart.
+//! Tests member certificates that have expired, or expire while the members run. The affected
+//! member logs the file, the date and the remedy, and loads a new certificate without a restart.
 
-#![expect(clippy::disallowed_methods, reason = "certificates are issued for the time of now")]
+#![expect(clippy::disallowed_methods, reason = "certificates are issued for the current time")]
 
 use std::fs;
 use std::time::{Duration, SystemTime};
@@ -12,25 +12,27 @@ use rcgen::{
 
 use serde_json::Value;
 
-use crate::common::{Client, Cluster, Origin, Process, Setup, hang_up, run, shoal, turn, until};
+use crate::common::{
+    Client, Cluster, ClusterSetup, Origin, Process, run, send_sighup, shoal, turn, until,
+};
 
-/// For members to notice, and to find one another.
-const SOON: Duration = Duration::from_secs(60);
+/// The deadline for members to notice a change and to connect to one another.
+const DEADLINE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// For two members to start and meet on a busy machine.
+/// Long enough for two members to start and connect on a busy machine.
 const SHORT_LIFE: Duration = Duration::from_secs(40);
 
-/// An authority of the test's own, which `shoal up` knows nothing of.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+/// The test's own CA, independent of the one that `shoal up` creates.
+struct TestIssuer(CertifiedIssuer<'static, KeyPair>);
 
-impl Authority {
+impl TestIssuer {
     fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// Gives a member a certificate that began an hour ago and ends at `end`.
+    /// Issues a member a certificate that is valid for the two hours before `end`.
     fn issue(&self, cluster: &Cluster, name: &str, end: SystemTime) {
         let names = [format!("{name}.node.shoal.internal"), "member.shoal.internal".to_owned()];
         let mut params = CertificateParams::new(names).unwrap();
@@ -48,25 +50,25 @@ impl Authority {
     }
 }
 
-/// The moment as messages write it: `Jan  2 03:04:05 2030 +00:00`.
-fn written(at: SystemTime) -> String {
+/// Formats a time as log messages do: `Jan  2 03:04:05 2030 +00:00`.
+fn format_time(at: SystemTime) -> String {
     let seconds = at.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs();
     let time = x509_parser::time::ASN1Time::from_timestamp(seconds.try_into().unwrap());
     time.unwrap().to_string()
 }
 
-/// Fails unless `text` names the file of the member's certificate, when it ended, and what to do.
-fn explains(text: &str, cluster: &Cluster, name: &str, end: SystemTime) -> bool {
+/// Whether a line of `text` names the member's certificate file, its expiry time and the remedy.
+fn explains_expiry(text: &str, cluster: &Cluster, name: &str, end: SystemTime) -> bool {
     let file = cluster.data_dir().join(name).join("tls/cert.pem");
-    let said = [
+    let expected = [
         format!("cluster.tls.cert {}", file.display()),
-        format!("to {}", written(end)),
+        format!("to {}", format_time(end)),
         "issue it again".to_owned(),
     ];
-    text.lines().any(|line| said.iter().all(|part| line.contains(part)))
+    text.lines().any(|line| expected.iter().all(|part| line.contains(part)))
 }
 
-/// Whether the tier hears from the node, as the super-node's admin listener has it.
+/// Whether the super-node's admin listener reports the node as up.
 fn is_up(cluster: &Cluster, name: &str) -> bool {
     let reply = Client::new(cluster.admin_url("super-0")).get("/status");
     let status = reply.map(|reply| serde_json::from_slice::<Value>(&reply.body).unwrap());
@@ -80,10 +82,10 @@ fn a_certificate_that_expired_is_explained_and_replaced_without_a_restart() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.stop_member("node-0");
     cluster.stop_member("super-0");
-    let (authority, now) = (Authority::new(), SystemTime::now());
+    let (authority, now) = (TestIssuer::new(), SystemTime::now());
     authority.issue(&cluster, "super-0", now + HOUR);
     let yesterday = now - 24 * HOUR;
     authority.issue(&cluster, "node-0", yesterday);
@@ -91,21 +93,23 @@ fn a_certificate_that_expired_is_explained_and_replaced_without_a_restart() {
     let config = cluster.config_file("node-0");
     let checked = run(&mut shoal(&["node", "--check", "--config", config.to_str().unwrap()]));
     assert_eq!(checked.code, Some(64), "{}", checked.output);
-    assert!(explains(&checked.errors, &cluster, "node-0", yesterday), "{}", checked.errors);
+    assert!(explains_expiry(&checked.errors, &cluster, "node-0", yesterday), "{}", checked.errors);
 
     let _tier = cluster.revive("super-0");
     let node = cluster.launch("node-0");
-    until("the node explains its certificate", SOON, || {
-        explains(&node.log(), &cluster, "node-0", yesterday).then_some(())
+    until("the node explains its certificate", DEADLINE, || {
+        explains_expiry(&node.log(), &cluster, "node-0", yesterday).then_some(())
     });
-    until("it says that others refuse it", SOON, || {
+    until("the node logs that others refuse it", DEADLINE, || {
         node.log().contains("is refused there: the certificate has expired").then_some(())
     });
-    until("the tier misses the node", SOON, || (!is_up(&cluster, "node-0")).then_some(()));
+    until("the tier reports the node as down", DEADLINE, || {
+        (!is_up(&cluster, "node-0")).then_some(())
+    });
 
     authority.issue(&cluster, "node-0", now + HOUR);
-    hang_up(node.pid());
-    until("the node is taken in", SOON, || is_up(&cluster, "node-0").then_some(()));
+    send_sighup(node.pid());
+    until("the node is admitted", DEADLINE, || is_up(&cluster, "node-0").then_some(()));
     cluster.until_ready("node-0");
     assert_eq!(cluster.edge(0).get("/o/100/a").unwrap().head.status, 200);
 }
@@ -115,21 +119,24 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.stop_member("node-0");
     cluster.stop_member("super-0");
-    let authority = Authority::new();
+    let authority = TestIssuer::new();
     let end = SystemTime::now() + SHORT_LIFE;
     let names = ["super-0", "node-0"];
     names.iter().for_each(|name| authority.issue(&cluster, name, end));
     let mut members: Vec<Process> = names.iter().map(|name| cluster.launch(name)).collect();
-    until("the members have met", SHORT_LIFE, || is_up(&cluster, "node-0").then_some(()));
-    assert!(!explains(&members[1].log(), &cluster, "node-0", end), "it still holds");
+    until("the members are connected", SHORT_LIFE, || is_up(&cluster, "node-0").then_some(()));
+    assert!(
+        !explains_expiry(&members[1].log(), &cluster, "node-0", end),
+        "the certificate is still valid"
+    );
     assert_eq!(cluster.edge(0).get("/o/100/before").unwrap().head.status, 200);
 
     for (member, name) in members.iter().zip(names) {
-        until(&format!("{name} explains its certificate"), SHORT_LIFE + SOON, || {
-            explains(&member.log(), &cluster, name, end).then_some(())
+        until(&format!("{name} explains its certificate"), SHORT_LIFE + DEADLINE, || {
+            explains_expiry(&member.log(), &cluster, name, end).then_some(())
         });
     }
     assert_eq!(
@@ -138,17 +145,17 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
         "clients notice nothing"
     );
 
-    // Nobody sends a signal: members look at their files by themselves.
+    // No signal is sent: members poll their certificate files.
     names.iter().for_each(|name| authority.issue(&cluster, name, SystemTime::now() + HOUR));
     for member in &members {
-        until("the new certificate is taken in", SOON, || {
+        until("the new certificate is loaded", DEADLINE, || {
             member.log().contains("there is a new certificate").then_some(())
         });
     }
-    // The running super-node takes in a node that has to connect anew.
+    // The running super-node admits a node that has to reconnect.
     members[1].terminate();
-    assert!(members[1].wait(SOON).success());
+    assert!(members[1].wait(DEADLINE).success());
     members[1] = cluster.revive("node-0");
-    until("the node is taken in", SOON, || is_up(&cluster, "node-0").then_some(()));
+    until("the node is admitted", DEADLINE, || is_up(&cluster, "node-0").then_some(()));
     assert_eq!(cluster.edge(0).get("/o/100/after").unwrap().head.status, 200);
 }

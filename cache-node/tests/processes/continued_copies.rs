@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{Scripted, Setup, Then, generate_bytes, turn, until};
+use crate::common::{AfterReply, ClusterSetup, ScriptedOrigin, generate_bytes, turn, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// So few chunks that the other node copies them while they arrive.
@@ -15,32 +15,32 @@ const LENGTH: usize = 900_000;
 const TOKEN: [(&str, &str); 1] = [("authorization", "Bearer ann")];
 
 /// An origin that needs the token, and stops in the middle of a whole body.
-fn start_origin() -> Scripted {
+fn start_origin() -> ScriptedOrigin {
     let content = generate_bytes(1, LENGTH);
-    Scripted::start(move |asked, out| {
+    ScriptedOrigin::start(move |asked, out| {
         const LINES: &str = "ETag: \"1\"\r\nCache-Control: max-age=600\r\nContent-Length";
         if !asked.head.contains("bearer ann") {
             write!(out, "HTTP/1.1 401 No\r\nContent-Length: 0\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         let Some((first, last)) = asked.range else {
             write!(out, "HTTP/1.1 200 OK\r\n{LINES}: {LENGTH}\r\n\r\n")?;
             out.write_all(&content[..LENGTH / 2])?;
             thread::sleep(DEADLINE * 2);
-            return Ok(Then::Close);
+            return Ok(AfterReply::Close);
         };
         let last = last.min(LENGTH - 1);
         let range = format!("Content-Range: bytes {first}-{last}/{LENGTH}");
         write!(out, "HTTP/1.1 206 Part\r\n{range}\r\n{LINES}: {}\r\n\r\n", last + 1 - first)?;
         out.write_all(&content[first..=last])?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
 #[test]
 fn a_copy_is_continued_with_the_token_of_its_reader() {
     let (_turn, folder, origin) = (turn(), tempfile::tempdir().unwrap(), start_origin());
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let site = cluster.add_site_with(origin.url(), json!({ "access": "origin" }));
     let (mut first, mut second, mut unread) = (site.edge(0), site.edge(1), site.edge(0));
     let received = || cluster.metric("node-1", "shoal_peer_zone_bytes_total");
@@ -62,6 +62,6 @@ fn a_copy_is_continued_with_the_token_of_its_reader() {
     cluster.kill("node-0");
 
     assert!(reader.join().unwrap().unwrap() == generate_bytes(1, LENGTH));
-    let requests = [origin.asked_for("/read"), origin.asked_for("/unread")].concat();
+    let requests = [origin.requests_for("/read"), origin.requests_for("/unread")].concat();
     assert!(requests.iter().all(|it| it.head.contains("bearer ann")), "{requests:?}");
 }

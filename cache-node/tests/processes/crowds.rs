@@ -1,4 +1,4 @@
-//! Everybody asks at once for what nobody has.
+//! Tests a flash crowd: thousands of clients request the same uncached object at once.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -7,18 +7,18 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::common::{Origin, Setup, whole_turn};
+use crate::common::{ClusterSetup, Origin, whole_turn};
 
 const NODES: usize = 6;
 const CLIENTS: usize = 2_000;
 const LENGTH: usize = 65_536;
-/// Longest silence of an edge.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Open files beside the clients' connections.
+/// How long an edge may send nothing.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Open files needed in addition to the clients' connections.
 const SPARE_FILES: u64 = 200;
 
-/// Makes room for every client's connection.
-fn many_files() {
+/// Raises the open file limit to fit every client's connection.
+fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = CLIENTS as u64 + SPARE_FILES;
     if limit.current.is_some_and(|current| current < wanted) {
@@ -27,13 +27,13 @@ fn many_files() {
     }
 }
 
-fn connected(url: &str) -> TcpStream {
+fn connect(url: &str) -> TcpStream {
     let stream = TcpStream::connect(url.strip_prefix("http://").unwrap()).unwrap();
-    stream.set_read_timeout(Some(SILENCE_MAX)).unwrap();
+    stream.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     stream
 }
 
-fn body(mut client: TcpStream) -> Vec<u8> {
+fn read_body(mut client: TcpStream) -> Vec<u8> {
     let mut response = Vec::new();
     client.read_to_end(&mut response).unwrap();
     assert!(response.starts_with(b"HTTP/1.1 200 "), "{}", response.escape_ascii());
@@ -42,23 +42,23 @@ fn body(mut client: TcpStream) -> Vec<u8> {
 }
 
 #[test]
-fn a_flash_crowd_is_one_request_of_the_origin() {
+fn a_flash_crowd_causes_one_origin_request() {
     // The node that fills must answer its peers within two seconds, while all clients arrive.
     let _turn = whole_turn();
-    many_files();
+    raise_file_limit();
     let folder = tempfile::tempdir().unwrap();
-    // Slow enough that all of them come while it runs.
+    // Slow enough that all clients arrive during the fill.
     let origin = Origin::start(&["--rate", "16KiB"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES).start();
     let target = format!("/o/{LENGTH}/crowd");
     let edge = |client: usize| cluster.edge_url(client % NODES);
-    let mut clients: Vec<_> = (0..CLIENTS).map(|client| connected(edge(client))).collect();
+    let mut clients: Vec<_> = (0..CLIENTS).map(|client| connect(edge(client))).collect();
     for (client, connection) in clients.iter_mut().enumerate() {
         let host = edge(client).strip_prefix("http://").unwrap();
         let request = format!("GET {target} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
         connection.write_all(request.as_bytes()).unwrap();
     }
-    let bodies: Vec<_> = clients.into_iter().map(body).collect();
+    let bodies: Vec<_> = clients.into_iter().map(read_body).collect();
     let read_log =
         |node| fs::read_to_string(cluster.data_dir().join(format!("logs/node-{node}.log")));
     let logs: String = (0..NODES).flat_map(read_log).collect();

@@ -1,22 +1,22 @@
-//! Bytes that rot on a disk: found when they are read, never sent, and had again from elsewhere while
-//! the response goes on.
+//! Tests corruption on disk. Corrupt bytes are detected when read, never sent, and fetched again
+//! from elsewhere while the response continues.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::common::{Cluster, Origin, Setup, turn};
+use crate::common::{Cluster, ClusterSetup, Origin, turn};
 
 const TARGET: &str = "/o/9000000/many";
 const LENGTH: u64 = 9_000_000;
 
 /// Every file of at least `length` bytes below `folder`.
-fn bodies(folder: &Path, length: u64) -> Vec<PathBuf> {
+fn find_body_files(folder: &Path, length: u64) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap().map(Result::unwrap) {
         let kind = entry.file_type().unwrap();
         if kind.is_dir() {
-            found.extend(bodies(&entry.path(), length));
+            found.extend(find_body_files(&entry.path(), length));
         } else if kind.is_file() && entry.metadata().unwrap().len() >= length {
             found.push(entry.path());
         }
@@ -27,7 +27,9 @@ fn bodies(folder: &Path, length: u64) -> Vec<PathBuf> {
 /// Flips a bit at each of `offsets` in the one stored body of at least `length` bytes.
 fn damage(cluster: &Path, length: u64, offsets: &[u64]) {
     let folder = cluster.join("store/bodies");
-    let [body] = &bodies(&folder, length)[..] else { panic!("not one body in {folder:?}") };
+    let [body] = &find_body_files(&folder, length)[..] else {
+        panic!("not one body in {folder:?}")
+    };
     let file: File = OpenOptions::new().read(true).write(true).open(body).unwrap();
     for offset in offsets {
         let mut byte = [0];
@@ -36,44 +38,44 @@ fn damage(cluster: &Path, length: u64, offsets: &[u64]) {
     }
 }
 
-fn ask(cluster: &Cluster, node: usize) -> Vec<u8> {
+fn fetch_body(cluster: &Cluster, node: usize) -> Vec<u8> {
     let reply = cluster.edge(node).get(TARGET).unwrap();
     assert_eq!(reply.head.status, 200);
     reply.body
 }
 
 #[test]
-fn a_response_goes_on_when_the_disk_has_lost_a_chunk() {
+fn a_response_completes_despite_a_corrupt_chunk_on_disk() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.start();
-    let body = ask(&cluster, 0);
-    let is_right = |cluster: &Cluster, node: usize| {
-        assert!(ask(cluster, node) == body, "node {node} sent wrong bytes");
+    let body = fetch_body(&cluster, 0);
+    let assert_correct_body = |cluster: &Cluster, node: usize| {
+        assert!(fetch_body(cluster, node) == body, "node {node} sent wrong bytes");
     };
-    is_right(&cluster, 1);
+    assert_correct_body(&cluster, 1);
     let data = [cluster.member_data("node-0"), cluster.member_data("node-1")];
     assert!(cluster.stop().success());
 
-    // Two chunks of one node: the other node has them.
+    // Corrupt two chunks on one node. The other node still has them.
     damage(&data[0], LENGTH, &[3_000_000, 8_999_999]);
     let cluster = setup.start();
-    is_right(&cluster, 0);
+    assert_correct_body(&cluster, 0);
     assert!(cluster.metric("node-0", "shoal_store_corrupt_chunks_total") >= 1.0);
-    is_right(&cluster, 0);
-    assert_eq!(origin.requests(), 1, "a node had what the other had lost");
+    assert_correct_body(&cluster, 0);
+    assert_eq!(origin.requests(), 1, "the peer supplies the corrupt chunks");
     assert!(cluster.stop().success());
 
-    // Both nodes: the origin has them.
+    // Corrupt the same chunk on both nodes, so that it must come from the origin.
     damage(&data[0], LENGTH, &[5_000_000]);
     damage(&data[1], LENGTH, &[5_000_000]);
     let cluster = setup.start();
-    is_right(&cluster, 0);
-    is_right(&cluster, 1);
+    assert_correct_body(&cluster, 0);
+    assert_correct_body(&cluster, 1);
     assert_eq!(origin.requests(), 2);
-    assert!(origin.body(TARGET) == body, "it was never right");
+    assert!(origin.body(TARGET) == body, "the first body differs from the origin's");
     assert!(cluster.stop().success());
 }
 
@@ -83,26 +85,26 @@ fn a_damaged_part_of_a_large_object_is_replaced_by_the_same_part() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let whole = origin.body(TARGET);
     let (first, last) = (3 * PART, 4 * PART - 1);
     let range = format!("bytes={first}-{last}");
-    let is_right = |cluster: &Cluster| {
+    let assert_correct_body = |cluster: &Cluster| {
         let reply = cluster.edge(0).request("GET", TARGET, &[("range", &range)]).unwrap();
         assert_eq!(reply.head.status, 206);
         assert!(reply.body == whole[first..=last], "wrong bytes");
     };
     let cluster = setup.start();
-    is_right(&cluster);
+    assert_correct_body(&cluster);
     let data = cluster.member_data("node-0");
     assert!(cluster.stop().success());
 
     damage(&data, PART as u64, &[500_000]);
     let cluster = setup.start();
     let before = origin.bytes_for(TARGET);
-    is_right(&cluster);
+    assert_correct_body(&cluster);
     assert!(cluster.metric("node-0", "shoal_store_corrupt_chunks_total") >= 1.0);
-    is_right(&cluster);
+    assert_correct_body(&cluster);
     assert_eq!(origin.bytes_for(TARGET) - before, PART as u64, "the part, once");
     assert!(cluster.stop().success());
 }

@@ -1,6 +1,6 @@
-//! Downloads of large objects in the ways of browsers and `curl -C -`, from origins that answer
-//! irregularly, break off or allow one request. Whatever a plain proxy completes, Shoal completes, and
-//! nothing is fetched for clients that have left.
+//! Tests downloads of large objects as browsers and `curl -C -` make them, from origins that
+//! respond inconsistently, drop connections or allow only one request. Shoal completes every
+//! download that a plain proxy would, and fetches nothing for clients that have disconnected.
 
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
@@ -9,24 +9,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::common::{
-    Asked, Client, Scripted, Setup, Then, contains_bytes, generate_bytes, share_cluster, turn,
-    until,
+    AfterReply, Client, ClusterSetup, ScriptedOrigin, ScriptedRequest, contains_bytes,
+    generate_bytes, share_cluster, turn, until,
 };
 
 const MIB: usize = 1024 * 1024;
 const FILE: usize = 20 * MIB + 321;
-/// For something to be noticed.
-const NOTICED: Duration = Duration::from_secs(20);
-/// Some three million bytes a second: the file takes seven seconds.
+const DEADLINE: Duration = Duration::from_secs(20);
+/// About 3 MB per second, so the file takes seven seconds.
 const SLOW_PAUSE: Duration = Duration::from_millis(20);
 
-fn bytes() -> Vec<u8> {
+fn generate_file() -> Vec<u8> {
     generate_bytes(0, FILE)
 }
 
-/// How an origin answers, beside sending the right bytes.
+/// The quirks of an origin that otherwise sends the correct bytes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Origin {
+struct QuirkyOrigin {
     /// Requests are answered by that many servers in turn, each with an entity-tag of its own.
     servers: usize,
     /// This request, counted from 0, is answered with that status.
@@ -35,42 +34,49 @@ struct Origin {
     once: bool,
     /// A `206` has no `Last-Modified`.
     undated: bool,
-    /// Nothing has an entity-tag.
+    /// No response has an `ETag`.
     untagged: bool,
-    /// The connection breaks after so many bytes of each body.
+    /// The connection closes after this many bytes of each body.
     breaks_after: Option<usize>,
     /// Pause before each 64 KiB.
     pause: Duration,
 }
 
-impl Origin {
-    /// The origin; how many bytes of bodies it has sent.
-    fn start(self) -> (Scripted, Arc<AtomicU64>) {
-        let (sent, file) = (Arc::new(AtomicU64::new(0)), bytes());
+impl QuirkyOrigin {
+    /// Starts the origin, and returns it with a counter of the body bytes sent.
+    fn start(self) -> (ScriptedOrigin, Arc<AtomicU64>) {
+        let (sent, file) = (Arc::new(AtomicU64::new(0)), generate_file());
         let counted = sent.clone();
-        (Scripted::start(move |asked, out| self.answer(asked, (&file, &counted), out)), sent)
+        (
+            ScriptedOrigin::start(move |request, out| self.answer(request, (&file, &counted), out)),
+            sent,
+        )
     }
 
     fn answer(
         self,
-        asked: &Asked,
+        request: &ScriptedRequest,
         (file, sent): (&[u8], &AtomicU64),
         out: &mut TcpStream,
-    ) -> std::io::Result<Then> {
-        let fails = self.fails.filter(|(number, _)| *number == asked.before).map(|fails| fails.1);
-        if let Some(status) = fails.or((self.once && asked.before > 0).then_some(403)) {
+    ) -> std::io::Result<AfterReply> {
+        let fails = self
+            .fails
+            .filter(|(number, _)| *number == request.earlier_requests)
+            .map(|fails| fails.1);
+        if let Some(status) = fails.or((self.once && request.earlier_requests > 0).then_some(403)) {
             out.write_all(format!("HTTP/1.1 {status} No\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
-        let server = asked.before % self.servers.max(1);
+        let server = request.earlier_requests % self.servers.max(1);
         let tag = format!("\"server-{server}\"");
-        let suffix = asked.head.split("range: bytes=-").nth(1);
+        let suffix = request.head.split("range: bytes=-").nth(1);
         let suffix = suffix.and_then(|rest| rest.lines().next()?.parse::<usize>().ok());
         let range = match suffix {
             Some(count) => Some((file.len() - count, file.len() - 1)),
-            None => asked.range,
+            None => request.range,
         };
-        let condition = asked.head.split("if-range: ").nth(1).and_then(|rest| rest.lines().next());
+        let condition =
+            request.head.split("if-range: ").nth(1).and_then(|rest| rest.lines().next());
         let range = range.filter(|_| condition.is_none_or(|condition| condition == tag));
         let mut head = match range {
             Some(_) => "HTTP/1.1 206 Partial Content\r\n".to_owned(),
@@ -93,11 +99,12 @@ impl Origin {
         let breaks = self.breaks_after.filter(|after| *after < end - first);
         for piece in file[first..breaks.map_or(end, |after| first + after)].chunks(64 * 1024) {
             std::thread::sleep(self.pause);
-            // Counted first: once it is written, the client may have it.
+            // Count before writing, because the client may see the bytes as soon as they are
+            // written.
             sent.fetch_add(piece.len() as u64, Ordering::Relaxed);
             out.write_all(piece)?;
         }
-        Ok(if breaks.is_some() { Then::Close } else { Then::Keep })
+        Ok(if breaks.is_some() { AfterReply::Close } else { AfterReply::Keep })
     }
 }
 
@@ -114,45 +121,45 @@ fn download(mut edge: Client, range: &str, expected: &[u8]) {
 }
 
 #[test]
-fn a_range_that_nobody_has_is_one_request_whose_parts_are_kept() {
+fn an_uncached_range_takes_one_origin_request_and_its_parts_are_stored() {
     let cluster = share_cluster(2);
-    let file = bytes();
+    let file = generate_file();
     for (range, expected) in [
         (format!("bytes={}-{}", 3 * MIB + 5, 14 * MIB + 7), 3 * MIB + 5..14 * MIB + 8),
         ("bytes=0-".to_owned(), 0..FILE),
         (format!("bytes={}-", 2 * MIB), 2 * MIB..FILE),
         (format!("bytes=-{}", 9 * MIB), FILE - 9 * MIB..FILE),
     ] {
-        let (origin, sent) = Origin::default().start();
+        let (origin, sent) = QuirkyOrigin::default().start();
         let site = cluster.add_site(origin.url());
         download(site.edge(0), &range, &file[expected.clone()]);
-        let asked = origin.asked_for("/film");
-        assert_eq!(asked.len(), 1, "{range}: {asked:?}");
-        assert!(asked[0].head.contains(&format!("range: {range}")), "{range}: {asked:?}");
-        // What it brought whole is here, and at the other node.
+        let requests = origin.requests_for("/film");
+        assert_eq!(requests.len(), 1, "{range}: {requests:?}");
+        assert!(requests[0].head.contains(&format!("range: {range}")), "{range}: {requests:?}");
+        // The parts that the range covered completely are now cached, for both nodes.
         let inner = expected.start.next_multiple_of(MIB)..(expected.end / MIB) * MIB;
         let text = format!("bytes={}-{}", inner.start, inner.end - 1);
         download(site.edge(0), &text, &file[inner.clone()]);
         download(site.edge(1), &text, &file[inner]);
-        assert_eq!(origin.asked_for("/film").len(), 1, "{range}");
+        assert_eq!(origin.requests_for("/film").len(), 1, "{range}");
         assert_eq!(sent.load(Ordering::Relaxed), expected.len() as u64, "{range}");
     }
 }
 
 #[test]
-fn what_a_plain_proxy_completes_is_completed() {
+fn downloads_from_inconsistent_origins_complete() {
     let cluster = share_cluster(2);
-    let file = bytes();
+    let file = generate_file();
     let middle = format!("bytes={}-{}", 5 * MIB + 1, 12 * MIB);
     let irregular = [
-        Origin { servers: 2, ..Origin::default() },
-        Origin { servers: 3, undated: true, ..Origin::default() },
-        Origin { fails: Some((1, 503)), ..Origin::default() },
-        Origin { fails: Some((1, 429)), ..Origin::default() },
-        Origin { fails: Some((2, 503)), ..Origin::default() },
-        Origin { undated: true, ..Origin::default() },
-        Origin { untagged: true, ..Origin::default() },
-        Origin { untagged: true, undated: true, ..Origin::default() },
+        QuirkyOrigin { servers: 2, ..QuirkyOrigin::default() },
+        QuirkyOrigin { servers: 3, undated: true, ..QuirkyOrigin::default() },
+        QuirkyOrigin { fails: Some((1, 503)), ..QuirkyOrigin::default() },
+        QuirkyOrigin { fails: Some((1, 429)), ..QuirkyOrigin::default() },
+        QuirkyOrigin { fails: Some((2, 503)), ..QuirkyOrigin::default() },
+        QuirkyOrigin { undated: true, ..QuirkyOrigin::default() },
+        QuirkyOrigin { untagged: true, ..QuirkyOrigin::default() },
+        QuirkyOrigin { untagged: true, undated: true, ..QuirkyOrigin::default() },
     ];
     for origin in irregular {
         println!("{origin:?}");
@@ -169,22 +176,23 @@ fn what_a_plain_proxy_completes_is_completed() {
 #[test]
 fn a_link_that_works_once_is_enough_for_one_download() {
     let cluster = share_cluster(1);
-    let file = bytes();
+    let file = generate_file();
     for (range, expected) in [("bytes=0-", 0..FILE), ("bytes=1048577-", MIB + 1..FILE)] {
-        let (origin, _) = Origin { once: true, ..Origin::default() }.start();
+        let (origin, _) = QuirkyOrigin { once: true, ..QuirkyOrigin::default() }.start();
         let site = cluster.add_site(origin.url());
         download(site.edge(0), range, &file[expected]);
     }
 }
 
 #[test]
-fn a_broken_connection_to_the_origin_is_continued_for_all_who_follow() {
+fn an_interrupted_fill_is_resumed_for_all_clients() {
     let cluster = share_cluster(3);
-    let file = bytes();
+    let file = generate_file();
     let pause = Duration::from_millis(5);
     for range in ["", "bytes=0-", "bytes=1000-"] {
         let breaks_after = Some(6 * MIB + 77);
-        let (origin, sent) = Origin { breaks_after, pause, ..Origin::default() }.start();
+        let (origin, sent) =
+            QuirkyOrigin { breaks_after, pause, ..QuirkyOrigin::default() }.start();
         let site = cluster.add_site(origin.url());
         let expected = if range == "bytes=1000-" { &file[1000..] } else { &file[..] };
         std::thread::scope(|scope| {
@@ -194,12 +202,12 @@ fn a_broken_connection_to_the_origin_is_continued_for_all_who_follow() {
             }
         });
         let sent = sent.load(Ordering::Relaxed) as usize;
-        println!("{range:?}: {sent} bytes by {} requests", origin.asked_for("/film").len());
+        println!("{range:?}: {sent} bytes by {} requests", origin.requests_for("/film").len());
         assert!(sent < FILE + 4 * MIB, "{range:?}: {sent} bytes of {FILE}");
     }
 }
 
-/// Begins a download and leaves after `count` bytes.
+/// Starts a download and disconnects after `count` bytes.
 fn leave_after(mut edge: Client, range: &str, count: usize) {
     let headers = [("range", range)];
     let headers = if range.is_empty() { &[][..] } else { &headers[..] };
@@ -214,13 +222,13 @@ fn leave_after(mut edge: Client, range: &str, count: usize) {
 #[test]
 fn the_origin_is_not_read_for_clients_that_have_left() {
     let cluster = share_cluster(2);
-    let file = bytes();
+    let file = generate_file();
     for_each_range(|range| {
-        let (origin, sent) = Origin { pause: SLOW_PAUSE, ..Origin::default() }.start();
+        let (origin, sent) = QuirkyOrigin { pause: SLOW_PAUSE, ..QuirkyOrigin::default() }.start();
         let site = cluster.add_site(origin.url());
         leave_after(site.edge(0), range, MIB);
         let mut before = usize::MAX;
-        let stopped = until("the origin sends nothing more", NOTICED, || {
+        let stopped = until("the origin sends nothing more", DEADLINE, || {
             std::thread::sleep(Duration::from_secs(1));
             let now = sent.load(Ordering::Relaxed) as usize;
             std::mem::replace(&mut before, now).eq(&now).then_some(now)
@@ -236,10 +244,10 @@ fn the_origin_is_not_read_for_clients_that_have_left() {
 fn a_download_that_its_only_client_left_near_the_end_is_finished() {
     let cluster = share_cluster(1);
     for_each_range(|range| {
-        let (origin, sent) = Origin { pause: SLOW_PAUSE, ..Origin::default() }.start();
+        let (origin, sent) = QuirkyOrigin { pause: SLOW_PAUSE, ..QuirkyOrigin::default() }.start();
         let site = cluster.add_site(origin.url());
         leave_after(site.edge(0), range, FILE - 2 * MIB);
-        until("all of it was fetched", NOTICED, || {
+        until("all of it was fetched", DEADLINE, || {
             (sent.load(Ordering::Relaxed) as usize > FILE - 10).then_some(())
         });
     });
@@ -256,54 +264,54 @@ fn for_each_range(case: impl Fn(&str) + Sync) {
 }
 
 #[test]
-fn who_skips_ahead_does_not_wait_for_a_running_download() {
+fn a_range_far_ahead_does_not_wait_for_a_running_download() {
     let cluster = share_cluster(2);
-    let file = bytes();
-    // Some 600,000 bytes a second: the file takes half a minute.
+    let file = generate_file();
+    // About 600 kB per second, so the file takes half a minute.
     let pause = Duration::from_millis(100);
-    let (origin, _) = Origin { pause, ..Origin::default() }.start();
+    let (origin, _) = QuirkyOrigin { pause, ..QuirkyOrigin::default() }.start();
     let site = cluster.add_site(origin.url());
     for first in ["", "bytes=0-"] {
         std::thread::scope(|scope| {
             scope.spawn(|| leave_after(site.edge(0), first, 5 * MIB));
-            until("the download runs", NOTICED, || origin.asked_for("/film").pop());
+            until("the download runs", DEADLINE, || origin.requests_for("/film").pop());
             for node in [0, 1] {
                 let last = format!("bytes={}-", FILE - 1000);
                 download(site.edge(node), &last, &file[FILE - 1000..]);
             }
         });
-        let asked = origin.asked_for("/film");
+        let asked = origin.requests_for("/film");
         assert!(asked.iter().any(|asked| asked.range.is_some_and(|range| range.0 > 0)));
     }
 }
 
-/// How many bytes of a process's memory can only be read and belong to no file, as chunks that the
-/// kernel sends do.
-fn lent_bytes(pid: u32) -> usize {
+/// The size of a process's read-only anonymous mappings. Chunks that the kernel sends directly are
+/// mapped that way.
+fn read_only_anonymous_bytes(pid: u32) -> usize {
     let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).unwrap();
-    let lent = maps.lines().filter_map(|line| {
+    let mapped = maps.lines().filter_map(|line| {
         let (addresses, rest) = line.split_once(" r--p 00000000 00:00 0")?;
         let (from, to) = addresses.split_once('-').filter(|_| rest.trim().is_empty())?;
         let at = |address| usize::from_str_radix(address, 16).unwrap();
         Some(at(to) - at(from))
     });
-    lent.sum()
+    mapped.sum()
 }
 
 #[test]
 fn large_hits_in_memory_are_sent_by_the_kernel() {
     let _turn = turn();
-    let file = bytes();
-    let (origin, _) = Origin::default().start();
+    let file = generate_file();
+    let (origin, _) = QuirkyOrigin::default().start();
     let folder = tempfile::tempdir().unwrap();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let pid = cluster.pid("node-0");
     download(cluster.edge(0), "", &file);
-    assert!(lent_bytes(pid) < MIB, "it was sent as it came");
-    until("it is stored", NOTICED, || {
+    assert!(read_only_anonymous_bytes(pid) < MIB, "a miss is streamed without mapping");
+    until("it is stored", DEADLINE, || {
         (cluster.metric("node-0", "shoal_store_objects") > 0.0).then_some(())
     });
-    // Whoever leaves half-way disturbs nobody.
+    // A client that disconnects halfway does not affect the others.
     leave_after(cluster.edge(0), "", 5 * MIB);
     std::thread::scope(|scope| {
         for client in 0..4 {
@@ -316,7 +324,7 @@ fn large_hits_in_memory_are_sent_by_the_kernel() {
             });
         }
     });
-    assert!(lent_bytes(pid) >= FILE, "{} bytes", lent_bytes(pid));
+    assert!(read_only_anonymous_bytes(pid) >= FILE, "{} bytes", read_only_anonymous_bytes(pid));
     let several =
         cluster.edge(0).request("GET", "/film", &[("range", "bytes=5-9,3000000-7000000")]);
     let several = several.unwrap();

@@ -1,17 +1,17 @@
-//! Nodes that leave: what they alone have is given away first, and clients notice nothing.
+//! Tests draining: a node hands off its last copies before it leaves, and clients notice nothing.
 
 use std::thread;
 
 use serde_json::Value;
 
-use crate::common::{Cluster, Finished, Origin, Setup, turn, until};
+use crate::common::{Cluster, ClusterSetup, FinishedCommand, Origin, turn, until};
 use std::time::Duration;
 
-/// From within a record to several chunks.
+/// From a body that fits in a record to one of several chunks.
 const LENGTHS: [usize; 4] = [700, 70_000, 1_500_000, 5_000_000];
 const OBJECTS: usize = 32;
-/// For an answer of a node that is up.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The deadline for a running node to respond.
+const DEADLINE: Duration = Duration::from_secs(20);
 
 fn targets() -> Vec<String> {
     (0..OBJECTS).map(|i| format!("/o/{}/leaving-{i}", LENGTHS[i % LENGTHS.len()])).collect()
@@ -23,21 +23,21 @@ fn fetch(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
     reply.body
 }
 
-fn drain(cluster: &Cluster, node: &str, arguments: &[&str]) -> Finished {
+fn drain(cluster: &Cluster, node: &str, arguments: &[&str]) -> FinishedCommand {
     cluster.control(node, &[&["drain", "--json"], arguments].concat())
 }
 
-fn status(finished: &Finished) -> Value {
+fn status(finished: &FinishedCommand) -> Value {
     assert_eq!(finished.code, Some(0), "{}{}", finished.output, finished.errors);
     serde_json::from_str(&finished.output).unwrap()
 }
 
 #[test]
-fn two_that_leave_together_give_everything_to_the_third() {
+fn two_nodes_that_drain_together_hand_everything_off_to_the_third() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let targets = targets();
     let bodies: Vec<_> =
         targets.iter().enumerate().map(|(i, target)| fetch(&cluster, i % 3, target)).collect();
@@ -57,7 +57,7 @@ fn two_that_leave_together_give_everything_to_the_third() {
         let member = members.iter().find(|member| member["name"] == node).unwrap();
         assert_eq!(member["draining"], true, "{node}");
     }
-    // It goes on serving, and asks for another connection.
+    // A drained node keeps serving, but sends `Connection: close`.
     let reply = cluster.edge(0).get(&targets[1]).unwrap();
     assert_eq!((reply.head.status, reply.head.header("connection")), (200, "close"));
     cluster.stop_member("node-0");
@@ -69,13 +69,14 @@ fn two_that_leave_together_give_everything_to_the_third() {
     }
 }
 
-/// What is stale is worth giving away: its validator spares the origin the bytes.
+/// A stale object is worth handing off, because its validator saves the origin from sending the
+/// body again.
 #[test]
-fn what_is_stale_is_given_away_and_validated() {
+fn stale_objects_are_handed_off_and_revalidated() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&["--max-age", "1"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let targets = targets();
     let bodies: Vec<_> = targets.iter().map(|target| fetch(&cluster, 0, target)).collect();
     thread::sleep(Duration::from_millis(1_500));
@@ -87,32 +88,32 @@ fn what_is_stale_is_given_away_and_validated() {
     for (target, body) in targets.iter().zip(bodies) {
         assert!(fetch(&cluster, 2, target) == body, "{target} differs");
         let length = body.len() as u64;
-        assert_eq!(origin.bytes_for(target), length, "{target} left the origin again");
+        assert_eq!(origin.bytes_for(target), length, "{target} was downloaded again");
         assert!(origin.requests_for(target) > 1, "{target} was not validated");
     }
 }
 
-/// Told to stop, a node serves on for a while, asks for other connections, gives away what only it
-/// has, and ends.
+/// After SIGTERM, a node keeps serving for a while with `Connection: close`, hands off its last
+/// copies, and exits.
 #[test]
-fn one_that_is_stopped_serves_on_and_hands_off() {
+fn a_stopping_node_keeps_serving_and_hands_off() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"6s\"");
     let targets = targets();
     let bodies: Vec<_> = targets.iter().map(|target| fetch(&cluster, 0, target)).collect();
     node.terminate();
-    until("the node to be unready", PATIENCE, || {
+    until("the node to be unready", DEADLINE, || {
         cluster.readiness("node-0").filter(|(status, _)| *status == 503)
     });
-    let reply = until("the node to ask for another connection", PATIENCE, || {
+    let reply = until("the node to send Connection: close", DEADLINE, || {
         let reply = cluster.edge(0).get(&targets[1]).unwrap();
         Some(reply).filter(|reply| reply.head.header("connection") == "close")
     });
     assert_eq!(reply.head.status, 200);
-    assert!(node.wait(PATIENCE).success());
+    assert!(node.wait(DEADLINE).success());
     for (target, body) in targets.iter().zip(bodies) {
         assert!(fetch(&cluster, 1, target) == body, "{target} differs");
         assert_eq!(origin.requests_for(target), 1, "{target} was fetched again");
@@ -120,14 +121,14 @@ fn one_that_is_stopped_serves_on_and_hands_off() {
 }
 
 #[test]
-fn one_that_is_alone_says_so_and_may_stay() {
+fn draining_the_only_node_fails_and_can_be_cancelled() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let target = &targets()[0];
     fetch(&cluster, 0, target);
-    until("the node to say that it is alone", PATIENCE, || {
+    until("the node to report that it is alone", DEADLINE, || {
         let refused = drain(&cluster, "node-0", &["--timeout", "2s"]);
         assert_eq!(refused.code, Some(1), "{}", refused.output);
         refused.errors.contains("nobody to give copies to").then_some(())
@@ -136,7 +137,7 @@ fn one_that_is_alone_says_so_and_may_stay() {
     assert_eq!((&shown["state"], &shown["objects_left"]), (&"draining".into(), &1.into()));
     let cancelled = status(&drain(&cluster, "node-0", &["--cancel"]));
     assert_eq!(cancelled["state"], "serving");
-    until("the node to be ready again", PATIENCE, || {
+    until("the node to be ready again", DEADLINE, || {
         cluster.readiness("node-0").filter(|(status, _)| *status == 200)
     });
     let reply = cluster.edge(0).get(target).unwrap();

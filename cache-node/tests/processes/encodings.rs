@@ -1,11 +1,11 @@
-//! What an origin compresses: one copy for each encoding that it produces, whatever clients accept and
-//! whichever node they ask.
+//! Tests an origin that compresses. The cluster stores one copy per encoding that the origin
+//! produces, whatever clients accept and whichever node they use.
 
 use std::fs;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use crate::common::{Cluster, Setup, turn};
+use crate::common::{Cluster, ClusterSetup, turn};
 use crate::nginx::Nginx;
 
 const NODES: usize = 2;
@@ -23,16 +23,16 @@ const KINDS: [(Option<&str>, bool); 10] = [
     (Some("identity;q=0, gzip"), true),
 ];
 
-/// A page as that client reads it.
+/// Fetches a page as that kind of client, and checks its encoding and content.
 fn read(cluster: &Cluster, node: usize, target: &str, (accepted, gzip): (Option<&str>, bool)) {
     let headers: Vec<_> = accepted.iter().map(|value| ("accept-encoding", *value)).collect();
     let reply = cluster.edge(node).request("GET", target, &headers).unwrap();
     let encoding = reply.head.header("content-encoding");
-    assert_eq!(reply.head.header("shoal-selected"), "", "marks stay inside");
+    assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
     assert_eq!(reply.head.header("vary"), "Accept-Encoding");
     let body = match encoding {
         "" => reply.body,
-        "gzip" if gzip => unpacked(&reply.body),
+        "gzip" if gzip => gunzip(&reply.body),
         _ => panic!("{accepted:?} gets {encoding:?}"),
     };
     assert!(body == text().as_bytes(), "{accepted:?} reads {} other bytes", body.len());
@@ -45,7 +45,7 @@ fn text() -> String {
     (0..5_000).map(|n| format!("line {n}\n")).collect()
 }
 
-fn unpacked(packed: &[u8]) -> Vec<u8> {
+fn gunzip(packed: &[u8]) -> Vec<u8> {
     let mut gzip = Command::new("gzip");
     let mut gzip = gzip.arg("-dc").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut input = gzip.stdin.take().unwrap();
@@ -58,12 +58,13 @@ fn unpacked(packed: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn nginx_is_asked_once_for_each_encoding() {
+fn nginx_gets_one_request_per_encoding() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let tree = folder.path().join("tree");
     fs::create_dir(&tree).unwrap();
-    // Each page is first asked for by another kind of client; every other one is compressed already.
+    // Each page is first requested by a different kind of client. Every second page is
+    // precompressed.
     for first in 0..KINDS.len() {
         let page = tree.join(format!("{first}.html"));
         fs::write(&page, text()).unwrap();
@@ -72,16 +73,16 @@ fn nginx_is_asked_once_for_each_encoding() {
         }
     }
     let compresses = "gzip on; gzip_static on; gzip_vary on; gzip_proxied any;";
-    let nginx = Nginx::with(folder.path(), &tree, compresses);
+    let nginx = Nginx::start_with(folder.path(), &tree, compresses);
     let cluster =
-        Setup::new(&folder.path().join("cluster"), &nginx.url()).members(1, NODES).start();
+        ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(1, NODES).start();
     for first in 0..KINDS.len() {
         for at in 0..NODES * KINDS.len() {
             let kind = KINDS[(first + at) % KINDS.len()];
             read(&cluster, at % NODES, &format!("/{first}.html"), kind);
         }
     }
-    for (page, times) in nginx.log_of(2 * KINDS.len()) {
+    for (page, times) in nginx.count_log_lines(2 * KINDS.len()) {
         assert_eq!(times, 2, "{page}: once compressed, once plain");
     }
 }

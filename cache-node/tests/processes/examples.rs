@@ -1,9 +1,9 @@
-//! The examples in the helps of commands, run as they stand there against a real cluster.
+//! Runs the examples in the commands' `--help`, as written, against a real cluster.
 
 use std::fs;
 use std::process::Command;
 
-use crate::common::{Cluster, Origin, Setup, binary, run, shoal, turn};
+use crate::common::{Cluster, ClusterSetup, Origin, binary, run, shoal, turn};
 
 /// Commands whose examples run.
 const RUN: [&str; 15] = [
@@ -23,7 +23,8 @@ const RUN: [&str; 15] = [
     "completion",
     "man",
 ];
-/// They start servers, need a terminal or a lost cluster, or change who is in it. Other tests do that.
+/// These commands start servers, need a terminal or a lost cluster, or change the membership. Other
+/// tests cover them.
 const NOT_RUN: [&str; 6] = ["node", "up", "top", "drain", "recover", "version"];
 
 const SITE: &str = "name = \"docs\"\nhosts = [\"docs.example.com\"]\n";
@@ -33,8 +34,8 @@ fn help(words: &str) -> String {
     run(&mut shoal(&words)).output
 }
 
-/// An example with this cluster's addresses, and with objects that the origin has.
-fn here(line: &str, cluster: &Cluster) -> String {
+/// Rewrites an example to use this cluster's addresses, and objects that the origin has.
+fn adapt_example(line: &str, cluster: &Cluster) -> String {
     let edge = cluster.edge_url(0);
     let revision =
         "$(shoal site get docs -o json | grep -o '\"revision\":\"[0-9]*' | grep -o '[0-9]*$')";
@@ -56,11 +57,11 @@ fn here(line: &str, cluster: &Cluster) -> String {
 }
 
 #[test]
-fn examples_in_helps_work() {
+fn examples_in_help_texts_succeed() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     let urls = "http://docs.example.com/o/1000/a\nhttp://docs.example.com/o/1000/b\n";
     for (name, text) in [
@@ -89,11 +90,11 @@ fn examples_in_helps_work() {
     for words in RUN {
         let help = help(words);
         let (_, examples) = help.split_once("Examples:\n").unwrap();
-        // It would never end.
+        // An example with `--watch` would never exit.
         for line in examples.lines().map(str::trim).filter(|line| !line.contains("--watch")) {
             let made = bash("shoal site set docs.toml");
             assert_eq!(made.code, Some(0), "{}", made.errors);
-            let done = bash(&here(line, &cluster));
+            let done = bash(&adapt_example(line, &cluster));
             assert_eq!(done.code, Some(0), "{line}\n{}{}", done.output, done.errors);
             count += 1;
         }

@@ -1,4 +1,5 @@
-//! An origin that fails, throttles or is slow: stored copies stay, and requests go on sharing responses.
+//! Tests an origin that fails, throttles or is slow. Stored copies are kept, and requests still
+//! share responses.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -9,7 +10,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{Asked, Reply, Scripted, SharedCluster, Then, share_cluster, until};
+use crate::common::{
+    AfterReply, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, share_cluster, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// After this time, a response with `max-age=1` is stale.
@@ -18,25 +21,33 @@ const EXPIRY: Duration = Duration::from_millis(1_100);
 const SLOW: Duration = Duration::from_secs(3);
 const CROWD: usize = 8;
 
-fn answer(out: &mut TcpStream, status: u16, lines: &str, body: &str) -> std::io::Result<Then> {
+fn write_response(
+    out: &mut TcpStream,
+    status: u16,
+    lines: &str,
+    body: &str,
+) -> std::io::Result<AfterReply> {
     let length = body.len();
     write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {length}\r\n\r\n{body}")?;
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
-/// Two nodes before an origin.
-struct Site {
-    origin: Scripted,
+/// A site with two nodes in front of a scripted origin.
+struct FailingOriginSite {
+    origin: ScriptedOrigin,
     site: crate::common::Site,
     _cluster: SharedCluster,
 }
 
-impl Site {
+impl FailingOriginSite {
     fn start(
         ttl: &str,
-        script: impl Fn(&Asked, &mut TcpStream) -> std::io::Result<Then> + Send + Sync + 'static,
+        script: impl Fn(&ScriptedRequest, &mut TcpStream) -> std::io::Result<AfterReply>
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
-        let (cluster, origin) = (share_cluster(2), Scripted::start(script));
+        let (cluster, origin) = (share_cluster(2), ScriptedOrigin::start(script));
         let keys: toml::Table = format!("ttl = {{ {ttl} }}").parse().unwrap();
         let keys = json!({ "ttl": keys["ttl"], "key": { "cookies": ["lang"] } });
         Self { site: cluster.add_site_with(origin.url(), keys), origin, _cluster: cluster }
@@ -50,9 +61,10 @@ impl Site {
         String::from_utf8(self.get(node, target, &[]).body).unwrap()
     }
 
-    /// How many requests a crowd of guests with cookies costs the origin. All must get the page.
-    fn cost_of_crowd(&self, target: &str) -> usize {
-        let before = self.origin.asked_for(target).len();
+    /// Returns how many origin requests a crowd of guests with cookies causes. All guests must get
+    /// the page.
+    fn measure_crowd(&self, target: &str) -> usize {
+        let before = self.origin.requests_for(target).len();
         thread::scope(|scope| {
             for guest in 0..CROWD {
                 scope.spawn(move || {
@@ -62,28 +74,28 @@ impl Site {
                 });
             }
         });
-        self.origin.asked_for(target).len() - before
+        self.origin.requests_for(target).len() - before
     }
 }
 
 #[test]
 fn a_temporary_failure_never_removes_or_replaces_a_stored_copy() {
     let status = Arc::new(AtomicU16::new(200));
-    let own = Arc::clone(&status);
-    let site = Site::start("negative_s = { \"5xx\" = 2 }", move |asked, out| {
+    let shared_status = Arc::clone(&status);
+    let site = FailingOriginSite::start("negative_s = { \"5xx\" = 2 }", move |asked, out| {
         let window = if asked.target == "/stale" { ", stale-if-error=600" } else { "" };
         let lines = format!("Cache-Control: max-age=1{window}\r\nETag: \"1\"");
-        match own.load(Ordering::Relaxed) {
-            200 if asked.head.contains("if-none-match") => answer(out, 304, &lines, ""),
-            200 => answer(out, 200, &lines, "page"),
-            failure => answer(out, failure, "X-Why: load", "later"),
+        match shared_status.load(Ordering::Relaxed) {
+            200 if asked.head.contains("if-none-match") => write_response(out, 304, &lines, ""),
+            200 => write_response(out, 200, &lines, "page"),
+            failure => write_response(out, failure, "X-Why: load", "later"),
         }
     });
     for target in ["/stale", "/strict"] {
         assert_eq!([site.text(0, target), site.text(1, target)], ["page"; 2]);
     }
     let downloads = || {
-        let asked = site.origin.asked_for("/strict");
+        let asked = site.origin.requests_for("/strict");
         asked.iter().filter(|asked| !asked.head.contains("if-none-match")).count()
     };
     let before = downloads();
@@ -111,62 +123,64 @@ fn a_temporary_failure_never_removes_or_replaces_a_stored_copy() {
 
 #[test]
 fn an_error_or_one_users_answer_does_not_end_collapsing() {
-    let site = Site::start("", |asked, out| match asked.target[1..].parse() {
-        Ok(status) if asked.before == 0 => answer(out, status, "X-Why: early", "not now"),
-        _ if asked.head.contains("session=") => {
-            answer(out, 200, "Cache-Control: private", "editor")
+    let site = FailingOriginSite::start("", |request, out| match request.target[1..].parse() {
+        Ok(status) if request.earlier_requests == 0 => {
+            write_response(out, status, "X-Why: early", "not now")
+        }
+        _ if request.head.contains("session=") => {
+            write_response(out, 200, "Cache-Control: private", "editor")
         }
         _ => {
             thread::sleep(SLOW);
-            answer(out, 200, "Cache-Control: max-age=600", "page")
+            write_response(out, 200, "Cache-Control: max-age=600", "page")
         }
     });
     for target in ["/404", "/503", "/edited"] {
         assert_ne!(site.get(0, target, &[("cookie", "session=1")]).body, b"page");
-        assert_eq!(site.cost_of_crowd(target), 1, "{target}");
+        assert_eq!(site.measure_crowd(target), 1, "{target}");
     }
 }
 
 #[test]
 fn a_background_refresh_has_only_the_cookies_of_the_key() {
-    let site = Site::start("", |_, out| {
-        answer(out, 200, "Cache-Control: max-age=1, stale-while-revalidate=600", "page")
+    let site = FailingOriginSite::start("", |_, out| {
+        write_response(out, 200, "Cache-Control: max-age=1, stale-while-revalidate=600", "page")
     });
     site.get(0, "/", &[("cookie", "lang=de")]);
     thread::sleep(EXPIRY);
     let refresh = until("the page is refreshed", DEADLINE, || {
         assert_eq!(site.get(0, "/", &[("cookie", "session=1; lang=de")]).body, b"page");
-        site.origin.asked_for("/").into_iter().nth(1)
+        site.origin.requests_for("/").into_iter().nth(1)
     });
     assert!(refresh.head.contains("cookie: lang=de") && !refresh.head.contains("session"));
 }
 
 #[test]
-fn a_response_that_took_longer_than_its_lifetime_answers_all_who_waited() {
-    let site = Site::start("default_s = 600", |asked, out| {
+fn a_response_slower_than_its_lifetime_serves_all_waiting_clients() {
+    let site = FailingOriginSite::start("default_s = 600", |request, out| {
         thread::sleep(SLOW);
         let lines =
-            if asked.target == "/stated" { "Cache-Control: max-age=1" } else { "Age: 9000" };
-        answer(out, 200, lines, "page")
+            if request.target == "/stated" { "Cache-Control: max-age=1" } else { "Age: 9000" };
+        write_response(out, 200, lines, "page")
     });
     // A client that starts late on a busy machine needs a response of its own.
-    assert!(site.cost_of_crowd("/stated") <= 2);
-    assert_eq!(site.cost_of_crowd("/old"), 1);
-    assert_eq!(site.cost_of_crowd("/old"), 0, "the site's lifetime counts from the receipt");
+    assert!(site.measure_crowd("/stated") <= 2);
+    assert_eq!(site.measure_crowd("/old"), 1);
+    assert_eq!(site.measure_crowd("/old"), 0, "the site's lifetime counts from the receipt");
 }
 
 #[test]
 fn a_client_without_a_condition_never_gets_304() {
-    let site = Site::start("", |asked, out| {
-        let control = if asked.target == "/fresh" { "max-age=1" } else { "no-cache" };
-        let version = if asked.before == 0 { "old" } else { "new" };
+    let site = FailingOriginSite::start("", |request, out| {
+        let control = if request.target == "/fresh" { "max-age=1" } else { "no-cache" };
+        let version = if request.earlier_requests == 0 { "old" } else { "new" };
         let lines = format!(
             "Cache-Control: {control}\r\nETag: W/\"{version}\"\r\n\
              Last-Modified: Thu, 01 Jan 2026 00:00:00 GMT"
         );
-        match asked.head.contains("if-modified-since") || asked.target == "/broken" {
-            true => answer(out, 304, &lines, ""),
-            false => answer(out, 200, &lines, version),
+        match request.head.contains("if-modified-since") || request.target == "/broken" {
+            true => write_response(out, 304, &lines, ""),
+            false => write_response(out, 200, &lines, version),
         }
     });
     for target in ["/validated", "/fresh"] {
@@ -180,15 +194,15 @@ fn a_client_without_a_condition_never_gets_304() {
 #[test]
 fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
     let gate = Arc::new((Mutex::new(false), Condvar::new()));
-    let (own, hangs) = (Arc::clone(&gate), Arc::new(AtomicBool::new(false)));
+    let (shared_gate, hangs) = (Arc::clone(&gate), Arc::new(AtomicBool::new(false)));
     let is_hanging = Arc::clone(&hangs);
     let ttl = "stale_after_ms = 200, stale_despite_s_maxage = true, stale_if_error_s = 600";
-    let site = Site::start(ttl, move |_, out| {
+    let site = FailingOriginSite::start(ttl, move |_, out| {
         if !is_hanging.load(Ordering::Relaxed) {
-            return answer(out, 200, "Cache-Control: s-maxage=1", "old");
+            return write_response(out, 200, "Cache-Control: s-maxage=1", "old");
         }
-        drop(own.1.wait_while(own.0.lock().unwrap(), |is_open| !*is_open).unwrap());
-        answer(out, 200, "Cache-Control: s-maxage=600", "new")
+        drop(shared_gate.1.wait_while(shared_gate.0.lock().unwrap(), |is_open| !*is_open).unwrap());
+        write_response(out, 200, "Cache-Control: s-maxage=600", "new")
     });
     assert_eq!(site.text(0, "/"), "old");
     hangs.store(true, Ordering::Relaxed);
@@ -197,5 +211,5 @@ fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
     *gate.0.lock().unwrap() = true;
     gate.1.notify_all();
     until("the late response is stored", DEADLINE, || (site.text(0, "/") == "new").then_some(()));
-    assert_eq!(site.origin.asked_for("/").len(), 2);
+    assert_eq!(site.origin.requests_for("/").len(), 2);
 }

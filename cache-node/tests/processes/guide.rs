@@ -1,32 +1,34 @@
-//! The manual's commands run as they stand there, against a real cluster, and every flag that any page
-//! names is one that the command has. `demo` runs what starts a cluster.
+//! Runs the manual's commands as written against a real cluster, and checks that every documented
+//! flag exists. `demo` covers the commands that start a cluster.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{Cluster, Origin, Setup, binary, run, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, binary, run, wide_turn};
 
-/// Where all blocks marked `sh` are run; those that install something, or start something that
-/// stays, have another mark.
+/// The pages whose `sh` blocks are run. Blocks that install something or start a long-running
+/// process have another language tag.
 const RUN: [&str; 2] = ["../README.md", "../docs"];
 /// Folders and files with commands in them.
 const PAGES: [&str; 4] = ["../README.md", "../CONTRIBUTING.md", "../docs", "../deploy/helm/shoal"];
 
-/// A fenced block: what stands behind the fence, and its text.
-pub(crate) struct Fenced {
+/// A fenced code block: its language tag and its text.
+pub(crate) struct FencedBlock {
     pub(crate) kind: String,
     pub(crate) text: String,
 }
 
-pub(crate) fn fenced(page: &Path) -> Vec<Fenced> {
+pub(crate) fn read_fenced_blocks(page: &Path) -> Vec<FencedBlock> {
     let text = fs::read_to_string(page).unwrap();
     let mut blocks = Vec::new();
-    let mut open: Option<Fenced> = None;
+    let mut open: Option<FencedBlock> = None;
     for line in text.lines() {
         match (line.trim_start().strip_prefix("```"), open.as_mut()) {
-            (Some(kind), None) => open = Some(Fenced { kind: kind.into(), text: String::new() }),
+            (Some(kind), None) => {
+                open = Some(FencedBlock { kind: kind.into(), text: String::new() })
+            }
             (Some(_), Some(_)) => blocks.extend(open.take()),
             (None, Some(block)) => block.text.push_str(&format!("{line}\n")),
             (None, None) => {}
@@ -36,19 +38,19 @@ pub(crate) fn fenced(page: &Path) -> Vec<Fenced> {
     blocks
 }
 
-fn pages(place: &str) -> Vec<PathBuf> {
-    if place.ends_with(".md") {
-        return vec![place.into()];
+fn pages(path_or_folder: &str) -> Vec<PathBuf> {
+    if path_or_folder.ends_with(".md") {
+        return vec![path_or_folder.into()];
     }
-    let all = fs::read_dir(place).unwrap().map(|entry| entry.unwrap().path());
+    let all = fs::read_dir(path_or_folder).unwrap().map(|entry| entry.unwrap().path());
     let mut pages: Vec<_> =
         all.filter(|path| path.extension().is_some_and(|e| e == "md")).collect();
     pages.sort();
     pages
 }
 
-/// The page's text with the ports and files of this very cluster.
-fn here(text: &str, cluster: &Cluster, origin: &Origin) -> String {
+/// Rewrites a page's commands to use the ports and files of this cluster.
+fn adapt_commands(text: &str, cluster: &Cluster, origin: &Origin) -> String {
     let mut text = text.to_owned();
     for i in 0..3 {
         text = text.replace(&format!("http://127.0.0.1:{}", 18_080 + i), cluster.edge_url(i));
@@ -58,7 +60,8 @@ fn here(text: &str, cluster: &Cluster, origin: &Origin) -> String {
         text = text.replace(&format!("http://127.0.0.1:{}", 18_280 + i), tier);
     }
     let token = cluster.data_dir().join("admin-token");
-    // Names of objects that the origin has, and members' and origins' addresses elsewhere.
+    // Replace the examples' object names, and their addresses of members and origins, with real
+    // ones.
     for (theirs, ours) in [
         ("/some/", "/o/1000/"),
         ("example.com/a.html", "example.com/o/1000/a"),
@@ -73,45 +76,49 @@ fn here(text: &str, cluster: &Cluster, origin: &Origin) -> String {
 }
 
 #[test]
-fn its_commands_do_what_it_says() {
+fn commands_in_the_manual_work_as_documented() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     let binaries = binary("shoal").parent().unwrap().to_owned();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
-    let mut said = BTreeMap::new();
+    let mut outputs = BTreeMap::new();
     for page in RUN.into_iter().flat_map(pages) {
         let name = page.file_stem().unwrap().to_str().unwrap().to_owned();
-        let blocks = fenced(&page).into_iter().filter(|block| block.kind == "sh");
+        let blocks = read_fenced_blocks(&page).into_iter().filter(|block| block.kind == "sh");
         let script: String = blocks.map(|block| block.text).collect();
-        let script = here(&script, &cluster, &origin);
-        assert!(!script.contains("127.0.0.1:18"), "{}: a port of none: {script}", page.display());
+        let script = adapt_commands(&script, &cluster, &origin);
+        assert!(
+            !script.contains("127.0.0.1:18"),
+            "{}: an example port was not replaced: {script}",
+            page.display()
+        );
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", &script]).env("PATH", &path);
         // The examples name origins that a test must not contact.
         bash.env("SHOAL_NO_ORIGIN_CHECK", "1");
         let finished = run(bash.current_dir(folder.path()));
-        let told = format!("{}\n{}", finished.output, finished.errors);
-        assert_eq!(finished.code, Some(0), "{}:\n{script}\n{told}", page.display());
-        said.insert(name, finished.output);
+        let transcript = format!("{}\n{}", finished.output, finished.errors);
+        assert_eq!(finished.code, Some(0), "{}:\n{script}\n{transcript}", page.display());
+        outputs.insert(name, finished.output);
     }
-    // What the pages promise of the answers.
-    let first = &said["install"];
+    // Check the output that the pages promise.
+    let first = &outputs["install"];
     assert!(first.contains("fwd=uri-miss") && first.contains("\"offload_percent\""), "{first}");
-    assert!(said["sites"].contains("; hit"), "{}", said["sites"]);
-    assert!(said["load-testing"].contains("\"failed\": 0"), "{}", said["load-testing"]);
-    assert!(said["operations"].contains("super-0"), "{}", said["operations"]);
-    let purged = &said["api"];
+    assert!(outputs["sites"].contains("; hit"), "{}", outputs["sites"]);
+    assert!(outputs["load-testing"].contains("\"failed\": 0"), "{}", outputs["load-testing"]);
+    assert!(outputs["operations"].contains("super-0"), "{}", outputs["operations"]);
+    let purged = &outputs["api"];
     assert!(purged.contains("\"purges\":[{") && purged.contains("\"failed\":0"), "{purged}");
 }
 
 #[test]
-fn flags_of_commands_on_any_page_exist() {
+fn documented_flags_exist() {
     let mut checked = 0;
     let mut helps = BTreeMap::new();
     for page in PAGES.into_iter().flat_map(pages) {
-        for block in fenced(&page).iter().filter(|block| block.kind.starts_with("sh")) {
+        for block in read_fenced_blocks(&page).iter().filter(|block| block.kind.starts_with("sh")) {
             let joined = block.text.replace("\\\n", " ").replace("target/debug/", "");
             for line in joined.lines() {
                 let line = line.split(" #").next().unwrap_or_default();
@@ -119,14 +126,14 @@ fn flags_of_commands_on_any_page_exist() {
                 let Some(at) = words.iter().position(|word| word.starts_with("shoal")) else {
                     continue;
                 };
-                // Anything but the command itself, such as a release of Helm's of that name.
+                // Skip words that are not the command itself, such as a Helm release of that name.
                 let plain = words[..at].iter().all(|word| word.contains('='));
                 let names = ["shoal", "shoal-loadtest", "shoal-operator"];
                 if !plain || !names.contains(&words[at]) {
                     continue;
                 }
                 checked += 1;
-                check(&page, &words[at..], &mut helps);
+                check_flags(&page, &words[at..], &mut helps);
             }
         }
     }
@@ -134,15 +141,15 @@ fn flags_of_commands_on_any_page_exist() {
 }
 
 #[test]
-fn targets_of_make_on_any_page_exist() {
+fn documented_make_targets_exist() {
     let recipes = fs::read_to_string("../Makefile").unwrap();
     let mut checked = 0;
     for page in PAGES.into_iter().flat_map(pages) {
-        for block in fenced(&page).iter().filter(|block| block.kind.starts_with("sh")) {
+        for block in read_fenced_blocks(&page).iter().filter(|block| block.kind.starts_with("sh")) {
             for target in block.text.lines().filter_map(|line| line.strip_prefix("make ")) {
                 let target = target.split_whitespace().next().unwrap_or_default();
-                let there = recipes.lines().any(|line| line.starts_with(&format!("{target}:")));
-                assert!(there, "{}: there is no `make {target}`", page.display());
+                let exists = recipes.lines().any(|line| line.starts_with(&format!("{target}:")));
+                assert!(exists, "{}: there is no `make {target}`", page.display());
                 checked += 1;
             }
         }
@@ -150,22 +157,22 @@ fn targets_of_make_on_any_page_exist() {
     assert!(checked > 5, "only {checked} found");
 }
 
-fn check(page: &Path, words: &[&str], helps: &mut BTreeMap<Vec<String>, String>) {
+fn check_flags(page: &Path, words: &[&str], helps: &mut BTreeMap<Vec<String>, String>) {
     let called = words[1..]
         .iter()
         .take_while(|word| !word.starts_with('-') && word.chars().all(|c| c.is_ascii_lowercase()));
     let mut command: Vec<String> =
         [words[0]].iter().chain(called.take(2)).map(|w| (*w).to_owned()).collect();
-    // The second word may be an argument already.
+    // The second word may be an argument rather than a subcommand.
     let help = loop {
         if let Some(help) = helps.get(&command) {
             break help.clone();
         }
-        let mut asked = Command::new(binary(&command[0]));
-        let finished = run(asked.args(&command[1..]).arg("--help"));
+        let mut help_command = Command::new(binary(&command[0]));
+        let finished = run(help_command.args(&command[1..]).arg("--help"));
         if finished.code == Some(0) || command.len() <= 2 {
-            let told = format!("{}: {command:?}: {}", page.display(), finished.errors);
-            assert_eq!(finished.code, Some(0), "{told}");
+            let context = format!("{}: {command:?}: {}", page.display(), finished.errors);
+            assert_eq!(finished.code, Some(0), "{context}");
             helps.insert(command.clone(), finished.output.clone());
             break finished.output;
         }

@@ -8,32 +8,37 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::common::{Asked, Scripted, Then, generate_bytes, share_cluster};
+use crate::common::{AfterReply, ScriptedOrigin, ScriptedRequest, generate_bytes, share_cluster};
 
 const LENGTH: usize = 600_000;
 
-fn send(asked: &Asked, out: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<Then> {
+fn send(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    head: &str,
+    body: &[u8],
+) -> std::io::Result<AfterReply> {
     write!(out, "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    if !asked.head.starts_with("head ") {
+    if !request.head.starts_with("head ") {
         out.write_all(body)?;
     }
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
 #[test]
-fn weights_leave_the_store_once_for_all_revisions() {
+fn weights_are_downloaded_once_for_all_revisions() {
     let cluster = share_cluster(2);
     let (downloads, main) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(1)));
     let counted = Arc::clone(&downloads);
-    let store = Scripted::start(move |asked, out| {
-        let Ok(seed) = asked.target[1..].parse() else {
-            return send(asked, out, "200 OK\r\nContent-Type: text/html", b"log in");
+    let store = ScriptedOrigin::start(move |request, out| {
+        let Ok(seed) = request.target[1..].parse() else {
+            return send(request, out, "200 OK\r\nContent-Type: text/html", b"log in");
         };
-        counted.fetch_add(usize::from(asked.head.starts_with("get ")), Relaxed);
-        send(asked, out, "200 OK\r\nETag: \"store\"", &generate_bytes(seed, LENGTH))
+        counted.fetch_add(usize::from(request.head.starts_with("get ")), Relaxed);
+        send(request, out, "200 OK\r\nETag: \"store\"", &generate_bytes(seed, LENGTH))
     });
     let (store_url, branch) = (store.url().replace("127.0.0.1", "localhost"), Arc::clone(&main));
-    let hub = Scripted::start(move |asked, out| {
+    let hub = ScriptedOrigin::start(move |asked, out| {
         if asked.head.contains("bearer eve") {
             return send(asked, out, "403 Forbidden", b"gated");
         }
@@ -72,18 +77,18 @@ fn weights_leave_the_store_once_for_all_revisions() {
     assert!(get(0, "ann", ("other", &first)).unwrap().body == weights);
     assert_eq!(downloads.load(Relaxed), 3, "new weights, and another repository");
     let login = get(0, "stranger", ("model", &first));
-    assert!(!login.is_ok_and(|reply| reply.body == weights), "the digest alone opens nothing");
+    assert!(!login.is_ok_and(|reply| reply.body == weights), "the digest alone grants no access");
 }
 
 #[test]
 fn a_listing_under_an_old_name_has_its_next_page() {
     let cluster = share_cluster(2);
-    let hub = Scripted::start(|asked, out| {
-        let head = match asked.target.contains("/old/") {
+    let hub = ScriptedOrigin::start(|request, out| {
+        let head = match request.target.contains("/old/") {
             true => "307 Moved\r\nLocation: /api/models/org/new/tree/main",
             false => "200 OK\r\nETag: W/\"1\"\r\nLink: <?cursor=2>; rel=\"next\"",
         };
-        send(asked, out, head, b"[]")
+        send(request, out, head, b"[]")
     });
     let site = cluster.add_site_with(hub.url(), json!({ "preset": "huggingface" }));
     let reply = site.edge(0).get("/api/models/old/tree/main").unwrap();

@@ -1,5 +1,5 @@
-//! Real package managers before a cluster. Their indexes name files on another host by absolute links;
-//! the files come from the cache all the same, for a second node's clients too.
+//! Tests real package managers against a cluster. Their indexes have absolute links to files on
+//! another host. Those files still come from the cache, also for clients of a second node.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -7,20 +7,20 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Command;
 
-use crate::common::{Cluster, Scripted, Setup, Then, run, turn};
+use crate::common::{AfterReply, Cluster, ClusterSetup, ScriptedOrigin, run, turn};
 
 /// Documents and files by path, each with its type.
-type Pages = BTreeMap<String, (&'static str, Vec<u8>)>;
+type PagesByPath = BTreeMap<String, (&'static str, Vec<u8>)>;
 
-/// A server of pages that says nothing about their lifetime, and knows ranges.
-fn serve(pages: Pages) -> Scripted {
-    Scripted::start(move |asked, out| {
-        let (mut status, (kind, mut body)) = match pages.get(&asked.target) {
+/// Starts a server that sends these pages without caching headers, and supports ranges.
+fn serve(pages: PagesByPath) -> ScriptedOrigin {
+    ScriptedOrigin::start(move |request, out| {
+        let (mut status, (kind, mut body)) = match pages.get(&request.target) {
             Some(page) => ("200 OK".to_owned(), page.clone()),
             None => ("404 Not Found".to_owned(), ("text/plain", Vec::new())),
         };
         let whole = body.len();
-        if let Some((first, last)) = asked.range.filter(|(first, _)| *first < whole) {
+        if let Some((first, last)) = request.range.filter(|(first, _)| *first < whole) {
             let end = last.saturating_add(1).min(whole);
             body = body[first..end].to_vec();
             status =
@@ -32,25 +32,25 @@ fn serve(pages: Pages) -> Scripted {
              Content-Length: {length}\r\n\r\n"
         );
         out.write_all(head.as_bytes())?;
-        if !asked.head.starts_with("head ") {
+        if !request.head.starts_with("head ") {
             out.write_all(&body)?;
         }
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
-/// Runs a script with a shell in `folder`; what it printed.
+/// Runs a shell script in `folder`, and returns its output.
 fn shell(folder: &Path, script: &str) -> String {
     let script = format!("set -eu\n{script}");
     let mut command = Command::new("sh");
     command.args(["-c", &script]).current_dir(folder);
-    // A developer's own indexes and proxies are not those of this test.
-    let own = |name: &str| {
+    // Ignore the developer's own index and proxy settings.
+    let is_user_setting = |name: &str| {
         let name = name.to_ascii_lowercase();
         ["pip_", "npm_", "cargo"].iter().any(|start| name.starts_with(start))
             || name.ends_with("_proxy")
     };
-    for (name, _) in std::env::vars().filter(|(name, _)| own(name)) {
+    for (name, _) in std::env::vars().filter(|(name, _)| is_user_setting(name)) {
         command.env_remove(name);
     }
     let done = run(&mut command);
@@ -58,7 +58,7 @@ fn shell(folder: &Path, script: &str) -> String {
     done.output
 }
 
-fn is_here(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let found = Command::new(program).arg("--version").output().is_ok();
     if !found {
         crate::skip::skip(&format!("{program} is missing, so its index is not read"));
@@ -67,7 +67,7 @@ fn is_here(program: &str) -> bool {
 }
 
 /// Gives the cluster's site this preset, for the index and the files that it names.
-fn set(cluster: &Cluster, preset: &str, index: &Scripted, files: &Scripted) {
+fn set_preset(cluster: &Cluster, preset: &str, index: &ScriptedOrigin, files: &ScriptedOrigin) {
     let origin = format!("origin={}", index.url());
     let links = format!("links=[{:?}]", files.url().replace("http://", ""));
     let preset = format!("preset={preset}");
@@ -75,12 +75,18 @@ fn set(cluster: &Cluster, preset: &str, index: &Scripted, files: &Scripted) {
     assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
 }
 
-/// Runs `client` before each node, in a folder of its own; the file host is asked for `file` once.
-fn check(cluster: &Cluster, files: &Scripted, file: &str, client: impl Fn(&Path, &str)) {
+/// Runs `client` against each node in a fresh folder, and checks that the file host gets only one
+/// request for `file`.
+fn check_single_download(
+    cluster: &Cluster,
+    files: &ScriptedOrigin,
+    file: &str,
+    client: impl Fn(&Path, &str),
+) {
     for node in 0..2 {
         let folder = tempfile::tempdir().unwrap();
         client(folder.path(), cluster.edge_url(node));
-        assert_eq!(files.asked_for(file).len(), 1, "{file} by node {node}");
+        assert_eq!(files.requests_for(file).len(), 1, "{file} by node {node}");
     }
 }
 
@@ -88,20 +94,20 @@ fn check(cluster: &Cluster, files: &Scripted, file: &str, client: impl Fn(&Path,
 fn package_managers_get_files_of_other_hosts_from_the_cache() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let empty = serve(Pages::new());
-    let setup = Setup::new(folder.path(), empty.url()).members(1, 2);
+    let empty = serve(PagesByPath::new());
+    let setup = ClusterSetup::new(folder.path(), empty.url()).members(1, 2);
     let cluster = setup.start();
-    if is_here("python3") {
-        python(&cluster);
+    if is_installed("python3") {
+        check_pip(&cluster);
     }
-    if is_here("npm") {
-        npm(&cluster);
+    if is_installed("npm") {
+        check_npm(&cluster);
     }
-    cargo(&cluster);
+    check_cargo(&cluster);
     assert!(cluster.stop().success());
 }
 
-fn python(cluster: &Cluster) {
+fn check_pip(cluster: &Cluster) {
     let folder = tempfile::tempdir().unwrap();
     let sum = shell(
         folder.path(),
@@ -118,21 +124,22 @@ fn python(cluster: &Cluster) {
     let link = format!("{}{file}#sha256={}", files.url(), sum.trim());
     let html = format!("<html><a href=\"{link}\">tiny-1.0-py3-none-any.whl</a></html>");
     let index = serve([("/simple/tiny/".to_owned(), ("text/html", html.into()))].into());
-    set(cluster, "pypi", &index, &files);
-    // A part of a document that nobody has yet would have other links than the whole.
+    set_preset(cluster, "pypi", &index, &files);
+    // A range of an uncached document would have different links than the rewritten whole, so the
+    // whole is sent.
     let range = [("range", "bytes=20-60")];
     let reply = cluster.edge(0).request("GET", "/simple/tiny/", &range).unwrap();
     let text = String::from_utf8(reply.body).unwrap();
     assert_eq!(reply.head.status, 200, "{text}");
     assert!(text.starts_with("<html>") && text.contains("/.shoal/http/127.0.0.1~"), "{text}");
-    check(cluster, &files, file, |folder, edge| {
+    check_single_download(cluster, &files, file, |folder, edge| {
         let pip = "python3 -m pip --isolated --no-cache-dir --disable-pip-version-check";
         shell(folder, &format!("{pip} download --index-url {edge}/simple/ tiny"));
         assert!(folder.join("tiny-1.0-py3-none-any.whl").exists());
     });
 }
 
-fn npm(cluster: &Cluster) {
+fn check_npm(cluster: &Cluster) {
     let folder = tempfile::tempdir().unwrap();
     let script =
         "mkdir package && echo '{\"name\":\"tiny\",\"version\":\"1.0.0\"}' >package/package.json
@@ -149,8 +156,8 @@ fn npm(cluster: &Cluster) {
     });
     let document = ("application/vnd.npm.install-v1+json", document.to_string().into());
     let index = serve([("/tiny".to_owned(), document)].into());
-    set(cluster, "npm", &index, &files);
-    check(cluster, &files, file, |folder, edge| {
+    set_preset(cluster, "npm", &index, &files);
+    check_single_download(cluster, &files, file, |folder, edge| {
         let quiet =
             "--no-audit --no-fund --no-update-notifier --userconfig ./npmrc --cache ./cache";
         shell(folder, &format!("npm install --prefix . --registry {edge}/ {quiet} tiny"));
@@ -158,7 +165,7 @@ fn npm(cluster: &Cluster) {
     });
 }
 
-fn cargo(cluster: &Cluster) {
+fn check_cargo(cluster: &Cluster) {
     let folder = tempfile::tempdir().unwrap();
     let sum = shell(
         folder.path(),
@@ -179,8 +186,8 @@ fn cargo(cluster: &Cluster) {
         ("/ti/ny/tiny".to_owned(), ("text/plain", format!("{line}\n").into())),
     ];
     let index = serve(pages.into());
-    set(cluster, "cargo", &index, &files);
-    check(cluster, &files, file, |folder, edge| {
+    set_preset(cluster, "cargo", &index, &files);
+    check_single_download(cluster, &files, file, |folder, edge| {
         let manifest =
             "[package]\nname = \"user\"\nversion = \"1.0.0\"\n[dependencies]\ntiny = \"1\"\n";
         fs::write(folder.join("Cargo.toml"), manifest).unwrap();

@@ -1,10 +1,10 @@
-//! What a member does about the limits that the system sets it.
+//! Tests how a member handles the operating system's resource limits.
 
 use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Origin, Process, Setup, turn, until};
+use crate::common::{ClusterSetup, Origin, Process, turn, until};
 
 const SOFT: u64 = 256;
 const HARD: u64 = 2_000;
@@ -19,11 +19,11 @@ fn open_files(pid: u32) -> Option<(u64, u64)> {
 }
 
 #[test]
-fn a_member_takes_all_the_open_files_that_it_may_have() {
+fn a_member_raises_its_open_file_limit_to_the_hard_limit() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.stop_member("node-0");
     let limits = format!("ulimit -Sn {SOFT} && ulimit -Hn {HARD} && exec \"$@\"");
     let mut command = Command::new("sh");
@@ -33,8 +33,8 @@ fn a_member_takes_all_the_open_files_that_it_may_have() {
     until("the limit is raised", DEADLINE, || {
         open_files(node.pid()).filter(|limits| *limits == (HARD, HARD)).map(drop)
     });
-    // 8,192 connections do not fit into that.
+    // The limit is too low for 8,192 connections.
     until("the low limit is reported", DEADLINE, || {
-        node.last_words().contains("the limit of open files is low").then_some(())
+        node.log_tail().contains("the limit of open files is low").then_some(())
     });
 }

@@ -1,22 +1,22 @@
-//! Real processes on free ports of the loopback: clusters by `shoal up`, nginx and the
-//! deterministic origin before them, bad input, crashes and restarts.
+//! Tests with real processes on free loopback ports: clusters started by `shoal up`, nginx and the
+//! deterministic origin behind them, bad input, crashes and restarts.
 //!
-//! `faults` loses members, lines and disks under load.
+//! `faults` tests the loss of members, links and disk space under load.
 //!
 //! Tests that start a cluster take turns, so that a machine with two cores is enough. They need the
-//! binaries of the whole workspace: `make test`, or `cargo build --workspace` first.
+//! binaries of the whole workspace: run `make test`, or `cargo build --workspace` first.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "a failing test shows what the processes said")]
+#![expect(clippy::print_stdout, reason = "a failing test shows the output of the processes")]
 
 mod accidents;
 mod admin_tls;
 mod administration;
-mod asking;
 mod bad_origins;
 mod buckets;
 mod budget;
 mod certificates;
+mod client_features;
 mod clocks;
 mod common;
 mod continued_copies;
@@ -29,7 +29,6 @@ mod encodings;
 mod examples;
 mod failures;
 mod faults;
-mod fronts;
 mod guide;
 mod hub_revisions;
 mod indexes;
@@ -47,6 +46,7 @@ mod outages;
 mod page;
 mod privacy;
 mod private_content;
+mod proxying;
 mod purges;
 mod ranges;
 mod redirects;
@@ -57,11 +57,11 @@ mod restarts;
 mod rights;
 mod rules;
 mod scrapes;
-mod sealed;
 mod secrets;
 mod servers;
 mod service;
 mod sharing;
+mod signed_ranges;
 mod sites;
 #[path = "../../../ci/skip.rs"]
 mod skip;

@@ -1,28 +1,28 @@
-//! The tier of real processes changes, replaces a super-node that lost its disk, and goes on from one
-//! survivor when most are lost.
+//! Tests tier membership with real processes: changes by command, replacing a super-node that lost
+//! its disk, and recovery from one survivor after the majority is lost.
 
 use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::common::{Client, Cluster, Origin, Setup, run, shoal, turn, until};
+use crate::common::{Client, Cluster, ClusterSetup, Origin, run, shoal, turn, until};
 
-/// For what takes a session lease and a new leader.
+/// Long enough for a session lease to expire and for a new leader to be elected.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(45);
 
-fn members(cluster: &Cluster, asked: &str) -> Option<Value> {
-    let finished = cluster.control(asked, &["members", "--json", "--timeout", "15s"]);
+fn members(cluster: &Cluster, member: &str) -> Option<Value> {
+    let finished = cluster.control(member, &["members", "--json", "--timeout", "15s"]);
     let read = serde_json::from_str(&finished.output).ok();
     if read.is_none() {
-        println!("{asked}: shoal members: {:?} {}", finished.code, finished.errors);
+        println!("{member}: shoal members: {:?} {}", finished.code, finished.errors);
     }
     read
 }
 
 /// Names of the tier's voters, sorted.
-fn voters(cluster: &Cluster, asked: &str) -> Option<Vec<String>> {
-    let document = members(cluster, asked)?;
+fn voters(cluster: &Cluster, member: &str) -> Option<Vec<String>> {
+    let document = members(cluster, member)?;
     let voters = document["members"].as_array()?.iter().filter(|m| m["role"] == "voter");
     Some(voters.map(|m| m["name"].as_str().unwrap().to_owned()).collect())
 }
@@ -34,26 +34,26 @@ fn id(cluster: &Cluster, name: &str) -> String {
     found["node_id"].as_str().unwrap().to_owned()
 }
 
-/// What stands against a stop of `name`, as it says itself.
-fn shut(cluster: &Cluster, name: &str) -> Vec<String> {
+/// Returns the closed gates that member `name` reports as reasons not to stop it.
+fn closed_gates(cluster: &Cluster, name: &str) -> Vec<String> {
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
     let bearer = format!("Bearer {}", token.trim());
     let mut admin = Client::new(cluster.admin_url(name));
     let reply = admin.request("GET", "/v1/may-stop", &[("authorization", &bearer)]).unwrap();
-    let told: Value = serde_json::from_slice(&reply.body).unwrap();
-    let gates = told["gates"].as_array().unwrap().iter().filter(|gate| gate["open"] == false);
+    let report: Value = serde_json::from_slice(&reply.body).unwrap();
+    let gates = report["gates"].as_array().unwrap().iter().filter(|gate| gate["open"] == false);
     let shut: Vec<_> = gates.map(|gate| gate["name"].as_str().unwrap().to_owned()).collect();
-    assert_eq!(told["safe"], shut.is_empty(), "{told}");
+    assert_eq!(report["safe"], shut.is_empty(), "{report}");
     shut
 }
 
-fn ask(cluster: &Cluster, target: &str) -> usize {
+fn fetch_length(cluster: &Cluster, target: &str) -> usize {
     let reply = cluster.edge(0).get(target).unwrap();
     assert_eq!(reply.head.status, 200, "{target}");
     reply.body.len()
 }
 
-/// SIGKILL, and the wait until its ports and its directory are free.
+/// Sends SIGKILL, and waits until the member's ports and directory are free.
 fn kill(cluster: &Cluster, name: &str) {
     cluster.kill(name);
     until(&format!("{name} is gone"), SETTLE_DEADLINE, || {
@@ -61,79 +61,82 @@ fn kill(cluster: &Cluster, name: &str) {
     });
 }
 
-fn done(cluster: &Cluster, arguments: &[&str]) -> String {
+fn run_ok(cluster: &Cluster, arguments: &[&str]) -> String {
     let finished = cluster.control("super-0", arguments);
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}{}", finished.output, finished.errors);
     finished.output
 }
 
 #[test]
-fn the_tier_changes_by_commands() {
+fn members_commands_change_the_tier() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let all = ["super-0", "super-1", "super-2"].map(str::to_owned);
-    // Asked of a node, the command turns to a super-node.
+    // If the command is pointed at a node, it contacts a super-node instead.
     assert_eq!(voters(&cluster, "node-0").unwrap(), all);
     let seen = members(&cluster, "super-0").unwrap()["membership"].as_str().unwrap().to_owned();
 
-    let told = done(&cluster, &["members", "demote", "super-2"]);
-    assert!(told.contains("learner, held back"), "{told}");
-    until("it is content as a learner", SETTLE_DEADLINE, || {
+    let demoted = run_ok(&cluster, &["members", "demote", "super-2"]);
+    assert!(demoted.contains("learner, held back"), "{demoted}");
+    until("it is ready as a learner", SETTLE_DEADLINE, || {
         cluster.readiness("super-2").filter(|(code, why)| *code == 200 && why.contains("held back"))
     });
     let stale = ["members", "promote", "super-2", "--expect", &seen];
     let stale = cluster.control("super-0", &stale);
     assert_eq!(stale.code, Some(1), "{}", stale.output);
     assert!(stale.errors.contains(&format!("not {seen} as expected")), "{}", stale.errors);
-    let slip = cluster.control("super-0", &["members", "promote", "supper-2"]);
-    assert!(slip.code == Some(64) && slip.errors.contains("did you mean"), "{}", slip.errors);
-    done(&cluster, &["members", "promote", "super-2"]);
-    done(&cluster, &["members", "transfer", "super-2"]);
+    let typo = cluster.control("super-0", &["members", "promote", "supper-2"]);
+    assert!(typo.code == Some(64) && typo.errors.contains("did you mean"), "{}", typo.errors);
+    run_ok(&cluster, &["members", "promote", "super-2"]);
+    run_ok(&cluster, &["members", "transfer", "super-2"]);
     assert_eq!(members(&cluster, "super-0").unwrap()["leader"], "super-2");
-    // A new leader does not know yet how far the others are.
+    // A new leader does not know its followers' progress yet.
     until("a follower of three may be stopped", SETTLE_DEADLINE, || {
-        shut(&cluster, "super-0").is_empty().then_some(())
+        closed_gates(&cluster, "super-0").is_empty().then_some(())
     });
-    until("the leader may not, only because it leads", SETTLE_DEADLINE, || {
-        (shut(&cluster, "super-2") == ["lead"]).then_some(())
+    until("only the leadership gate blocks the leader", SETTLE_DEADLINE, || {
+        (closed_gates(&cluster, "super-2") == ["lead"]).then_some(())
     });
 
-    // It leads, hands that on, and is out for ever.
-    done(&cluster, &["members", "remove", "super-2"]);
+    // Removing the leader transfers the leadership first, and is permanent.
+    run_ok(&cluster, &["members", "remove", "super-2"]);
     assert_eq!(voters(&cluster, "node-0").unwrap(), all[..2]);
-    until("it says so", SETTLE_DEADLINE, || {
+    until("it reports its removal", SETTLE_DEADLINE, || {
         let (code, why) = cluster.readiness("super-2")?;
         (code == 503 && why.contains("removed from the tier")).then_some(())
     });
-    assert_eq!(ask(&cluster, "/o/300000/after"), 300_000);
-    assert!(shut(&cluster, "super-0").contains(&"quorum".to_owned()), "one of two may not");
-    // The object counts once it is whole on disk, a moment after its last byte was given.
-    until("a node that has something may not stop", SETTLE_DEADLINE, || {
-        (shut(&cluster, "node-0") == ["last-copies"]).then_some(())
+    assert_eq!(fetch_length(&cluster, "/o/300000/after"), 300_000);
+    assert!(
+        closed_gates(&cluster, "super-0").contains(&"quorum".to_owned()),
+        "neither of two voters may stop"
+    );
+    // The object counts once it is completely on disk, shortly after its last byte was sent.
+    until("a node with a last copy may not stop", SETTLE_DEADLINE, || {
+        (closed_gates(&cluster, "node-0") == ["last-copies"]).then_some(())
     });
     kill(&cluster, "super-2");
     let mut refused = cluster.launch("super-2");
     assert!(!refused.wait(SETTLE_DEADLINE).success());
-    assert!(refused.last_words().contains("removed from the tier"), "{}", refused.last_words());
+    assert!(refused.log_tail().contains("removed from the tier"), "{}", refused.log_tail());
     fs::remove_dir_all(cluster.member_data("super-2")).unwrap();
     let _new = cluster.revive("super-2");
     assert_eq!(voters(&cluster, "node-0").unwrap(), all);
 }
 
 #[test]
-fn a_founder_that_lost_its_disk_takes_its_former_place() {
+fn a_founder_that_lost_its_disk_rejoins_with_a_new_id() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
-    assert_eq!(ask(&cluster, "/o/300000/before"), 300_000);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
+    assert_eq!(fetch_length(&cluster, "/o/300000/before"), 300_000);
     let former = id(&cluster, "super-0");
     kill(&cluster, "super-0");
     fs::remove_dir_all(cluster.member_data("super-0")).unwrap();
     let _wiped = cluster.revive("super-0");
-    // It is ready with its vote, a moment before its former id is removed.
+    // The member is ready once it votes, shortly before its former ID is removed.
     until("its former id is removed", SETTLE_DEADLINE, || {
         let document = members(&cluster, "super-1")?;
         (document["removed"] == serde_json::json!([former])).then_some(())
@@ -143,12 +146,12 @@ fn a_founder_that_lost_its_disk_takes_its_former_place() {
 }
 
 #[test]
-fn one_survivor_of_three_goes_on() {
+fn the_tier_is_recovered_from_one_survivor_of_three() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
-    assert_eq!(ask(&cluster, "/o/300000/before"), 300_000);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
+    assert_eq!(fetch_length(&cluster, "/o/300000/before"), 300_000);
     kill(&cluster, "super-1");
     kill(&cluster, "super-2");
     let purge_all = ["purge", "--site", "demo", "--yes", "--timeout", "40s"];
@@ -173,19 +176,20 @@ fn one_survivor_of_three_goes_on() {
 
     let _survivor = cluster.revive("super-0");
     assert_eq!(voters(&cluster, "super-0").unwrap(), ["super-0"]);
-    // What was there is still there, and the tier takes purges and new objects again.
-    assert_eq!(ask(&cluster, "/o/300000/before"), 300_000);
+    // Stored objects survive, and the tier accepts purges and new objects again.
+    assert_eq!(fetch_length(&cluster, "/o/300000/before"), 300_000);
     until("a purge goes through", SETTLE_DEADLINE, || {
         (cluster.control("node-0", &purge).code == Some(0)).then_some(())
     });
     let before = origin.requests();
-    assert_eq!(ask(&cluster, "/o/300000/before"), 300_000);
+    assert_eq!(fetch_length(&cluster, "/o/300000/before"), 300_000);
     assert_eq!(origin.requests(), before + 1, "it was purged");
 
-    // The lost ones were not lost after all: they find out, and stay out.
+    // The super-nodes that were presumed lost come back, learn of the recovery, and stay out of the
+    // tier.
     let (_one, _two) = (cluster.launch("super-1"), cluster.launch("super-2"));
     for name in ["super-1", "super-2"] {
-        until(&format!("{name} knows"), SETTLE_DEADLINE, || {
+        until(&format!("{name} reports the recovery"), SETTLE_DEADLINE, || {
             let (code, why) = cluster.readiness(name)?;
             (code == 503 && why.contains("recovered without")).then_some(())
         });

@@ -1,5 +1,5 @@
-//! A mirror never keeps containerd waiting: its registry is silent, stalls in the middle of a layer, or the
-//! node dies that fetches the layer for the others.
+//! Tests that a mirror never keeps containerd waiting for long: when the registry does not respond,
+//! when it stalls in the middle of a layer, and when the filling node dies.
 
 #![expect(clippy::disallowed_methods, reason = "measures how long real clients wait")]
 
@@ -10,30 +10,34 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::common::{Asked, Client, Scripted, Setup, Then, wide_turn};
-use crate::redirects::set;
+use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, ScriptedRequest, wide_turn};
+use crate::redirects::set_site;
 
 const HOST: &str = "images.test";
 const LENGTH: usize = 3_000_000;
-/// What a client waits for the head of a response, for a body that stopped, and for either once that was
-/// too long, with what a busy machine adds.
-const HEAD: Duration = Duration::from_secs(8);
-const BODY: Duration = Duration::from_secs(14);
-const AFTERWARDS: Duration = Duration::from_secs(3);
+/// The longest waits of a client, with a margin for a busy machine: for a response head, for a
+/// stalled body, and for either once the registry has already timed out.
+const HEAD_WAIT_MAX: Duration = Duration::from_secs(8);
+const BODY_WAIT_MAX: Duration = Duration::from_secs(14);
+const REPEAT_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Longer than every test.
-const FOR_EVER: Duration = Duration::from_secs(120);
+const FOREVER: Duration = Duration::from_secs(120);
 
 fn content() -> Vec<u8> {
     crate::common::generate_bytes(0, LENGTH)
 }
 
-/// What the registry does is in the name of the image.
-fn answer(asked: &Asked, out: &mut TcpStream, whole: &[u8]) -> std::io::Result<Then> {
-    let is = |name: &str| asked.target.contains(name);
-    if is("/silent/") || (is("/dead/") && asked.range.is_some()) {
-        thread::sleep(FOR_EVER);
+/// The name of the image selects the registry's behaviour.
+fn answer(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    whole: &[u8],
+) -> std::io::Result<AfterReply> {
+    let is = |name: &str| request.target.contains(name);
+    if is("/silent/") || (is("/dead/") && request.range.is_some()) {
+        thread::sleep(FOREVER);
     }
-    let (body, status) = match asked.range {
+    let (body, status) = match request.range {
         Some((first, last)) => {
             let last = last.min(LENGTH - 1);
             let range = format!("Content-Range: bytes {first}-{last}/{LENGTH}");
@@ -47,15 +51,15 @@ fn answer(asked: &Asked, out: &mut TcpStream, whole: &[u8]) -> std::io::Result<T
         body.len()
     )?;
     for (number, piece) in body.chunks(LENGTH / 60).enumerate() {
-        if number == 30 && asked.range.is_none() && (is("/stalls/") || is("/dead/")) {
-            thread::sleep(FOR_EVER);
+        if number == 30 && request.range.is_none() && (is("/stalls/") || is("/dead/")) {
+            thread::sleep(FOREVER);
         }
         if is("/slow/") {
             thread::sleep(Duration::from_millis(50));
         }
         out.write_all(piece)?;
     }
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
 #[test]
@@ -65,9 +69,11 @@ fn containerd_never_waits_long_for_a_mirror() {
     let whole = content();
     let served = whole.clone();
     let [other, registry] = [whole.clone(), served]
-        .map(|whole| Scripted::start(move |asked, out| answer(asked, out, &whole)));
-    let cluster =
-        Setup::new(folder.path(), other.url()).members(1, 2).flags(&["--host", "a.test"]).start();
+        .map(|whole| ScriptedOrigin::start(move |asked, out| answer(asked, out, &whole)));
+    let cluster = ClusterSetup::new(folder.path(), other.url())
+        .members(1, 2)
+        .flags(&["--host", "a.test"])
+        .start();
     let registries = [
         format!("silent.test={}", registry.url()),
         format!("stalls.test={}", registry.url()),
@@ -77,7 +83,7 @@ fn containerd_never_waits_long_for_a_mirror() {
     let site = json!({
         "name": "images", "hosts": [HOST], "origin": other.url(), "registries": registries,
     });
-    set(&cluster, folder.path(), &site);
+    set_site(&cluster, folder.path(), &site);
     let get = |node: usize, name: &str, layer: &str, headers: &[(&str, &str)]| {
         let target = format!("/v2/{name}/blobs/{layer}?ns={name}.test");
         let start = Instant::now();
@@ -87,26 +93,29 @@ fn containerd_never_waits_long_for_a_mirror() {
     thread::scope(|scope| {
         scope.spawn(|| {
             let (reply, took) = get(0, "silent", "1", &[]);
-            assert!(reply.unwrap().head.status == 504 && took < HEAD, "{took:?}");
+            assert!(reply.unwrap().head.status == 504 && took < HEAD_WAIT_MAX, "{took:?}");
             for layer in ["1", "2"] {
                 let (reply, took) = get(0, "silent", layer, &[]);
-                assert!(reply.unwrap().head.status == 504 && took < AFTERWARDS, "{took:?}");
+                assert!(reply.unwrap().head.status == 504 && took < REPEAT_WAIT_MAX, "{took:?}");
             }
         });
         scope.spawn(|| {
             let (reply, took) = get(0, "stalls", "1", &[]);
-            assert!(reply.unwrap().body == whole && took < BODY, "continued by Shoal: {took:?}");
+            assert!(
+                reply.unwrap().body == whole && took < BODY_WAIT_MAX,
+                "continued by Shoal: {took:?}"
+            );
         });
         scope.spawn(|| {
             let (cut, took) = get(0, "dead", "1", &[]);
-            assert!(cut.is_err() && took < BODY, "{took:?}");
-            // As containerd goes on: first here, and after an error at the registry.
+            assert!(cut.is_err() && took < BODY_WAIT_MAX, "{took:?}");
+            // containerd resumes at the mirror first, and goes to the registry only after an error.
             let (reply, took) = get(0, "dead", "1", &[("range", "bytes=1500000-")]);
-            assert!(reply.unwrap().head.status == 504 && took < AFTERWARDS, "{took:?}");
+            assert!(reply.unwrap().head.status == 504 && took < REPEAT_WAIT_MAX, "{took:?}");
         });
     });
     let (reply, took) = get(0, "stalls", "1", &[]);
-    assert!(reply.unwrap().body == whole && took < AFTERWARDS, "it is stored: {took:?}");
+    assert!(reply.unwrap().body == whole && took < REPEAT_WAIT_MAX, "it is stored: {took:?}");
     thread::scope(|scope| {
         let filler = scope.spawn(|| get(0, "slow", "1", &[]).0);
         thread::sleep(Duration::from_millis(500));
@@ -115,6 +124,6 @@ fn containerd_never_waits_long_for_a_mirror() {
         cluster.kill("node-0");
         assert!(filler.join().unwrap().is_err());
         let (reply, took) = follower.join().unwrap();
-        assert!(reply.unwrap().body == whole && took < BODY, "{took:?}");
+        assert!(reply.unwrap().body == whole && took < BODY_WAIT_MAX, "{took:?}");
     });
 }

@@ -1,12 +1,12 @@
-//! A real cluster with members of other versions. The test plays these members: it sends what they
-//! send. `faults::upgrade` runs a real earlier release.
+//! Tests a real cluster with members of other versions, which the test simulates by sending their
+//! messages. `faults::upgrade` runs a real earlier release.
 
 use std::fs;
 use std::time::Duration;
 
 use futures::StreamExt;
 use shoal_node::facts;
-use shoal_node::fences::{Fenced, Matcher};
+use shoal_node::fences::{FenceRule, Matcher};
 use shoal_node::policy::label;
 use shoal_node::rpc::{Channel, Channels};
 use shoal_node::tls::Security;
@@ -16,7 +16,9 @@ use shoal_proto::wire::v1::{self, session_up::Event as Up};
 use shoal_proto::{ErrorKind, ObjectKey, RpcError};
 use tokio::runtime::Runtime;
 
-use crate::common::{Client, Cluster, Setup, Versions, free_port, turn, until, version_of};
+use crate::common::{
+    Client, Cluster, ClusterSetup, VersionedOrigin, free_port, parse_version, turn, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -29,12 +31,14 @@ fn read_config(cluster: &Cluster, name: &str, key: &str) -> String {
 }
 
 fn connect(cluster: &Cluster, name: &str) -> Channel {
-    Channels::new(Security::Insecure).to(&read_config(cluster, name, "listen"), name).unwrap()
+    Channels::new(Security::Insecure)
+        .channel_to(&read_config(cluster, name, "listen"), name)
+        .unwrap()
 }
 
 /// Starts a cluster that has the site [`SITE`].
-fn start(folder: &tempfile::TempDir, origin: &Versions) -> Cluster {
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1);
+fn start(folder: &tempfile::TempDir, origin: &VersionedOrigin) -> Cluster {
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let cluster = setup.flags(&["--insecure"]).start();
     let (hosts, origin) = (format!("hosts=[{HOST:?}]"), format!("origin={}", origin.url()));
     let set = cluster.control("node-0", &["site", "set", SITE, &hosts, &origin]);
@@ -79,9 +83,9 @@ fn join(
 #[test]
 fn no_member_gets_a_setting_that_it_cannot_read() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
-    let set = |asked, setting| cluster.control(asked, &["site", "set", SITE, setting]);
+    let set = |member, setting| cluster.control(member, &["site", "set", SITE, setting]);
     let assert_refused = |setting: &'static str, name| {
         for asked in ["node-0", "super-0"] {
             let refused = set(asked, setting);
@@ -130,13 +134,13 @@ fn purge_as_released(secret: &[u8; 32], host: &str, target: &str) -> [Matcher; 2
         hasher.update(&(part.len() as u64).to_le_bytes()).update(part.as_bytes());
     }
     let key = ObjectKey::new(*hasher.finalize().as_bytes());
-    [Matcher::Key(key), Matcher::Prefix(SITE.into(), label::of_variants(secret, SITE, &key))]
+    [Matcher::Key(key), Matcher::Prefix(SITE.into(), label::variants_label(secret, SITE, &key))]
 }
 
 #[test]
 fn purges_by_release_0_1_reach_nodes_with_other_keys() {
     let _turn = turn();
-    let (folder, origin) = (tempfile::tempdir().unwrap(), Versions::start());
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let (cluster, runtime) = (start(&folder, &origin), Runtime::new().unwrap());
     let hex = fs::read_to_string(read_config(&cluster, "node-0", "secret_file")).unwrap();
     let secret = *blake3::Hash::from_hex(hex.trim()).unwrap().as_bytes();
@@ -144,7 +148,7 @@ fn purges_by_release_0_1_reach_nodes_with_other_keys() {
     let node_id = status["members"][0]["node_id"].as_str().unwrap();
     let node_id = u64::from_str_radix(node_id, 16).unwrap();
     let purge = |matcher| {
-        let matcher = Some((&Fenced { matcher, soft: false }).into());
+        let matcher = Some((&FenceRule { matcher, soft: false }).into());
         let request = v1::PurgeRequest { matcher, node_id };
         let call = async { IndexClient::new(connect(&cluster, "super-0")).purge(request).await };
         runtime.block_on(call).unwrap();
@@ -157,7 +161,7 @@ fn purges_by_release_0_1_reach_nodes_with_other_keys() {
         ("/caf%C3%A9/a", vec![Matcher::Prefix(SITE.into(), unencoded)]),
     ] {
         let mut client = Client::for_host(cluster.edge_url(0), HOST);
-        let mut served = || version_of(&client.get(target).unwrap().body);
+        let mut served = || parse_version(&client.get(target).unwrap().body);
         let version = until("the page is cached", DEADLINE, || {
             let (before, version) = (served(), origin.change());
             (served() == before).then_some(version)

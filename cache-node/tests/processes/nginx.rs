@@ -1,7 +1,9 @@
-//! The main job on real input: a real nginx with thousands of real files and a few of over 100 MB,
-//! fetched through every node of a cluster, compared byte by byte, each leaving nginx once.
+//! Tests Shoal's main job on real input: a real nginx with thousands of real files, a few of them
+//! over 100 MB. Each file is fetched through every node and compared byte by byte, and nginx must
+//! send it only once.
 //!
-//! `SHOAL_NGINX_FILES` sets how many small files the long variant fetches; `all` takes the whole tree.
+//! `SHOAL_NGINX_FILES` sets how many small files the long variant fetches; `all` takes the whole
+//! tree.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -15,23 +17,23 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::common::{Client, Process, Setup, free_port, turn, until};
+use crate::common::{Client, ClusterSetup, Process, free_port, turn, until};
 
-/// Small files that are fetched unless the variable says otherwise.
+/// The number of small files, unless `SHOAL_NGINX_FILES` is set.
 const FILES_DEFAULT: usize = 2_000;
 /// Small files of the short variant.
 const FILES_SHORT: usize = 200;
-/// A tree with fewer files is not what this test is about.
+/// A tree with fewer files is too small for this test.
 const FILES_MIN: usize = 1_000;
 /// A large file has more bytes than this.
 const LARGE_BYTES_MIN: u64 = 100_000_000;
 /// Clients that fetch at the same time.
 const CLIENTS: usize = 4;
-/// For nginx to listen, and for its log to be written.
+/// The deadline for nginx to listen, and for its log to be written.
 const NGINX_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
-fn each_file_leaves_nginx_once() {
+fn nginx_sends_each_file_once() {
     fetch_through_every_node(FILES_SHORT);
 }
 
@@ -50,7 +52,8 @@ fn fetch_through_every_node(small_count: usize) {
     let (tree, small) = small_files(small_count);
     let large = large_files(&folder.path().join("large"));
     let nginx = Nginx::start(folder.path(), &tree);
-    let cluster = Setup::new(&folder.path().join("cluster"), &nginx.url()).members(3, 3).start();
+    let cluster =
+        ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(3, 3).start();
     let (one_by_one, all_at_once) = large.split_at(1);
 
     let one_by_one = [&small[..], one_by_one].concat();
@@ -64,23 +67,27 @@ fn fetch_through_every_node(small_count: usize) {
             scope.spawn(move || fetch_all(edge, all_at_once));
         }
     });
-    part_of(&mut cluster.edge(2), &all_at_once[0]);
+    check_range(&mut cluster.edge(2), &all_at_once[0]);
 
     let expected = one_by_one.len() + all_at_once.len();
-    let log = nginx.log_of(expected);
+    let log = nginx.count_log_lines(expected);
     let twice: Vec<_> = log.iter().filter(|(_, times)| **times != 1).collect();
     assert!(twice.is_empty(), "more than once: {twice:?}");
-    let asked = one_by_one.iter().chain(all_at_once).map(|page| format!("GET {} 200", page.target));
-    let missing: Vec<_> = asked.filter(|line| !log.contains_key(line)).collect();
+    let expected_lines =
+        one_by_one.iter().chain(all_at_once).map(|page| format!("GET {} 200", page.target));
+    let missing: Vec<_> = expected_lines.filter(|line| !log.contains_key(line)).collect();
     assert!(missing.is_empty() && log.len() == expected, "{} lines: {missing:?}", log.len());
     for node in ["node-1", "node-2"] {
-        assert!(cluster.metric(node, "shoal_peer_bytes_total") > 0.0, "{node} asked no peer");
+        assert!(
+            cluster.metric(node, "shoal_peer_bytes_total") > 0.0,
+            "{node} fetched nothing from peers"
+        );
     }
     println!("{expected} files of {}, each once in nginx's log", tree.display());
     assert!(cluster.stop().success());
 }
 
-/// A file and how it is asked for.
+/// A file and its request target.
 #[derive(Clone, Debug)]
 struct Page {
     file: PathBuf,
@@ -94,7 +101,7 @@ impl Page {
     }
 }
 
-/// All but letters, digits, `/` and the marks that RFC 3986 calls unreserved.
+/// Percent-encodes everything except `/` and the unreserved characters of RFC 3986.
 fn percent_encoded(path: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~".contains(&byte);
     let encode =
@@ -102,8 +109,8 @@ fn percent_encoded(path: &str) -> String {
     path.bytes().map(encode).collect()
 }
 
-/// The toolchain's own documentation or, where it is not installed, the sources of the crates that
-/// this workspace is built from; evenly spread files of it.
+/// Picks evenly spread files from the toolchain's documentation or, if that is not installed, from
+/// the sources of this workspace's dependencies.
 fn small_files(wanted: usize) -> (PathBuf, Vec<Page>) {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| std::env::home_dir().map(|home| home.join(".cargo"))).unwrap();
@@ -140,7 +147,8 @@ fn walk(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
-/// The compiler's own libraries of over 100 MB, and the standard library's archives put together.
+/// Provides the large files: the compiler's libraries of over 100 MB, and a concatenation of the
+/// standard library's archives.
 fn large_files(folder: &Path) -> Vec<Page> {
     fs::create_dir_all(folder).unwrap();
     let mut files = Vec::new();
@@ -169,7 +177,8 @@ fn large_files(folder: &Path) -> Vec<Page> {
     pages
 }
 
-/// Fetches every page from one edge with several clients at once; the bytes that came.
+/// Fetches every page from one edge with several concurrent clients. Returns the number of bytes
+/// received.
 fn fetch_all(edge: &str, pages: &[Page]) -> u64 {
     let next = AtomicUsize::new(0);
     let found = Mutex::new((0, Vec::new()));
@@ -213,8 +222,8 @@ fn compare(client: &mut Client, page: &Page) -> io::Result<u64> {
     Ok(at)
 }
 
-/// A range in the middle of a large page is what stands there.
-fn part_of(client: &mut Client, page: &Page) {
+/// Checks that a range in the middle of a large page has the correct bytes.
+fn check_range(client: &mut Client, page: &Page) {
     let (first, last) = (LARGE_BYTES_MIN - 1_000, LARGE_BYTES_MIN - 1);
     let range = format!("bytes={first}-{last}");
     let reply = client.request("GET", &page.target, &[("Range", &range)]).unwrap();
@@ -224,7 +233,7 @@ fn part_of(client: &mut Client, page: &Page) {
     let original = File::open(&page.file).unwrap();
     let mut expected = vec![0; reply.body.len()];
     std::os::unix::fs::FileExt::read_exact_at(&original, &mut expected, first).unwrap();
-    assert!(reply.body.len() == 1_000 && reply.body == expected, "another part came");
+    assert!(reply.body.len() == 1_000 && reply.body == expected, "the range has wrong bytes");
 }
 
 #[test]
@@ -236,25 +245,26 @@ fn curl_resumes_a_download_as_from_nginx_itself() {
     fs::write(folder.path().join("large/film"), &whole).unwrap();
     fs::write(folder.path().join("large/empty"), "").unwrap();
     let nginx = Nginx::start(folder.path(), folder.path());
-    let cluster = Setup::new(&folder.path().join("cluster"), &nginx.url()).members(1, 2).start();
-    // At first nobody has anything; then parts of it are here; then all.
-    for (node, had) in [(0, 17_000_001), (1, 9_000_000), (0, 0), (1, 29_999_999)] {
-        let file = folder.path().join(format!("download-{had}"));
-        fs::write(&file, &whole[..had]).unwrap();
+    let cluster =
+        ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(1, 2).start();
+    // The file is first not cached, then partly, then completely.
+    for (node, offset) in [(0, 17_000_001), (1, 9_000_000), (0, 0), (1, 29_999_999)] {
+        let file = folder.path().join(format!("download-{offset}"));
+        fs::write(&file, &whole[..offset]).unwrap();
         let url = format!("{}/large/film", cluster.edge_url(node));
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--fail", "--continue-at", "-", "--output"]);
         let ended = curl.arg(&file).arg(&url).output().unwrap();
-        assert!(ended.status.success(), "from {had}: {ended:?}");
-        assert!(fs::read(&file).unwrap() == whole, "from {had}: wrong bytes");
+        assert!(ended.status.success(), "from {offset}: {ended:?}");
+        assert!(fs::read(&file).unwrap() == whole, "from {offset}: wrong bytes");
     }
-    let log = nginx.log_of(1);
+    let log = nginx.count_log_lines(1);
     let requests: usize = log.values().sum();
     assert!(requests <= 3, "{log:?}");
-    // An empty file has the same answer cold and warm.
+    // An empty file gets the same response on a miss and on a hit.
     for node in [0, 0, 1] {
-        let asked = cluster.edge(node).request("GET", "/large/empty", &[("Range", "bytes=0-")]);
-        let reply = asked.unwrap();
+        let result = cluster.edge(node).request("GET", "/large/empty", &[("Range", "bytes=0-")]);
+        let reply = result.unwrap();
         assert_eq!((reply.head.status, reply.body.len()), (200, 0), "{:?}", reply.head);
     }
 }
@@ -271,14 +281,14 @@ pub(crate) struct Nginx {
 impl Nginx {
     /// Serves `tree` at `/` and `folder`'s `large/` at `/large/`, fresh for an hour.
     fn start(folder: &Path, tree: &Path) -> Self {
-        Self::with(folder, tree, "")
+        Self::start_with(folder, tree, "")
     }
 
-    /// The same with more directives.
-    pub(crate) fn with(folder: &Path, tree: &Path, more: &str) -> Self {
+    /// Like [`Self::start`], with more directives.
+    pub(crate) fn start_with(folder: &Path, tree: &Path, more: &str) -> Self {
         let (tree, large) = (tree.display(), folder.join("large"));
         let large = large.display();
-        Self::serving(
+        Self::start_with_locations(
             "",
             &format!(
                 "{more}\nlocation / {{ root \"{tree}\"; }}\n\
@@ -288,22 +298,22 @@ impl Nginx {
     }
 
     /// Listens with these options, and serves these locations.
-    pub(crate) fn serving(options: &str, locations: &str) -> Self {
+    pub(crate) fn start_with_locations(options: &str, locations: &str) -> Self {
         let scratch = tempfile::tempdir().unwrap();
         let at = scratch.path();
         let port = free_port();
-        let own = at.display();
+        let folder = at.display();
         let temporary = temporary_files(at);
         let config = format!(
-            "daemon off;\nmaster_process off;\npid {own}/pid;\nerror_log {own}/error.log warn;\n\
+            "daemon off;\nmaster_process off;\npid {folder}/pid;\nerror_log {folder}/error.log warn;\n\
              events {{ worker_connections 512; }}\n\
              http {{\n{}\
              \x20   types {{ text/html html; text/css css; image/svg+xml svg; }}\n\
              \x20   default_type application/octet-stream;\n\
              \x20   log_format one '$request_method $request_uri $status';\n\
              \x20   log_format protocol '$server_protocol $connection';\n\
-             \x20   access_log {own}/access.log one;\n\
-             \x20   access_log {own}/protocol.log protocol;\n\
+             \x20   access_log {folder}/access.log one;\n\
+             \x20   access_log {folder}/protocol.log protocol;\n\
              \x20   sendfile on;\n    etag on;\n    expires 1h;\n\
              \x20   server {{\n        listen 127.0.0.1:{port} {options};\n\
              {locations}\n\x20   }}\n}}\n",
@@ -311,11 +321,11 @@ impl Nginx {
         );
         let file = at.join("nginx.conf");
         File::create(&file).unwrap().write_all(config.as_bytes()).unwrap();
-        let mut command = Command::new(in_path("nginx"));
+        let mut command = Command::new(find_program("nginx"));
         command.arg("-p").arg(at).arg("-c").arg(&file).arg("-e").arg("stderr");
         let mut process = Process::start(&mut command, &at.join("said.log"));
         until("nginx listens", NGINX_DEADLINE, || {
-            assert!(!process.has_ended(), "nginx: {}", process.last_words());
+            assert!(!process.has_ended(), "nginx: {}", process.log_tail());
             std::net::TcpStream::connect(("127.0.0.1", port)).ok()
         });
         let address = format!("127.0.0.1:{port}");
@@ -339,9 +349,9 @@ impl Nginx {
         lines.map(|(protocol, number)| (protocol.to_owned(), number.parse().unwrap())).collect()
     }
 
-    /// How often each line stands in the access log, once it has `expected` lines: nginx writes
-    /// one after the last byte of its response has left.
-    pub(crate) fn log_of(&self, expected: usize) -> BTreeMap<String, usize> {
+    /// Counts each distinct line of the access log, once the log has `expected` lines. nginx writes
+    /// a line only after it has sent the last byte of the response.
+    pub(crate) fn count_log_lines(&self, expected: usize) -> BTreeMap<String, usize> {
         until("the access log is written", NGINX_DEADLINE, || {
             let text = fs::read_to_string(&self.log).unwrap();
             let mut lines = BTreeMap::new();
@@ -360,8 +370,8 @@ pub(crate) fn temporary_files(folder: &Path) -> String {
     kinds.map(|kind| format!("    {kind}_temp_path {own}/{kind};\n")).concat()
 }
 
-/// A server's program: these stand where an ordinary user's PATH does not look.
-pub(crate) fn in_path(name: &str) -> PathBuf {
+/// Finds a server's binary, also in the `sbin` folders that an ordinary user's `PATH` omits.
+pub(crate) fn find_program(name: &str) -> PathBuf {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let folders =
         std::env::split_paths(&path).chain(["/usr/sbin".into(), "/usr/local/sbin".into()]);
@@ -376,7 +386,7 @@ fn odd_names_are_encoded() {
 }
 
 #[test]
-fn a_wrong_byte_would_be_seen() {
+fn the_comparison_detects_a_wrong_byte() {
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("large")).unwrap();
     let original = folder.path().join("page");
@@ -390,5 +400,5 @@ fn a_wrong_byte_would_be_seen() {
         fs::write(&changed, other).unwrap();
         assert!(compare(&mut client, &page(&changed)).is_err(), "{other}");
     }
-    assert_eq!(nginx.log_of(4), BTreeMap::from([("GET /page 200".to_owned(), 4)]));
+    assert_eq!(nginx.count_log_lines(4), BTreeMap::from([("GET /page 200".to_owned(), 4)]));
 }

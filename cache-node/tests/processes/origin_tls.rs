@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::common::{Client, Setup, turn, until};
+use crate::common::{Client, ClusterSetup, turn, until};
 use crate::nginx::Nginx;
-use crate::redirects::set;
+use crate::redirects::set_site;
 
 /// Writes a self-signed certificate for `host` to `NAME.pem`, and its key to `NAME.key`.
 pub(crate) fn write_certificate(folder: &Path, name: &str, host: &str) {
@@ -31,9 +31,9 @@ fn each_site_connects_with_its_own_tls_settings() {
          ssl_verify_client optional_no_ca;\nexpires off;\n\
          location / {{ return 200 \"$ssl_server_name $ssl_client_s_dn $server_protocol\"; }}"
     );
-    let nginx = Nginx::serving("ssl http2", &locations);
+    let nginx = Nginx::start_with_locations("ssl http2", &locations);
     let origin = format!("https://127.0.0.1:{}", nginx.port());
-    let setup = Setup::new(&folder.join("cluster"), &origin).members(1, 1);
+    let setup = ClusterSetup::new(&folder.join("cluster"), &origin).members(1, 1);
     let cluster = setup.variable("SHOAL_SECRETS_DIR", &at.to_string()).start();
     let get = |host: &str| {
         let reply = Client::for_host(cluster.edge_url(0), host).get("/").unwrap();
@@ -56,7 +56,7 @@ fn each_site_connects_with_its_own_tls_settings() {
         ),
     ] {
         let keys = json!({ "name": site, "hosts": [site], "origin": origin, "origin_tls": tls, "http2": http2 });
-        set(&cluster, folder, &keys);
+        set_site(&cluster, folder, &keys);
         assert_eq!(get(site), expected, "{site}");
     }
     let deadline = Duration::from_secs(20);

@@ -1,27 +1,27 @@
-//! Origins that are not there, too slow, or break off, and hosts that nobody configured: clients
-//! get an honest answer or a cut connection, and nothing wrong is kept.
+//! Tests origins that are unreachable, too slow or drop the connection, and unknown hosts. Clients
+//! get an error status or a closed connection, and nothing wrong is stored.
 
-use crate::common::{Client, Cluster, Origin, Setup, free_port, turn};
+use crate::common::{Client, Cluster, ClusterSetup, Origin, free_port, turn};
 
-fn small(folder: &tempfile::TempDir, origin: &str) -> Setup {
-    Setup::new(folder.path(), origin).members(1, 1)
+fn small_cluster(folder: &tempfile::TempDir, origin: &str) -> ClusterSetup {
+    ClusterSetup::new(folder.path(), origin).members(1, 1)
 }
 
-/// Fails unless the answer says which cache failed, and that it did.
-fn says_why(status_line: &str) {
-    let told = status_line.contains("fwd=") && status_line.contains("detail=");
-    assert!(told, "Cache-Status: {status_line:?}");
+/// Asserts that `Cache-Status` reports that the request was forwarded, and why it failed.
+fn assert_reports_cause(status_line: &str) {
+    let has_cause = status_line.contains("fwd=") && status_line.contains("detail=");
+    assert!(has_cause, "Cache-Status: {status_line:?}");
 }
 
 #[test]
 fn an_unreachable_origin_is_a_502() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let cluster = small(&folder, &format!("http://127.0.0.1:{}", free_port())).start();
+    let cluster = small_cluster(&folder, &format!("http://127.0.0.1:{}", free_port())).start();
     for _ in 0..2 {
         let reply = cluster.edge(0).get("/a").unwrap();
         assert_eq!(reply.head.status, 502);
-        says_why(reply.head.header("cache-status"));
+        assert_reports_cause(reply.head.header("cache-status"));
     }
     assert_eq!(cluster.metric("node-0", "shoal_store_objects"), 0.0);
 }
@@ -31,39 +31,40 @@ fn a_slow_origin_is_a_504() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = small(&folder, origin.url()).flags(&["--first-byte-timeout", "3s"]).start();
+    let cluster =
+        small_cluster(&folder, origin.url()).flags(&["--first-byte-timeout", "3s"]).start();
     let reply = cluster.edge(0).get("/o/1000/slow?delay-ms=20000").unwrap();
     assert_eq!(reply.head.status, 504);
-    says_why(reply.head.header("cache-status"));
-    // The next one is asked anew, and is quick.
+    assert_reports_cause(reply.head.header("cache-status"));
+    // The next request goes to the origin again, and succeeds.
     let reply = cluster.edge(0).get("/o/1000/quick").unwrap();
     assert_eq!((reply.head.status, reply.body.len()), (200, 1000));
 }
 
 #[test]
-fn a_body_that_breaks_off_is_cut_and_not_kept() {
+fn a_truncated_body_fails_the_response_and_is_not_stored() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = small(&folder, origin.url()).start();
-    // With a length that is not reached, and chunked without its end; within the first chunk of
-    // the object, and after it. Without a validator nothing can be continued.
+    let cluster = small_cluster(&folder, origin.url()).start();
+    // The body ends before its `Content-Length` or without its last HTTP chunk, within the object's
+    // first chunk or after it. Without a validator, the fill cannot be resumed.
     for target in [
         "/o/1000000/a?no-validators=1&cut=1000",
         "/o/1000000/b?no-validators=1&cut=400000",
         "/o/1000000/c?no-length=1&cut=1000",
         "/o/1000000/d?no-length=1&cut=400000",
     ] {
-        for asked in 1..=2 {
-            is_broken(&mut cluster.edge(0), target);
-            assert!(origin.requests_for(target) >= asked, "{target} was taken from a cache");
+        for attempt in 1..=2 {
+            assert_fails(&mut cluster.edge(0), target);
+            assert!(origin.requests_for(target) >= attempt, "{target} was taken from a cache");
         }
     }
     assert_eq!(cluster.metric("node-0", "shoal_store_objects"), 0.0);
 }
 
-/// The client sees the fault: in the head, or as a body without its end.
-fn is_broken(client: &mut Client, target: &str) {
+/// Asserts that the client sees the failure, as a 502 or as a truncated body.
+fn assert_fails(client: &mut Client, target: &str) {
     if let Ok(reply) = client.get(target) {
         let (status, length) = (reply.head.status, reply.body.len());
         assert_eq!(status, 502, "{target}: {length} bytes looked like a whole body");
@@ -76,7 +77,7 @@ fn an_unknown_host_is_refused_and_never_fetched() {
     let origin = Origin::start(&[]);
     for (flags, status) in [(&[][..], 421), (&["--unknown-host", "404"], 404)] {
         let folder = tempfile::tempdir().unwrap();
-        let cluster = small(&folder, origin.url()).flags(flags).start();
+        let cluster = small_cluster(&folder, origin.url()).flags(flags).start();
         for host in ["elsewhere.example", "127.0.0.1.elsewhere.example", "nowhere.invalid"] {
             let mut client = Client::for_host(cluster.edge_url(0), host);
             assert_eq!(client.get("/o/10/a").unwrap().head.status, status, "{host}");
@@ -89,14 +90,14 @@ fn an_unknown_host_is_refused_and_never_fetched() {
 }
 
 #[test]
-fn many_clients_of_many_nodes_are_one_fill() {
+fn many_clients_of_many_nodes_share_one_fill() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    // Slow enough that all of them come while it runs.
+    // Slow enough that all clients arrive during the fill.
     let origin = Origin::start(&["--rate", "4MiB"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let target = "/o/6000000/wanted";
-    let bodies = ask_everywhere(&cluster, target, 4);
+    let bodies = get_from_all_nodes(&cluster, target, 4);
     assert_eq!(bodies.len(), 12);
     assert_eq!(origin.requests_for(target), 1);
     let expected = origin.body(target);
@@ -104,26 +105,26 @@ fn many_clients_of_many_nodes_are_one_fill() {
 }
 
 /// The bodies that `clients` clients of each of three nodes get at the same time.
-fn ask_everywhere(cluster: &Cluster, target: &str, clients: usize) -> Vec<Vec<u8>> {
+fn get_from_all_nodes(cluster: &Cluster, target: &str, clients: usize) -> Vec<Vec<u8>> {
     std::thread::scope(|scope| {
-        let asked = (0..3 * clients)
+        let threads = (0..3 * clients)
             .map(|client| scope.spawn(move || cluster.edge(client % 3).get(target).unwrap().body));
-        let asked: Vec<_> = asked.collect();
+        let asked: Vec<_> = threads.collect();
         asked.into_iter().map(|thread| thread.join().unwrap()).collect()
     })
 }
 
 #[test]
-fn responses_that_forbid_it_are_not_kept() {
+fn uncacheable_responses_are_not_stored() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = small(&folder, origin.url()).start();
+    let cluster = small_cluster(&folder, origin.url()).start();
     for target in ["/o/100/a?cc=no-store", "/o/100/b?cc=private", "/o/100/c?set-cookie=1"] {
-        for asked in 1..=2 {
+        for attempt in 1..=2 {
             let reply = cluster.edge(0).get(target).unwrap();
             assert_eq!((reply.head.status, reply.body.len()), (200, 100), "{target}");
-            assert_eq!(origin.requests_for(target), asked, "{target}");
+            assert_eq!(origin.requests_for(target), attempt, "{target}");
         }
     }
     let reply = cluster.edge(0).request("POST", "/echo", &[("Content-Length", "0")]).unwrap();
@@ -136,7 +137,7 @@ fn stale_responses_are_counted_by_reason() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = small(&folder, origin.url()).start();
+    let cluster = small_cluster(&folder, origin.url()).start();
     let (refreshed, plain) =
         ("/o/10/a?cc=max-age=2,stale-while-revalidate=600", "/o/10/b?cc=max-age=2");
     for (reason, target, headers) in

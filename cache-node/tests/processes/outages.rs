@@ -1,4 +1,5 @@
-//! Presets whose upstream is down, throttles or hangs, and how soon they show what has changed.
+//! Tests presets whose upstream is down, throttles or hangs, and how soon they show changes at the
+//! upstream.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -9,7 +10,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The status of an upstream that accepts requests and never answers.
@@ -21,40 +24,48 @@ const GZIPPED: &[u8] = b"\x1f\x8b\x08\x00\x00\x00\x00\x00\x02\x03\xab\x56\x2a\x2
     \x52\xca\x28\x29\x29\xb0\xd2\xd7\x37\x34\x32\xd7\x33\x00\x42\x23\x2b\
     \x4b\xfd\x44\xa5\x5a\x00\x24\xe5\x70\x67\x1e\x00\x00\x00";
 
-type Answered = std::io::Result<Then>;
+type ScriptResult = std::io::Result<AfterReply>;
 
-fn answer(asked: &Asked, out: &mut TcpStream, status: u16, lines: &str, body: &[u8]) -> Answered {
+fn answer(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    status: u16,
+    lines: &str,
+    body: &[u8],
+) -> ScriptResult {
     write!(out, "HTTP/1.1 {status} X\r\n{lines}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    if !asked.head.starts_with("head ") && status != 304 {
+    if !request.head.starts_with("head ") && status != 304 {
         out.write_all(body)?;
     }
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
 /// An upstream and its site. Indexes are fresh for 1 s instead of the presets' 9 s.
-struct Mirror<'a> {
+struct PresetMirror<'a> {
     cluster: &'a Cluster,
     name: &'static str,
-    origin: Scripted,
+    origin: ScriptedOrigin,
     status: Arc<AtomicU16>,
 }
 
-impl<'a> Mirror<'a> {
+impl<'a> PresetMirror<'a> {
     fn start(
         cluster: &'a Cluster,
         preset: &'static str,
         more: Value,
-        script: impl Fn(&Asked, &mut TcpStream) -> Answered + Send + Sync + 'static,
+        script: impl Fn(&ScriptedRequest, &mut TcpStream) -> ScriptResult + Send + Sync + 'static,
     ) -> Self {
         let status = Arc::new(AtomicU16::new(200));
-        let own = Arc::clone(&status);
-        let origin = Scripted::start(move |asked, out| match own.load(Ordering::Relaxed) {
-            200 => script(asked, out),
-            HANGS => {
-                thread::sleep(DEADLINE * 4);
-                Ok(Then::Close)
+        let shared_status = Arc::clone(&status);
+        let origin = ScriptedOrigin::start(move |request, out| {
+            match shared_status.load(Ordering::Relaxed) {
+                200 => script(request, out),
+                HANGS => {
+                    thread::sleep(DEADLINE * 4);
+                    Ok(AfterReply::Close)
+                }
+                failure => answer(request, out, failure, "X-Why: load", b""),
             }
-            failure => answer(asked, out, failure, "X-Why: load", b""),
         });
         let mut site = json!({
             "preset": preset, "hosts": [preset], "origin": origin.url(), "follow": [], "links": [],
@@ -86,24 +97,25 @@ impl<'a> Mirror<'a> {
 }
 
 /// Waits until what was fetched so far has expired.
-fn expire() {
+fn await_expiry() {
     thread::sleep(Duration::from_millis(1_100));
 }
 
 #[test]
-fn presets_outlast_their_upstreams() {
+fn presets_keep_serving_when_their_upstreams_fail() {
     let (_turn, folder) = (turn(), tempfile::tempdir().unwrap());
-    let unused = Scripted::start(|asked, out| answer(asked, out, 404, "X-Why: unused", b""));
-    let setup = Setup::new(folder.path(), unused.url()).members(1, 2).flags(&["--host", "a.test"]);
+    let unused = ScriptedOrigin::start(|asked, out| answer(asked, out, 404, "X-Why: unused", b""));
+    let setup =
+        ClusterSetup::new(folder.path(), unused.url()).members(1, 2).flags(&["--host", "a.test"]);
     let cluster = setup.start();
     let cases = [
         packages_stay_available_on_every_node,
-        a_release_is_seen_soon_and_users_keep_their_own_view,
+        a_release_is_seen_soon_and_private_indexes_stay_private,
         public_images_stay_available_and_private_ones_closed,
         a_public_model_stays_available_with_its_listing,
         go_follows_large_modules_and_proxies_checksums,
-        documents_travel_compressed,
-        helms_links_lead_through_the_cache,
+        documents_are_fetched_compressed,
+        helm_links_point_at_the_cache,
     ];
     thread::scope(|scope| {
         for case in cases {
@@ -115,14 +127,15 @@ fn presets_outlast_their_upstreams() {
 }
 
 fn packages_stay_available_on_every_node(cluster: &Cluster) {
-    let mirror = Mirror::start(cluster, "maven", json!({}), |asked, out| match &*asked.target {
-        "/missing.module" => answer(asked, out, 404, "X-Why: none", b"none"),
-        _ => answer(asked, out, 200, "Cache-Control: no-cache\r\nSet-Cookie: cdn=1", b"page"),
-    });
+    let mirror =
+        PresetMirror::start(cluster, "maven", json!({}), |asked, out| match &*asked.target {
+            "/missing.module" => answer(asked, out, 404, "X-Why: none", b"none"),
+            _ => answer(asked, out, 200, "Cache-Control: no-cache\r\nSet-Cookie: cdn=1", b"page"),
+        });
     let targets = ["/a/maven-metadata.xml", "/a-1.jar", "/a-1.jar.sha1", "/missing.module"];
     let answers = targets.map(|target| mirror.get(0, target));
     assert_eq!(answers.each_ref().map(|(status, _)| *status), [200, 200, 200, 404]);
-    expire();
+    await_expiry();
     for failure in [503, 429, HANGS] {
         mirror.answer_with(failure);
         for node in [1, 0] {
@@ -132,19 +145,20 @@ fn packages_stay_available_on_every_node(cluster: &Cluster) {
     }
 }
 
-fn a_release_is_seen_soon_and_users_keep_their_own_view(cluster: &Cluster) {
-    let mirror = Mirror::start(cluster, "pypi", json!({}), |asked, out| match &*asked.target {
-        "/simple/own/" if asked.head.contains("authorization") => {
-            answer(asked, out, 200, "ETag: \"own\"", b"private")
-        }
-        "/simple/own/" => answer(asked, out, 404, "X-Why: hidden", b""),
-        _ => {
-            let body = if asked.before == 0 { b"1.0" } else { b"2.0" };
-            answer(asked, out, 200, "Cache-Control: max-age=600", body)
-        }
-    });
+fn a_release_is_seen_soon_and_private_indexes_stay_private(cluster: &Cluster) {
+    let mirror =
+        PresetMirror::start(cluster, "pypi", json!({}), |asked, out| match &*asked.target {
+            "/simple/own/" if asked.head.contains("authorization") => {
+                answer(asked, out, 200, "ETag: \"own\"", b"private")
+            }
+            "/simple/own/" => answer(asked, out, 404, "X-Why: hidden", b""),
+            _ => {
+                let body = if asked.earlier_requests == 0 { b"1.0" } else { b"2.0" };
+                answer(asked, out, 200, "Cache-Control: max-age=600", body)
+            }
+        });
     assert_eq!(mirror.get(0, "/simple/a/").1, "1.0");
-    expire();
+    await_expiry();
     assert_eq!(mirror.get(1, "/simple/a/").1, "2.0");
     for _ in 0..2 {
         assert_eq!(mirror.get(0, "/simple/own/").0, 404);
@@ -153,33 +167,42 @@ fn a_release_is_seen_soon_and_users_keep_their_own_view(cluster: &Cluster) {
     }
 }
 
-/// A registry that wants a token for everything, and gives guests one for the repositories `open`
-/// and, until `is_closed`, `closing`.
-fn answer_as_registry(asked: &Asked, out: &mut TcpStream, is_closed: bool) -> Answered {
-    if asked.target.starts_with("/token") {
-        return answer(asked, out, 200, "X-For: guests", br#"{"token":"guest"}"#);
+/// A registry that requires a token for everything. Guest tokens open the repository `open`, and
+/// `closing` until `is_closed`.
+fn answer_as_registry(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    is_closed: bool,
+) -> ScriptResult {
+    if request.target.starts_with("/token") {
+        return answer(request, out, 200, "X-For: guests", br#"{"token":"guest"}"#);
     }
-    let is_open = asked.target.starts_with("/v2/open/")
-        || (asked.target.starts_with("/v2/closing/") && !is_closed);
-    let is_guest = asked.head.contains("bearer guest");
-    if !(asked.head.contains("bearer user") || (is_guest && is_open)) {
+    let is_open = request.target.starts_with("/v2/open/")
+        || (request.target.starts_with("/v2/closing/") && !is_closed);
+    let is_guest = request.head.contains("bearer guest");
+    if !(request.head.contains("bearer user") || (is_guest && is_open)) {
         let realm = format!("http://{}/token", out.local_addr()?);
         return answer(
-            asked,
+            request,
             out,
             401,
             &format!("WWW-Authenticate: Bearer realm=\"{realm}\""),
             b"",
         );
     }
-    match asked.target.ends_with("/missing") {
-        true => answer(asked, out, 404, "X-Why: none", b""),
-        false if asked.target == "/v2/" => answer(asked, out, 200, "X-Names: nothing", b"{}"),
-        false => answer(asked, out, 200, &format!("Docker-Content-Digest: {DIGEST}"), b"hello"),
+    match request.target.ends_with("/missing") {
+        true => answer(request, out, 404, "X-Why: none", b""),
+        false if request.target == "/v2/" => answer(request, out, 200, "X-Names: nothing", b"{}"),
+        false => answer(request, out, 200, &format!("Docker-Content-Digest: {DIGEST}"), b"hello"),
     }
 }
 
-fn pull_image(mirror: &Mirror<'_>, node: usize, name: &str, headers: &[(&str, &str)]) -> [u16; 3] {
+fn pull_image(
+    mirror: &PresetMirror<'_>,
+    node: usize,
+    name: &str,
+    headers: &[(&str, &str)],
+) -> [u16; 3] {
     let steps =
         [("HEAD", "manifests", "1"), ("GET", "manifests", DIGEST), ("GET", "blobs", DIGEST)];
     steps.map(|(method, kind, reference)| {
@@ -194,7 +217,7 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     let is_closed = Arc::new(AtomicBool::new(false));
     let has_tokens = Arc::new(AtomicBool::new(true));
     let (own, own_tokens) = (Arc::clone(&is_closed), Arc::clone(&has_tokens));
-    let mirror = Mirror::start(cluster, "registry", json!({}), move |asked, out| {
+    let mirror = PresetMirror::start(cluster, "registry", json!({}), move |asked, out| {
         if !own_tokens.load(Ordering::Relaxed) && asked.target.starts_with("/token") {
             return answer(asked, out, 503, "X-Why: load", b"");
         }
@@ -218,7 +241,7 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
         });
     }
     is_closed.store(true, Ordering::Relaxed);
-    expire();
+    await_expiry();
     until("a refusal closes the repository", DEADLINE, || {
         mirror.answer_with(200);
         assert_eq!(mirror.send(0, "HEAD", "/v2/closing/manifests/1", &[]).head.status, 401);
@@ -228,7 +251,7 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     mirror.answer_with(200);
     has_tokens.store(false, Ordering::Relaxed);
     // This node has no token yet.
-    until("the image outlasts the token server", DEADLINE, || {
+    until("the image is served without the token server", DEADLINE, || {
         (pull(1, "open", &[]) == [200; 3]).then_some(())
     });
     for failure in [503, 429, HANGS] {
@@ -253,7 +276,7 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
     const LISTING: &str =
         "Content-Type: application/json\r\nETag: W/\"1\"\r\nLink: </2>; rel=\"next\"";
     let mirror =
-        Mirror::start(cluster, "huggingface", json!({}), |asked, out| match &*asked.target {
+        PresetMirror::start(cluster, "huggingface", json!({}), |asked, out| match &*asked.target {
             path if path.contains("gated") && !asked.head.contains("authorization") => {
                 answer(asked, out, 401, "X-Error-Code: GatedRepo", b"")
             }
@@ -284,7 +307,7 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
     assert_eq!(download(0, "gated", &[("authorization", "Bearer ann")]), [true; 3]);
     assert_eq!(download(0, "open", &[("x-hf-download-counter", "1")]), [true; 3]);
     mirror.answer_with(503);
-    expire();
+    await_expiry();
     until("the model is served", DEADLINE, || {
         (download(1, "open", &[]) == [true; 3] && is_missing(1)).then_some(())
     });
@@ -292,36 +315,36 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
 }
 
 fn go_follows_large_modules_and_proxies_checksums(cluster: &Cluster) {
-    let store = Scripted::start(|asked, out| {
+    let store = ScriptedOrigin::start(|asked, out| {
         answer(asked, out, 200, "Cache-Control: private, max-age=0", asked.target.as_bytes())
     });
     let name = store.url().replace("http://", "");
     let location = format!("Location: {}/large", store.url());
     let hosts = json!({ "follow": ["127.0.0.1"], "links": [name] });
-    let mirror = Mirror::start(cluster, "go", hosts, move |asked, out| {
+    let mirror = PresetMirror::start(cluster, "go", hosts, move |asked, out| {
         answer(asked, out, if asked.target.ends_with(".zip") { 302 } else { 404 }, &location, b"")
     });
     for node in [0, 1, 0] {
         assert_eq!(mirror.get(node, "/m/@v/v1.0.0.zip"), (200, "/large".to_owned()));
     }
-    assert_eq!(store.asked_for("/large").len(), 1);
+    assert_eq!(store.requests_for("/large").len(), 1);
     assert_eq!(mirror.get(0, &format!("/sumdb/{name}/supported")).0, 200);
     assert_eq!(mirror.get(0, &format!("/sumdb/{name}/lookup/m@v1.0.0")).1, "/lookup/m@v1.0.0");
     assert_eq!(mirror.get(0, "/sumdb/127.0.0.1:9/supported").0, 404, "the site does not name it");
 }
 
-fn documents_travel_compressed(cluster: &Cluster) {
+fn documents_are_fetched_compressed(cluster: &Cluster) {
     let links = json!({ "links": ["127.0.0.2:9"] });
-    let mirror = Mirror::start(cluster, "npm", links, |asked, out| {
+    let mirror = PresetMirror::start(cluster, "npm", links, |asked, out| {
         let lines = "Content-Type: application/json\r\nContent-Encoding: gzip\r\nETag: \"1\"";
         let status = if asked.head.contains("if-none-match") { 304 } else { 200 };
         answer(asked, out, status, lines, GZIPPED)
     });
     for node in [0, 1] {
         assert_eq!(mirror.get(node, "/a").1, r#"{"url":"http://npm/.shoal/http/127.0.0.2~9/a"}"#);
-        expire();
+        await_expiry();
     }
-    let asked = mirror.origin.asked_for("/a");
+    let asked = mirror.origin.requests_for("/a");
     assert!(asked[0].head.contains("accept-encoding: gzip"), "{}", asked[0].head);
     assert!(
         asked[1].head.contains("if-none-match"),
@@ -329,8 +352,8 @@ fn documents_travel_compressed(cluster: &Cluster) {
     );
 }
 
-fn helms_links_lead_through_the_cache(cluster: &Cluster) {
-    let mirror = Mirror::start(cluster, "helm", json!({}), |asked, out| {
+fn helm_links_point_at_the_cache(cluster: &Cluster) {
+    let mirror = PresetMirror::start(cluster, "helm", json!({}), |asked, out| {
         let index =
             format!("urls:\n- http://{}/a-1.tgz\n- http://other.test/b\n", out.local_addr()?);
         answer(asked, out, 200, "Content-Type: text/plain", index.as_bytes())

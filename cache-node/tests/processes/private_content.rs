@@ -1,4 +1,5 @@
-//! Answers that look like a permission and are none, and what else must not pass between clients.
+//! Tests responses that look like a permission but are not one, and other data that must not leak
+//! between clients.
 
 use std::fs;
 use std::io::Write;
@@ -11,60 +12,74 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use crate::common::{Asked, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn, turn, until,
+};
 
 const DEADLINE: Duration = Duration::from_secs(20);
 const PRIVATE: &str = "access=\"origin\"";
 const FOLLOW: &str = "follow=[\"localhost\"]";
 
 /// The user who is named in `X-User`; empty for a stranger.
-fn user(asked: &Asked) -> &str {
-    asked.head.lines().find_map(|line| line.strip_prefix("x-user: ")).unwrap_or_default()
+fn user(request: &ScriptedRequest) -> &str {
+    request.head.lines().find_map(|line| line.strip_prefix("x-user: ")).unwrap_or_default()
 }
 
-fn answer(asked: &Asked, out: &mut TcpStream, head: &str, body: &[u8]) -> std::io::Result<Then> {
+fn answer(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    head: &str,
+    body: &[u8],
+) -> std::io::Result<AfterReply> {
     write!(out, "HTTP/1.1 {head}\r\nContent-Length: {}\r\n\r\n", body.len())?;
-    out.write_all(if asked.head.starts_with("head ") { b"" } else { body })?;
-    Ok(Then::Keep)
+    out.write_all(if request.head.starts_with("head ") { b"" } else { body })?;
+    Ok(AfterReply::Keep)
 }
 
 /// Answers with a file, or with the requested range of it.
-fn file(asked: &Asked, out: &mut TcpStream, lines: &str, body: &[u8]) -> std::io::Result<Then> {
-    let Some((first, last)) = asked.range else {
-        return answer(asked, out, &format!("200 OK\r\n{lines}"), body);
+fn file(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+    lines: &str,
+    body: &[u8],
+) -> std::io::Result<AfterReply> {
+    let Some((first, last)) = request.range else {
+        return answer(request, out, &format!("200 OK\r\n{lines}"), body);
     };
     let last = last.min(body.len() - 1);
     let range = format!("Content-Range: bytes {first}-{last}/{}", body.len());
-    answer(asked, out, &format!("206 Partial Content\r\n{lines}\r\n{range}"), &body[first..=last])
+    answer(request, out, &format!("206 Partial Content\r\n{lines}\r\n{range}"), &body[first..=last])
 }
 
 fn hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Another host name for a server.
-fn elsewhere(server: &Scripted) -> String {
+/// The server's URL under another host name.
+fn localhost_url(server: &ScriptedOrigin) -> String {
     server.url().replace("127.0.0.1", "localhost")
 }
 
-/// Nodes before an origin, two by default. The secret `site` is the bearer token `site-secret`.
-struct Site {
+/// A cluster in front of an origin, with two nodes by default. The secret `site` is the bearer
+/// token `site-secret`.
+struct PrivateSite {
     cluster: Cluster,
     _folder: TempDir,
     _turn: Turn,
 }
 
-impl Site {
-    fn start(origin: &Scripted, settings: &[&str]) -> Self {
+impl PrivateSite {
+    fn start(origin: &ScriptedOrigin, settings: &[&str]) -> Self {
         Self::start_nodes(2, origin, settings)
     }
 
-    fn start_nodes(nodes: usize, origin: &Scripted, settings: &[&str]) -> Self {
+    fn start_nodes(nodes: usize, origin: &ScriptedOrigin, settings: &[&str]) -> Self {
         let (turn, folder) = (turn(), tempfile::tempdir().unwrap());
         let secrets = folder.path().join("secrets");
         fs::create_dir(&secrets).unwrap();
         fs::write(secrets.join("site"), "site-secret").unwrap();
-        let setup = Setup::new(&folder.path().join("cluster"), origin.url()).members(1, nodes);
+        let setup =
+            ClusterSetup::new(&folder.path().join("cluster"), origin.url()).members(1, nodes);
         let setup = setup.variable("SHOAL_SECRETS_DIR", secrets.to_str().unwrap());
         let setup = settings.iter().fold(setup, |setup, setting| setup.flags(&["--site", setting]));
         Self { cluster: setup.start(), _folder: folder, _turn: turn }
@@ -78,16 +93,17 @@ impl Site {
 }
 
 /// How often the whole body of a target was requested.
-fn downloads(server: &Scripted, target: &str) -> usize {
-    let is_whole = |asked: &&Asked| asked.range.is_none() && asked.head.starts_with("get ");
-    server.asked_for(target).iter().filter(is_whole).count()
+fn downloads(server: &ScriptedOrigin, target: &str) -> usize {
+    let is_whole =
+        |asked: &&ScriptedRequest| asked.range.is_none() && asked.head.starts_with("get ");
+    server.requests_for(target).iter().filter(is_whole).count()
 }
 
 #[test]
-fn a_public_readme_or_a_redirect_opens_no_gated_file() {
-    let login = Scripted::start(|asked, out| answer(asked, out, "200 OK", b"log in, please"));
-    let page = elsewhere(&login);
-    let hub = Scripted::start(move |asked, out| match (user(asked), &asked.target) {
+fn a_public_readme_or_a_redirect_grants_no_access_to_a_gated_file() {
+    let login = ScriptedOrigin::start(|asked, out| answer(asked, out, "200 OK", b"log in, please"));
+    let page = localhost_url(&login);
+    let hub = ScriptedOrigin::start(move |asked, out| match (user(asked), &asked.target) {
         (_, target) if target.ends_with("README.md") => file(asked, out, "ETag: \"1\"", b"card"),
         ("ann", _) => file(asked, out, "ETag: \"1\"", b"gated weights"),
         ("bob", _) => {
@@ -99,7 +115,7 @@ fn a_public_readme_or_a_redirect_opens_no_gated_file() {
         _ if asked.head.starts_with("head ") => file(asked, out, "ETag: \"1\"", b"gated weights"),
         _ => answer(asked, out, "401 Unauthorized", b""),
     });
-    let site = Site::start(&hub, &[PRIVATE, FOLLOW, "model_hub=true"]);
+    let site = PrivateSite::start(&hub, &[PRIVATE, FOLLOW, "model_hub=true"]);
     let path = |name: &str| format!("/org/gated/resolve/{}/{name}", "a".repeat(40));
     for node in [0, 1] {
         assert_eq!(site.get(node, &path("model.bin"), "ann").body, b"gated weights");
@@ -116,17 +132,17 @@ fn a_public_readme_or_a_redirect_opens_no_gated_file() {
 /// nginx derives entity-tags from time and size, so different files can have the same one.
 #[test]
 fn redirects_to_different_files_with_one_tag_share_nothing() {
-    let store = Scripted::start(|asked, out| {
+    let store = ScriptedOrigin::start(|asked, out| {
         let path = asked.target.split('?').next().unwrap_or_default();
         file(asked, out, "ETag: \"5f-4\"", path.as_bytes())
     });
-    let url = elsewhere(&store);
-    let origin = Scripted::start(move |asked, out| {
+    let url = localhost_url(&store);
+    let origin = ScriptedOrigin::start(move |asked, out| {
         let owner = user(asked).replace("dan", "ann");
         let head = format!("302 Found\r\nLocation: {url}/{owner}?Signature=1");
         answer(asked, out, &head, b"")
     });
-    let site = Site::start(&origin, &[PRIVATE, FOLLOW]);
+    let site = PrivateSite::start(&origin, &[PRIVATE, FOLLOW]);
     for (node, user, expected) in
         [(0, "ann", "/ann"), (0, "bob", "/bob"), (1, "bob", "/bob"), (1, "dan", "/ann")]
     {
@@ -138,7 +154,7 @@ fn redirects_to_different_files_with_one_tag_share_nothing() {
 
 #[test]
 fn each_client_gets_shared_bytes_with_its_own_headers() {
-    let origin = Scripted::start(|asked, out| {
+    let origin = ScriptedOrigin::start(|asked, out| {
         let name = user(asked);
         let lines = format!(
             "ETag: \"1\"\r\nCache-Control: private, max-age=600\r\nX-Account: {name}-account\r\n\
@@ -146,7 +162,7 @@ fn each_client_gets_shared_bytes_with_its_own_headers() {
         );
         file(asked, out, &lines, b"report")
     });
-    let site = Site::start(&origin, &[PRIVATE]);
+    let site = PrivateSite::start(&origin, &[PRIVATE]);
     for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan")] {
         let Reply { head, body, .. } = site.get(node, "/report", user);
         let found =
@@ -160,16 +176,16 @@ fn each_client_gets_shared_bytes_with_its_own_headers() {
         ["x-account", "set-cookie", "content-disposition"].map(|name| remembered.header(name));
     assert_eq!(found, ["", "", "inline; filename=bob.pdf"]);
     assert_eq!(downloads(&origin, "/report"), 1);
-    assert!(!crate::redirects::is_kept(site.cluster.data_dir(), "ann-account"));
+    assert!(!crate::redirects::any_file_contains(site.cluster.data_dir(), "ann-account"));
 }
 
 #[test]
 fn a_strangers_login_page_does_not_end_sharing() {
-    let origin = Scripted::start(|asked, out| match user(asked) {
+    let origin = ScriptedOrigin::start(|asked, out| match user(asked) {
         "" => answer(asked, out, "200 OK\r\nCache-Control: no-store", b"log in"),
         _ => file(asked, out, "ETag: \"1\"\r\nCache-Control: max-age=600", b"report"),
     });
-    let site = Site::start(&origin, &[PRIVATE]);
+    let site = PrivateSite::start(&origin, &[PRIVATE]);
     assert_eq!(site.get(1, "/report", "ann").body, b"report");
     assert_eq!(site.get(0, "/report", "").body, b"log in");
     let before = downloads(&origin, "/report");
@@ -178,10 +194,10 @@ fn a_strangers_login_page_does_not_end_sharing() {
 }
 
 #[test]
-fn a_probe_from_before_a_request_confirms_nothing_for_it() {
+fn a_probe_sent_before_a_request_does_not_authorise_it() {
     let [slow, probed, deleted] = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
     let flags = [&slow, &probed, &deleted].map(Arc::clone);
-    let origin = Scripted::start(move |asked, out| {
+    let origin = ScriptedOrigin::start(move |asked, out| {
         let [slow, probed, deleted] = &flags;
         if deleted.load(Ordering::SeqCst) {
             return answer(asked, out, "404 Not Found", b"");
@@ -193,7 +209,7 @@ fn a_probe_from_before_a_request_confirms_nothing_for_it() {
         }
         file(asked, out, "ETag: \"1\"", b"report")
     });
-    let site = Site::start(&origin, &[PRIVATE]);
+    let site = PrivateSite::start(&origin, &[PRIVATE]);
     assert_eq!(site.get(0, "/report", "ann").body, b"report");
     slow.store(true, Ordering::SeqCst);
     let mut edge = site.cluster.edge(0);
@@ -209,7 +225,7 @@ fn a_probe_from_before_a_request_confirms_nothing_for_it() {
 fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_one() {
     let overwritten = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&overwritten);
-    let origin = Scripted::start(move |asked, out| {
+    let origin = ScriptedOrigin::start(move |asked, out| {
         let version = u8::from(flag.load(Ordering::SeqCst));
         if version == 1 && asked.range.is_none() {
             // Time for the other nodes to reach the key's home.
@@ -219,7 +235,7 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
         file(asked, out, &lines, &vec![version; 1 << 20])
     });
     // Two of the four nodes hold the old version.
-    let site = Site::start_nodes(4, &origin, &[PRIVATE]);
+    let site = PrivateSite::start_nodes(4, &origin, &[PRIVATE]);
     assert!(site.get(0, "/report", "ann").body == vec![0; 1 << 20]);
     until("the copy is published", DEADLINE, || {
         let objects =
@@ -239,13 +255,13 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
 }
 
 #[test]
-fn a_digest_in_a_url_that_users_can_write_opens_nothing() {
-    let origin = Scripted::start(|asked, out| match asked.target.split('/').nth(1) {
+fn a_digest_in_a_user_writable_url_grants_no_access() {
+    let origin = ScriptedOrigin::start(|asked, out| match asked.target.split('/').nth(1) {
         Some("ann") if user(asked) != "ann" => answer(asked, out, "403 Forbidden", b""),
         Some("ann") => file(asked, out, "ETag: \"1\"", b"private"),
         _ => file(asked, out, "ETag: \"1\"", b"guessed"),
     });
-    let site = Site::start(&origin, &[PRIVATE, "digests=true"]);
+    let site = PrivateSite::start(&origin, &[PRIVATE, "digests=true"]);
     let path = |owner: &str| format!("/{owner}/a.git/info/lfs/objects/{}", hex(b"private"));
     assert_eq!(site.get(0, &path("ann"), "ann").body, b"private");
     let guessed = site.cluster.edge(0).request("GET", &path("eve"), &[]);
@@ -258,41 +274,45 @@ fn content_with_a_digest_is_verified_although_a_range_came_first() {
     let lines =
         format!("Cache-Control: max-age=600\r\nETag: \"1\"\r\nX-Linked-Etag: \"{}\"", hex(&good));
     let (right, wrong) = (good.clone(), [&[9], &good[1..]].concat());
-    let origin = Scripted::start(move |asked, out| match asked.target.as_str() {
+    let origin = ScriptedOrigin::start(move |asked, out| match asked.target.as_str() {
         "/right" => file(asked, out, &lines, &right),
         "/wrong" => file(asked, out, &lines, &wrong),
         _ => answer(asked, out, "200 OK", b""),
     });
-    let site = Site::start(&origin, &["digests=true"]);
+    let site = PrivateSite::start(&origin, &["digests=true"]);
     for target in ["/right", "/wrong"] {
         drop(site.cluster.edge(0).request("GET", target, &[("range", "bytes=0-")]));
     }
     assert!(site.get(1, "/right", "").body == good);
-    assert_eq!(origin.asked_for("/right").len(), 1);
+    assert_eq!(origin.requests_for("/right").len(), 1);
     assert!(site.cluster.edge(0).get("/wrong").is_err());
     assert_eq!(site.get(0, &format!("/v2/a/blobs/sha256:{}", hex(&good)), "").head.status, 502);
 }
 
-/// The origin shows a list to everybody, each in their own way, and files to its users.
-fn answer_by_account(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
-    let is_site = asked.head.contains("bearer site-secret");
-    let name = if is_site { "site" } else { user(asked) };
-    match asked.target.as_str() {
-        "/file" | "/open/file" if name.is_empty() => answer(asked, out, "401 Unauthorized", b""),
+/// An origin that shows everybody a personalised list, and files only to its users.
+fn answer_by_account(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+) -> std::io::Result<AfterReply> {
+    let is_site = request.head.contains("bearer site-secret");
+    let name = if is_site { "site" } else { user(request) };
+    match request.target.as_str() {
+        "/file" | "/open/file" if name.is_empty() => answer(request, out, "401 Unauthorized", b""),
         "/file" | "/open/file" => {
-            file(asked, out, &format!("ETag: \"1\"\r\nX-Account: {name}"), b"file")
+            file(request, out, &format!("ETag: \"1\"\r\nX-Account: {name}"), b"file")
         }
-        _ => file(asked, out, &format!("ETag: \"of-{name}\""), format!("of {name}").as_bytes()),
+        _ => file(request, out, &format!("ETag: \"of-{name}\""), format!("of {name}").as_bytes()),
     }
 }
 
 #[test]
 fn the_sites_credentials_fetch_only_what_the_client_was_shown() {
-    let origin = Scripted::start(answer_by_account);
-    let site = Site::start(&origin, &[PRIVATE, "credentials={scheme=\"bearer\", secret=\"site\"}"]);
+    let origin = ScriptedOrigin::start(answer_by_account);
+    let site =
+        PrivateSite::start(&origin, &[PRIVATE, "credentials={scheme=\"bearer\", secret=\"site\"}"]);
     let reply = site.get(0, "/file", "ann");
     assert_eq!((&reply.body[..], reply.head.header("x-account")), (&b"file"[..], "ann"));
-    assert!(origin.asked_for("/file").last().unwrap().head.contains("site-secret"));
+    assert!(origin.requests_for("/file").last().unwrap().head.contains("site-secret"));
     assert_eq!(site.get(0, "/file", "").head.status, 401);
     for (node, user) in [(0, ""), (1, "bob"), (0, "ann")] {
         assert_eq!(site.get(node, "/list", user).body, format!("of {user}").as_bytes());
@@ -306,9 +326,9 @@ fn the_sites_credentials_fetch_only_what_the_client_was_shown() {
 
 #[test]
 fn everyone_may_read_content_but_no_token_or_listing() {
-    let origin = Scripted::start(answer_by_account);
+    let origin = ScriptedOrigin::start(answer_by_account);
     let open = "credentials={scheme=\"bearer\", secret=\"site\", everyone_may_read=true}";
-    let site = Site::start(&origin, &[open, "ttl={default_s=600}"]);
+    let site = PrivateSite::start(&origin, &[open, "ttl={default_s=600}"]);
     let set = |setting: &str| {
         assert_eq!(
             site.cluster.control("node-0", &["site", "set", "default", setting]).code,
@@ -323,7 +343,7 @@ fn everyone_may_read_content_but_no_token_or_listing() {
     set("credentials.listings=true");
     assert_eq!(site.get(0, "/v2/_catalog", "").body, b"of site");
     assert_eq!(site.get(0, token, "").body, b"of ");
-    // What the credentials have fetched is closed together with its path.
+    // Restricting the paths also closes what the credentials have already fetched.
     set("credentials.paths=[\"/open/*\"]");
     until("the limit applies", DEADLINE, || {
         (site.get(0, "/file", "").head.status == 401).then_some(())

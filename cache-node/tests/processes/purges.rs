@@ -1,5 +1,5 @@
-//! Purges of real clusters: after one has returned, nobody gives an old answer; and without a token
-//! that allows it there is no purge.
+//! Tests purges on real clusters. Once a purge has returned, no node serves the old version, and a
+//! purge needs a token that allows it.
 
 use std::collections::HashMap;
 use std::fs;
@@ -9,10 +9,13 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::common::{Cluster, Finished, Setup, Versions, run, shoal, turn, version_of};
+use crate::common::{
+    Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, shoal, turn,
+};
 
 const NODES: usize = 3;
-/// Each of several kinds of purge covers some of them, and no kind but the site's all.
+/// Each kind of purge covers some of these targets. Only a purge of the site, or of the tag `all`,
+/// covers all of them.
 const TARGETS: [&str; 8] = [
     "/a/one",
     "/a/slow-two",
@@ -29,7 +32,7 @@ const ROUNDS: usize = 4;
 const READ_EVERY: Duration = Duration::from_millis(5);
 
 /// Runs `shoal purge` at a node, with the token in `token`.
-fn purge(cluster: &Cluster, node: usize, arguments: &[&str], token: &str) -> Finished {
+fn purge(cluster: &Cluster, node: usize, arguments: &[&str], token: &str) -> FinishedCommand {
     let admin = cluster.admin_url(&format!("node-{node}")).to_owned();
     let mut command = shoal(&["purge", "--admin", &admin]);
     run(command.args(arguments).env("SHOAL_TOKEN", token))
@@ -40,7 +43,7 @@ fn token(cluster: &Cluster) -> String {
 }
 
 /// Purges with `--json`, and fails unless all nodes answered.
-fn purge_well(cluster: &Cluster, node: usize, arguments: &[&str]) -> Value {
+fn purge_ok(cluster: &Cluster, node: usize, arguments: &[&str]) -> Value {
     let arguments = [arguments, &["--json", "--yes"]].concat();
     let finished = purge(cluster, node, &arguments, &token(cluster));
     assert_eq!(finished.code, Some(0), "{arguments:?}: {}{}", finished.output, finished.errors);
@@ -49,9 +52,10 @@ fn purge_well(cluster: &Cluster, node: usize, arguments: &[&str]) -> Value {
     report
 }
 
-/// The same of a cluster with nothing else to do: everybody acknowledges, nobody is outwaited.
-fn purge_at_rest(cluster: &Cluster, node: usize, arguments: &[&str]) {
-    let report = purge_well(cluster, node, arguments);
+/// Like [`purge_ok`] on an idle cluster: every node must acknowledge, and no lease may have to
+/// expire.
+fn purge_idle(cluster: &Cluster, node: usize, arguments: &[&str]) {
+    let report = purge_ok(cluster, node, arguments);
     for purged in report["purges"].as_array().unwrap() {
         assert_eq!(purged["nodes_acknowledged"], NODES, "{report}");
         assert_eq!(purged["nodes_expired"], 0, "{report}");
@@ -64,10 +68,10 @@ fn site(cluster: &Cluster) -> String {
     config["site"][0]["name"].as_str().unwrap().to_owned()
 }
 
-/// A purge's words on the command line, and which targets it covers.
-type Kind = (Vec<String>, fn(&str) -> bool);
+/// A purge's command-line arguments, and which targets it covers.
+type PurgeCase = (Vec<String>, fn(&str) -> bool);
 
-fn kinds(cluster: &Cluster, site: &str) -> Vec<Kind> {
+fn list_purge_cases(cluster: &Cluster, site: &str) -> Vec<PurgeCase> {
     let url = |path: &str| format!("{}{path}", cluster.edge_url(1));
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
     vec![
@@ -83,54 +87,54 @@ fn kinds(cluster: &Cluster, site: &str) -> Vec<Kind> {
 }
 
 struct Readers {
-    /// Of every target, the oldest version that may be answered to a request of now.
+    /// For each target, the oldest version that a request sent now may get.
     floors: HashMap<&'static str, AtomicU64>,
-    over: AtomicBool,
+    stopped: AtomicBool,
     answers: AtomicU64,
 }
 
 impl Readers {
     fn new() -> Self {
         let floors = TARGETS.map(|target| (target, AtomicU64::new(0))).into();
-        Self { floors, over: AtomicBool::new(false), answers: AtomicU64::new(0) }
+        Self { floors, stopped: AtomicBool::new(false), answers: AtomicU64::new(0) }
     }
 
     fn read(&self, cluster: &Cluster, reader: usize) {
         let mut edge = cluster.edge(reader % NODES);
         for at in reader.. {
             let target = TARGETS[at * 7 % TARGETS.len()];
-            if self.over.load(Ordering::SeqCst) {
+            if self.stopped.load(Ordering::SeqCst) {
                 return;
             }
             let floor = self.floors[target].load(Ordering::SeqCst);
             let reply = edge.get(target).unwrap();
             assert_eq!(reply.head.status, 200, "{target}");
-            let found = version_of(&reply.body);
+            let found = parse_version(&reply.body);
             let status = reply.head.header("cache-status");
             assert!(found >= floor, "{target}: {found}, purged up to {floor}; {status}");
-            assert_eq!(reply.head.header("surrogate-key"), "", "tags end at the cache");
+            assert_eq!(reply.head.header("surrogate-key"), "", "tags must not reach clients");
             self.answers.fetch_add(1, Ordering::SeqCst);
-            // Readers that never wait would take the whole machine from those they ask.
+            // Without a pause, the readers would starve the nodes of CPU.
             thread::sleep(READ_EVERY);
         }
     }
 }
 
-/// Ends the readers when it goes.
-struct Over<'a>(&'a AtomicBool);
+/// Stops the readers when dropped.
+struct StopReadersOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopReadersOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::SeqCst);
     }
 }
 
 #[test]
-fn after_a_purge_nobody_gives_an_old_answer() {
+fn after_a_purge_no_node_serves_the_old_version() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, NODES).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES).start();
     let site = site(&cluster);
     let readers = Readers::new();
     thread::scope(|scope| {
@@ -139,25 +143,25 @@ fn after_a_purge_nobody_gives_an_old_answer() {
             scope.spawn(move || {
                 let read = std::panic::AssertUnwindSafe(|| readers.read(cluster, reader));
                 let read = std::panic::catch_unwind(read);
-                readers.over.store(true, Ordering::SeqCst);
+                readers.stopped.store(true, Ordering::SeqCst);
                 read.unwrap();
             });
         }
-        // Also when a purge fails: readers that go on would keep the test from ending.
-        let over = Over(&readers.over);
+        // Stop the readers even if a purge fails, or the test would never end.
+        let stop_guard = StopReadersOnDrop(&readers.stopped);
         for round in 0..ROUNDS {
-            for (arguments, covers) in kinds(&cluster, &site) {
+            for (arguments, covers) in list_purge_cases(&cluster, &site) {
                 let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
                 let version = origin.change();
-                purge_well(&cluster, round % NODES, &arguments);
+                purge_ok(&cluster, round % NODES, &arguments);
                 for (target, floor) in readers.floors.iter().filter(|(target, _)| covers(target)) {
                     floor.store(version, Ordering::SeqCst);
                     let reply = cluster.edge(round % NODES).get(target).unwrap();
-                    assert!(version_of(&reply.body) >= version, "{target} by {arguments:?}");
+                    assert!(parse_version(&reply.body) >= version, "{target} by {arguments:?}");
                 }
             }
         }
-        drop(over);
+        drop(stop_guard);
     });
     let answers = readers.answers.load(Ordering::SeqCst);
     println!("{answers} answers, {} bodies from the origin", origin.bodies());
@@ -165,24 +169,24 @@ fn after_a_purge_nobody_gives_an_old_answer() {
 }
 
 #[test]
-fn a_purge_covers_what_it_names_and_nothing_else() {
+fn a_purge_affects_only_matching_objects() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES).start();
     let site = site(&cluster);
-    for (arguments, covers) in kinds(&cluster, &site) {
+    for (arguments, covers) in list_purge_cases(&cluster, &site) {
         let arguments: Vec<_> = arguments.iter().map(String::as_str).collect();
         for target in TARGETS {
             cluster.edge(0).get(target).unwrap();
         }
         let version = origin.change();
-        purge_at_rest(&cluster, 2, &arguments);
+        purge_idle(&cluster, 2, &arguments);
         for target in TARGETS {
-            let found = version_of(&cluster.edge(0).get(target).unwrap().body);
+            let found = parse_version(&cluster.edge(0).get(target).unwrap().body);
             assert_eq!(found == version, covers(target), "{target} by {arguments:?}");
         }
-        purge_well(&cluster, 2, &["--site", &site]);
+        purge_ok(&cluster, 2, &["--site", &site]);
     }
     let logs = fs::read_to_string(cluster.data_dir().join("logs/node-2.log")).unwrap();
     assert!(logs.contains("purged"), "{logs}");
@@ -195,33 +199,37 @@ fn a_purge_covers_what_it_names_and_nothing_else() {
 fn a_soft_purge_costs_the_origin_one_304() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES).start();
     let target = "/a/one";
     for node in 0..NODES {
         cluster.edge(node).get(target).unwrap();
     }
     let url = format!("{}{target}", cluster.edge_url(0));
-    purge_at_rest(&cluster, 1, &[&url, "--soft"]);
+    purge_idle(&cluster, 1, &[&url, "--soft"]);
     assert_eq!((origin.bodies(), origin.not_modified()), (1, 0));
     let validated = cluster.edge(0).get(target).unwrap();
     let status = validated.head.header("cache-status");
     assert!(status.contains("fwd=stale") && status.contains("fwd-status=304"), "{status}");
     for node in 0..NODES {
         let reply = cluster.edge(node).get(target).unwrap();
-        assert_eq!(version_of(&reply.body), 0);
+        assert_eq!(parse_version(&reply.body), 0);
     }
-    assert_eq!((origin.bodies(), origin.not_modified()), (1, 1), "fresh again for all");
+    assert_eq!(
+        (origin.bodies(), origin.not_modified()),
+        (1, 1),
+        "one validation refreshes all nodes"
+    );
     let fresh = cluster.edge(0).get(target).unwrap();
-    assert!(fresh.head.header("cache-status").contains("; hit"), "validated for good");
+    assert!(fresh.head.header("cache-status").contains("; hit"), "no further validation is needed");
 }
 
 #[test]
-fn without_a_token_that_allows_it_nothing_is_purged() {
+fn a_purge_without_an_authorised_token_is_refused() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let site = site(&cluster);
     cluster.kill("node-0");
     let secret = |name: &str| format!("{name}-{}", "0".repeat(32));
@@ -271,8 +279,8 @@ fn without_a_token_that_allows_it_nothing_is_purged() {
     }
     let log = fs::read_to_string(folder.path().join("node-0.log")).unwrap();
     for reason in ["token-missing", "token-unknown", "scope", "invalid"] {
-        let told = log.lines().filter(|line| line.contains("refused") && line.contains(reason));
-        assert_eq!(told.count(), 1, "{reason}:\n{log}");
+        let logged = log.lines().filter(|line| line.contains("refused") && line.contains(reason));
+        assert_eq!(logged.count(), 1, "{reason}:\n{log}");
     }
     assert!(!log.contains(&limited) && !log.contains("elsewhere"), "{log}");
 

@@ -1,5 +1,5 @@
-//! Redirects of an origin to a store with signed URLs, followed inside a real cluster: the content is
-//! shared under the client's URL, and the signature stays between node and store.
+//! Tests redirects from an origin to a store with signed URLs, which the cluster follows itself.
+//! The content is shared under the client's URL, and only the node and the store see the signature.
 
 use std::fs;
 use std::io::Write;
@@ -8,7 +8,9 @@ use std::path::Path;
 
 use serde_json::json;
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, turn};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn,
+};
 
 const HOST: &str = "files.test";
 /// Part of every signature.
@@ -19,34 +21,34 @@ fn content(name: &str) -> Vec<u8> {
     name.bytes().cycle().zip(0..LENGTH).map(|(byte, at)| byte ^ (at / 251) as u8).collect()
 }
 
-/// A store that takes only requests with a signature, each of which it accepts for so long as the path
-/// says. It refuses as S3 does: with a copy of what was signed.
-fn store() -> Scripted {
-    Scripted::start(|asked, out: &mut TcpStream| {
+/// Starts a store that accepts only signed requests; the path selects when a signature expires.
+/// Like S3, it quotes what was signed in its refusals.
+fn store() -> ScriptedOrigin {
+    ScriptedOrigin::start(|asked, out: &mut TcpStream| {
         let (path, signature) = asked.target.split_once("?sig=").unwrap_or_default();
         let number: usize = signature.rsplit('-').next().unwrap_or_default().parse().unwrap_or(0);
         let refused = match path {
             "/never" => true,
             // The first signature has expired already.
             "/late" => number == 0,
-            "/broken" => asked.before > 0,
+            "/broken" => asked.earlier_requests > 0,
             _ => !signature.starts_with(SIGNATURE),
         };
         if refused {
             let text = format!("<Error><StringToSign>{signature}</StringToSign></Error>");
             let length = text.len();
             write!(out, "HTTP/1.1 403 Forbidden\r\nContent-Length: {length}\r\n\r\n{text}")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         if let Some(next) = path.strip_prefix("/circle") {
             let url = format!("/circle{next}?sig={signature}");
             write!(out, "HTTP/1.1 302 Found\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         if path == "/onwards" {
             let url = format!("http://unlisted.test/?sig={signature}");
             write!(out, "HTTP/1.1 302 Found\r\nLocation: {url}\r\nContent-Length: 0\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         let whole = content(path);
         let (first, last) = asked.range.unwrap_or((0, usize::MAX));
@@ -66,25 +68,25 @@ fn store() -> Scripted {
             body.len()
         )?;
         if asked.head.starts_with("head ") {
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         if path == "/broken" && number == 0 {
             out.write_all(&body[..body.len() / 2])?;
-            return Ok(Then::Reset);
+            return Ok(AfterReply::Reset);
         }
         out.write_all(body)?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
-/// An origin that redirects to the store by a new signature each time.
-fn origin(store: &Scripted) -> Scripted {
-    // Another name for the same address: another host.
+/// Starts an origin that redirects to the store, with a new signature each time.
+fn origin(store: &ScriptedOrigin) -> ScriptedOrigin {
+    // A different name for the same address counts as a different host.
     let store = store.url().replace("127.0.0.1", "localhost");
-    Scripted::start(move |asked: &Asked, out: &mut TcpStream| {
+    ScriptedOrigin::start(move |asked: &ScriptedRequest, out: &mut TcpStream| {
         let url = match asked.target.as_str() {
             "/other" => format!("http://unlisted.test/?sig={SIGNATURE}"),
-            target => format!("{store}{target}?sig={SIGNATURE}-{}", asked.before),
+            target => format!("{store}{target}?sig={SIGNATURE}-{}", asked.earlier_requests),
         };
         write!(
             out,
@@ -92,18 +94,18 @@ fn origin(store: &Scripted) -> Scripted {
              Docker-Content-Digest: sha256:1\r\nContent-Length: 4\r\n\r\n{}",
             if asked.head.starts_with("head ") { "" } else { "gone" }
         )?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
-pub(crate) fn set(cluster: &Cluster, folder: &Path, site: &serde_json::Value) {
+pub(crate) fn set_site(cluster: &Cluster, folder: &Path, site: &serde_json::Value) {
     let file = folder.join("site.json");
     fs::write(&file, site.to_string()).unwrap();
     let done = cluster.control("node-0", &["site", "set", file.to_str().unwrap()]);
     assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
 }
 
-fn ask(cluster: &Cluster, node: usize, method: &str, target: &str) -> Reply {
+fn send_checked(cluster: &Cluster, node: usize, method: &str, target: &str) -> Reply {
     let mut edge = Client::for_host(cluster.edge_url(node), HOST);
     let reply = edge.request(method, target, &[("x-api-key", "k3y0fTheClient")]).unwrap();
     let all = format!("{:?}{}", reply.head, String::from_utf8_lossy(&reply.body));
@@ -112,11 +114,11 @@ fn ask(cluster: &Cluster, node: usize, method: &str, target: &str) -> Reply {
 }
 
 /// Whether any file below a folder contains the text.
-pub(crate) fn is_kept(folder: &Path, text: &str) -> bool {
+pub(crate) fn any_file_contains(folder: &Path, text: &str) -> bool {
     fs::read_dir(folder).unwrap().any(|entry| {
         let path = entry.unwrap().path();
         match path.is_dir() {
-            true => is_kept(&path, text),
+            true => any_file_contains(&path, text),
             false => fs::read(&path).is_ok_and(|bytes| crate::common::contains_bytes(&bytes, text)),
         }
     })
@@ -128,50 +130,52 @@ fn content_behind_redirects_is_shared_and_signatures_stay_secret() {
     let folder = tempfile::tempdir().unwrap();
     let store = store();
     let origin = origin(&store);
-    let cluster =
-        Setup::new(folder.path(), origin.url()).members(1, 2).flags(&["--host", "a.test"]).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url())
+        .members(1, 2)
+        .flags(&["--host", "a.test"])
+        .start();
     let site = json!({
         "name": "files", "hosts": [HOST], "origin": origin.url(), "follow": ["localhost"],
     });
-    set(&cluster, folder.path(), &site);
+    set_site(&cluster, folder.path(), &site);
 
-    // Node 1 gets from node 0 what that got from the store.
-    let head = ask(&cluster, 0, "HEAD", "/a").head;
+    // Node 0 fetches the content from the store, and node 1 from node 0.
+    let head = send_checked(&cluster, 0, "HEAD", "/a").head;
     assert_eq!((head.status, head.header("content-length")), (200, "600000"));
     for node in [0, 1, 0] {
-        let reply = ask(&cluster, node, "GET", "/a");
+        let reply = send_checked(&cluster, node, "GET", "/a");
         let names = ["etag", "location", "docker-content-digest", "set-cookie", "cache-control"];
-        let said = names.map(|name| reply.head.header(name).to_owned());
-        assert_eq!(said, ["\"a\"", "", "sha256:1", "", "max-age=600"], "node {node}");
+        let values = names.map(|name| reply.head.header(name).to_owned());
+        assert_eq!(values, ["\"a\"", "", "sha256:1", "", "max-age=600"], "node {node}");
         assert!(reply.head.status == 200 && reply.body == content("/a"), "node {node}");
     }
-    let asked = store.asked_for(&format!("/a?sig={SIGNATURE}-1"));
-    assert_eq!(asked.len(), 1);
-    assert!(!asked[0].head.contains("x-api-key"), "{}", asked[0].head);
-    assert_eq!(origin.asked_for("/a").len(), 2, "one HEAD, one GET");
+    let requests = store.requests_for(&format!("/a?sig={SIGNATURE}-1"));
+    assert_eq!(requests.len(), 1);
+    assert!(!requests[0].head.contains("x-api-key"), "{}", requests[0].head);
+    assert_eq!(origin.requests_for("/a").len(), 2, "one HEAD, one GET");
 
     // Expired signatures are replaced, also in the middle of a body.
-    assert_eq!(ask(&cluster, 0, "GET", "/late").body, content("/late"));
-    let broken = ask(&cluster, 0, "GET", "/broken");
+    assert_eq!(send_checked(&cluster, 0, "GET", "/late").body, content("/late"));
+    let broken = send_checked(&cluster, 0, "GET", "/broken");
     assert!(broken.head.status == 200 && broken.body == content("/broken"));
-    let rest = store.asked_for(&format!("/broken?sig={SIGNATURE}-1"));
+    let rest = store.requests_for(&format!("/broken?sig={SIGNATURE}-1"));
     assert!(rest[0].range.is_some_and(|(first, _)| first > 0), "{rest:?}");
 
-    // What leads nowhere ends with a reason.
+    // A redirect that cannot be followed gives a 502, and the reason is logged.
     for (target, reason) in [
         ("/never", "is answered with 403"),
         ("/circle", "in a circle"),
         ("/onwards", "leads on to http://unlisted.test"),
     ] {
-        assert_eq!(ask(&cluster, 0, "GET", target).head.status, 502, "{target}");
-        assert!(is_kept(folder.path(), reason), "{target}: no log has {reason:?}");
+        assert_eq!(send_checked(&cluster, 0, "GET", target).head.status, 502, "{target}");
+        assert!(any_file_contains(folder.path(), reason), "{target}: no log has {reason:?}");
     }
-    let other = ask(&cluster, 0, "GET", "/other").head;
+    let other = send_checked(&cluster, 0, "GET", "/other").head;
     assert_eq!(other.status, 302);
     assert!(other.header("location").starts_with("http://unlisted.test/"));
 
     let metrics = Client::new(cluster.admin_url("node-0")).get("/metrics").unwrap().body;
     assert!(!String::from_utf8(metrics).unwrap().contains(SIGNATURE));
     assert!(cluster.stop().success());
-    assert!(!is_kept(folder.path(), &format!("{SIGNATURE}-")), "a signature is on disk");
+    assert!(!any_file_contains(folder.path(), &format!("{SIGNATURE}-")), "a signature is on disk");
 }

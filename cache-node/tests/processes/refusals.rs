@@ -1,19 +1,19 @@
-//! Starts that must not happen: each ends soon, with an exit code and a sentence that names what is
-//! wrong, and changes nothing.
+//! Tests starts that must be refused. Each exits quickly with an exit code and a message that names
+//! the problem, and changes nothing.
 
 use std::fs;
 use std::path::Path;
 
 use crate::common::{
-    Finished, Origin, Setup, free_base_port, free_port, run, shoal, take_port, turn,
+    ClusterSetup, FinishedCommand, Origin, free_base_port, free_port, run, shoal, take_port, turn,
 };
 
 /// The command line or the configuration is wrong.
 const EX_USAGE: i32 = 64;
 
 /// Fails unless a start was refused with `code`, naming each of `words`.
-fn refused(finished: &Finished, code: i32, words: &[&str]) {
-    let Finished { code: found, output, errors } = finished;
+fn assert_refused(finished: &FinishedCommand, code: i32, words: &[&str]) {
+    let FinishedCommand { code: found, output, errors } = finished;
     assert_eq!(*found, Some(code), "{output}{errors}");
     for word in words {
         assert!(errors.contains(word), "{word:?} is not in:\n{errors}");
@@ -30,7 +30,7 @@ fn an_unknown_key_is_named_with_its_line() {
     let file = folder.path().join("shoal.toml");
     fs::write(&file, "[node]\nname = \"node-0\"\n\n[edge]\nlistne = \"127.0.0.1:0\"\n").unwrap();
     let finished = run(&mut shoal(&["node", "--config", text(&file)]));
-    refused(&finished, EX_USAGE, &["shoal.toml", "5", "listne"]);
+    assert_refused(&finished, EX_USAGE, &["shoal.toml", "5", "listne"]);
 }
 
 #[test]
@@ -39,10 +39,14 @@ fn a_bad_value_is_named_with_its_flag() {
         [("--edge-listen", "nonsense"), ("--role", "king"), ("--store-budget", "-1")]
     {
         let finished = run(&mut shoal(&["node", &format!("{flag}={value}")]));
-        refused(&finished, EX_USAGE, &[flag, value]);
+        assert_refused(&finished, EX_USAGE, &[flag, value]);
     }
-    refused(&run(&mut shoal(&["node", "--config", "/no/such/file"])), EX_USAGE, &["/no/such/file"]);
-    refused(&run(&mut shoal(&["nonsense"])), EX_USAGE, &["nonsense"]);
+    assert_refused(
+        &run(&mut shoal(&["node", "--config", "/no/such/file"])),
+        EX_USAGE,
+        &["/no/such/file"],
+    );
+    assert_refused(&run(&mut shoal(&["nonsense"])), EX_USAGE, &["nonsense"]);
 }
 
 #[test]
@@ -60,7 +64,7 @@ fn a_taken_port_is_named_before_anything_is_written() {
             "--base-port",
             &base.to_string(),
         ]));
-        refused(&finished, 1, &[&port]);
+        assert_refused(&finished, 1, &[&port]);
         assert!(!data.exists(), "{} was made", data.display());
     }
 }
@@ -78,9 +82,9 @@ fn a_data_directory_that_cannot_be_used_is_named() {
     let finished = up(&below_a_file);
     assert_ne!(finished.code, Some(0));
     assert!(finished.errors.contains(text(&below_a_file)), "{}", finished.errors);
-    // A folder with somebody's files in it is not ours to fill.
+    // A folder that already has other files must not be used.
     let finished = up(folder.path());
-    refused(&finished, EX_USAGE, &[text(folder.path())]);
+    assert_refused(&finished, EX_USAGE, &[text(folder.path())]);
     assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
     assert_eq!(fs::read_to_string(&file).unwrap(), "precious");
 }
@@ -90,11 +94,11 @@ fn a_second_start_on_the_same_data_is_refused() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let data = text(cluster.data_dir()).to_owned();
     let up = run(&mut shoal(&["up", "--data-dir", &data, "--origin", origin.url()]));
-    refused(&up, 1, &[&data]);
-    // A single member finds its own folder in use, whatever its ports.
+    assert_refused(&up, 1, &[&data]);
+    // A single member detects that its folder is in use, even on other ports.
     let config = cluster.config_file("node-0");
     let node = run(shoal(&["node", "--config", text(&config)]).args([
         &format!("--edge-listen=127.0.0.1:{}", free_port()),
@@ -115,7 +119,7 @@ fn data_of_another_cluster_is_refused_and_left_alone() {
     let mut configs = Vec::new();
     let mut stores = Vec::new();
     for folder in &folders {
-        let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+        let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
         cluster.edge(0).get("/o/100/a").unwrap();
         configs.push(cluster.config_file("node-0"));
         stores.push(cluster.data_dir().join("node-0/data"));
@@ -125,11 +129,11 @@ fn data_of_another_cluster_is_refused_and_left_alone() {
     assert!(!before.is_empty());
     let finished =
         run(&mut shoal(&["node", "--config", text(&configs[0]), "--data-dir", text(&stores[1])]));
-    refused(&finished, EX_USAGE, &[text(&stores[1]), "cluster"]);
+    assert_refused(&finished, EX_USAGE, &[text(&stores[1]), "cluster"]);
     assert_eq!(contents(&stores[1]), before);
 }
 
-/// Every file below `folder` with its size and time of change, locks left out.
+/// Lists every file below `folder` with its size and modification time, except lock files.
 fn contents(folder: &Path) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {

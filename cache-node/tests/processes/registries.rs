@@ -1,17 +1,17 @@
-//! One site that serves several registries, as containerd asks a mirror for them: by `ns`.
+//! Tests one site that serves several registries, which containerd selects with the `ns` parameter.
 
 use std::io::Write;
 use std::net::TcpStream;
 
 use serde_json::json;
 
-use crate::common::{Client, Scripted, Setup, Then, turn};
-use crate::redirects::set;
+use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, turn};
+use crate::redirects::set_site;
 
 const HOST: &str = "images.test";
 
-fn registry(name: &'static str) -> Scripted {
-    Scripted::start(move |asked, out: &mut TcpStream| {
+fn registry(name: &'static str) -> ScriptedOrigin {
+    ScriptedOrigin::start(move |asked, out: &mut TcpStream| {
         let body = format!("{name} {}", asked.target);
         write!(
             out,
@@ -19,17 +19,17 @@ fn registry(name: &'static str) -> Scripted {
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         )?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
-/// The digest stands in a header alone, since the client has named the image by its tag.
+/// The digest is only in a header, because the client requested the image by tag.
 #[test]
-fn a_manifest_with_another_digest_than_the_registry_says_is_not_served() {
+fn a_manifest_that_does_not_match_its_digest_header_is_not_served() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Scripted::start(|asked, out: &mut TcpStream| {
-        // Of `hello`.
+    let origin = ScriptedOrigin::start(|asked, out: &mut TcpStream| {
+        // The SHA-256 of `hello`.
         let digest = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
         let body = if asked.target.contains("right") { "hello" } else { "hullo" };
         write!(
@@ -37,16 +37,17 @@ fn a_manifest_with_another_digest_than_the_registry_says_is_not_served() {
             "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nDocker-Content-Digest: \
              sha256:{digest}\r\nContent-Length: 5\r\n\r\n{body}"
         )?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     });
     let flags = ["--site", "digests=true"];
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
+    let cluster =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
     for _ in 0..2 {
         assert_eq!(cluster.edge(0).get("/v2/a/manifests/right").unwrap().body, b"hello");
         assert!(cluster.edge(0).get("/v2/a/manifests/wrong").is_err());
     }
-    assert_eq!(origin.asked_for("/v2/a/manifests/right").len(), 1);
-    assert_eq!(origin.asked_for("/v2/a/manifests/wrong").len(), 2, "nothing is stored");
+    assert_eq!(origin.requests_for("/v2/a/manifests/right").len(), 1);
+    assert_eq!(origin.requests_for("/v2/a/manifests/wrong").len(), 2, "nothing is stored");
 }
 
 #[test]
@@ -54,27 +55,29 @@ fn each_registry_has_its_own_content() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let [own, hub, other] = ["own", "hub", "other"].map(registry);
-    let cluster =
-        Setup::new(folder.path(), own.url()).members(1, 2).flags(&["--host", "a.test"]).start();
+    let cluster = ClusterSetup::new(folder.path(), own.url())
+        .members(1, 2)
+        .flags(&["--host", "a.test"])
+        .start();
     let entries = [format!("docker.io={}", hub.url()), format!("ghcr.io={}", other.url())];
     let site = json!({
         "name": "images", "hosts": [HOST], "origin": own.url(), "registries": entries,
     });
-    set(&cluster, folder.path(), &site);
-    let ask = |node: usize, target: &str| {
+    set_site(&cluster, folder.path(), &site);
+    let get = |node: usize, target: &str| {
         let reply = Client::for_host(cluster.edge_url(node), HOST).get(target).unwrap();
         (reply.head.status, String::from_utf8(reply.body).unwrap())
     };
     let manifest = "/v2/library/a/manifests/latest";
     for node in [0, 1] {
         for (ns, expected) in [("", "own"), ("?ns=docker.io", "hub"), ("?ns=ghcr.io", "other")] {
-            let answer = ask(node, &format!("{manifest}{ns}"));
+            let answer = get(node, &format!("{manifest}{ns}"));
             assert_eq!(answer, (200, format!("{expected} {manifest}")), "node {node}");
         }
-        assert_eq!(ask(node, &format!("{manifest}?ns=quay.io")).0, 404);
+        assert_eq!(get(node, &format!("{manifest}?ns=quay.io")).0, 404);
     }
     for registry in [&own, &hub, &other] {
-        assert_eq!(registry.asked_for(manifest).len(), 1, "node 1 gets it from node 0");
+        assert_eq!(registry.requests_for(manifest).len(), 1, "node 1 gets it from node 0");
     }
     let metrics = Client::new(cluster.admin_url("node-0")).get("/metrics").unwrap().body;
     let metrics = String::from_utf8(metrics).unwrap();
@@ -86,8 +89,8 @@ fn each_registry_has_its_own_content() {
     let url = format!("http://{HOST}{manifest}?ns=docker.io");
     let purged = cluster.control("node-1", &["purge", &url]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    ask(0, &format!("{manifest}?ns=docker.io"));
-    ask(0, &format!("{manifest}?ns=ghcr.io"));
-    assert_eq!((hub.asked_for(manifest).len(), other.asked_for(manifest).len()), (2, 1));
+    get(0, &format!("{manifest}?ns=docker.io"));
+    get(0, &format!("{manifest}?ns=ghcr.io"));
+    assert_eq!((hub.requests_for(manifest).len(), other.requests_for(manifest).len()), (2, 1));
     assert!(cluster.stop().success());
 }

@@ -14,13 +14,16 @@ use std::time::Duration;
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::{Value, json};
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, run, turn, until};
-use crate::redirects::set;
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, run, turn,
+    until,
+};
+use crate::redirects::set_site;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 const CONFIG: &[u8] = br#"{"architecture":"amd64","os":"linux","rootfs":{"type":"layers"}}"#;
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
-/// Longer than what a node finishes without readers.
+/// Larger than the remainder that a node finishes filling after its readers have disconnected.
 static LAYER: LazyLock<Vec<u8>> =
     LazyLock::new(|| (0..6_000_000).map(|at| (at / 7) as u8).collect());
 
@@ -31,19 +34,19 @@ fn digest(bytes: &[u8]) -> String {
     )
 }
 
-fn header<'a>(asked: &'a Asked, name: &str) -> &'a str {
-    let mut lines = asked.head.lines().filter_map(|line| line.split_once(": "));
+fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
+    let mut lines = request.head.lines().filter_map(|line| line.split_once(": "));
     lines.find(|(own, _)| *own == name).map_or("", |(_, value)| value)
 }
 
 /// Answers like a file server, which honours `HEAD` and ranges.
 fn answer(
-    (asked, out): (&Asked, &mut TcpStream),
+    (request, out): (&ScriptedRequest, &mut TcpStream),
     status: u16,
     lines: &str,
     body: &[u8],
-) -> io::Result<Then> {
-    let (status, range, body) = match asked.range.filter(|_| status == 200) {
+) -> io::Result<AfterReply> {
+    let (status, range, body) = match request.range.filter(|_| status == 200) {
         Some((first, last)) => {
             let last = last.min(body.len() - 1);
             (
@@ -55,14 +58,15 @@ fn answer(
         None => (status, String::new(), body),
     };
     write!(out, "HTTP/1.1 {status} X\r\ncontent-length: {}\r\n{range}{lines}\r\n", body.len())?;
-    out.write_all(if asked.head.starts_with("head ") { b"" } else { body })?;
-    Ok(Then::Keep)
+    out.write_all(if request.head.starts_with("head ") { b"" } else { body })?;
+    Ok(AfterReply::Keep)
 }
 
 /// How often all of a target was downloaded.
-fn downloads(host: &Scripted, target: &str) -> usize {
-    let is_whole = |asked: &&Asked| asked.head.starts_with("get ") && asked.range.is_none();
-    host.asked_for(target).iter().filter(is_whole).count()
+fn downloads(host: &ScriptedOrigin, target: &str) -> usize {
+    let is_whole =
+        |asked: &&ScriptedRequest| asked.head.starts_with("get ") && asked.range.is_none();
+    host.requests_for(target).iter().filter(is_whole).count()
 }
 
 fn manifest(registry: &str) -> Vec<u8> {
@@ -76,27 +80,27 @@ fn manifest(registry: &str) -> Vec<u8> {
 }
 
 /// A registry that wants its own token for everything. With a `user`, only that user gets one.
-fn start_registry(name: &'static str, user: Option<&'static str>) -> Scripted {
-    Scripted::start(move |asked, out| {
-        let (to, sent) = ((asked, out), header(asked, "authorization"));
+fn start_registry(name: &'static str, user: Option<&'static str>) -> ScriptedOrigin {
+    ScriptedOrigin::start(move |request, out| {
+        let (to, sent) = ((request, out), header(request, "authorization"));
         let login = user.map(|user| format!("basic {}", BASE64.encode(user.as_bytes())));
-        if asked.target.starts_with("/token") {
+        if request.target.starts_with("/token") {
             let is_allowed = login.is_none_or(|login| login.eq_ignore_ascii_case(sent));
             let token = json!({ "token": if is_allowed { name } else { "stranger" } });
             return answer(to, 200, "", token.to_string().as_bytes());
         }
         if !sent.starts_with(&format!("bearer {name}")) {
-            let realm = format!("realm=\"http://{}/token\"", header(asked, "host"));
+            let realm = format!("realm=\"http://{}/token\"", header(request, "host"));
             return answer(to, 401, &format!("www-authenticate: Bearer {realm}\r\n"), b"");
         }
         let (body, tag) = (manifest(name), digest(&manifest(name)));
-        match asked.target.rsplit('/').next().unwrap() {
+        match request.target.rsplit('/').next().unwrap() {
             "list" => {
                 let link = "link: </v2/app/tags/list?last=1>; rel=\"next\"\r\n";
                 answer(to, 200, link, br#"{"tags":["1"]}"#)
             }
             "list?last=1" => answer(to, 200, "", json!({ "tags": [name] }).to_string().as_bytes()),
-            _ if asked.target.contains("/blobs/") => answer(to, 200, "", CONFIG),
+            _ if request.target.contains("/blobs/") => answer(to, 200, "", CONFIG),
             _ => {
                 let kind = format!("content-type: {MANIFEST_TYPE}\r\n");
                 let lines = format!("{kind}etag: \"{tag}\"\r\ndocker-content-digest: {tag}\r\n");
@@ -106,14 +110,14 @@ fn start_registry(name: &'static str, user: Option<&'static str>) -> Scripted {
     })
 }
 
-struct Bench<'a> {
+struct MirrorFixture<'a> {
     cluster: &'a Cluster,
     folder: &'a Path,
 }
 
-impl Bench<'_> {
-    /// Adds a site with the preset, none of whose public hosts remain.
-    fn add(&self, host: &str, origin: &Scripted, keys: &Value) {
+impl MirrorFixture<'_> {
+    /// Adds a site with the preset, with all its public hosts replaced by local ones.
+    fn add(&self, host: &str, origin: &ScriptedOrigin, keys: &Value) {
         let mut site = json!({
             "name": host, "hosts": [host], "preset": "registry", "origin": origin.url(),
             "registries": [format!("own.test={}", origin.url())], "follow": ["cdn.test"],
@@ -121,7 +125,7 @@ impl Bench<'_> {
         site.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
         let folder = self.folder.join(host);
         fs::create_dir(&folder).unwrap();
-        set(self.cluster, &folder, &site);
+        set_site(self.cluster, &folder, &site);
     }
 
     fn get(&self, (node, host): (usize, &str), target: &str, token: &str) -> Reply {
@@ -137,12 +141,12 @@ fn a_mirror_works_with_real_registries_and_clients() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (folder, unused) = (folder.path(), start_registry("unused", None));
-    let setup = Setup::new(&folder.join("cluster"), unused.url()).members(1, 2);
+    let setup = ClusterSetup::new(&folder.join("cluster"), unused.url()).members(1, 2);
     let setup = setup.variable("SHOAL_SECRETS_DIR", folder.to_str().unwrap());
-    let bench = Bench { cluster: &setup.flags(&["--host", "a.test"]).start(), folder };
+    let bench = MirrorFixture { cluster: &setup.flags(&["--host", "a.test"]).start(), folder };
     thread::scope(|scope| {
         scope.spawn(|| a_copy_serves_its_client_after_a_cancelled_pull(&bench));
-        layers_leave_each_kind_of_registry_once(&bench);
+        layers_are_downloaded_once_from_each_kind_of_registry(&bench);
         warm_pulls_cost_no_manifest_get(&bench);
         accounts_are_used_for_their_registries(&bench);
         skopeo_pulls_through_a_prefix(&bench);
@@ -150,16 +154,20 @@ fn a_mirror_works_with_real_registries_and_clients() {
     });
 }
 
-fn layers_leave_each_kind_of_registry_once(bench: &Bench<'_>) {
+fn layers_are_downloaded_once_from_each_kind_of_registry(bench: &MirrorFixture<'_>) {
     let layer = |name: &str| name.repeat(50_000).into_bytes();
-    let store = Scripted::start(move |asked, out| answer((asked, out), 200, "", &layer("ecr")));
+    let store =
+        ScriptedOrigin::start(move |request, out| answer((request, out), 200, "", &layer("ecr")));
     let signed = format!("location: {}/signed\r\n", store.url().replace("127.0.0.1", "localhost"));
-    let registry = Scripted::start(move |asked, out| {
+    let registry = ScriptedOrigin::start(move |asked, out| {
         let (to, is_head) = ((asked, out), asked.head.starts_with("head "));
         match asked.target.split('/').nth(2).unwrap() {
-            "harbor" => {
-                answer(to, 200, &format!("set-cookie: sid={}\r\n", asked.before), &layer("harbor"))
-            }
+            "harbor" => answer(
+                to,
+                200,
+                &format!("set-cookie: sid={}\r\n", asked.earlier_requests),
+                &layer("harbor"),
+            ),
             "google" => answer(to, 302, "location: /downloads/file\r\n", b""),
             "file" => answer(to, 200, "cache-control: private, max-age=0\r\n", &layer("google")),
             "ecr" if is_head => answer(to, 401, "", b""),
@@ -168,7 +176,7 @@ fn layers_leave_each_kind_of_registry_once(bench: &Bench<'_>) {
             _ => {
                 let whole = layer("breaks");
                 write!(to.1, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n", whole.len())?;
-                to.1.write_all(&whole[..1_000]).map(|()| Then::Close)
+                to.1.write_all(&whole[..1_000]).map(|()| AfterReply::Close)
             }
         }
     });
@@ -192,7 +200,7 @@ fn layers_leave_each_kind_of_registry_once(bench: &Bench<'_>) {
     }
 }
 
-fn warm_pulls_cost_no_manifest_get(bench: &Bench<'_>) {
+fn warm_pulls_cost_no_manifest_get(bench: &MirrorFixture<'_>) {
     let registry = start_registry("hub", None);
     bench.add("warm", &registry, &json!({}));
     for reference in ["1".to_owned(), digest(&manifest("hub"))] {
@@ -202,12 +210,12 @@ fn warm_pulls_cost_no_manifest_get(bench: &Bench<'_>) {
                 bench.get((node, "warm"), &format!("{path}?ns=own.test"), &format!("hub{pull}"));
             assert_eq!(reply.body, manifest("hub"));
         }
-        let asked = registry.asked_for(&path);
+        let asked = registry.requests_for(&path);
         assert_eq!(asked.iter().filter(|it| it.head.starts_with("get ")).count(), 1, "{path}");
     }
 }
 
-fn accounts_are_used_for_their_registries(bench: &Bench<'_>) {
+fn accounts_are_used_for_their_registries(bench: &MirrorFixture<'_>) {
     let [own, team] =
         [("own", "me:1"), ("team", "us:2")].map(|(name, user)| start_registry(name, Some(user)));
     let other = start_registry("other", Some("me:1"));
@@ -240,12 +248,13 @@ fn accounts_are_used_for_their_registries(bench: &Bench<'_>) {
     ] {
         assert_eq!(bench.get((0, "accounts"), target, "").head.status, status, "{target}");
     }
-    let asked = own.asked_for("/v2/app/manifests/1");
-    let is_counted = |it: &&Asked| it.head.starts_with("get ") && it.head.contains("bearer own");
+    let asked = own.requests_for("/v2/app/manifests/1");
+    let is_counted =
+        |it: &&ScriptedRequest| it.head.starts_with("get ") && it.head.contains("bearer own");
     assert_eq!(asked.iter().filter(is_counted).count(), 1, "a stored tag is validated by HEAD");
 }
 
-fn skopeo_pulls_through_a_prefix(bench: &Bench<'_>) {
+fn skopeo_pulls_through_a_prefix(bench: &MirrorFixture<'_>) {
     let [default, second] = ["default", "second"].map(|name| start_registry(name, None));
     // skopeo needs a host that resolves, and the first site has all names of loopback.
     let keys =
@@ -270,24 +279,24 @@ fn skopeo_pulls_through_a_prefix(bench: &Bench<'_>) {
     assert_eq!(serde_json::from_str::<Value>(&tags).unwrap()["Tags"], json!(["1", "second"]));
     let blob = format!("/v2/app/blobs/{}", digest(CONFIG));
     for target in ["/v2/app/manifests/1", "/v2/app/tags/list?last=1", &blob] {
-        let asked = second.asked_for(target);
+        let asked = second.requests_for(target);
         assert!(asked.iter().all(|it| !it.head.contains("bearer default")), "{asked:?}");
-        assert!(default.asked_for(target).is_empty(), "{target}");
+        assert!(default.requests_for(target).is_empty(), "{target}");
     }
     let reply = bench.get((0, "127.0.0.1"), &format!("{blob}?ns=second.test"), "second");
     assert_eq!((&*reply.body, downloads(&second, &blob)), (CONFIG, 1), "containerd shares it");
 }
 
-fn errors_are_json_and_bypasses_are_reported(bench: &Bench<'_>) {
-    let store = Scripted::start(|asked, out| answer((asked, out), 404, "", b"<Error/>"));
+fn errors_are_json_and_bypasses_are_reported(bench: &MirrorFixture<'_>) {
+    let store = ScriptedOrigin::start(|asked, out| answer((asked, out), 404, "", b"<Error/>"));
     let missing = format!("location: {}/x\r\n", store.url().replace("127.0.0.1", "localhost"));
     let registry =
-        Scripted::start(move |asked, out| match asked.target.split('/').nth(2).unwrap() {
+        ScriptedOrigin::start(move |asked, out| match asked.target.split('/').nth(2).unwrap() {
             "unlisted" => {
                 answer((asked, out), 307, "location: https://store.test/x?sig=Sesame\r\n", b"")
             }
             "missing" => answer((asked, out), 307, &missing, b""),
-            _ => Ok(Then::Close),
+            _ => Ok(AfterReply::Close),
         });
     bench.add("errors", &registry, &json!({ "follow": ["localhost"] }));
     let get = |name: &str, ns: &str| {
@@ -314,10 +323,10 @@ fn errors_are_json_and_bypasses_are_reported(bench: &Bench<'_>) {
 }
 
 /// A body of unknown length is copied from its start, so the test need not wait for a slow one.
-fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &Bench<'_>) {
+fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     let is_cancelled = Arc::new(AtomicBool::new(false));
     let has_left = Arc::clone(&is_cancelled);
-    let registry = Scripted::start(move |asked, out| {
+    let registry = ScriptedOrigin::start(move |asked, out| {
         if asked.head.starts_with("head ") {
             let lines = format!("docker-content-digest: {}\r\n", digest(&LAYER));
             return answer((asked, out), 200, &lines, &LAYER);
@@ -333,7 +342,7 @@ fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &Bench<'_>) {
             thread::sleep(Duration::from_millis(if number >= 220 { 10 } else { 0 }));
             out.write_all(&[format!("{:x}\r\n", piece.len()).as_bytes(), piece, b"\r\n"].concat())?;
         }
-        out.write_all(b"0\r\n\r\n").map(|()| Then::Keep)
+        out.write_all(b"0\r\n\r\n").map(|()| AfterReply::Keep)
     });
     bench.add("cancelled", &registry, &json!({}));
     let path = format!("/v2/app/blobs/{}", digest(&LAYER));

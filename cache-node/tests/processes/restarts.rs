@@ -1,17 +1,17 @@
-//! Stops in order, kills without warning, and what is left after either.
+//! Tests graceful stops and kills, and what survives them.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Cluster, Origin, Process, Setup, binary, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, binary, until, wide_turn};
 
-/// For a new leader after the old one was killed, and for a member to be seen again.
+/// The deadline for a new leader after the old one was killed, and for a member to reappear.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
-/// For a node to count as lost, and for its copies to be made again.
+/// The deadline for a node to count as lost, and for its copies to be re-created.
 const COPIES_DEADLINE: Duration = Duration::from_secs(90);
-/// For a load of a few seconds to end.
+/// The deadline for a load of a few seconds to finish.
 const LOAD_DEADLINE: Duration = Duration::from_secs(60);
 
 /// Objects of one chunk, of several, of none, and one too large for a single message.
@@ -25,65 +25,65 @@ const TARGETS: [&str; 6] = [
 ];
 
 #[test]
-fn a_restart_serves_what_it_had() {
+fn a_restarted_cluster_serves_its_stored_objects() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let setup = Setup::new(folder.path(), origin.url()).members(3, 2);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, 2);
     let cluster = setup.start();
-    let before: Vec<_> = TARGETS.iter().map(|target| ask(&cluster, 0, target)).collect();
+    let before: Vec<_> = TARGETS.iter().map(|target| fetch_body(&cluster, 0, target)).collect();
     assert_eq!(origin.requests(), TARGETS.len() as u64);
     assert!(cluster.stop().success());
 
     let cluster = setup.start();
     for (target, body) in TARGETS.iter().zip(&before) {
-        assert!(ask(&cluster, 0, target) == *body, "{target} changed over a restart");
-        assert!(ask(&cluster, 1, target) == *body, "{target} differs on the other node");
+        assert!(fetch_body(&cluster, 0, target) == *body, "{target} changed over a restart");
+        assert!(fetch_body(&cluster, 1, target) == *body, "{target} differs on the other node");
     }
-    assert_eq!(origin.requests(), TARGETS.len() as u64, "the origin was asked again");
+    assert_eq!(origin.requests(), TARGETS.len() as u64, "the origin got more requests");
     for (target, body) in TARGETS.iter().zip(&before) {
-        assert!(origin.body(target) == *body, "{target} was never right");
+        assert!(origin.body(target) == *body, "{target} differs from the origin");
     }
     assert!(cluster.stop().success());
 }
 
-fn ask(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
+fn fetch_body(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
     let reply = cluster.edge(node).get(target).unwrap();
     assert_eq!(reply.head.status, 200, "{target}");
     reply.body
 }
 
-/// Two nodes die, one after the other, and nothing leaves the origin again.
+/// Two nodes die one after the other, and the origin sends nothing again.
 #[test]
-fn what_was_lost_with_a_node_is_copied_again() {
+fn copies_on_a_lost_node_are_recreated() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
-    let soon = |node| cluster.restart_with(node, "cluster", "repair_after = \"1s\"");
-    let (first, _second) = (soon("node-1"), soon("node-2"));
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let with_fast_repair = |node| cluster.restart_with(node, "cluster", "repair_after = \"1s\"");
+    let (first, _second) = (with_fast_repair("node-1"), with_fast_repair("node-2"));
     let targets: Vec<_> =
         (0..24).map(|i| format!("/o/{}/lost-{i}", [700, 70_000, 1_500_000][i % 3])).collect();
-    let bodies: Vec<_> = targets.iter().map(|target| ask(&cluster, 1, target)).collect();
+    let bodies: Vec<_> = targets.iter().map(|target| fetch_body(&cluster, 1, target)).collect();
     cluster.kill("node-0");
     until("a copy of everything on another node", COPIES_DEADLINE, || {
-        let here = cluster.metric("node-2", "shoal_store_objects");
-        (here == targets.len() as f64).then_some(())
+        let stored = cluster.metric("node-2", "shoal_store_objects");
+        (stored == targets.len() as f64).then_some(())
     });
     drop(first); // killed
     for (target, body) in targets.iter().zip(bodies) {
-        assert!(ask(&cluster, 2, target) == body, "{target} differs");
+        assert!(fetch_body(&cluster, 2, target) == body, "{target} differs");
         assert_eq!(origin.requests_for(target), 1, "{target} was fetched again");
         assert!(origin.body(target) == body, "{target} is not what the origin has");
     }
 }
 
 #[test]
-fn a_stop_lets_a_download_end() {
+fn a_graceful_stop_lets_a_download_finish() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&["--rate", "1MiB"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let target = "/o/3000000/slow";
     let mut client = cluster.edge(0);
     let download = std::thread::spawn(move || client.get(target));
@@ -94,33 +94,33 @@ fn a_stop_lets_a_download_end() {
 }
 
 /// Load against the edges that a file lists.
-struct Load<'a> {
+struct EdgeListLoad<'a> {
     edges: &'a Path,
     origin: &'a Origin,
     folder: &'a Path,
 }
 
-impl Load<'_> {
-    fn list(&self, edges: &[&str]) {
+impl EdgeListLoad<'_> {
+    fn write_edge_list(&self, edges: &[&str]) {
         let new = self.edges.with_extension("new");
         fs::write(&new, edges.join("\n") + "\n").unwrap();
         fs::rename(new, self.edges).unwrap();
     }
 
-    /// Starts a run whose exit code says that no request failed and no byte was wrong.
+    /// Starts a run that succeeds only if no request fails and no byte is wrong.
     fn start(&self, seconds: u32) -> Process {
         let mut command = Command::new(binary("shoal-loadtest"));
         command.args(["run", "--rate", "60", "--objects", "60", "--duration"]);
         command.arg(format!("{seconds}s")).arg("--edges-file").arg(self.edges);
         command.args(["--origin", self.origin.url(), "--max-failures", "0", "--max-wrong", "0"]);
-        // What a client has given up is not fetched to its end, and is fetched again for the next one.
+        // A fill that its client abandons is not completed, and is repeated for the next client.
         command.args(["--max-origin-ratio", "1.5"]);
         Process::start(&mut command, &self.folder.join("load.log"))
     }
 
-    fn passes(&self, mut load: Process) {
+    fn assert_passes(&self, mut load: Process) {
         let status = load.wait(LOAD_DEADLINE);
-        assert!(status.success(), "{status}: {}", load.last_words());
+        assert!(status.success(), "{status}: {}", load.log_tail());
     }
 }
 
@@ -129,23 +129,23 @@ fn a_killed_node_comes_back_on_its_data() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let edges = folder.path().join("edges");
-    let load = Load { edges: &edges, origin: &origin, folder: folder.path() };
+    let load = EdgeListLoad { edges: &edges, origin: &origin, folder: folder.path() };
     let both = [cluster.edge_url(0), cluster.edge_url(1)];
 
-    load.list(&both);
+    load.write_edge_list(&both);
     let running = load.start(8);
     let busy = || (origin.requests() > 20).then_some(());
     until("the load runs", SETTLE_DEADLINE, busy);
-    load.list(&both[..1]);
+    load.write_edge_list(&both[..1]);
     std::thread::sleep(Duration::from_millis(300));
     cluster.kill("node-1");
-    load.passes(running);
+    load.assert_passes(running);
 
     let _revived = cluster.revive("node-1");
-    load.list(&both[1..]);
-    load.passes(load.start(3));
+    load.write_edge_list(&both[1..]);
+    load.assert_passes(load.start(3));
     assert_eq!(cluster.metric("node-1", "shoal_store_corrupt_chunks_total"), 0.0);
 }
 
@@ -154,40 +154,40 @@ fn a_killed_leader_is_replaced_and_comes_back() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
-    let body = ask(&cluster, 0, "/o/300000/before");
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
+    let body = fetch_body(&cluster, 0, "/o/300000/before");
     let first = leader(&cluster, "").unwrap();
     cluster.kill(&first);
-    // What is here needs nobody; what is not needs a home, and a leader to publish to.
-    assert!(ask(&cluster, 0, "/o/300000/before") == body);
-    assert_eq!(ask(&cluster, 0, "/o/300000/during").len(), 300_000);
-    until("another leads", SETTLE_DEADLINE, || leader(&cluster, &first));
-    assert_eq!(ask(&cluster, 0, "/o/300000/after").len(), 300_000);
+    // A stored object needs no super-node. A new one needs a home, and a leader to publish to.
+    assert!(fetch_body(&cluster, 0, "/o/300000/before") == body);
+    assert_eq!(fetch_body(&cluster, 0, "/o/300000/during").len(), 300_000);
+    until("a new leader", SETTLE_DEADLINE, || leader(&cluster, &first));
+    assert_eq!(fetch_body(&cluster, 0, "/o/300000/after").len(), 300_000);
 
     let _revived = cluster.revive(&first);
     until("all members are seen again", SETTLE_DEADLINE, || {
         let status = cluster.status("node-0");
         let members = status["members"].as_array().unwrap().clone();
-        let here = members.iter().filter(|member| member["reachable"] == true);
-        (members.len() == 4 && here.count() == 4).then_some(())
+        let reachable = members.iter().filter(|member| member["reachable"] == true);
+        (members.len() == 4 && reachable.count() == 4).then_some(())
     });
     assert_eq!(origin.requests(), 3);
 }
 
-/// The leader that a node knows, unless it is `but`.
-fn leader(cluster: &Cluster, but: &str) -> Option<String> {
+/// The leader that node 0 reports, unless it is `except`.
+fn leader(cluster: &Cluster, except: &str) -> Option<String> {
     let status = cluster.status("node-0");
-    status["leader"].as_str().filter(|name| *name != but).map(str::to_owned)
+    status["leader"].as_str().filter(|name| *name != except).map(str::to_owned)
 }
 
 #[test]
-fn a_stop_ends_every_process_soon() {
+fn a_stop_ends_all_processes_within_the_deadline() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     assert_eq!(cluster.pids().len(), 7);
-    // `stop` has the deadline, and fails when a process is left.
+    // `stop` enforces the deadline, and fails if a process is left.
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
@@ -198,7 +198,7 @@ fn shoal_up_fails_once_no_member_runs_any_more() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let mut cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let mut cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.kill("node-0");
     cluster.kill("super-0");
     let by_hand = cluster.revive("super-0");
@@ -207,7 +207,7 @@ fn shoal_up_fails_once_no_member_runs_any_more() {
 
     drop(by_hand);
     assert_eq!(cluster.up().wait(SETTLE_DEADLINE).code(), Some(1));
-    let (errors, logs) = (cluster.up().last_words(), cluster.data_dir().join("logs"));
+    let (errors, logs) = (cluster.up().log_tail(), cluster.data_dir().join("logs"));
     assert!(errors.contains("all members have ended"), "{errors}");
     assert!(errors.contains(&format!("logs are in {}", logs.display())), "{errors}");
 }

@@ -1,5 +1,5 @@
-//! Private content before an origin that knows its users: stored once, and read by those alone whom the
-//! origin allows it at the moment.
+//! Tests private content from an origin that authenticates its users. The content is stored once,
+//! and served only to clients that the origin currently authorises.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -13,12 +13,15 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, Turn, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn, turn,
+    until,
+};
 
 const MIB: usize = 1024 * 1024;
 const LENGTH: usize = 12 * MIB + 777;
-/// What another node may cost the origin of that: a hundredth.
-const LITTLE: usize = LENGTH / 100;
+/// The extra origin traffic that is tolerated: 1% of the object.
+const OVERHEAD_BYTES_MAX: usize = LENGTH / 100;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// How long permissions are remembered.
 const REMEMBER: Duration = Duration::from_secs(3);
@@ -31,42 +34,47 @@ fn hex(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Its users are ann, bob and dan; bob's right can be withdrawn.
+/// An origin with the users ann, bob and dan. Bob's permission can be withdrawn.
 #[derive(Default)]
-struct Users {
+struct AuthenticatingOrigin {
     withdrawn: AtomicBool,
     down: AtomicBool,
-    /// Before each answer, in milliseconds; with a pause, bodies are slow too.
+    /// The pause before each response, in milliseconds. If it is set, bodies are slow too.
     pause_ms: AtomicU64,
     sent: AtomicUsize,
 }
 
-impl Users {
+impl AuthenticatingOrigin {
     /// Whether the request may read the path.
-    fn allow(&self, asked: &Asked) -> bool {
-        let (path, query) = asked.target.split_once('?').unwrap_or((&asked.target, ""));
-        let by = |user: &str| asked.head.contains(&format!("\nauthorization: bearer {user}"));
+    fn allows(&self, request: &ScriptedRequest) -> bool {
+        let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
+        let by = |user: &str| request.head.contains(&format!("\nauthorization: bearer {user}"));
         let bob = by("bob") && !self.withdrawn.load(Ordering::Relaxed);
         match path.split('/').nth(2).unwrap_or_default() {
             "app" => by("ann") || by("dan") || bob,
             "other" => bob,
             "open" => true,
-            // Signed for `GET` alone.
-            "signed" => query.contains("X-Amz-Signature=ann") && asked.head.starts_with("get"),
+            // The signature is valid only for `GET`.
+            "signed" => query.contains("X-Amz-Signature=ann") && request.head.starts_with("get"),
             _ => false,
         }
     }
 
-    fn answer(&self, whole: &[u8], asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+    fn answer(
+        &self,
+        whole: &[u8],
+        request: &ScriptedRequest,
+        out: &mut TcpStream,
+    ) -> std::io::Result<AfterReply> {
         if self.down.load(Ordering::Relaxed) {
-            return Ok(Then::Reset);
+            return Ok(AfterReply::Reset);
         }
         let pause_ms = self.pause_ms.load(Ordering::Relaxed);
         thread::sleep(Duration::from_millis(pause_ms));
-        let head = asked.head.starts_with("head");
-        let path = asked.target.split('?').next().unwrap_or_default();
+        let head = request.head.starts_with("head");
+        let path = request.target.split('?').next().unwrap_or_default();
         let missing = path.starts_with("/v2/open/blobs/") || path.ends_with("/none");
-        if !self.allow(asked) || missing {
+        if !self.allows(request) || missing {
             let (status, body) = if missing { ("404 No", "none") } else { ("401 No", "who?") };
             let body = if head { "" } else { body };
             write!(
@@ -74,21 +82,21 @@ impl Users {
                 "HTTP/1.1 {status}\r\nWWW-Authenticate: Bearer realm=\"http://login.test/\"\r\n\
                  Content-Length: 4\r\n\r\n{body}"
             )?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
-        let user = |user: &&&str| asked.head.contains(&format!("bearer {user}"));
+        let user = |user: &&&str| request.head.contains(&format!("bearer {user}"));
         let own = ["ann", "bob", "dan"].iter().find(user).filter(|_| path.ends_with("/me"));
         let (whole, tag, control) = match own {
             Some(user) => (user.as_bytes(), format!("\"{user}\""), "max-age=60"),
             None if path.contains("/manifests/") => (&whole[..500], "\"s\"".to_owned(), "private"),
             None => (whole, "\"large\"".to_owned(), "private"),
         };
-        if asked.head.contains(&format!("if-none-match: {tag}")) {
+        if request.head.contains(&format!("if-none-match: {tag}")) {
             write!(out, "HTTP/1.1 304 Same\r\nETag: {tag}\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         let length = whole.len();
-        let (status, range, bytes) = match asked.range {
+        let (status, range, bytes) = match request.range {
             Some((first, last)) if first < length => {
                 let end = last.saturating_add(1).min(length);
                 let range = format!("Content-Range: bytes {first}-{}/{length}\r\n", end - 1);
@@ -109,26 +117,27 @@ impl Users {
             out.write_all(piece)?;
             self.sent.fetch_add(piece.len(), Ordering::Relaxed);
         }
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     }
 }
 
-/// Two nodes before that origin.
-struct Scene {
-    users: Arc<Users>,
-    origin: Scripted,
+/// Two nodes in front of that origin.
+struct RightsFixture {
+    users: Arc<AuthenticatingOrigin>,
+    origin: ScriptedOrigin,
     cluster: Cluster,
     folder: TempDir,
     _turn: Turn,
 }
 
-impl Scene {
+impl RightsFixture {
     fn start(unreachable: &str, settings: &[&str]) -> Self {
-        let (turn, users, whole) = (turn(), Arc::new(Users::default()), content());
-        let own = Arc::clone(&users);
-        let origin = Scripted::start(move |asked, out| own.answer(&whole, asked, out));
+        let (turn, users, whole) = (turn(), Arc::new(AuthenticatingOrigin::default()), content());
+        let shared_users = Arc::clone(&users);
+        let origin =
+            ScriptedOrigin::start(move |asked, out| shared_users.answer(&whole, asked, out));
         let folder = tempfile::tempdir().unwrap();
-        let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
+        let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
         let remember = REMEMBER.as_secs();
         let rights = format!("rights={{ remember_s = {remember}, unreachable = {unreachable:?} }}");
         let flags = ["access=\"origin\"", &rights].into_iter().chain(settings.iter().copied());
@@ -136,7 +145,7 @@ impl Scene {
         Self { users, origin, cluster: setup.start(), folder, _turn: turn }
     }
 
-    fn ask(&self, node: usize, target: &str, (user, more): (&str, &[(&str, &str)])) -> Reply {
+    fn send(&self, node: usize, target: &str, (user, more): (&str, &[(&str, &str)])) -> Reply {
         let token = format!("Bearer {user}-secret");
         let mut headers = more.to_vec();
         if !user.is_empty() {
@@ -148,15 +157,15 @@ impl Scene {
     }
 
     fn status(&self, node: usize, target: &str, user: &str) -> u16 {
-        self.ask(node, target, (user, &[])).head.status
+        self.send(node, target, (user, &[])).head.status
     }
 
     fn sent(&self) -> usize {
         self.users.sent.load(Ordering::Relaxed)
     }
 
-    fn asked_for(&self, target: &str) -> usize {
-        self.origin.asked_for(target).len()
+    fn count_requests(&self, target: &str) -> usize {
+        self.origin.requests_for(target).len()
     }
 }
 
@@ -168,7 +177,7 @@ fn contains(folder: &Path, texts: &[&str]) -> bool {
             return contains(&path, texts);
         }
         let mut bytes = Vec::new();
-        // Sockets and files that have just gone are none of these.
+        // Skip sockets, and files that have just been deleted.
         let read = fs::File::open(&path).and_then(|mut file| file.read_to_end(&mut bytes));
         let has = |text: &&str| crate::common::contains_bytes(&bytes, text);
         read.is_ok() && texts.iter().any(has)
@@ -176,19 +185,19 @@ fn contains(folder: &Path, texts: &[&str]) -> bool {
 }
 
 #[test]
-fn content_is_shared_among_those_who_may_read_it() {
-    let scene = Scene::start("refuse", &[]);
+fn content_is_shared_among_authorised_clients() {
+    let scene = RightsFixture::start("refuse", &[]);
     let whole = content();
     let target = "/files/app/model.bin";
-    let of = |node, user| scene.ask(node, target, (user, &[]));
-    assert!(of(0, "ann").body == whole);
-    assert!(scene.sent() < LENGTH + LITTLE);
+    let get = |node, user| scene.send(node, target, (user, &[]));
+    assert!(get(0, "ann").body == whole);
+    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX);
     let before = scene.sent();
     for (node, user) in [(1, "ann"), (1, "bob"), (0, "bob"), (0, "dan")] {
-        assert!(of(node, user).body == whole, "{node} {user}");
+        assert!(get(node, user).body == whole, "{node} {user}");
     }
-    assert!(scene.sent() < before + LITTLE, "{}", scene.sent() - before);
-    let ask = |node, user, more: &[(&str, &str)]| scene.ask(node, target, (user, more)).head;
+    assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
+    let head_for = |node, user, more: &[(&str, &str)]| scene.send(node, target, (user, more)).head;
     let tagged = [("if-none-match", "\"large\"")];
     let requests: [&[(&str, &str)]; 6] = [
         &[],
@@ -200,45 +209,45 @@ fn content_is_shared_among_those_who_may_read_it() {
     ];
     for (node, user) in [(0, ""), (1, ""), (0, "eve"), (1, "eve")] {
         for more in requests {
-            let head = ask(node, user, more);
+            let head = head_for(node, user, more);
             assert_eq!(head.status, 401, "{node} {user} {more:?}");
             assert_eq!(head.header("www-authenticate"), "Bearer realm=\"http://login.test/\"");
         }
-        assert_eq!(of(node, user).body, b"who?", "the origin's own answer");
+        assert_eq!(get(node, user).body, b"who?", "the origin's own answer");
     }
     for node in [0, 1] {
-        let part = scene.ask(node, target, ("ann", &[("range", "bytes=5-9")]));
+        let part = scene.send(node, target, ("ann", &[("range", "bytes=5-9")]));
         assert_eq!((part.head.status, &part.body[..]), (206, &whole[5..10]));
-        assert_eq!(ask(node, "ann", &tagged).status, 304);
-        let head = ask(node, "ann", &[("method", "HEAD")]);
+        assert_eq!(head_for(node, "ann", &tagged).status, 304);
+        let head = head_for(node, "ann", &[("method", "HEAD")]);
         assert_eq!((head.status, head.header("content-length")), (200, &*LENGTH.to_string()));
     }
-    assert!(scene.sent() < before + LITTLE, "{}", scene.sent() - before);
+    assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
 
     scene.users.withdrawn.store(true, Ordering::Relaxed);
     thread::sleep(REMEMBER);
     for node in [0, 1] {
-        assert_eq!((of(node, "bob").head.status, of(node, "dan").head.status), (401, 200));
+        assert_eq!((get(node, "bob").head.status, get(node, "dan").head.status), (401, 200));
     }
     scene.users.down.store(true, Ordering::Relaxed);
     thread::sleep(REMEMBER);
     for (node, user) in [(0, "ann"), (1, "ann"), (0, "bob"), (0, "")] {
-        assert_eq!(of(node, user).head.status, 502, "{node} {user}");
+        assert_eq!(get(node, user).head.status, 502, "{node} {user}");
     }
     assert!(!contains(scene.folder.path(), &["ann-secret", "bob-secret"]), "a token is on disk");
 }
 
-/// The origin makes a page for each client, and says neither `private` nor `Vary`.
+/// The origin makes a page for each client, and sends neither `private` nor `Vary`.
 #[test]
-fn nobody_gets_what_was_made_for_another() {
-    let scene = Scene::start("allow", &[]);
+fn no_client_gets_another_clients_page() {
+    let scene = RightsFixture::start("allow", &[]);
     thread::scope(|scope| {
         for (node, user) in [(0, "ann"), (0, "bob"), (1, "dan"), (1, "ann"), (0, "dan"), (1, "bob")]
         {
             let scene = &scene;
             scope.spawn(move || {
                 for turn in 0..30 {
-                    let page = scene.ask(node, "/files/app/me", (user, &[])).body;
+                    let page = scene.send(node, "/files/app/me", (user, &[])).body;
                     assert_eq!(page, user.as_bytes(), "{turn} at node {node}");
                 }
             });
@@ -247,56 +256,60 @@ fn nobody_gets_what_was_made_for_another() {
 }
 
 #[test]
-fn a_signature_counts_for_its_own_request_alone() {
-    let scene = Scene::start("allow", &[]);
+fn a_signature_authorises_only_its_own_request() {
+    let scene = RightsFixture::start("allow", &[]);
     let whole = content();
-    let of = |node, query: &str| {
+    let get = |node, query: &str| {
         let target = format!("/s3/signed/o?versionId=1&{query}&X-Amz-Date=5");
-        scene.ask(node, &target, ("", &[]))
+        scene.send(node, &target, ("", &[]))
     };
-    assert!(of(0, "X-Amz-Signature=ann-secret-1").body == whole);
+    assert!(get(0, "X-Amz-Signature=ann-secret-1").body == whole);
     let before = scene.sent();
     for (node, signature) in [(0, "ann-secret-2"), (1, "ann-secret-3"), (1, "ann-secret-4")] {
-        assert!(of(node, &format!("X-Amz-Signature={signature}")).body == whole, "{signature}");
+        assert!(get(node, &format!("X-Amz-Signature={signature}")).body == whole, "{signature}");
     }
-    assert!(scene.sent() < before + LITTLE, "{}", scene.sent() - before);
+    assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
     for node in [0, 1] {
         for wrong in ["X-Amz-Signature=eve", "x=1"] {
-            assert_eq!(of(node, wrong).head.status, 401, "{node} {wrong}");
+            assert_eq!(get(node, wrong).head.status, 401, "{node} {wrong}");
         }
     }
     // The content has no lifetime: one probe for the first client, and one for all who arrive meanwhile.
-    let question = "X-Amz-Signature=ann-secret-5";
-    let target = format!("/s3/signed/o?versionId=1&{question}&X-Amz-Date=5");
+    let signed_query = "X-Amz-Signature=ann-secret-5";
+    let target = format!("/s3/signed/o?versionId=1&{signed_query}&X-Amz-Date=5");
     scene.users.pause_ms.store(2_000, Ordering::Relaxed);
     thread::scope(|scope| {
         for _ in 0..8 {
-            scope.spawn(|| assert!(of(1, question).body == whole));
+            scope.spawn(|| assert!(get(1, signed_query).body == whole));
         }
     });
-    assert!(matches!(scene.asked_for(&target), 1 | 2), "{} probes", scene.asked_for(&target));
+    assert!(
+        matches!(scene.count_requests(&target), 1 | 2),
+        "{} probes",
+        scene.count_requests(&target)
+    );
     scene.users.down.store(true, Ordering::Relaxed);
-    assert!(of(1, question).body == whole, "it is allowed, and cannot be confirmed");
+    assert!(get(1, signed_query).body == whole, "it is allowed, and cannot be confirmed");
     thread::sleep(REMEMBER);
-    assert!(of(1, question).body == whole, "it was allowed before");
-    assert_eq!(of(1, "X-Amz-Signature=ann-secret-6").head.status, 502, "it was not");
+    assert!(get(1, signed_query).body == whole, "it was allowed before");
+    assert_eq!(get(1, "X-Amz-Signature=ann-secret-6").head.status, 502, "it was never allowed");
     assert!(!contains(scene.folder.path(), &["ann-secret"]), "a signature is on disk");
 }
 
 #[test]
-fn a_blob_is_stored_once_and_read_where_it_is() {
-    let scene = Scene::start("refuse", &["digests=true"]);
+fn a_blob_is_stored_once_and_authorised_per_repository() {
+    let scene = RightsFixture::start("refuse", &["digests=true"]);
     let whole = content();
     let blob = |name: &str| format!("/v2/{name}/blobs/sha256:{}", hex(&whole));
     let manifest = |name: &str| format!("/v2/{name}/manifests/latest");
     assert_eq!(scene.status(0, &manifest("app"), "ann"), 200);
-    assert!(scene.ask(0, &blob("app"), ("ann", &[])).body == whole);
+    assert!(scene.send(0, &blob("app"), ("ann", &[])).body == whole);
     let before = scene.sent();
     for (node, name, user) in [(1, "app", "ann"), (0, "other", "bob"), (1, "other", "bob")] {
         assert_eq!(scene.status(node, &manifest(name), user), 200);
-        assert!(scene.ask(node, &blob(name), (user, &[])).body == whole, "{node} {name} {user}");
+        assert!(scene.send(node, &blob(name), (user, &[])).body == whole, "{node} {name} {user}");
     }
-    assert!(scene.sent() < before + LITTLE, "{}", scene.sent() - before);
+    assert!(scene.sent() < before + OVERHEAD_BYTES_MAX, "{}", scene.sent() - before);
     for node in [0, 1] {
         assert_eq!(scene.status(node, &manifest("open"), "ann"), 200);
         for (name, user, status) in [("other", "ann", 401), ("app", "", 401), ("open", "ann", 404)]
@@ -308,7 +321,7 @@ fn a_blob_is_stored_once_and_read_where_it_is() {
     for node in [0, 1, 0] {
         let mut edge = scene.cluster.edge(node);
         let cut = edge.request("GET", &wrong, &[("authorization", "Bearer ann-secret")]);
-        // Before its first byte there may be an error instead.
+        // If the mismatch is found before the first byte is sent, the response is an error instead.
         let whole = cut.ok().map(|reply| reply.head).filter(|head| head.status < 500);
         assert!(whole.is_none(), "a whole response with the wrong digest: {whole:?}");
     }
@@ -319,8 +332,8 @@ fn a_blob_is_stored_once_and_read_where_it_is() {
     });
 }
 
-/// Requests all from `first` on, as containerd does, and hangs up after `count` bytes.
-fn take(url: &str, target: &str, (first, count): (usize, usize)) -> Vec<u8> {
+/// Requests everything from `first` on, as containerd does, and disconnects after `count` bytes.
+fn read_part(url: &str, target: &str, (first, count): (usize, usize)) -> Vec<u8> {
     let mut taken = Vec::with_capacity(count);
     let range = format!("bytes={first}-");
     let headers = [("authorization", "Bearer ann-secret"), ("range", &range)];
@@ -334,7 +347,7 @@ fn take(url: &str, target: &str, (first, count): (usize, usize)) -> Vec<u8> {
 
 #[test]
 fn ranges_of_a_layer_cost_its_bytes_once() {
-    let scene = Scene::start("refuse", &["digests=true"]);
+    let scene = RightsFixture::start("refuse", &["digests=true"]);
     let whole = content();
     let blob = format!("/v2/app/blobs/sha256:{}", hex(&whole));
     scene.users.pause_ms.store(200, Ordering::Relaxed);
@@ -345,24 +358,26 @@ fn ranges_of_a_layer_cost_its_bytes_once() {
             let (blob, whole) = (&blob, &whole);
             scope.spawn(move || {
                 let count = share.min(LENGTH - first);
-                assert!(take(edge, blob, (first, count)) == whole[first..first + count]);
+                assert!(read_part(edge, blob, (first, count)) == whole[first..first + count]);
             });
         }
     });
-    assert!(scene.sent() < LENGTH + LITTLE, "{}", scene.sent());
-    assert!(take(scene.cluster.edge_url(1), &blob, (LENGTH - MIB, MIB)) == whole[LENGTH - MIB..]);
-    assert!(scene.sent() < LENGTH + LITTLE, "{}", scene.sent());
+    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
+    assert!(
+        read_part(scene.cluster.edge_url(1), &blob, (LENGTH - MIB, MIB)) == whole[LENGTH - MIB..]
+    );
+    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }
 
 #[test]
-fn a_broken_download_goes_on() {
-    let scene = Scene::start("refuse", &["digests=true"]);
+fn a_resumed_download_is_not_fetched_again() {
+    let scene = RightsFixture::start("refuse", &["digests=true"]);
     let whole = content();
     let blob = format!("/v2/app/blobs/sha256:{}", hex(&whole));
     scene.users.pause_ms.store(200, Ordering::Relaxed);
     let edge = scene.cluster.edge_url(0);
-    assert!(take(edge, &blob, (0, 5 * MIB)) == whole[..5 * MIB]);
+    assert!(read_part(edge, &blob, (0, 5 * MIB)) == whole[..5 * MIB]);
     thread::sleep(Duration::from_secs(4));
-    assert!(take(edge, &blob, (5 * MIB, LENGTH - 5 * MIB)) == whole[5 * MIB..]);
-    assert!(scene.sent() < LENGTH + LITTLE, "{}", scene.sent());
+    assert!(read_part(edge, &blob, (5 * MIB, LENGTH - 5 * MIB)) == whole[5 * MIB..]);
+    assert!(scene.sent() < LENGTH + OVERHEAD_BYTES_MAX, "{}", scene.sent());
 }

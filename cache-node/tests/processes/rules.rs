@@ -1,5 +1,5 @@
-//! Rules of sites on a real cluster: what is in keys, how long things are fresh, which headers go
-//! where, and which origin is asked.
+//! Tests site rules on a real cluster: cache keys, lifetimes, header changes, and the choice of
+//! origin.
 
 use std::fs;
 use std::io::Write;
@@ -9,17 +9,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Client, Cluster, Head, Scripted, Setup, Then, free_port, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, ReplyHead, ScriptedOrigin, free_port, turn, until,
+};
 
 const HOST: &str = "rules.test";
 const MIB: usize = 1024 * 1024;
 const DEADLINE: Duration = Duration::from_secs(30);
 
-/// An origin that answers every target with its count of requests, and says nothing of caching but
-/// what the path asks for.
-fn origin() -> Scripted {
-    Scripted::start(|asked, out: &mut TcpStream| {
-        let path = asked.target.split('?').next().unwrap_or_default();
+/// Starts an origin that answers every target with its number of earlier requests. It sends caching
+/// headers only for some paths.
+fn origin() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let path = request.target.split('?').next().unwrap_or_default();
         let (status, more) = match path {
             "/gone" => ("404 Not Found", ""),
             "/cookie" => ("200 OK", "Set-Cookie: a=1\r\nCache-Control: max-age=600\r\n"),
@@ -27,18 +29,18 @@ fn origin() -> Scripted {
             "/tagged" => ("200 OK", "X-Keys: one, two\r\nCache-Control: max-age=600\r\n"),
             _ => ("200 OK", ""),
         };
-        let body = format!("{} {}", asked.target, asked.before);
+        let body = format!("{} {}", request.target, request.earlier_requests);
         write!(
             out,
             "HTTP/1.1 {status}\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nX-Inner: 1\r\n{more}\
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         )?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
-fn set(cluster: &Cluster, folder: &Path, site: &Value) {
+fn set_site(cluster: &Cluster, folder: &Path, site: &Value) {
     let file = folder.join("site.json");
     fs::write(&file, site.to_string()).unwrap();
     let done = cluster.control("node-0", &["site", "set", file.to_str().unwrap()]);
@@ -52,29 +54,30 @@ fn site(origin: &str, more: Value) -> Value {
     site
 }
 
-struct Asker<'a>(&'a Cluster);
+struct RulesClient<'a>(&'a Cluster);
 
-impl Asker<'_> {
-    fn ask(&self, target: &str, headers: &[(&str, &str)]) -> (String, Head) {
+impl RulesClient<'_> {
+    fn get(&self, target: &str, headers: &[(&str, &str)]) -> (String, ReplyHead) {
         let mut edge = Client::for_host(self.0.edge_url(0), HOST);
         let reply = edge.request("GET", target, headers).unwrap();
         (String::from_utf8(reply.body).unwrap(), reply.head)
     }
 
     fn body(&self, target: &str) -> String {
-        self.ask(target, &[]).0
+        self.get(target, &[]).0
     }
 }
 
 #[test]
-fn keys_times_headers_and_paths_are_as_the_site_says() {
+fn site_rules_control_keys_lifetimes_headers_and_paths() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = origin();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
+    let setup =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
     let cluster = setup.start();
-    let asker = Asker(&cluster);
-    set(
+    let client = RulesClient(&cluster);
+    set_site(
         &cluster,
         folder.path(),
         &site(
@@ -93,85 +96,89 @@ fn keys_times_headers_and_paths_are_as_the_site_says() {
         ),
     );
 
-    // What does not count reaches nobody, and what counts tells objects apart.
-    assert_eq!(asker.body("/a?b=2&utm_source=x&a=1"), "/a?a=1&b=2 0");
-    assert_eq!(asker.body("/a?a=1&b=2"), "/a?a=1&b=2 0");
-    assert_eq!(asker.ask("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 1");
-    assert_eq!(asker.ask("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 1");
+    // Ignored parameters are not forwarded, and everything in the key distinguishes objects.
+    assert_eq!(client.body("/a?b=2&utm_source=x&a=1"), "/a?a=1&b=2 0");
+    assert_eq!(client.body("/a?a=1&b=2"), "/a?a=1&b=2 0");
+    assert_eq!(client.get("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 1");
+    assert_eq!(client.get("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 1");
     let purged = cluster.control("node-0", &["purge", &format!("http://{HOST}/a?b=2&a=1")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    assert_eq!(asker.ask("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 2", "all are purged");
+    assert_eq!(client.get("/a?a=1&b=2", &[("x-tenant", "t")]).0, "/a?a=1&b=2 2", "all are purged");
 
-    // Errors are kept as long as they say, private things not at all, cookies by default neither.
-    assert_eq!((asker.body("/gone"), asker.body("/gone")), ("/gone 0".into(), "/gone 0".into()));
-    assert_ne!(asker.body("/private"), asker.body("/private"));
-    assert_ne!(asker.body("/cookie"), asker.body("/cookie"));
-    assert_ne!(asker.body("/api/x"), asker.body("/api/x"));
-    let (body, head) = asker.ask("/api/x", &[]);
+    // Errors are cached for `negative_s`. Private responses are not cached, and by default neither
+    // are those with cookies.
+    assert_eq!((client.body("/gone"), client.body("/gone")), ("/gone 0".into(), "/gone 0".into()));
+    assert_ne!(client.body("/private"), client.body("/private"));
+    assert_ne!(client.body("/cookie"), client.body("/cookie"));
+    assert_ne!(client.body("/api/x"), client.body("/api/x"));
+    let (body, head) = client.get("/api/x", &[]);
     assert!(head.header("cache-status").contains("fwd=bypass"), "{body} {head:?}");
-    assert_eq!(asker.body("/forced?x=1"), "/forced 0");
-    assert_eq!(asker.body("/forced?x=2"), "/forced 0");
+    assert_eq!(client.body("/forced?x=1"), "/forced 0");
+    assert_eq!(client.body("/forced?x=2"), "/forced 0");
 
-    let (_, head) = asker.ask("/tagged", &[]);
+    let (_, head) = client.get("/tagged", &[]);
     let headers = ["x-outer", "x-inner", "x-keys"].map(|name| head.header(name).to_owned());
     assert_eq!(headers, ["2", "", ""]);
     let purged = cluster.control("node-0", &["purge", "--tag", "two", "--site", "rules"]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    assert_eq!(asker.body("/tagged"), "/tagged 1");
+    assert_eq!(client.body("/tagged"), "/tagged 1");
     let mut edge = Client::for_host(cluster.edge_url(0), HOST);
     let refused = edge.request("DELETE", "/a", &[]).unwrap().head;
     assert_eq!((refused.status, refused.header("allow")), (405, "GET, HEAD"));
 
-    set(&cluster, folder.path(), &site(origin.url(), json!({ "set_cookie": "strip" })));
-    let (first, head) = asker.ask("/cookie", &[]);
-    assert_eq!((asker.body("/cookie"), head.header("set-cookie")), (first, ""));
-    set(&cluster, folder.path(), &site(origin.url(), json!({ "set_cookie": "store" })));
+    set_site(&cluster, folder.path(), &site(origin.url(), json!({ "set_cookie": "strip" })));
+    let (first, head) = client.get("/cookie", &[]);
+    assert_eq!((client.body("/cookie"), head.header("set-cookie")), (first, ""));
+    set_site(&cluster, folder.path(), &site(origin.url(), json!({ "set_cookie": "store" })));
     let purged = cluster.control("node-0", &["purge", &format!("http://{HOST}/cookie")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    asker.body("/cookie");
-    assert_eq!(asker.ask("/cookie", &[]).1.header("set-cookie"), "a=1");
+    client.body("/cookie");
+    assert_eq!(client.get("/cookie", &[]).1.header("set-cookie"), "a=1");
     assert!(cluster.stop().success());
 }
 
 #[test]
-fn while_an_origin_is_away_the_next_is_asked() {
+fn requests_fail_over_while_an_origin_is_down() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = origin();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
+    let setup =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
     let cluster = setup.start();
-    let asker = Asker(&cluster);
+    let client = RulesClient(&cluster);
     let away = format!("http://127.0.0.1:{}", free_port());
     let more = json!({
         "more_origins": [origin.url()],
         "health": { "failures": 1, "retry_ms": 600_000 },
     });
-    set(&cluster, folder.path(), &site(&away, more));
+    set_site(&cluster, folder.path(), &site(&away, more));
     for number in 0..4 {
-        let (body, head) = asker.ask(&format!("/{number}"), &[]);
+        let (body, head) = client.get(&format!("/{number}"), &[]);
         assert_eq!((head.status, body), (200, format!("/{number} 0")));
     }
     let mut edge = Client::for_host(cluster.edge_url(0), HOST);
     let reply = edge.request("DELETE", "/0", &[]).unwrap();
-    assert_eq!(reply.head.status, 200, "the first is tried last by now");
+    assert_eq!(reply.head.status, 200, "the failed origin is now tried last");
 
-    // Asked how they are, the first is found well before anybody needs it.
+    // With active health checks, origins are probed before any client needs them.
     let more = json!({
         "more_origins": [away],
         "health": { "failures": 1, "retry_ms": 600_000, "path": "/health", "every_ms": 100 },
     });
-    set(&cluster, folder.path(), &site(origin.url(), more));
-    until("the health check", DEADLINE, || (!origin.asked_for("/health").is_empty()).then_some(()));
-    assert_eq!(asker.body("/last"), "/last 0");
+    set_site(&cluster, folder.path(), &site(origin.url(), more));
+    until("the health check", DEADLINE, || {
+        (!origin.requests_for("/health").is_empty()).then_some(())
+    });
+    assert_eq!(client.body("/last"), "/last 0");
     assert!(cluster.stop().success());
 }
 
 #[test]
-fn a_prefetch_costs_the_origin_one_request_an_object() {
+fn a_prefetch_costs_the_origin_one_request_per_object() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = crate::common::Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
     let targets = ["/o/300000/a", "/o/3000000/b", "/o/1/c"];
     let list = folder.path().join("urls");
     let urls: String =
@@ -207,31 +214,32 @@ fn a_prefetch_costs_the_origin_one_request_an_object() {
     assert!(cluster.stop().success());
 }
 
-/// An origin of large objects that says nothing of caching, and sends what it is asked for of them.
-fn large_origin(whole: Vec<u8>) -> Scripted {
-    Scripted::start(move |asked, out: &mut TcpStream| {
+/// Starts an origin with large objects that supports ranges and sends no lifetime.
+fn large_origin(whole: Vec<u8>) -> ScriptedOrigin {
+    ScriptedOrigin::start(move |request, out: &mut TcpStream| {
         let more = "ETag: \"1\"\r\nSet-Cookie: a=1\r\nX-Inner: 1\r\nX-Keys: one, two\r\n";
-        let (first, last) = asked.range.unwrap_or((0, usize::MAX));
+        let (first, last) = request.range.unwrap_or((0, usize::MAX));
         let (last, length) = (last.min(whole.len() - 1), whole.len());
         let range = format!("Content-Range: bytes {first}-{last}/{length}\r\n");
-        let (status, range) = match asked.range {
+        let (status, range) = match request.range {
             Some(_) => ("206 Partial Content", range),
             None => ("200 OK", String::new()),
         };
         let size = last + 1 - first;
         write!(out, "HTTP/1.1 {status}\r\n{more}{range}Content-Length: {size}\r\n\r\n")?;
         out.write_all(&whole[first..=last])?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
 #[test]
-fn rules_count_for_objects_in_parts() {
+fn rules_apply_to_objects_in_parts() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let whole = crate::common::generate_bytes(0, 9 * MIB + 5);
     let origin = large_origin(whole.clone());
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
+    let setup =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
     let cluster = setup.start();
     let rules = json!({
         "set_cookie": "strip",
@@ -241,9 +249,9 @@ fn rules_count_for_objects_in_parts() {
         "response_headers": { "remove": ["X-Inner"] },
         "path": [{ "prefix": "/raw/", "bypass": true }],
     });
-    set(&cluster, folder.path(), &site(origin.url(), rules));
+    set_site(&cluster, folder.path(), &site(origin.url(), rules));
     let asked = |target: &str| {
-        let asked = origin.asked_for(target);
+        let asked = origin.requests_for(target);
         assert!(asked.iter().all(|asked| asked.range.is_some()), "{asked:?}");
         asked.len()
     };
@@ -262,7 +270,7 @@ fn rules_count_for_objects_in_parts() {
     part("/o?utm_source=y", &[]);
     assert_eq!((asked("/o"), asked("/o?utm_source=x")), (2, 0), "the range, then its whole part");
     part("/o?utm_source=z", &[]);
-    assert_eq!(asked("/o"), 2, "fresh, and one for all");
+    assert_eq!(asked("/o"), 2, "the fresh part serves all three URLs");
     part("/o", &[("x-tenant", "t")]);
     part("/o", &[("x-tenant", "t")]);
     assert_eq!(asked("/o"), 4, "another object, with parts of its own");
@@ -273,16 +281,16 @@ fn rules_count_for_objects_in_parts() {
         assert_eq!(purged.code, Some(0), "{}", purged.errors);
         part("/o", &[("x-tenant", "t")]);
         part("/o", &[]);
-        let seen = origin.asked_for("/o");
+        let seen = origin.requests_for("/o");
         assert_eq!(seen.len(), before + 2, "{purge:?} reaches the parts of both: {seen:?}");
     }
     for time in 1..=2 {
         assert_eq!(part("/raw/o", &[]).header("set-cookie"), "a=1");
-        assert_eq!(asked("/raw/o"), time, "nothing of it is kept");
+        assert_eq!(asked("/raw/o"), time, "a bypassed path is not stored");
     }
 
-    // A prefetch brings the parts that are not here, and asks for none of those that are, which a
-    // part is once it is whole.
+    // A prefetch requests only the missing parts. A part counts as present once it is completely
+    // stored.
     until("the part is stored", DEADLINE, || {
         part("/o", &[]).header("cache-status").contains("; hit").then_some(())
     });
@@ -304,60 +312,65 @@ fn rules_count_for_objects_in_parts() {
 }
 
 /// An origin whose answers vary by language.
-fn many_tongued() -> Scripted {
-    Scripted::start(|asked, out: &mut TcpStream| {
-        let body = format!("{} {}", asked.target, asked.before);
+fn language_origin() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out: &mut TcpStream| {
+        let body = format!("{} {}", request.target, request.earlier_requests);
         write!(
             out,
             "HTTP/1.1 200 OK\r\nVary: Accept-Language\r\nCache-Control: max-age=600\r\n\
              Content-Length: {}\r\n\r\n{body}",
             body.len()
         )?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
 #[test]
-fn control_calls_mean_the_object_that_clients_get() {
+fn control_calls_use_the_same_cache_key_as_clients() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = many_tongued();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 2).flags(&["--host", "a.test"]);
+    let origin = language_origin();
+    let setup =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 2).flags(&["--host", "a.test"]);
     let cluster = setup.start();
     let keyed = json!({ "key": { "scheme": true, "headers": ["x-tenant"] } });
-    set(&cluster, folder.path(), &site(origin.url(), keyed));
-    let asker = Asker(&cluster);
+    set_site(&cluster, folder.path(), &site(origin.url(), keyed));
+    let client = RulesClient(&cluster);
     let url = |scheme: &str, path: &str| format!("{scheme}://{HOST}{path}");
     let tenant = [("x-tenant", "t"), ("accept-language", "de")];
     let other = [("x-tenant", "t"), ("accept-language", "fr")];
 
     let has = |headers: &[(&str, &str)]| {
         let body = json!({ "url": url("http", "/o"), "headers": headers });
-        let told = cluster.call("node-0", ("POST", "/v1/swarm"), &body);
-        let members = told["members"].as_array().unwrap().clone();
+        let swarm = cluster.call("node-0", ("POST", "/v1/swarm"), &body);
+        let members = swarm["members"].as_array().unwrap().clone();
         let has = |member: &&Value| member["has"].as_array().is_some_and(|has| !has.is_empty());
         members.iter().any(|member| has(&member))
     };
     // Clients have the last byte before the object is stored.
-    let comes = |headers: &[(&str, &str)]| has(headers).then_some(());
-    assert_eq!(asker.ask("/o", &tenant).0, "/o 0");
-    until("the tenant's object is here", DEADLINE, || comes(&tenant));
-    assert!(!has(&[]), "and nobody else's");
-    assert!(!has(&other), "nor another variant");
-    assert_eq!(asker.ask("/o", &other).0, "/o 1");
-    until("the other variant is here", DEADLINE, || comes(&other));
+    let is_stored = |headers: &[(&str, &str)]| has(headers).then_some(());
+    assert_eq!(client.get("/o", &tenant).0, "/o 0");
+    until("the tenant's object is stored", DEADLINE, || is_stored(&tenant));
+    assert!(!has(&[]), "no object without the tenant header is stored");
+    assert!(!has(&other), "no other variant is stored");
+    assert_eq!(client.get("/o", &other).0, "/o 1");
+    until("the other variant is stored", DEADLINE, || is_stored(&other));
 
-    let here = |scheme: &str| {
+    let is_stored_for_scheme = |scheme: &str| {
         let body = json!({ "url": url(scheme, "/p") });
         !cluster.call("node-0", ("POST", "/v1/explain"), &body)["here"].is_null()
     };
     let done = cluster.control("node-0", &["prefetch", &url("https", "/p")]);
     assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
-    assert_eq!((here("https"), here("http")), (true, false), "what clients of TLS will get");
+    assert_eq!(
+        (is_stored_for_scheme("https"), is_stored_for_scheme("http")),
+        (true, false),
+        "only the HTTPS key is prefetched"
+    );
 
     let purged = cluster.control("node-0", &["purge", &url("http", "/o")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);
-    assert_eq!(asker.ask("/o", &tenant).0, "/o 2", "a purge of the URL is for all of its objects");
-    assert_eq!(asker.ask("/o", &other).0, "/o 3");
+    assert_eq!(client.get("/o", &tenant).0, "/o 2", "a purge of the URL is for all of its objects");
+    assert_eq!(client.get("/o", &other).0, "/o 3");
     assert!(cluster.stop().success());
 }

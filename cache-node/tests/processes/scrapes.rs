@@ -1,13 +1,13 @@
-//! What a real cluster says at `/metrics`, held to Prometheus' own rules for names and units, and to
-//! what dashboards and alerts ask for. Whether panels show data is for `make live`.
+//! Checks a real cluster's `/metrics` against Prometheus' rules for names and units, and against
+//! the metrics that dashboards and alerts use. `make live` checks that panels show data.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::common::{Client, Cluster, Origin, Setup, run, turn};
+use crate::common::{Client, Cluster, ClusterSetup, Origin, run, turn};
 
-/// Saves what every member says.
+/// Saves every member's metrics to a file.
 fn scrape(cluster: &Cluster, folder: &Path) -> Vec<PathBuf> {
     let save = |member: &str| {
         let reply = Client::new(cluster.admin_url(member)).get("/metrics").unwrap();
@@ -20,14 +20,14 @@ fn scrape(cluster: &Cluster, folder: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn prometheus_dashboards_and_rules_find_what_they_expect() {
+fn metrics_pass_promtool_and_cover_dashboards_and_alerts() {
     if Command::new("promtool").arg("--version").output().is_err() {
         return crate::skip::skip("promtool is missing: ci/deps.sh charts");
     }
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     for target in ["/o/5000/small", "/o/3000000/large"] {
         for node in [0, 1, 0] {
             assert_eq!(cluster.edge(node).get(target).unwrap().head.status, 200);
@@ -38,8 +38,8 @@ fn prometheus_dashboards_and_rules_find_what_they_expect() {
         let mut linter = Command::new("promtool");
         linter.args(["check", "metrics"]);
         let done = linter.stdin(File::open(file).unwrap()).output().unwrap();
-        let told = String::from_utf8_lossy(&done.stderr);
-        assert!(done.status.success() && told.is_empty(), "{}: {told}", file.display());
+        let errors = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.success() && errors.is_empty(), "{}: {errors}", file.display());
     }
     let mut names = Command::new("python3");
     let done = run(names.args(["../deploy/checks/dashboards.py", "../deploy"]).args(&scrapes));

@@ -1,5 +1,5 @@
-//! Files with secrets, damaged in every way: whoever reads them says what is wrong with which file, and
-//! neither output nor logs, metrics or status have any part of them.
+//! Tests secret files with every kind of damage. The error must name the file and the problem, and
+//! no part of the secret may appear in output, logs, metrics or status.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -9,31 +9,32 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::common::{
-    Client, Cluster, Origin, Process, Setup, binary, free_port, hang_up, run, shoal, turn, until,
+    Client, Cluster, ClusterSetup, Origin, Process, binary, free_port, run, send_sighup, shoal,
+    turn, until,
 };
 
-/// For a running member to have looked at its files.
-const LOOK_DEADLINE: Duration = Duration::from_secs(30);
-/// A part of a secret this long tells something of it.
+/// The deadline for a running member to reload its files.
+const RELOAD_DEADLINE: Duration = Duration::from_secs(30);
+/// A fragment of this length counts as a leak.
 const PART_CHARS: usize = 8;
 
-/// The parts of a secret's file that may stand nowhere else.
-struct Parts(Vec<String>);
+/// The fragments of a secret file, which must appear nowhere else.
+struct SecretFragments(Vec<String>);
 
-impl Parts {
-    fn of(text: &str) -> Self {
+impl SecretFragments {
+    fn new(text: &str) -> Self {
         let inner = text.lines().filter(|line| !line.starts_with("-----"));
         let whole: Vec<char> = inner.flat_map(str::chars).collect();
         Self(whole.windows(PART_CHARS).map(|part| part.iter().collect()).collect())
     }
 
-    fn stand_nowhere_in(&self, what: &str, text: &str) {
+    fn assert_absent(&self, what: &str, text: &str) {
         let found = self.0.iter().find(|part| text.contains(part.as_str()));
         assert!(found.is_none(), "{what} has {found:?} of the secret:\n{text}");
     }
 }
 
-/// A text as editors, templates and copying leave it behind.
+/// Returns variants of a text with the damage that editors, templates and copying cause.
 fn damaged(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let lines: Vec<&str> = text.lines().collect();
     let part = &text[..text.len() / 3];
@@ -43,7 +44,7 @@ fn damaged(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("with binary before it", [&[0, 159, 146, 150], text.as_bytes()].concat()),
         ("with a word before it", format!("password {}", lines.concat()).into_bytes()),
     ];
-    // Keys; a token has one line.
+    // Only PEM files have several lines; a token has one.
     if lines.len() > 1 {
         all.push(("line breaks lost", lines.concat().into_bytes()));
         all.push(("line breaks as blanks", lines.join(" ").into_bytes()));
@@ -52,14 +53,14 @@ fn damaged(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     all
 }
 
-struct Secrets {
+struct SecretFiles {
     config: PathBuf,
     files: Vec<PathBuf>,
 }
 
-impl Secrets {
-    /// Those of a node that also shows clients a certificate, from its next start on.
-    fn of(cluster: &Cluster, node: &str) -> Self {
+impl SecretFiles {
+    /// Lists a node's secret files, and configures TLS on its edge from its next start.
+    fn for_node(cluster: &Cluster, node: &str) -> Self {
         let data = cluster.data_dir();
         let tls = data.join(node).join("tls");
         let mut secrets = Self {
@@ -73,12 +74,12 @@ impl Secrets {
             ],
         };
         let listen = format!("listen = \"127.0.0.1:{}\"\n", free_port());
-        secrets.serve(&tls, "edge", &listen);
+        secrets.enable_tls(&tls, "edge", &listen);
         secrets
     }
 
     /// Gives a listener a certificate and a key in files of their own.
-    fn serve(&mut self, tls: &Path, listener: &str, more: &str) {
+    fn enable_tls(&mut self, tls: &Path, listener: &str, more: &str) {
         let own = ["cert", "key"].map(|part| tls.join(format!("{listener}-{part}.pem")));
         let mut text = fs::read_to_string(&self.config).unwrap();
         text.push_str(&format!("\n[{listener}.tls]\n{more}"));
@@ -96,38 +97,38 @@ fn damaged_secrets_are_explained_and_never_shown() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-    let mut secrets = Secrets::of(&cluster, "node-0");
-    secrets.serve(&cluster.data_dir().join("node-0/tls"), "admin", "");
-    let Secrets { config, files } = secrets;
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let mut secrets = SecretFiles::for_node(&cluster, "node-0");
+    secrets.enable_tls(&cluster.data_dir().join("node-0/tls"), "admin", "");
+    let SecretFiles { config, files } = secrets;
     cluster.stop_member("node-0");
     let config = config.to_str().unwrap();
     for path in &files {
-        let right = fs::read_to_string(path).unwrap();
-        let parts = Parts::of(&right);
-        for (how, bytes) in damaged(&right) {
+        let original = fs::read_to_string(path).unwrap();
+        let parts = SecretFragments::new(&original);
+        for (how, bytes) in damaged(&original) {
             fs::write(path, bytes).unwrap();
             let name = path.file_name().unwrap().to_str().unwrap();
             let what = format!("{name}, {how}");
             let node = run(&mut shoal(&["node", "--config", config]));
             assert_eq!(node.code, Some(64), "{what}: {}", node.errors);
             assert!(node.errors.contains(name), "{what}: {}", node.errors);
-            parts.stand_nowhere_in(&what, &(node.output + &node.errors));
-            let whom = ["--admin", cluster.admin_url("super-0")];
+            parts.assert_absent(&what, &(node.output + &node.errors));
+            let admin_flags = ["--admin", cluster.admin_url("super-0")];
             let token = ["purge", "--token-file", path.to_str().unwrap(), "http://a.test/"];
-            let purge = run(shoal(&token).args(whom));
+            let purge = run(shoal(&token).args(admin_flags));
             assert_ne!(purge.code, Some(0), "{what}");
-            parts.stand_nowhere_in(&what, &(purge.output + &purge.errors));
+            parts.assert_absent(&what, &(purge.output + &purge.errors));
         }
-        fs::write(path, format!("\u{feff}{}", right.replace('\n', "\r\n"))).unwrap();
+        fs::write(path, format!("\u{feff}{}", original.replace('\n', "\r\n"))).unwrap();
         let node = run(&mut shoal(&["node", "--check", "--config", config]));
         assert_eq!(node.code, Some(0), "a byte order mark and CR LF: {}", node.errors);
-        fs::write(path, right).unwrap();
+        fs::write(path, original).unwrap();
     }
     assert!(cluster.stop().success());
 }
 
-/// What commands read for themselves: authorities and tokens.
+/// Covers the files that commands read themselves: CAs and tokens.
 #[test]
 fn commands_explain_damaged_files_and_never_show_them() {
     let folder = tempfile::tempdir().unwrap();
@@ -142,12 +143,12 @@ fn commands_explain_damaged_files_and_never_show_them() {
         command.args(load).args(more);
         command
     };
-    let right = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap().cert.pem();
-    let parts = Parts::of(&right);
-    for (how, bytes) in damaged(&right) {
+    let original = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap().cert.pem();
+    let parts = SecretFragments::new(&original);
+    for (how, bytes) in damaged(&original) {
         fs::write(&file, &bytes).unwrap();
         let mut by_variable = shoal(&["purge", "http://a.test/", "--admin", http]);
-        // No variable can hold a zero.
+        // An environment variable cannot contain a NUL byte.
         let bytes: Vec<u8> = bytes.into_iter().filter(|byte| *byte != 0).collect();
         by_variable.env("SHOAL_TOKEN", OsStr::from_bytes(&bytes));
         let commands = [
@@ -163,61 +164,62 @@ fn commands_explain_damaged_files_and_never_show_them() {
             let finished = run(&mut command);
             let what = format!("{:?} with a file {how}", command.get_args());
             assert_ne!(finished.code, Some(0), "{what}");
-            parts.stand_nowhere_in(&what, &(finished.output + &finished.errors));
+            parts.assert_absent(&what, &(finished.output + &finished.errors));
             let named = ["given.pem", "SHOAL_TOKEN"].iter().any(|it| finished.errors.contains(it));
             assert!(named, "{what}: {}", finished.errors);
         }
     }
 }
 
-/// What `shoal up` keeps for its cluster.
+/// Covers the secrets that `shoal up` stores for its cluster.
 #[test]
 fn a_local_cluster_explains_damaged_secrets_and_never_shows_them() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let data = cluster.data_dir().to_owned();
     assert!(cluster.stop().success());
     let up = ["up", "--data-dir", data.to_str().unwrap(), "--origin", origin.url()];
     for name in ["ca/ca.key", "ca/ca.pem", "secret", "admin-token"] {
         let file = data.join(name);
-        let right = fs::read_to_string(&file).unwrap();
-        let parts = Parts::of(&right);
-        for (how, bytes) in damaged(&right) {
+        let original = fs::read_to_string(&file).unwrap();
+        let parts = SecretFragments::new(&original);
+        for (how, bytes) in damaged(&original) {
             fs::write(&file, bytes).unwrap();
             let started = run(&mut shoal(&up));
-            let (what, said) = (format!("{name}, {how}"), started.output + &started.errors);
-            assert_ne!(started.code, Some(0), "{what}: {said}");
-            assert!(said.contains(name), "{what}: {said}");
-            parts.stand_nowhere_in(&what, &said);
+            let (what, printed) = (format!("{name}, {how}"), started.output + &started.errors);
+            assert_ne!(started.code, Some(0), "{what}: {printed}");
+            assert!(printed.contains(name), "{what}: {printed}");
+            parts.assert_absent(&what, &printed);
         }
-        fs::write(&file, right).unwrap();
+        fs::write(&file, original).unwrap();
     }
 }
 
-/// A secret itself where the path of its file belongs, and configuration files that hold one.
+/// Covers a secret given instead of the path of its file, and configuration files that contain a
+/// secret.
 #[test]
 fn secrets_in_the_wrong_place_are_not_shown() {
     let folder = tempfile::tempdir().unwrap();
     let secret = "5f2c8d1e9b7a4460a3d2c1b0f9e8d7c6b5a4938271605f4e3d2c1b0a99887766";
     let pem = "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEHBG0wawIBAQQg\n\
                q83vEjRWeJCrze8SNFZ4kKvN7xI0VniQq83vEjRWeJA=\n-----END PRIVATE KEY-----";
-    let parts = [Parts::of(secret), Parts::of(pem)];
-    let nowhere = |what: &str, text: &str| {
-        parts.iter().for_each(|parts| parts.stand_nowhere_in(what, text));
+    let parts = [SecretFragments::new(secret), SecretFragments::new(pem)];
+    let assert_no_secret = |what: &str, text: &str| {
+        parts.iter().for_each(|parts| parts.assert_absent(what, text));
     };
     for flag in ["--secret-file", "--tls-key", "--tls-cert", "--tls-ca", "--edge-tls-key"] {
         for value in [secret, pem] {
             let node = run(&mut shoal(&["node", &format!("{flag}={value}")]));
             assert_eq!(node.code, Some(64), "{}", node.errors);
-            nowhere(flag, &(node.output + &node.errors));
+            assert_no_secret(flag, &(node.output + &node.errors));
         }
     }
     let nobody = format!("127.0.0.1:{}", free_port());
     let admin = ["--admin", nobody.as_str()];
     let purge = run(shoal(&["purge", "--token-file", secret, "http://a.test/"]).args(admin));
-    nowhere("--token-file", &(purge.output + &purge.errors));
+    assert_no_secret("--token-file", &(purge.output + &purge.errors));
     let lines = [
         format!("[cluster]\ntls.key = \"{pem}\"\n"),
         format!("[cluster]\ntls = \"{secret}\"\n"),
@@ -251,49 +253,52 @@ fn secrets_in_the_wrong_place_are_not_shown() {
         for command in &mut commands {
             let finished = run(command);
             assert_ne!(finished.code, Some(0), "{text}");
-            nowhere(&text.replace(secret, "SECRET"), &(finished.output + &finished.errors));
+            assert_no_secret(
+                &text.replace(secret, "SECRET"),
+                &(finished.output + &finished.errors),
+            );
         }
     }
 }
 
 #[test]
-fn a_running_node_keeps_what_it_has_and_shows_nothing() {
+fn a_running_node_keeps_its_secrets_when_their_files_are_damaged() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
-    let files = Secrets::of(&cluster, "node-0").files;
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let files = SecretFiles::for_node(&cluster, "node-0").files;
     cluster.stop_member("node-0");
     let node = cluster.revive("node-0");
     for path in &files {
-        let right = fs::read_to_string(path).unwrap();
-        let parts = Parts::of(&right);
-        for (how, bytes) in damaged(&right) {
+        let original = fs::read_to_string(path).unwrap();
+        let parts = SecretFragments::new(&original);
+        for (how, bytes) in damaged(&original) {
             let before = node.log().len();
             fs::write(path, bytes).unwrap();
-            hang_up(node.pid());
+            send_sighup(node.pid());
             let name = path.file_name().unwrap().to_str().unwrap();
-            until(&format!("{name}, {how}, is reported"), LOOK_DEADLINE, || {
+            until(&format!("{name}, {how}, is reported"), RELOAD_DEADLINE, || {
                 node.log()[before..]
                     .contains("previous configuration stays in effect")
                     .then_some(())
             });
-            shows_nothing(&cluster, &node, &parts, &format!("{name}, {how}"));
+            assert_no_leak(&cluster, &node, &parts, &format!("{name}, {how}"));
         }
-        fs::write(path, right).unwrap();
+        fs::write(path, original).unwrap();
     }
     assert_eq!(cluster.edge(0).get("/o/100/a").unwrap().head.status, 200);
 }
 
-fn shows_nothing(cluster: &Cluster, node: &Process, parts: &Parts, what: &str) {
-    parts.stand_nowhere_in(what, &node.log());
+fn assert_no_leak(cluster: &Cluster, node: &Process, parts: &SecretFragments, what: &str) {
+    parts.assert_absent(what, &node.log());
     for page in ["/metrics", "/status", "/cluster", "/readyz"] {
         let reply = Client::new(cluster.admin_url("node-0")).get(page).unwrap();
         let text = String::from_utf8(reply.body).unwrap();
-        parts.stand_nowhere_in(&format!("{page} with {what}"), &text);
+        parts.assert_absent(&format!("{page} with {what}"), &text);
     }
     let up = fs::read_to_string(logs(cluster).join("node-0.log")).unwrap_or_default();
-    parts.stand_nowhere_in(what, &up);
+    parts.assert_absent(what, &up);
 }
 
 fn logs(cluster: &Cluster) -> PathBuf {

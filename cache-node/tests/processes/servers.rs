@@ -1,6 +1,6 @@
-//! `docs/servers.md` on one machine: its commands and files make six members with TLS behind real load
-//! balancers. Each server is an address of the loopback and a folder, which stand-ins for `ssh` and `scp`
-//! reach.
+//! Runs `docs/servers.md` on one machine: its commands and files create six members with TLS behind
+//! real load balancers. Each server is a loopback address and a folder, reached by stand-ins for
+//! `ssh` and `scp`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,22 +11,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{Client, Finished, Origin, Process, binary, run, shoal, until, wide_turn};
-use crate::guide::fenced;
-use crate::nginx::{in_path, temporary_files};
+use crate::common::{
+    Client, FinishedCommand, Origin, Process, binary, run, shoal, until, wide_turn,
+};
+use crate::guide::read_fenced_blocks;
+use crate::nginx::{find_program, temporary_files};
 
 const PAGE: &str = "../docs/servers.md";
-/// Who starts the members on real servers.
+/// The systemd unit that starts the members on real servers.
 const SERVICE: &str = "../deploy/packages/shoal.service";
-/// The ports of the balancers, which share the page's address: an ordinary user cannot have port 80.
+/// The ports of the balancers, which share the page's address. An ordinary user cannot bind
+/// port 80.
 const BALANCERS: [(&str, u16); 2] = [("haproxy", 8000), ("nginx", 8001)];
-const SOON: Duration = Duration::from_secs(90);
-/// Between two requests of one client.
+const DEADLINE: Duration = Duration::from_secs(90);
+/// The pause between two requests of one client.
 const PAUSE: Duration = Duration::from_millis(50);
-/// For balancers to find a node again, and use it.
-const SETTLES: Duration = Duration::from_secs(4);
+/// Time for the balancers to rediscover a node and use it.
+const SETTLE_TIME: Duration = Duration::from_secs(4);
 
-/// What `scp FILE... root@ADDRESS:FOLDER` does.
+/// A stand-in for `scp FILE... root@ADDRESS:FOLDER`.
 const SCP: &str = r#"#!/bin/bash
 set -eu
 target=${*: -1}
@@ -34,8 +37,8 @@ address=${target#root@}
 cp "${@:1:$#-1}" "$SERVERS/${address%%:*}${target#*:}"
 "#;
 
-/// What `ssh [-n] root@ADDRESS COMMAND` does. The package brings the folder of the configuration, and
-/// without `-n` it reads what stands there for others.
+/// A stand-in for `ssh [-n] root@ADDRESS COMMAND`. Installing the package creates the configuration
+/// folder. Like the real `ssh`, it consumes its standard input unless it has `-n`.
 const SSH: &str = r#"#!/bin/bash
 set -eu
 if [ "$1" = -n ]; then shift; else cat >/dev/null; fi
@@ -54,7 +57,7 @@ command=${command//\/tmp\//$root/tmp/}
 eval "${command//\/etc\//$root/etc/}"
 "#;
 
-/// Six servers, and the computer of whoever reads the page.
+/// Six servers, and the administrator's computer.
 struct Servers {
     folder: PathBuf,
     /// What replaces `10.0.0.`; each run of the test has addresses of its own.
@@ -85,21 +88,21 @@ impl Servers {
         }
     }
 
-    /// The text with the addresses of this run.
-    fn here(&self, text: &str) -> String {
+    /// Rewrites a text to use the addresses of this run.
+    fn adapt(&self, text: &str) -> String {
         text.replace("10.0.0.10/index.html", "10.0.0.10:8000/o/1000/index")
             .replace("10.0.0.", &self.network)
             .replace("https://docs-origin.example.com", self.origin.url())
     }
 
     fn save(&self, name: &str, text: &str) {
-        fs::write(self.folder.join("own").join(name), self.here(text)).unwrap();
+        fs::write(self.folder.join("own").join(name), self.adapt(text)).unwrap();
     }
 
-    /// Runs a block of commands as it stands there.
-    fn run(&mut self, block: &str) -> Finished {
-        let script = format!("{}{}", self.exports, self.here(block));
-        let exports = self.here(block);
+    /// Runs a block of commands as written.
+    fn run(&mut self, block: &str) -> FinishedCommand {
+        let script = format!("{}{}", self.exports, self.adapt(block));
+        let exports = self.adapt(block);
         let exports = exports.lines().filter(|line| line.starts_with("export "));
         self.exports.extend(exports.flat_map(|line| [line, "\n"]));
         let binaries = binary("shoal").parent().unwrap().display().to_string();
@@ -112,34 +115,34 @@ impl Servers {
         done
     }
 
-    /// Waits until the super-nodes that joined the founder have votes: they catch up first.
+    /// Waits until the super-nodes that joined the founder have caught up and become voters.
     fn until_all_vote(&self) {
         let admin = format!("http://{}11:9400", self.network);
         let token = self.folder.join("own/admin-token");
-        until("three super-nodes vote", SOON, || {
-            let whom = ["members", "--admin", &admin, "--token-file", token.to_str().unwrap()];
-            run(&mut shoal(&whom)).output.contains("voters 3,").then_some(())
+        until("three super-nodes vote", DEADLINE, || {
+            let arguments = ["members", "--admin", &admin, "--token-file", token.to_str().unwrap()];
+            run(&mut shoal(&arguments)).output.contains("voters 3,").then_some(())
         });
     }
 
-    /// Starts and stops members as the page's commands have told their servers.
-    fn follow(&mut self) {
+    /// Starts and stops members to match the `systemctl` commands that their servers received.
+    fn sync_services(&mut self) {
         let servers = fs::read_dir(self.folder.join("servers")).unwrap();
         let servers: Vec<_> = servers.map(|server| server.unwrap().path()).collect();
         for server in &servers {
             let (wanted, runs) = (server.join("runs").exists(), self.members.contains_key(server));
             if wanted && !runs {
-                self.members.insert(server.clone(), started(server));
+                self.members.insert(server.clone(), start_member(server));
             } else if runs && !wanted {
                 let mut member = self.members.remove(server).unwrap();
                 member.terminate();
-                assert!(member.wait(SOON).success(), "{}", member.last_words());
+                assert!(member.wait(DEADLINE).success(), "{}", member.log_tail());
             }
         }
         for (server, member) in &mut self.members {
             let admin = format!("http://{}:9400", server.file_name().unwrap().display());
-            until(&format!("{admin} is ready"), SOON, || {
-                assert!(!member.has_ended(), "{}", member.last_words());
+            until(&format!("{admin} is ready"), DEADLINE, || {
+                assert!(!member.has_ended(), "{}", member.log_tail());
                 let reply = Client::new(&admin).get("/readyz").ok()?;
                 (reply.head.status == 200).then_some(())
             });
@@ -148,7 +151,7 @@ impl Servers {
 }
 
 /// Starts a server's member by the commands of the package's service.
-fn started(server: &Path) -> Process {
+fn start_member(server: &Path) -> Process {
     let file = server.join("etc/shoal/shoal.toml");
     let data = format!("\"{}/var/lib/shoal\"", server.display());
     let text = fs::read_to_string(&file).unwrap().replace("\"/var/lib/shoal\"", &data);
@@ -166,13 +169,13 @@ fn started(server: &Path) -> Process {
 }
 
 /// Starts a balancer with the page's configuration.
-fn balancer(servers: &Servers, kind: &str, text: &str) -> Process {
+fn start_balancer(servers: &Servers, kind: &str, text: &str) -> Process {
     let (_, port) = BALANCERS.into_iter().find(|(name, _)| *name == kind).unwrap();
-    let text = servers.here(&text.replace("10.0.0.10:80", &format!("10.0.0.10:{port}")));
+    let text = servers.adapt(&text.replace("10.0.0.10:80", &format!("10.0.0.10:{port}")));
     let folder = servers.folder.join(kind);
     fs::create_dir(&folder).unwrap();
     let (file, own) = (folder.join("conf"), folder.display());
-    let mut command = Command::new(in_path(kind));
+    let mut command = Command::new(find_program(kind));
     if kind == "nginx" {
         let files = temporary_files(&folder);
         let around = format!(
@@ -188,16 +191,16 @@ fn balancer(servers: &Servers, kind: &str, text: &str) -> Process {
     Process::start(&mut command, &folder.join("log"))
 }
 
-/// Ends the load when it goes out of scope, also by a failure.
-struct End<'a>(&'a AtomicBool);
+/// Stops the load when dropped, also after a failure.
+struct StopLoadOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for End<'_> {
+impl Drop for StopLoadOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
 }
 
-/// Requests by a balancer until `done`: how many there were, and what was wrong with some.
+/// Sends requests through a balancer until `done`. Returns their number, and the failures.
 fn load(url: &str, done: &AtomicBool) -> (usize, Vec<String>) {
     let (mut count, mut faults) = (0, Vec::new());
     while !done.load(Ordering::Relaxed) {
@@ -214,31 +217,33 @@ fn load(url: &str, done: &AtomicBool) -> (usize, Vec<String>) {
 }
 
 #[test]
-fn the_page_leads_from_nothing_to_six_members_and_no_request_fails() {
+fn the_servers_guide_builds_six_members_and_no_request_fails() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let mut servers = Servers::new(folder.path());
     let mut balancers = Vec::new();
-    let mut blocks = fenced(Path::new(PAGE)).into_iter();
+    let mut blocks = read_fenced_blocks(Path::new(PAGE)).into_iter();
     let checked = loop {
         let block = blocks.next().unwrap();
         match block.kind.as_str() {
             "text" => {
                 servers.save("servers", &block.text);
-                for line in servers.here(&block.text).lines() {
+                for line in servers.adapt(&block.text).lines() {
                     let address = line.split_whitespace().last().unwrap();
                     fs::create_dir_all(folder.path().join("servers").join(address).join("tmp"))
                         .unwrap();
                 }
             }
             "toml" => servers.save("member.toml", &block.text),
-            kind @ ("haproxy" | "nginx") => balancers.push(balancer(&servers, kind, &block.text)),
+            kind @ ("haproxy" | "nginx") => {
+                balancers.push(start_balancer(&servers, kind, &block.text))
+            }
             "sh machine" => {
                 if block.text.contains("shoal members") {
                     servers.until_all_vote();
                 }
                 let done = servers.run(&block.text);
-                servers.follow();
+                servers.sync_services();
                 if block.text.contains("shoal members") {
                     break done.output;
                 }
@@ -252,23 +257,23 @@ fn the_page_leads_from_nothing_to_six_members_and_no_request_fails() {
     let founder = folder.path().join(format!("servers/{}11/etc/shoal/shoal.toml", servers.network));
     assert!(!fs::read_to_string(founder).unwrap().contains("bootstrap"));
 
-    // One node is drained and stopped as the page says, another one only restarted.
+    // One node is drained and stopped as the page describes. Another is only restarted.
     let done = AtomicBool::new(false);
     let urls = BALANCERS.map(|(_, port)| format!("http://{}10:{port}", servers.network));
     thread::scope(|scope| {
         let loads = urls.each_ref().map(|url| scope.spawn(|| load(url, &done)));
-        let end = End(&done);
+        let end = StopLoadOnDrop(&done);
         blocks.filter(|block| block.kind == "sh machine").for_each(|block| {
             servers.run(&block.text);
         });
-        servers.follow();
+        servers.sync_services();
         assert_eq!(servers.members.len(), 5);
         let service = folder.path().join(format!("servers/{}15/runs", servers.network));
         fs::remove_file(&service).unwrap();
-        servers.follow();
+        servers.sync_services();
         fs::write(&service, "").unwrap();
-        servers.follow();
-        thread::sleep(SETTLES);
+        servers.sync_services();
+        thread::sleep(SETTLE_TIME);
         drop(end);
         for (url, load) in urls.iter().zip(loads) {
             let (count, faults) = load.join().unwrap();

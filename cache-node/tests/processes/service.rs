@@ -1,18 +1,20 @@
-//! Members as services: SIGHUP, restarts behind a load balancer and without super-nodes, and
-//! certificates that others refuse.
+//! Tests members that run as services: SIGHUP, restarts behind a load balancer and without
+//! super-nodes, and certificates that other members refuse.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Cluster, Origin, Process, Setup, binary, hang_up, run, shoal, turn, until};
+use crate::common::{
+    Cluster, ClusterSetup, Origin, Process, binary, run, send_sighup, shoal, turn, until,
+};
 
-/// For something that a signal brings about.
-const SOON: Duration = Duration::from_secs(30);
-/// How often a load balancer asks whether a server is there.
+/// The deadline for a signal to take effect.
+const DEADLINE: Duration = Duration::from_secs(30);
+/// The interval of a load balancer's health checks.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// For a load of some seconds to end.
+/// The deadline for a load of a few seconds to finish.
 const LOAD_DEADLINE: Duration = Duration::from_secs(90);
 
 fn read(path: &Path) -> String {
@@ -27,24 +29,24 @@ fn rewrite(cluster: &Cluster, name: &str, change: impl FnOnce(String) -> String)
 
 fn purge_with(cluster: &Cluster, node: &str, token: &Path) -> Option<i32> {
     let url = format!("{}/a", cluster.edge_url(0));
-    let whom = ["--admin", cluster.admin_url(node), "--token-file", token.to_str().unwrap()];
-    run(shoal(&["purge", &url]).args(whom)).code
+    let admin_flags = ["--admin", cluster.admin_url(node), "--token-file", token.to_str().unwrap()];
+    run(shoal(&["purge", &url]).args(admin_flags)).code
 }
 
 #[test]
-fn sighup_takes_in_logs_tokens_and_the_log_level() {
+fn sighup_reopens_logs_and_reloads_tokens_and_the_log_level() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let access = folder.path().join("access.log");
     let line = format!("access_log = {:?}", access.to_str().unwrap());
     let mut node = cluster.restart_with("node-0", "edge", &line);
     let log = folder.path().join("node-0.log");
     cluster.edge(0).get("/o/100/before").unwrap();
-    until("the access log has a line", SOON, || read(&access).contains("before").then_some(()));
+    until("the access log has a line", DEADLINE, || read(&access).contains("before").then_some(()));
 
-    // What logrotate does, and a new token and level beside it.
+    // Rotate the logs as logrotate does, and change the token and the log level.
     let moved = [&access, &log].map(|path| path.with_extension("1"));
     for (path, old) in [&access, &log].into_iter().zip(&moved) {
         fs::rename(path, old).unwrap();
@@ -55,26 +57,28 @@ fn sighup_takes_in_logs_tokens_and_the_log_level() {
         let named = text.replace(old.to_str().unwrap(), new.to_str().unwrap());
         format!("{named}\n[log]\nlevel = \"debug\"\n")
     });
-    hang_up(node.pid());
-    until("the log goes on in a new file", SOON, || {
+    send_sighup(node.pid());
+    until("the log continues in a new file", DEADLINE, || {
         read(&log).contains("were reloaded").then_some(())
     });
     assert!(!node.has_ended());
     cluster.edge(0).get("/o/100/after").unwrap();
-    until("so does the access log", SOON, || read(&access).contains("after").then_some(()));
+    until("the access log continues in a new file", DEADLINE, || {
+        read(&access).contains("after").then_some(())
+    });
     assert!(!read(&moved[0]).contains("after"));
     assert_eq!(purge_with(&cluster, "node-0", &new), Some(0));
-    assert_eq!(purge_with(&cluster, "node-0", &old), Some(1), "the old token is of no use");
-    until("the log has more to say", SOON, || read(&log).contains("DEBUG").then_some(()));
+    assert_eq!(purge_with(&cluster, "node-0", &old), Some(1), "the old token is refused");
+    until("the log has debug lines", DEADLINE, || read(&log).contains("DEBUG").then_some(()));
 
-    // With a fault in it, everything stays as it is.
+    // An invalid configuration changes nothing.
     rewrite(&cluster, "node-0", |text| text.replace("level = \"debug\"", "level = \"loud=noise\""));
-    hang_up(node.pid());
-    until("the fault is named", SOON, || read(&log).contains("log.level is").then_some(()));
+    send_sighup(node.pid());
+    until("the error is logged", DEADLINE, || read(&log).contains("log.level is").then_some(()));
     assert_eq!(purge_with(&cluster, "node-0", &new), Some(0));
     assert_eq!(cluster.edge(0).get("/o/100/after").unwrap().head.status, 200);
     node.terminate();
-    assert!(node.wait(SOON).success());
+    assert!(node.wait(DEADLINE).success());
 }
 
 #[test]
@@ -82,15 +86,15 @@ fn sighup_to_a_local_cluster_rotates_its_logs() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let logs = ["super-0", "node-0"].map(|name| {
         let log = cluster.data_dir().join("logs").join(format!("{name}.log"));
         fs::rename(&log, log.with_extension("1")).unwrap();
         log
     });
-    hang_up(cluster.pids()[0]);
+    send_sighup(cluster.pids()[0]);
     for log in logs {
-        until("a member logs to a new file", SOON, || {
+        until("a member logs to a new file", DEADLINE, || {
             read(&log).contains("were reloaded").then_some(())
         });
     }
@@ -98,7 +102,7 @@ fn sighup_to_a_local_cluster_rotates_its_logs() {
     assert!(cluster.stop().success());
 }
 
-/// The servers of a load balancer, which looks every now and then whether they are ready.
+/// A load balancer that polls its servers' readiness, and writes the ready ones to a list.
 struct Balancer<'a> {
     cluster: &'a Cluster,
     list: &'a Path,
@@ -116,7 +120,7 @@ impl Balancer<'_> {
         fs::rename(new, self.list).unwrap();
     }
 
-    /// Goes on looking until `done`.
+    /// Keeps checking until `done`.
     fn check_until(&self, mut done: impl FnMut() -> bool) {
         for _ in 0..LOAD_DEADLINE.as_secs() {
             std::thread::sleep(CHECK_EVERY);
@@ -129,13 +133,13 @@ impl Balancer<'_> {
     }
 }
 
-/// A plain SIGTERM and a new start, as by `systemctl restart`, with nothing set.
+/// A plain SIGTERM and a new start, as with `systemctl restart`, with default settings.
 #[test]
 fn a_restart_behind_a_load_balancer_loses_no_request() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     cluster.stop_member("node-1");
     let mut node = cluster.revive("node-1");
     let list = folder.path().join("edges");
@@ -145,27 +149,29 @@ fn a_restart_behind_a_load_balancer_loses_no_request() {
     command.args(["run", "--rate", "60", "--objects", "60", "--duration", "20s", "--edges-file"]);
     command.arg(&list).args(["--origin", origin.url(), "--max-failures", "0", "--max-wrong", "0"]);
     let mut load = Process::start(&mut command, &folder.path().join("load.log"));
-    until("the load runs", SOON, || (origin.requests() > 20).then_some(()));
+    until("the load runs", DEADLINE, || (origin.requests() > 20).then_some(()));
     node.terminate();
     balancer.check_until(|| node.has_ended());
-    assert!(node.wait(SOON).success());
+    assert!(node.wait(DEADLINE).success());
     let _node = cluster.launch("node-1");
     balancer.check_until(|| load.has_ended());
     let status = load.wait(LOAD_DEADLINE);
-    assert!(status.success(), "{status}: {}", load.last_words());
+    assert!(status.success(), "{status}: {}", load.log_tail());
 }
 
 #[test]
-fn a_second_signal_waits_for_nobody() {
+fn a_second_sigterm_stops_a_node_at_once() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let mut node = cluster.restart_with("node-0", "edge", "stop_wait = \"10m\"");
     node.terminate();
-    until("the node serves on", SOON, || node.log().contains("serving on").then_some(()));
+    until("the node keeps serving", DEADLINE, || {
+        node.log().contains("still serving").then_some(())
+    });
     node.terminate();
-    assert!(node.wait(SOON).success());
+    assert!(node.wait(DEADLINE).success());
 }
 
 #[test]
@@ -173,11 +179,11 @@ fn a_node_that_returns_without_super_nodes_is_ready() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let body = cluster.edge(0).get("/o/5000/a").unwrap().body;
     // A new cluster's sites reach the index, and from there the node's disk, just after it is ready.
     let sites = cluster.member_data("node-0").join("sites.json");
-    until("the node has stored the cluster's sites", SOON, || sites.exists().then_some(()));
+    until("the node has stored the cluster's sites", DEADLINE, || sites.exists().then_some(()));
     cluster.kill("super-0");
     cluster.stop_member("node-0");
     let _node = cluster.revive("node-0");
@@ -187,24 +193,24 @@ fn a_node_that_returns_without_super_nodes_is_ready() {
     assert_eq!((again.head.status, again.body), (200, body));
     assert_eq!(cluster.edge(0).get("/o/5000/new").unwrap().head.status, 200);
     let _tier = cluster.launch("super-0");
-    until("the tier is back", SOON, || {
+    until("the tier is back", DEADLINE, || {
         cluster.readiness("node-0").filter(|answer| *answer == (200, "ready\n".to_owned()))
     });
 }
 
-/// A node that never was in the cluster is not ready before it is.
+/// A node that has never joined the cluster is not ready until it joins.
 #[test]
 fn a_new_node_without_super_nodes_is_not_ready() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.kill("super-0");
     cluster.stop_member("node-0");
     fs::remove_dir_all(cluster.member_data("node-0")).unwrap();
     let _node = cluster.launch("node-0");
-    until("it answers", SOON, || cluster.readiness("node-0"));
-    // Longer than one that returns takes.
+    until("it answers", DEADLINE, || cluster.readiness("node-0"));
+    // Longer than a returning node takes to become ready.
     std::thread::sleep(Duration::from_secs(7));
     let (status, reason) = cluster.readiness("node-0").unwrap();
     assert_eq!(status, 503, "{reason}");
@@ -216,16 +222,16 @@ fn certificates_that_others_refuse_are_named() {
     let _turn = turn();
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let origin = Origin::start(&[]);
-    let other = Setup::new(folders[1].path(), origin.url()).members(1, 1).start();
+    let other = ClusterSetup::new(folders[1].path(), origin.url()).members(1, 1).start();
     let foreign = other.data_dir().join("node-0/tls");
     assert!(other.stop().success());
-    let cluster = Setup::new(folders[0].path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folders[0].path(), origin.url()).members(1, 1).start();
     let tls = cluster.data_dir().join("node-0/tls");
     cluster.stop_member("node-0");
-    let right =
+    let original =
         ["ca.pem", "cert.pem", "key.pem"].map(|name| (name, fs::read(tls.join(name)).unwrap()));
-    let take = |from: &Path, names: &[&str]| {
-        for (name, content) in &right {
+    let copy_files = |from: &Path, names: &[&str]| {
+        for (name, content) in &original {
             fs::write(tls.join(name), content).unwrap();
         }
         for name in names {
@@ -242,25 +248,26 @@ fn certificates_that_others_refuse_are_named() {
         (&super_node, &["cert.pem", "key.pem"], "node-0.node.shoal.internal"),
     ];
     for (from, names, expected) in cases {
-        take(from, names);
+        copy_files(from, names);
         let checked = check();
         assert_eq!(checked.code, Some(64), "{names:?}: {}", checked.output);
         assert!(checked.errors.contains(expected), "{names:?}: {}", checked.errors);
         assert!(checked.errors.contains("cert.pem"), "{names:?}: {}", checked.errors);
     }
-    take(&tls, &[]);
+    copy_files(&tls, &[]);
     assert_eq!(check().code, Some(0));
 
-    // All of another cluster's: they fit together, and only the others can say that they are wrong.
-    take(&foreign, &["ca.pem", "cert.pem", "key.pem"]);
+    // All files come from another cluster. They are consistent, so only the other members can
+    // detect the error.
+    copy_files(&foreign, &["ca.pem", "cert.pem", "key.pem"]);
     assert_eq!(check().code, Some(0));
     let node = cluster.launch("node-0");
-    until("the node says why it was refused", SOON, || {
+    until("the node logs why it was refused", DEADLINE, || {
         let log = node.log();
         (log.contains("unknown authority") && log.contains("cluster.tls.ca")).then_some(())
     });
     let tier = cluster.data_dir().join("logs/super-0.log");
-    until("so does the super-node", SOON, || {
+    until("the super-node logs the refusal", DEADLINE, || {
         read(&tier).contains("unknown authority").then_some(())
     });
 }

@@ -1,28 +1,36 @@
-//! Who gets whose response: a response answers others only while it is fresh. Everything else is fetched
-//! or validated for each client, with that client's own headers, and nobody waits for anybody.
+//! Tests which clients share a response. A response is shared only while it is fresh. Otherwise it
+//! is fetched or validated for each client with that client's own headers, and no client waits for
+//! another.
 
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use crate::common::{Asked, Client, Reply, Scripted, Site, Then, share_cluster, until};
+use crate::common::{
+    AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, Site, share_cluster, until,
+};
 
-/// For requests to meet at the origin, and for what happens in the background.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The deadline for requests to meet at the origin, and for background work.
+const DEADLINE: Duration = Duration::from_secs(20);
 
-fn answer(out: &mut TcpStream, status: &str, lines: &str, body: &str) -> std::io::Result<Then> {
+fn answer(
+    out: &mut TcpStream,
+    status: &str,
+    lines: &str,
+    body: &str,
+) -> std::io::Result<AfterReply> {
     let length = match status.starts_with("304") {
         true => String::new(),
         false => format!("content-length: {}\r\n", body.len()),
     };
     out.write_all(format!("HTTP/1.1 {status}\r\n{length}{lines}\r\n{body}").as_bytes())?;
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
 /// The value of a header that the origin got, in lower case.
-fn header<'a>(asked: &'a Asked, name: &str) -> Option<&'a str> {
-    let lines = asked.head.lines().skip(1);
+fn header<'a>(request: &'a ScriptedRequest, name: &str) -> Option<&'a str> {
+    let lines = request.head.lines().skip(1);
     lines.filter_map(|line| line.split_once(": ")).find(|line| line.0 == name).map(|line| line.1)
 }
 
@@ -30,50 +38,53 @@ fn text(reply: &Reply) -> &str {
     std::str::from_utf8(&reply.body).unwrap()
 }
 
-/// What `count` clients get that ask the nodes in turn, all at once.
-fn at_once(
+/// Runs `count` clients concurrently, spread over the nodes, and returns their replies.
+fn run_concurrently(
     site: &Site,
     (nodes, count): (usize, usize),
-    ask: impl Fn(usize, &mut Client) -> Reply + Sync,
+    send: impl Fn(usize, &mut Client) -> Reply + Sync,
 ) -> Vec<Reply> {
     std::thread::scope(|scope| {
-        let ask = &ask;
-        let asked = (0..count).map(|number| {
+        let ask = &send;
+        let threads = (0..count).map(|number| {
             let mut client = site.edge(number % nodes);
             scope.spawn(move || ask(number, &mut client))
         });
-        let asked: Vec<_> = asked.collect();
+        let asked: Vec<_> = threads.collect();
         asked.into_iter().map(|thread| thread.join().unwrap()).collect()
     })
 }
 
-/// Lets requests go on once so many have come; they fail when the others do not come.
+/// A barrier with a timeout: requests wait until enough have arrived, and fail otherwise.
 #[derive(Default)]
-struct Meeting(Mutex<usize>, Condvar);
+struct RequestBarrier(Mutex<usize>, Condvar);
 
-impl Meeting {
+impl RequestBarrier {
     fn wait(&self, count: usize) -> bool {
-        let mut came = self.0.lock().unwrap();
-        *came += 1;
+        let mut arrived = self.0.lock().unwrap();
+        *arrived += 1;
         self.1.notify_all();
-        let waited = self.1.wait_timeout_while(came, PATIENCE, |came| *came < count);
+        let waited = self.1.wait_timeout_while(arrived, DEADLINE, |came| *came < count);
         !waited.unwrap().1.timed_out()
     }
 }
 
-/// An application with sessions: every user has a page of his own, with an `ETag` and without
-/// `Cache-Control`, as common frameworks answer.
-fn account(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+/// An application with sessions. Every user has their own page, with an `ETag` and without
+/// `Cache-Control`, as common frameworks send it.
+fn serve_account_page(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+) -> std::io::Result<AfterReply> {
     std::thread::sleep(Duration::from_millis(50));
-    let user = header(asked, "cookie").or(header(asked, "authorization")).unwrap_or("nobody");
+    let user = header(request, "cookie").or(header(request, "authorization")).unwrap_or("nobody");
     let page = format!("account of {user}");
     let tag = format!("\"{}\"", user.replace(['=', ' '], "-"));
-    let control = match asked.target.rsplit('/').next() {
+    let control = match request.target.rsplit('/').next() {
         Some("silent") | None => String::new(),
         Some(control) => format!("cache-control: {}\r\n", control.replace('+', ", ")),
     };
     let lines = format!("etag: {tag}\r\n{control}");
-    match header(asked, "if-none-match").is_some_and(|known| known.contains(&tag)) {
+    match header(request, "if-none-match").is_some_and(|known| known.contains(&tag)) {
         true => answer(out, "304 Not Modified", &lines, ""),
         false => answer(out, "200 OK", &lines, &page),
     }
@@ -82,16 +93,16 @@ fn account(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
 #[test]
 fn forty_users_at_once_get_their_own_pages() {
     let cluster = share_cluster(2);
-    let origin = Scripted::start(account);
+    let origin = ScriptedOrigin::start(serve_account_page);
     let site = cluster.add_site(origin.url());
     for control in
         ["silent", "no-cache", "max-age=0", "no-cache+must-revalidate+max-age=0", "public+no-cache"]
     {
         for name in ["Cookie", "Authorization"] {
             let target = format!("/{name}/{control}");
-            // The first round meets nothing, the second what the first one left.
+            // The first round finds an empty cache, and the second finds what the first stored.
             for round in 0..2 {
-                let replies = at_once(&site, (2, 40), |user, client| {
+                let replies = run_concurrently(&site, (2, 40), |user, client| {
                     let headers = [(name, format!("user={user}"))];
                     let headers = headers.each_ref().map(|(name, value)| (*name, value.as_str()));
                     client.request("GET", &target, &headers).unwrap()
@@ -101,7 +112,7 @@ fn forty_users_at_once_get_their_own_pages() {
                     assert_eq!(text(reply), expected, "{target}, round {round}");
                 }
             }
-            // A browser that comes back is told that its page still stands.
+            // A returning browser gets 304 for its own page.
             let headers = [(name, "user=7"), ("If-None-Match", "\"user-7\"")];
             let reply = site.edge(0).request("GET", &target, &headers).unwrap();
             assert_eq!(reply.head.status, 304, "{target}");
@@ -110,13 +121,13 @@ fn forty_users_at_once_get_their_own_pages() {
 }
 
 #[test]
-fn a_copy_is_validated_for_each_client_alone() {
+fn a_copy_is_validated_separately_for_each_client() {
     let cluster = share_cluster(1);
-    let origin = Scripted::start(account);
+    let origin = ScriptedOrigin::start(serve_account_page);
     let site = cluster.add_site(origin.url());
     let target = "/page/no-cache";
     assert_eq!(text(&site.edge(0).get(target).unwrap()), "account of nobody");
-    // The same copy, confirmed without its bytes.
+    // The stored copy is revalidated without a transfer.
     let reply = site.edge(0).get(target).unwrap();
     assert_eq!(text(&reply), "account of nobody");
     assert!(reply.head.header("cache-status").contains("fwd-status=304"), "{:?}", reply.head);
@@ -124,25 +135,29 @@ fn a_copy_is_validated_for_each_client_alone() {
         let reply = site.edge(0).request("GET", target, &[("Cookie", user)]).unwrap();
         assert_eq!(text(&reply), format!("account of {user}"));
     }
-    let asked = origin.asked_for(target);
-    assert!(asked[1..].iter().all(|asked| header(asked, "if-none-match") == Some("\"nobody\"")));
+    let requests = origin.requests_for(target);
+    assert!(requests[1..].iter().all(|asked| header(asked, "if-none-match") == Some("\"nobody\"")));
 }
 
 #[test]
-fn nobody_waits_for_what_cannot_be_shared() {
+fn requests_for_unshareable_responses_do_not_queue() {
     const CLIENTS: usize = 6;
     let cluster = share_cluster(2);
-    let meetings: Arc<Mutex<std::collections::HashMap<String, Arc<Meeting>>>> = Arc::default();
-    let origin = Scripted::start(move |asked, out| {
-        // The first one may be alone; all others have to be here at the same time. After an error they
-        // may wait again, since the next response may be for all of them.
-        if asked.before > 0 && !matches!(asked.target.as_str(), "/missing" | "/broken") {
-            let meeting = meetings.lock().unwrap().entry(asked.target.clone()).or_default().clone();
-            if !meeting.wait(CLIENTS - 1) {
-                return Ok(Then::Reset);
+    let barriers: Arc<Mutex<std::collections::HashMap<String, Arc<RequestBarrier>>>> =
+        Arc::default();
+    let origin = ScriptedOrigin::start(move |request, out| {
+        // The first request may arrive alone; all others must be at the origin at the same time.
+        // After an error they may queue again, because the next response may be shareable.
+        if request.earlier_requests > 0
+            && !matches!(request.target.as_str(), "/missing" | "/broken")
+        {
+            let barrier =
+                barriers.lock().unwrap().entry(request.target.clone()).or_default().clone();
+            if !barrier.wait(CLIENTS - 1) {
+                return Ok(AfterReply::Reset);
             }
         }
-        match asked.target.as_str() {
+        match request.target.as_str() {
             "/missing" => answer(out, "404 Not Found", "", "x"),
             "/moved" => answer(out, "302 Found", "location: /login\r\n", "x"),
             "/broken" => answer(out, "500 Internal Server Error", "", "x"),
@@ -162,18 +177,19 @@ fn nobody_waits_for_what_cannot_be_shared() {
         ("/private", 200),
         ("/no-store", 200),
     ] {
-        let replies = at_once(&site, (2, CLIENTS), |_, client| client.get(target).unwrap());
+        let replies =
+            run_concurrently(&site, (2, CLIENTS), |_, client| client.get(target).unwrap());
         let statuses: Vec<_> = replies.iter().map(|reply| reply.head.status).collect();
         assert_eq!(statuses, [status; CLIENTS], "{target}");
-        assert_eq!(origin.asked_for(target).len(), CLIENTS, "{target}");
+        assert_eq!(origin.requests_for(target).len(), CLIENTS, "{target}");
     }
 }
 
 #[test]
-fn credentials_of_one_client_cost_the_others_nothing() {
+fn one_clients_credentials_do_not_stop_sharing_for_others() {
     let cluster = share_cluster(2);
-    let origin = Scripted::start(|asked, out| {
-        let user = header(asked, "authorization").unwrap_or("nobody").to_owned();
+    let origin = ScriptedOrigin::start(|request, out| {
+        let user = header(request, "authorization").unwrap_or("nobody").to_owned();
         answer(out, "200 OK", "cache-control: max-age=60\r\n", &user)
     });
     let site = cluster.add_site(origin.url());
@@ -186,18 +202,22 @@ fn credentials_of_one_client_cost_the_others_nothing() {
         for node in [0, 1, 0] {
             assert_eq!(text(&site.edge(node).get(target).unwrap()), "nobody");
         }
-        assert_eq!(origin.asked_for(target).len(), 2, "one with credentials, one for all others");
+        assert_eq!(
+            origin.requests_for(target).len(),
+            2,
+            "one with credentials, one for all others"
+        );
     }
 }
 
 #[test]
-fn an_outage_shows_nothing_that_was_not_allowed_to_be_stale() {
+fn in_an_outage_stale_responses_are_served_only_if_allowed() {
     let cluster = share_cluster(1);
-    let origin = Scripted::start(|asked, out| {
-        if asked.before > 0 {
-            return Ok(Then::Reset);
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.earlier_requests > 0 {
+            return Ok(AfterReply::Reset);
         }
-        let control = match asked.target.as_str() {
+        let control = match request.target.as_str() {
             "/silent" => "",
             "/short" => "cache-control: max-age=1\r\n",
             "/never" => "cache-control: max-age=0, stale-if-error=600\r\n",
@@ -209,7 +229,7 @@ fn an_outage_shows_nothing_that_was_not_allowed_to_be_stale() {
     for target in ["/silent", "/short", "/never", "/allowed"] {
         assert_eq!(text(&site.edge(0).get(target).unwrap()), "old");
     }
-    until("the short ones have become stale", PATIENCE, || {
+    until("the short ones have become stale", DEADLINE, || {
         let reply = site.edge(0).get("/short").unwrap();
         (reply.head.status == 502).then_some(())
     });
@@ -220,18 +240,18 @@ fn an_outage_shows_nothing_that_was_not_allowed_to_be_stale() {
 }
 
 #[test]
-fn in_an_outage_all_nodes_serve_what_may_be_stale() {
+fn in_an_outage_all_nodes_serve_stale_if_error() {
     const NODES: usize = 3;
     let cluster = share_cluster(NODES);
-    let origin = Scripted::start(|asked, out| {
-        if asked.before == 0 {
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.earlier_requests == 0 {
             let lines = "etag: \"1\"\r\ncache-control: max-age=1, stale-if-error=600\r\n";
             return answer(out, "200 OK", lines, "old");
         }
         // Slow enough for one node to wait for another's request.
         std::thread::sleep(Duration::from_millis(300));
-        match asked.target.as_str() {
-            "/reset" => Ok(Then::Reset),
+        match request.target.as_str() {
+            "/reset" => Ok(AfterReply::Reset),
             _ => answer(out, "503 Service Unavailable", "", "busy"),
         }
     });
@@ -240,15 +260,15 @@ fn in_an_outage_all_nodes_serve_what_may_be_stale() {
         for node in 0..2 {
             assert_eq!(text(&site.edge(node).get(target).unwrap()), "old", "{target}");
         }
-        until("it is stale", PATIENCE, || {
+        until("it is stale", DEADLINE, || {
             let status = site.edge(0).get(target).unwrap().head.header("cache-status").to_owned();
             status.contains("hit; ttl=-").then_some(())
         });
-        // Whether it has a copy or not, it disturbs nobody.
+        // The third node may or may not have a copy. Its request must not affect the others.
         let third = site.edge(2).get(target).unwrap();
         assert!(third.head.status >= 502 || text(&third) == "old", "{target}");
         for round in 0..4 {
-            for reply in at_once(&site, (2, 6), |_, client| client.get(target).unwrap()) {
+            for reply in run_concurrently(&site, (2, 6), |_, client| client.get(target).unwrap()) {
                 assert_eq!((reply.head.status, text(&reply)), (200, "old"), "{target}, {round}");
             }
         }
@@ -256,19 +276,19 @@ fn in_an_outage_all_nodes_serve_what_may_be_stale() {
 }
 
 #[test]
-fn what_the_origin_answers_now_ends_what_it_answered_before() {
+fn a_new_origin_response_invalidates_the_stored_one() {
     let cluster = share_cluster(1);
-    let origin = Scripted::start(|asked, out| {
-        if asked.before == 0 {
+    let origin = ScriptedOrigin::start(|request, out| {
+        if request.earlier_requests == 0 {
             let lines = "cache-control: max-age=1, stale-while-revalidate=600\r\netag: \"1\"\r\n";
             return answer(out, "200 OK", lines, "old");
         }
-        match asked.target.as_str() {
+        match request.target.as_str() {
             "/deleted" => answer(out, "404 Not Found", "", "gone"),
             "/closed" => answer(out, "403 Forbidden", "", "closed"),
             "/login" => answer(out, "302 Found", "location: /login\r\n", ""),
             "/no-store" => answer(out, "200 OK", "cache-control: no-store\r\n", "new"),
-            "/private" if header(asked, "if-none-match").is_none() => {
+            "/private" if header(request, "if-none-match").is_none() => {
                 answer(out, "200 OK", "etag: \"1\"\r\ncache-control: private\r\n", "old")
             }
             "/private" => {
@@ -283,39 +303,39 @@ fn what_the_origin_answers_now_ends_what_it_answered_before() {
         assert_eq!(text(&site.edge(0).get(target).unwrap()), "old");
     }
     for target in ended {
-        until(&format!("{target} is not served any more"), PATIENCE, || {
+        until(&format!("{target} is not served any more"), DEADLINE, || {
             (text(&site.edge(0).get(target).unwrap()) != "old").then_some(())
         });
     }
-    // It is still the origin's page, and every client's own from now on.
-    until("the page is private", PATIENCE, || {
+    // The origin still serves the page, but as private from now on.
+    until("the page is private", DEADLINE, || {
         let status = site.edge(0).get("/private").unwrap().head.header("cache-status").to_owned();
         status.contains("detail=pass").then_some(())
     });
-    // A server error ends nothing.
-    until("the origin was asked again", PATIENCE, || {
+    // A server error does not invalidate the stored copy.
+    until("the origin gets another request", DEADLINE, || {
         assert_eq!(text(&site.edge(0).get("/broken").unwrap()), "old");
-        (origin.asked_for("/broken").len() > 1).then_some(())
+        (origin.requests_for("/broken").len() > 1).then_some(())
     });
     assert_eq!(text(&site.edge(0).get("/broken").unwrap()), "old");
 }
 
 #[test]
-fn what_passes_through_is_asked_for_as_the_client_did() {
+fn passed_requests_keep_their_ranges_and_conditions() {
     let cluster = share_cluster(1);
-    let origin = Scripted::start(|asked, out| {
-        let lines = match asked.target.as_str() {
+    let origin = ScriptedOrigin::start(|request, out| {
+        let lines = match request.target.as_str() {
             "/private" => "etag: \"2\"\r\ncache-control: private\r\n",
             "/no-store" => "etag: \"2\"\r\ncache-control: no-store\r\n",
             _ => "etag: \"2\"\r\nset-cookie: a=1\r\n",
         };
-        if header(asked, "if-match").is_some_and(|known| known != "\"2\"") {
+        if header(request, "if-match").is_some_and(|known| known != "\"2\"") {
             return answer(out, "412 Precondition Failed", lines, "");
         }
-        if header(asked, "if-none-match") == Some("\"2\"") {
+        if header(request, "if-none-match") == Some("\"2\"") {
             return answer(out, "304 Not Modified", lines, "");
         }
-        match asked.range {
+        match request.range {
             Some((first, last)) => {
                 let lines = format!("{lines}content-range: bytes {first}-{last}/10\r\n");
                 answer(out, "206 Partial Content", &lines, &"0123456789"[first..=last])
@@ -325,15 +345,15 @@ fn what_passes_through_is_asked_for_as_the_client_did() {
     });
     let site = cluster.add_site(origin.url());
     for target in ["/private", "/no-store", "/cookie"] {
-        // Before anything is known of it, and after.
+        // Once before the node knows that the target is uncacheable, and once after.
         for _ in 0..2 {
-            let before = origin.asked_for(target).len();
+            let before = origin.requests_for(target).len();
             let get = |name, value| site.edge(0).request("GET", target, &[(name, value)]).unwrap();
             let part = get("Range", "bytes=2-4");
             assert_eq!((part.head.status, text(&part)), (206, "234"), "{target}");
             assert_eq!(get("If-None-Match", "\"2\"").head.status, 304, "{target}");
             assert_eq!(get("If-Match", "\"1\"").head.status, 412, "{target}");
-            assert_eq!(origin.asked_for(target).len(), before + 3, "{target}: one request each");
+            assert_eq!(origin.requests_for(target).len(), before + 3, "{target}: one request each");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Sites of real clusters: changed while requests run, known to every node, kept over restarts.
+//! Tests sites on real clusters: they change while requests run, reach every node, and survive
+//! restarts.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,15 +9,17 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Client, Cluster, Finished, Setup, Versions, run, shoal, turn, until, version_of, wide_turn,
+    Client, Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, shoal,
+    turn, until, wide_turn,
 };
 
 const NODES: usize = 3;
 const HOST: &str = "second.test";
-/// For a node to serve what a call has said is applied: at once, on a machine of any speed.
+/// The deadline for a node to act on a change that a call has reported as applied. It allows for a
+/// slow machine.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-fn site(cluster: &Cluster, member: &str, arguments: &[&str]) -> Finished {
+fn site(cluster: &Cluster, member: &str, arguments: &[&str]) -> FinishedCommand {
     cluster.control(member, &[&["site"], arguments].concat())
 }
 
@@ -26,7 +29,7 @@ fn json(cluster: &Cluster, member: &str, arguments: &[&str]) -> Value {
     serde_json::from_str(&finished.output).unwrap()
 }
 
-/// Changes with `site`, and fails unless every node has applied it.
+/// Runs a `shoal site` command, and asserts that every node has applied the change.
 fn change(cluster: &Cluster, member: &str, arguments: &[&str]) -> Value {
     let report = json(cluster, member, arguments);
     assert_eq!(report["sites"][0]["applied_on"], NODES, "{report}");
@@ -34,13 +37,13 @@ fn change(cluster: &Cluster, member: &str, arguments: &[&str]) -> Value {
     report["sites"][0].clone()
 }
 
-fn ask(cluster: &Cluster, node: usize, target: &str) -> (u16, Vec<u8>) {
+fn get(cluster: &Cluster, node: usize, target: &str) -> (u16, Vec<u8>) {
     let mut edge = Client::for_host(cluster.edge_url(node), HOST);
     let reply = edge.get(target).unwrap();
     (reply.head.status, reply.body)
 }
 
-fn origin_key(origin: &Versions) -> String {
+fn origin_key(origin: &VersionedOrigin) -> String {
     format!("origin={}", origin.url())
 }
 
@@ -48,31 +51,32 @@ fn origin_key(origin: &Versions) -> String {
 fn a_site_changes_on_all_nodes_while_requests_run() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let (first, other) = (Versions::start(), Versions::start());
+    let (first, other) = (VersionedOrigin::start(), VersionedOrigin::start());
     other.change();
-    // It serves the hosts of this machine alone.
-    let setup =
-        Setup::new(folder.path(), first.url()).members(3, NODES).flags(&["--host", "a.test"]);
+    // The default site serves only `a.test`, so `HOST` is unknown at first.
+    let setup = ClusterSetup::new(folder.path(), first.url())
+        .members(3, NODES)
+        .flags(&["--host", "a.test"]);
     let cluster = setup.start();
     let listed = json(&cluster, "super-0", &["list"]);
     assert_eq!(listed["sites"][0]["source"], "file", "{listed}");
     for node in 0..NODES {
-        assert_eq!(ask(&cluster, node, "/x").0, 421);
+        assert_eq!(get(&cluster, node, "/x").0, 421);
     }
 
     let hosts = format!("hosts=[\"{HOST}\"]");
     let made = change(&cluster, "node-1", &["set", "second", &hosts, &origin_key(&first)]);
     assert_eq!(made["change"], "created");
     for node in 0..NODES {
-        let (status, body) = ask(&cluster, node, "/x");
-        assert_eq!((status, version_of(&body)), (200, 0), "node {node}");
+        let (status, body) = get(&cluster, node, "/x");
+        assert_eq!((status, parse_version(&body)), (200, 0), "node {node}");
     }
 
     // Requests run all the time, slow ones among them, and none fails or is cut.
-    let (over, answers) = (AtomicBool::new(false), AtomicU64::new(0));
+    let (stopped, answers) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         for reader in 0..2 * NODES {
-            let (cluster, over, answers) = (&cluster, &over, &answers);
+            let (cluster, over, answers) = (&cluster, &stopped, &answers);
             scope.spawn(move || {
                 let mut edge = Client::for_host(cluster.edge_url(reader % NODES), HOST);
                 for number in 0.. {
@@ -94,22 +98,22 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
                 let member = ["super-2", "node-0"][round % 2];
                 change(&cluster, member, &["set", "second", &origin_key(origin)]);
                 for node in 0..NODES {
-                    let (status, body) = ask(&cluster, node, &format!("/new/{round}-{node}"));
-                    assert_eq!((status, version_of(&body)), (200, 1 - round as u64 % 2));
+                    let (status, body) = get(&cluster, node, &format!("/new/{round}-{node}"));
+                    assert_eq!((status, parse_version(&body)), (200, 1 - round as u64 % 2));
                 }
             }
         });
         let changed = changes.join();
-        over.store(true, Ordering::SeqCst);
+        stopped.store(true, Ordering::SeqCst);
         changed.unwrap();
     });
     assert!(answers.load(Ordering::SeqCst) > 20);
 
-    // What is cached of a deleted site is gone, also when it is made again.
+    // A deleted site's cached objects are gone, even if the site is created again.
     let kept = json(&cluster, "node-2", &["get", "second"]);
     change(&cluster, "node-2", &["delete", "second"]);
     for node in 0..NODES {
-        assert_eq!(ask(&cluster, node, "/x").0, 421);
+        assert_eq!(get(&cluster, node, "/x").0, 421);
     }
     let gone = site(&cluster, "node-2", &["get", "second"]);
     assert!(gone.code == Some(1) && gone.errors.contains("no site \"second\""), "{}", gone.errors);
@@ -118,8 +122,8 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
     let latest = first.change();
     change(&cluster, "super-0", &["set", file.to_str().unwrap(), "--expect", "0"]);
     for node in 0..NODES {
-        let (status, body) = ask(&cluster, node, "/x");
-        assert_eq!((status, version_of(&body)), (200, latest), "node {node}");
+        let (status, body) = get(&cluster, node, "/x");
+        assert_eq!((status, parse_version(&body)), (200, latest), "node {node}");
     }
     assert!(cluster.stop().success());
 }
@@ -128,8 +132,8 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
 fn several_sites_are_restored_as_a_whole_or_not_at_all() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let set = |arguments: &[&str]| {
         let done = site(&cluster, "node-0", &[&["set"], arguments].concat());
         assert_eq!(done.code, Some(0), "{arguments:?}: {}", done.errors);
@@ -146,10 +150,10 @@ fn several_sites_are_restored_as_a_whole_or_not_at_all() {
     set(&["one", &key, "hosts=[\"a.test\"]"]);
     set(&["two", &key, "hosts=[\"b.test\"]"]);
     let (before, backup) = (hosts(), json(&cluster, "node-0", &["list"]));
-    // As Windows saves it.
+    // With a byte order mark and CRLF, as Windows saves it.
     let file = folder.path().join("backup.json");
     fs::write(&file, format!("\u{feff}{backup}\r\n")).unwrap();
-    // The hosts change places: no order of single changes leads back.
+    // The sites swap hosts, so restoring them one at a time would conflict in either order.
     set(&["one", "hosts=[\"c.test\"]"]);
     set(&["two", "hosts=[\"a.test\"]"]);
     set(&["one", "hosts=[\"b.test\"]"]);
@@ -165,11 +169,11 @@ fn several_sites_are_restored_as_a_whole_or_not_at_all() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_before_anything_happens() {
+fn invalid_site_changes_are_refused_and_change_nothing() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let before = json(&cluster, "node-0", &["list"]);
     let name = before["sites"][0]["name"].as_str().unwrap();
     let origin = origin_key(&origin);
@@ -180,7 +184,7 @@ fn what_is_wrong_is_refused_before_anything_happens() {
         (&["set", "second", "preset=pipy"], "write one of apt, cargo, conda"),
         (&["set", name, "orign=http://x"], "did you mean origin?"),
         (&["set", name, "connect_timeout_ms=0"], "write 1 to 600000"),
-        (&["set", name, "connect_timeout_ms=1000", "--expect", "1"], "is of revision"),
+        (&["set", name, "connect_timeout_ms=1000", "--expect", "1"], "is at revision"),
         (&["set", "second", &origin, "hosts=[\"b.test\"]", "--expect", "7"], "there is no site"),
         (&["delete", "second"], "there is no site"),
     ] {
@@ -188,7 +192,7 @@ fn what_is_wrong_is_refused_before_anything_happens() {
         assert_eq!(refused.code, Some(1), "{arguments:?}: {}", refused.output);
         assert!(refused.errors.contains(words), "{arguments:?}: {}", refused.errors);
     }
-    // The document for programs says what members answer, and nothing else.
+    // The OpenAPI document lists exactly the calls that members serve.
     let document = fs::read_to_string("../docs/openapi.json").unwrap();
     let document: Value = serde_json::from_str(&document).unwrap();
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
@@ -204,29 +208,32 @@ fn what_is_wrong_is_refused_before_anything_happens() {
             .iter()
             .map(|call| ["method", "path", "scope"].map(|key| text(call, key)))
             .collect();
-        let told = document["paths"].as_object().unwrap().iter().flat_map(|(path, calls)| {
+        let documented = document["paths"].as_object().unwrap().iter().flat_map(|(path, calls)| {
             let calls = calls.as_object().unwrap().iter();
-            let here = calls.filter(|(_, call)| {
+            let for_role = calls.filter(|(_, call)| {
                 call["x-answered-by"].as_array().unwrap().iter().any(|by| by == role)
             });
-            here.map(|(method, call)| [method.to_uppercase(), path.clone(), text(call, "x-scope")])
+            for_role
+                .map(|(method, call)| [method.to_uppercase(), path.clone(), text(call, "x-scope")])
         });
-        assert_eq!(told.collect::<std::collections::BTreeSet<_>>(), answered, "{member}");
+        assert_eq!(documented.collect::<std::collections::BTreeSet<_>>(), answered, "{member}");
     }
 
-    let mut nobody = shoal(&["site", "delete", name, "--admin", cluster.admin_url("node-0")]);
-    let nobody = run(nobody.env_remove("SHOAL_TOKEN"));
+    let mut without_token =
+        shoal(&["site", "delete", name, "--admin", cluster.admin_url("node-0")]);
+    let nobody = run(without_token.env_remove("SHOAL_TOKEN"));
     assert!(nobody.errors.contains("call has no token"), "{}", nobody.errors);
     assert_eq!(json(&cluster, "node-0", &["list"]), before);
     assert!(cluster.stop().success());
 }
 
 #[test]
-fn a_token_for_one_site_takes_no_clients_of_another() {
+fn a_token_for_one_site_cannot_claim_hosts_of_another() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
+    let origin = VersionedOrigin::start();
+    let setup =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&["--host", "a.test"]);
     let cluster = setup.start();
     cluster.kill("node-0");
     let secret = |name: &str| format!("{name}-{}", "0".repeat(32));
@@ -250,8 +257,8 @@ fn a_token_for_one_site_takes_no_clients_of_another() {
     let set = |token: &str, name: &str, hosts: &[&str]| {
         call(token, &["set", name, &key, &format!("hosts={hosts:?}")])
     };
-    let allowed = |done: Finished| assert_eq!(done.code, Some(0), "{}", done.errors);
-    let refused = |done: Finished, words: &str| {
+    let allowed = |done: FinishedCommand| assert_eq!(done.code, Some(0), "{}", done.errors);
+    let refused = |done: FinishedCommand, words: &str| {
         assert!(done.code == Some(1) && done.errors.contains(words), "{words}: {}", done.errors);
     };
     allowed(set("both", "shop", &["*.shop.test"]));
@@ -267,7 +274,7 @@ fn a_token_for_one_site_takes_no_clients_of_another() {
     fs::write(&file, serde_json::json!({ "sites": sites }).to_string()).unwrap();
     refused(call("team", &["set", file.to_str().unwrap()]), "would take clients");
 
-    // A site keeps what it was given, until it gives it up.
+    // A site keeps the hosts that it was given until it releases them.
     allowed(set("both", "team", &["*.eu.shop.test"]));
     allowed(set("team", "team", &["*.eu.shop.test", "pay.eu.shop.test"]));
     allowed(call("team", &["delete", "team", "--yes"]));
@@ -277,29 +284,31 @@ fn a_token_for_one_site_takes_no_clients_of_another() {
 }
 
 #[test]
-fn sites_outlive_restarts_and_a_tier_that_is_away() {
+fn sites_survive_restarts_and_an_unreachable_tier() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
+    let origin = VersionedOrigin::start();
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.start();
-    let own = json(&cluster, "node-0", &["list"])["sites"][0]["name"].as_str().unwrap().to_owned();
+    let default_site =
+        json(&cluster, "node-0", &["list"])["sites"][0]["name"].as_str().unwrap().to_owned();
     let hosts = format!("hosts=[\"{HOST}\"]");
     let report = json(&cluster, "node-0", &["set", "second", &hosts, &origin_key(&origin)]);
     assert_eq!(report["sites"][0]["applied_on"], 2, "{report}");
-    json(&cluster, "node-0", &["delete", &own]);
+    json(&cluster, "node-0", &["delete", &default_site]);
     let kept = cluster.member_data("node-1").join("sites.json");
     until("node-1 keeps the sites", DEADLINE, || {
         let text = fs::read_to_string(&kept).ok()?;
         (text.contains("second") && text.contains("\"removed\":[{")).then_some(())
     });
 
-    // Without the tier, node-1 begins with what it knew, and without what its file says.
+    // Without the tier, node-1 starts with its stored sites, not with those in its configuration
+    // file.
     cluster.kill("super-0");
     cluster.kill("node-1");
     let mut revived = cluster.launch("node-1");
     until("node-1 serves", DEADLINE, || {
-        assert!(!revived.has_ended(), "node-1 ended: {}", revived.last_words());
+        assert!(!revived.has_ended(), "node-1 ended: {}", revived.log_tail());
         let mut edge = Client::for_host(cluster.edge_url(1), HOST);
         (edge.get("/alone").ok()?.head.status == 200).then_some(())
     });
@@ -308,9 +317,13 @@ fn sites_outlive_restarts_and_a_tier_that_is_away() {
 
     let cluster = setup.start();
     let listed = json(&cluster, "super-0", &["list"]);
-    assert_eq!(listed["sites"].as_array().unwrap().len(), 1, "the file brings nothing back");
+    assert_eq!(
+        listed["sites"].as_array().unwrap().len(),
+        1,
+        "the file does not restore a deleted site"
+    );
     for node in 0..2 {
-        assert_eq!(ask(&cluster, node, "/x").0, 200, "node {node}");
+        assert_eq!(get(&cluster, node, "/x").0, 200, "node {node}");
         assert_eq!(cluster.edge(node).get("/x").unwrap().head.status, 421, "node {node}");
     }
     assert!(cluster.stop().success());

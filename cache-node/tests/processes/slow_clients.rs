@@ -1,7 +1,7 @@
-//! Clients that download slowly, by the hundred, what nobody has asked for before: no response is cut,
-//! others do not wait for them, and they take no more memory than `docs/operations.md` says.
+//! Tests hundreds of clients that slowly download uncached objects. No response is truncated, other
+//! clients do not wait, and the node uses no more memory than `docs/operations.md` states.
 //!
-//! `SHOAL_TEST_SLOW_CLIENTS` is how many there are.
+//! `SHOAL_TEST_SLOW_CLIENTS` sets the number of clients.
 
 #![expect(clippy::disallowed_methods, reason = "measures real clients in real time")]
 
@@ -15,28 +15,29 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
 use tokio::time::MissedTickBehavior;
 
-use crate::common::{Cluster, Origin, Setup, whole_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, whole_turn};
 
-/// More than the requests that one site's origin gets at a time.
+/// More than the concurrent requests that one site's origin may get.
 const CLIENTS: usize = 600;
-/// Each client takes so much at a time: 100 kB/s.
+/// The bytes that each client reads at a time, for 100 kB/s.
 const PIECE_BYTES: usize = 20_000;
 const PIECE_EVERY: Duration = Duration::from_millis(200);
 /// Small, so that bodies wait in the node and not in the kernel.
 const SOCKET_BYTES: u32 = 32 * 1024;
-/// Of one client in so many the content is compared too.
+/// The content is compared for one in this many clients.
 const COMPARED_EVERY: usize = 50;
-/// For any other request. Until the sockets' buffers are full all downloads go as fast as the machine;
-/// after that nobody waits for a place at the origin that a slow client has.
+/// The longest wait for any other request. Until the socket buffers are full, all downloads run at
+/// full speed; after that, no request waits for an origin slot that a slow client holds.
 const OTHERS_WAIT_MAX: Duration = Duration::from_secs(25);
-/// How long clients stay who do not want the whole of a body.
+/// How long clients that read only part of a body stay connected.
 const STAY: Duration = Duration::from_secs(40);
-/// For what is in the node's memory.
+/// The longest wait for a memory hit.
 const HIT_WAIT_MAX: Duration = Duration::from_secs(5);
 const HOT: &str = "/o/1000/hot";
 const STORE_MEMORY: &str = "64MiB";
-/// What `docs/operations.md` says of a node's memory: chunks that are hot and those that slow clients
-/// hold, the database, transfers, chunks of 512 objects that are being fetched, and 64 KiB for each client.
+/// A node's memory according to `docs/operations.md`: hot chunks and those that slow clients hold,
+/// the database, transfers, the chunks of 512 objects that are being fetched, and 64 KiB for each
+/// client.
 const MEMORY_BYTES: usize = (4 * 64 + 128) * 1024 * 1024;
 const MEMORY_BYTES_EACH: usize = 64 * 1024;
 
@@ -45,29 +46,33 @@ fn clients() -> usize {
     wanted.map_or(CLIENTS, |wanted| wanted.parse().unwrap())
 }
 
-/// Makes room for every client's connection.
-fn many_files() {
+/// Raises the open file limit to fit every client's connection.
+fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
 }
 
 /// What clients download.
 #[derive(Clone, Copy)]
-struct Bodies {
+struct DownloadSpec {
     length: usize,
     query: &'static str,
     /// Clients leave after [`STAY`].
     in_part: bool,
 }
 
-impl Bodies {
+impl DownloadSpec {
     fn target(self, client: usize) -> String {
         format!("/o/{}/slow-{client}{}", self.length, self.query)
     }
 }
 
-/// Reads a response slowly; the body, if nothing is missing.
-async fn download(address: SocketAddr, target: String, bodies: Bodies) -> Result<Vec<u8>, String> {
+/// Reads a response slowly, and returns the body unless it is truncated.
+async fn download(
+    address: SocketAddr,
+    target: String,
+    bodies: DownloadSpec,
+) -> Result<Vec<u8>, String> {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(SOCKET_BYTES).unwrap();
     let mut stream = socket.connect(address).await.map_err(|error| error.to_string())?;
@@ -98,58 +103,58 @@ async fn download(address: SocketAddr, target: String, bodies: Bodies) -> Result
     }
 }
 
-/// Memory of a process that no file stands for, in bytes.
+/// The anonymous resident memory of a process, in bytes.
 fn memory(pid: u32) -> usize {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
     line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() * 1024
 }
 
-/// What others noticed of the slow clients, and what those took.
+/// The latency that other clients saw, and the node's memory use.
 #[derive(Debug, Default)]
-struct Seen {
+struct SlowClientImpact {
     requests: usize,
     longest: Duration,
     longest_hit: Duration,
-    /// The most at any time, in bytes.
+    /// The peak, in bytes.
     memory: usize,
 }
 
-/// Asks for something hot, something new and something that is never stored, again and again, until
-/// `done`.
-fn others(cluster: &Cluster, done: impl Fn() -> bool) -> Seen {
-    let mut seen = Seen::default();
+/// Repeatedly requests a hot, a new and an uncacheable object until `done`.
+fn measure_other_clients(cluster: &Cluster, done: impl Fn() -> bool) -> SlowClientImpact {
+    let mut impact = SlowClientImpact::default();
     while !done() {
-        let new = format!("/o/1000/new-{}", seen.requests);
+        let new = format!("/o/1000/new-{}", impact.requests);
         for target in [HOT, &new, "/o/1000/passed?cc=no-store"] {
             let start = Instant::now();
             let reply = cluster.edge(0).get(target).unwrap();
             assert_eq!((reply.head.status, reply.body.len()), (200, 1_000), "{target}");
             let took = start.elapsed();
-            let longest = if target == HOT { &mut seen.longest_hit } else { &mut seen.longest };
+            let longest = if target == HOT { &mut impact.longest_hit } else { &mut impact.longest };
             *longest = took.max(*longest);
-            seen.requests += 1;
+            impact.requests += 1;
         }
-        seen.memory = seen.memory.max(memory(cluster.pid("node-0")));
+        impact.memory = impact.memory.max(memory(cluster.pid("node-0")));
         std::thread::sleep(Duration::from_millis(100));
     }
-    seen
+    impact
 }
 
-/// Has everybody download an object of its own.
-fn all_download(bodies: Bodies) {
+/// Makes every client download its own object, and checks the effect on other clients.
+fn run_slow_downloads(bodies: DownloadSpec) {
     let _turn = whole_turn();
-    many_files();
+    raise_file_limit();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let memory = ["--store-memory", STORE_MEMORY];
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).flags(&memory).start();
+    let cluster =
+        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&memory).start();
     cluster.edge(0).get(HOT).unwrap();
     let address = cluster.edge_url(0).strip_prefix("http://").unwrap().parse().unwrap();
     let (count, ended) = (clients(), AtomicUsize::new(0));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let start = Instant::now();
-    let (results, seen) = std::thread::scope(|scope| {
+    let (results, impact) = std::thread::scope(|scope| {
         let downloads = scope.spawn(|| {
             let each = (0..count).map(|client| {
                 let ended = &ended;
@@ -161,10 +166,10 @@ fn all_download(bodies: Bodies) {
             });
             runtime.block_on(futures::future::join_all(each))
         });
-        let seen = others(&cluster, || ended.load(Ordering::Relaxed) == count);
+        let seen = measure_other_clients(&cluster, || ended.load(Ordering::Relaxed) == count);
         (downloads.join().unwrap(), seen)
     });
-    println!("{count} clients in {:?}: {seen:?}", start.elapsed());
+    println!("{count} clients in {:?}: {impact:?}", start.elapsed());
     let failed: Vec<_> = results.iter().filter_map(|result| result.as_ref().err()).collect();
     let log = fs::read_to_string(cluster.data_dir().join("logs/node-0.log")).unwrap();
     let why = log.lines().find(|line| line.contains("a request failed")).unwrap_or_default();
@@ -175,19 +180,22 @@ fn all_download(bodies: Bodies) {
             assert!(right, "client {client} received something else");
         }
     }
-    assert!(seen.longest_hit < HIT_WAIT_MAX, "a client waited for a hit: {seen:?}");
-    assert!(seen.longest < OTHERS_WAIT_MAX, "another client waited: {seen:?}");
-    assert!(seen.memory < MEMORY_BYTES + count * MEMORY_BYTES_EACH, "too much memory: {seen:?}");
+    assert!(impact.longest_hit < HIT_WAIT_MAX, "a client waited for a hit: {impact:?}");
+    assert!(impact.longest < OTHERS_WAIT_MAX, "another client waited: {impact:?}");
+    assert!(
+        impact.memory < MEMORY_BYTES + count * MEMORY_BYTES_EACH,
+        "too much memory: {impact:?}"
+    );
 }
 
 #[test]
 fn slow_downloads_of_new_objects_starve_nobody() {
-    all_download(Bodies { length: 1_500_000, query: "", in_part: false });
+    run_slow_downloads(DownloadSpec { length: 1_500_000, query: "", in_part: false });
 }
 
-/// Such a body comes from the origin as slowly as its client reads; this one fits into no socket's
-/// buffers.
+/// An uncacheable body comes from the origin as slowly as its client reads. This one is larger than
+/// the socket buffers.
 #[test]
-fn slow_downloads_of_what_is_never_stored_starve_nobody() {
-    all_download(Bodies { length: 8_000_000, query: "?cc=no-store", in_part: true });
+fn slow_downloads_of_uncacheable_objects_starve_nobody() {
+    run_slow_downloads(DownloadSpec { length: 8_000_000, query: "?cc=no-store", in_part: true });
 }

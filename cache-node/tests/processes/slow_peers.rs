@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::common::{
-    Asked, Client, Cluster, Paused, Process, Scripted, Setup, Then, shoal, until, wide_turn,
+    AfterReply, Client, Cluster, ClusterSetup, Paused, Process, ScriptedOrigin, ScriptedRequest,
+    shoal, until, wide_turn,
 };
 
 const SETTLE_DEADLINE: Duration = Duration::from_secs(45);
@@ -28,9 +29,9 @@ fn body(target: &str) -> Vec<u8> {
 }
 
 /// Serves ranges. `/changing/...` has another version after the first request.
-fn answer(asked: &Asked, out: &mut TcpStream) -> io::Result<Then> {
-    let (mut whole, mut range, mut tag) = (body(&asked.target), asked.range, 1);
-    if asked.target.starts_with("/changing") && asked.before > 0 {
+fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterReply> {
+    let (mut whole, mut range, mut tag) = (body(&request.target), request.range, 1);
+    if request.target.starts_with("/changing") && request.earlier_requests > 0 {
         whole.reverse();
         (range, tag) = (None, 2);
     }
@@ -44,13 +45,13 @@ fn answer(asked: &Asked, out: &mut TcpStream) -> io::Result<Then> {
     }
     write!(out, "cache-control: max-age=600\r\netag: \"{tag}\"\r\n")?;
     write!(out, "content-length: {}\r\n\r\n", last + 1 - first)?;
-    out.write_all(&whole[first..=last]).map(|()| Then::Keep)
+    out.write_all(&whole[first..=last]).map(|()| AfterReply::Keep)
 }
 
-/// Connects [`SLOW_HOST`] to `address`. All connections share the rate of their answers.
+/// Proxies [`SLOW_HOST`] to `address`. All connections share one rate limit for their responses.
 fn slow_down(address: String) {
     let listener = TcpListener::bind(address.replace("127.0.0.1", SLOW_HOST)).unwrap();
-    let line = Arc::new(Mutex::new(()));
+    let link = Arc::new(Mutex::new(()));
     thread::spawn(move || {
         for mut caller in listener.incoming().map_while(Result::ok) {
             let Ok(mut holder) = TcpStream::connect(&address) else { continue };
@@ -58,7 +59,7 @@ fn slow_down(address: String) {
             thread::spawn(move || {
                 drop((io::copy(&mut from, &mut to), to.shutdown(Shutdown::Both)))
             });
-            let line = line.clone();
+            let line = link.clone();
             thread::spawn(move || {
                 let mut piece = [0; PIECE_BYTES];
                 while let Ok(count @ 1..) = holder.read(&mut piece)
@@ -90,11 +91,11 @@ fn get(cluster: &Cluster, node: usize, target: &str) -> Duration {
 }
 
 #[test]
-fn holders_that_are_slow_silent_or_down_are_left_for_the_origin() {
+fn a_slow_silent_or_down_holder_causes_fallback_to_the_origin() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Scripted::start(answer);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let origin = ScriptedOrigin::start(answer);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     slow_down(holder(&cluster)["cluster_address"].as_str().unwrap().to_owned());
     cluster.stop_member("node-0");
     let config = cluster.config_file("node-0");
@@ -119,15 +120,15 @@ fn holders_that_are_slow_silent_or_down_are_left_for_the_origin() {
 
     // The origin cannot continue this response, so the slow holder does.
     get(&cluster, 1, changing);
-    assert_eq!(origin.asked_for(changing).len(), 2);
+    assert_eq!(origin.requests_for(changing).len(), 2);
 
     let took = get(&cluster, 1, large);
     assert!(took < Duration::from_secs(20), "{took:?}; the holder needs 40 s");
-    assert_eq!(origin.asked_for(large).len(), 2);
+    assert_eq!(origin.requests_for(large).len(), 2);
 
     let reply = cluster.edge(1).request("GET", range, &[("range", "bytes=0-3999999")]).unwrap();
     assert!(reply.body == body(range)[..4_000_000], "{:?}", reply.head);
-    assert_eq!(origin.asked_for(range).len(), 2);
+    assert_eq!(origin.requests_for(range).len(), 2);
 
     let _paused = Paused::new(node.pid());
     let took = get(&cluster, 1, silent);
@@ -138,5 +139,9 @@ fn holders_that_are_slow_silent_or_down_are_left_for_the_origin() {
     });
     let failures = cluster.metric("node-1", "shoal_peer_failures_total");
     get(&cluster, 1, down);
-    assert_eq!(cluster.metric("node-1", "shoal_peer_failures_total"), failures, "it was called");
+    assert_eq!(
+        cluster.metric("node-1", "shoal_peer_failures_total"),
+        failures,
+        "a holder that is down was called"
+    );
 }

@@ -1,15 +1,19 @@
-//! URLs have more than one spelling (RFC 3986 section 6.2.2): all of them hit, prefetch and purge the
-//! same object, and the origin sees the one that the client sent. Lists of URLs, as people save them.
+//! Tests equivalent spellings of a URL (RFC 3986 section 6.2.2). All of them hit, prefetch and
+//! purge the same object, and the origin sees the one that the client sent. Also tests URL lists as
+//! editors save them.
 
 use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, Finished, Scripted, Setup, Then, turn, until};
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, FinishedCommand, ScriptedOrigin, turn, until,
+};
 
 const NODES: usize = 2;
-/// For an object to be stored and copied: its client has the last byte before that.
+/// The deadline for an object to be stored and copied, which happens after its client has the last
+/// byte.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// One URL in two spellings.
 const PAIRS: [(&str, &str); 6] = [
@@ -22,13 +26,13 @@ const PAIRS: [(&str, &str); 6] = [
 ];
 
 /// An origin that answers with the target as it got it, fresh for an hour.
-fn echo() -> Scripted {
-    Scripted::start(|asked, out| {
+fn echo() -> ScriptedOrigin {
+    ScriptedOrigin::start(|request, out| {
         use std::io::Write;
-        let (body, control) = (&asked.target, "cache-control: max-age=3600");
+        let (body, control) = (&request.target, "cache-control: max-age=3600");
         let length = body.len();
         write!(out, "HTTP/1.1 200 OK\r\n{control}\r\ncontent-length: {length}\r\n\r\n{body}")?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     })
 }
 
@@ -42,16 +46,16 @@ fn is_hit(cluster: &Cluster, target: &str) -> bool {
 
 fn until_all_have(cluster: &Cluster, url: &str) {
     until("all nodes have the object", DEADLINE, || {
-        let is_here = |node: usize| {
+        let is_stored = |node: usize| {
             let call = ("POST", "/v1/explain");
-            let told = cluster.call(&format!("node-{node}"), call, &json!({ "url": url }));
-            told["here"]["fresh"] == true
+            let explained = cluster.call(&format!("node-{node}"), call, &json!({ "url": url }));
+            explained["here"]["fresh"] == true
         };
-        (0..NODES).all(is_here).then_some(())
+        (0..NODES).all(is_stored).then_some(())
     });
 }
 
-fn report(finished: &Finished) -> Value {
+fn report(finished: &FinishedCommand) -> Value {
     assert_eq!(finished.code, Some(0), "{}{}", finished.output, finished.errors);
     serde_json::from_str(&finished.output).unwrap()
 }
@@ -61,11 +65,11 @@ fn every_spelling_hits_prefetches_and_purges_the_same_object() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = echo();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, NODES).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, NODES).start();
     let url = |target: &str| format!("{}{target}", cluster.edge_url(1));
     for (one, other) in PAIRS {
         assert_eq!(get(&cluster, 0, one), one, "the origin gets what the client sent");
-        assert_eq!(get(&cluster, 1, other), one, "and is asked once for both");
+        assert_eq!(get(&cluster, 1, other), one, "one origin request serves both spellings");
         let purged = report(&cluster.control("node-1", &["purge", "--json", &url(other)]));
         assert_eq!(purged["purges"][0]["found"], true, "{purged}");
         assert_eq!(get(&cluster, 0, other), other, "{one} is purged as {other}");
@@ -81,11 +85,11 @@ fn every_spelling_hits_prefetches_and_purges_the_same_object() {
 }
 
 #[test]
-fn a_list_is_checked_whole_and_purged_in_parts() {
+fn a_url_list_is_validated_first_and_purged_in_batches() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = echo();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let edge = cluster.edge_url(0);
     let list = folder.path().join("urls.txt");
     let purge = |text: &str, more: &[&str]| {
@@ -96,7 +100,7 @@ fn a_list_is_checked_whole_and_purged_in_parts() {
     get(&cluster, 0, "/0");
     until("it is stored", DEADLINE, || is_hit(&cluster, "/0").then_some(()));
     let good: String = (0..1_001).map(|n| format!("{edge}/{n}\r\n")).collect();
-    // The line that no node can take is of the last call.
+    // The invalid line would be in the last batch.
     for (wrong, why) in [
         ("htp://d/typo", "is not an HTTP URL"),
         ("http://elsewhere.example/a", "no site serves"),
@@ -104,8 +108,8 @@ fn a_list_is_checked_whole_and_purged_in_parts() {
     ] {
         let refused = purge(&format!("\u{feff}# changed\r\n{good}{wrong}\r\n"), &[]);
         assert_eq!(refused.code, Some(1), "{}", refused.output);
-        let place = format!("{} line 1003: ", list.display());
-        assert!(refused.errors.contains(&place), "{}", refused.errors);
+        let location = format!("{} line 1003: ", list.display());
+        assert!(refused.errors.contains(&location), "{}", refused.errors);
         assert!(refused.errors.contains(why), "{}", refused.errors);
         assert!(is_hit(&cluster, "/0"), "nothing is purged");
     }
@@ -116,6 +120,6 @@ fn a_list_is_checked_whole_and_purged_in_parts() {
     assert!(!is_hit(&cluster, "/0"));
     let absent = purge(&format!("{edge}/never"), &[]);
     assert_eq!(absent.code, Some(0));
-    let told = format!("No node had an object for:\n  {edge}/never\n");
-    assert!(absent.output.contains(&told), "{}", absent.output);
+    let expected = format!("No node had an object for:\n  {edge}/never\n");
+    assert!(absent.output.contains(&expected), "{}", absent.output);
 }

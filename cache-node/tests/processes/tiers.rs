@@ -1,5 +1,5 @@
-//! One cluster has one tier, and one secret: a tier that was lost as a whole is replaced, a founder
-//! with an empty disk founds no second one, and no node follows what it does not belong to.
+//! Tests that a cluster has one tier and one secret. A completely lost tier can be replaced, a
+//! founder with an empty disk does not found a second tier, and no node follows a foreign tier.
 
 use std::fs;
 use std::time::Duration;
@@ -7,19 +7,20 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, Finished, Origin, Process, Setup, Versions, until, version_of, wide_turn,
+    Cluster, ClusterSetup, FinishedCommand, Origin, Process, VersionedOrigin, parse_version, until,
+    wide_turn,
 };
 
-/// For what takes session leases and new leaders.
+/// Long enough for session leases to expire and for a new leader to be elected.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
-/// Longer than fill leases live.
+/// Longer than the lifetime of a fill lease.
 const HANGS_FOR: Duration = Duration::from_secs(15);
-/// Slow fills at a time, and the length of each.
+/// The number of concurrent slow fills, and the length of each.
 const FILLS: usize = 20;
 const FILL_BYTES: usize = 350_000;
 /// More purges than a new tier writes entries in its first seconds.
 const PURGES: usize = 60;
-/// What the configuration of a founder says where it replaces a lost tier.
+/// The setting that lets a founder replace a lost tier.
 const REPLACE: &str = "replace_lost_tier = true";
 
 /// Puts `line` under `[cluster]` in a member's configuration.
@@ -29,18 +30,18 @@ fn configure(cluster: &Cluster, name: &str, line: &str) {
     fs::write(&file, text.replacen("[cluster]\n", &format!("[cluster]\n{line}\n"), 1)).unwrap();
 }
 
-/// A member is lost with all its data.
+/// Kills a member and deletes its data.
 fn lose(cluster: &Cluster, name: &str) {
     cluster.kill(name);
     fs::remove_dir_all(cluster.member_data(name)).unwrap();
 }
 
-fn purge(cluster: &Cluster, node: &str, target: &str) -> Finished {
+fn purge(cluster: &Cluster, node: &str, target: &str) -> FinishedCommand {
     let url = format!("{}{target}", cluster.edge_url(0));
     cluster.control(node, &["purge", "--json", "--timeout", "30s", &url])
 }
 
-/// Purges, with an acknowledgement of every node.
+/// Purges, and asserts that every node acknowledges.
 fn purge_everywhere(cluster: &Cluster, target: &str, nodes: usize) {
     let finished = purge(cluster, "node-0", target);
     assert_eq!(finished.code, Some(0), "{}{}", finished.output, finished.errors);
@@ -50,7 +51,7 @@ fn purge_everywhere(cluster: &Cluster, target: &str, nodes: usize) {
 
 /// The version that each node serves.
 fn served(cluster: &Cluster, target: &str, nodes: usize) -> Vec<u64> {
-    (0..nodes).map(|node| version_of(&cluster.edge(node).get(target).unwrap().body)).collect()
+    (0..nodes).map(|node| parse_version(&cluster.edge(node).get(target).unwrap().body)).collect()
 }
 
 fn until_mode(cluster: &Cluster, nodes: usize, mode: &str) {
@@ -62,16 +63,16 @@ fn until_mode(cluster: &Cluster, nodes: usize, mode: &str) {
 }
 
 #[test]
-fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
+fn purges_reach_all_nodes_after_a_lost_tier_is_replaced() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     let (first, second) = ("/a/one", "/a/two");
     for target in [first, second] {
         assert_eq!(served(&cluster, target, 3), [0; 3]);
     }
-    // The lost log is longer than the new one will be for a while.
+    // Make the lost tier's log longer than the new tier's will be for a while.
     (0..PURGES).for_each(|n| purge_everywhere(&cluster, &format!("/none/{n}"), 3));
 
     let supers = ["super-0", "super-1", "super-2"];
@@ -89,7 +90,7 @@ fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
     purge_everywhere(&cluster, first, 3);
     assert_eq!(served(&cluster, first, 3), [version; 3], "purged with the new tier");
     assert_eq!(served(&cluster, second, 3), [0; 3], "not purged");
-    // What nobody had is fetched once, as ever.
+    // An uncached object is still fetched only once.
     let bodies = origin.bodies();
     assert_eq!(served(&cluster, "/a/new", 3), [version; 3]);
     assert_eq!(origin.bodies(), bodies + 1);
@@ -99,8 +100,8 @@ fn purges_reach_everybody_in_a_tier_that_replaces_a_lost_one() {
 fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
     let until_all_vote = || {
         until("three nodes vote", SETTLE_DEADLINE, || {
             let status = cluster.status("node-0");
@@ -132,29 +133,29 @@ fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
 }
 
 #[test]
-fn nodes_follow_no_other_tier_before_somebody_says_so() {
+fn nodes_follow_another_tier_only_with_replace_lost_tier() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let target = "/a/one";
     assert_eq!(served(&cluster, target, 2), [0; 2]);
     lose(&cluster, "super-0");
     let second = cluster.launch("super-0");
     let log = || fs::read_to_string(cluster.data_dir().join("logs/node-1.log")).unwrap();
-    until("a node says why it does not follow", SETTLE_DEADLINE, || {
+    until("a node logs why it does not follow", SETTLE_DEADLINE, || {
         let log = log();
-        let told = log.lines().find(|line| line.contains("a super-node refuses this node"))?;
-        told.contains("cluster.replace_lost_tier = true").then_some(())
+        let refusal = log.lines().find(|line| line.contains("a super-node refuses this node"))?;
+        refusal.contains("cluster.replace_lost_tier = true").then_some(())
     });
-    until("the super-node says so too", SETTLE_DEADLINE, || {
-        second.last_words().contains("belongs to another tier").then_some(())
+    until("the super-node logs the refusal", SETTLE_DEADLINE, || {
+        second.log_tail().contains("belongs to another tier").then_some(())
     });
-    assert_ne!(purge(&cluster, "node-0", target).code, Some(0), "nobody was purged");
-    // What they had heard of the lost tier holds for a moment.
+    assert_ne!(purge(&cluster, "node-0", target).code, Some(0), "the purge must fail");
+    // The nodes' leases from the lost tier stay valid for a moment.
     until_mode(&cluster, 2, "pure");
     let version = origin.change();
-    assert_eq!(served(&cluster, target, 2), [version; 2], "all is validated meanwhile");
+    assert_eq!(served(&cluster, target, 2), [version; 2], "nodes validate every request meanwhile");
 
     drop(second);
     fs::remove_dir_all(cluster.member_data("super-0")).unwrap();
@@ -167,13 +168,13 @@ fn nodes_follow_no_other_tier_before_somebody_says_so() {
 }
 
 #[test]
-fn a_founder_with_an_empty_disk_waits_for_those_who_are_late() {
+fn a_founder_with_an_empty_disk_waits_for_late_members() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 1).start();
-    let tier = |asked: &str| -> Option<Value> {
-        let finished = cluster.control(asked, &["members", "--json", "--timeout", "10s"]);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
+    let tier = |member: &str| -> Option<Value> {
+        let finished = cluster.control(member, &["members", "--json", "--timeout", "10s"]);
         serde_json::from_str(&finished.output).ok()
     };
     let founder = tier("super-1").unwrap()["members"]
@@ -186,21 +187,21 @@ fn a_founder_with_an_empty_disk_waits_for_those_who_are_late() {
     lose(&cluster, "super-0");
     let first = cluster.launch("super-0");
     until("the founder waits", SETTLE_DEADLINE, || {
-        first.last_words().contains("waiting for configured members").then_some(())
+        first.log_tail().contains("waiting for configured members").then_some(())
     });
     // Without a majority it cannot join yet. Its next process must not found a tier either.
     let _late = cluster.launch("super-1");
-    until("the founder is to join", SETTLE_DEADLINE, || {
-        let joins = first.last_words().contains("joining it instead of founding one");
+    until("the founder decides to join", SETTLE_DEADLINE, || {
+        let joins = first.log_tail().contains("joining it instead of founding one");
         (joins && cluster.member_data("super-0").join("raft/log/CURRENT").exists()).then_some(())
     });
     drop(first); // killed
     let _last: Vec<Process> = ["super-0", "super-2"].map(|name| cluster.launch(name)).into();
     ["super-0", "super-1", "super-2"].iter().for_each(|name| cluster.until_ready(name));
-    for asked in ["super-0", "super-1"] {
-        // The founder is ready with its vote, a moment before its former id is removed.
+    for member in ["super-0", "super-1"] {
+        // The founder is ready once it votes, shortly before its former ID is removed.
         let found = until("its former id is removed", SETTLE_DEADLINE, || {
-            tier(asked).filter(|found| found["removed"] == serde_json::json!([founder]))
+            tier(member).filter(|found| found["removed"] == serde_json::json!([founder]))
         });
         let voters = found["members"].as_array().unwrap().iter().filter(|m| m["role"] == "voter");
         assert_eq!(voters.count(), 3, "{found}");
@@ -211,8 +212,8 @@ fn a_founder_with_an_empty_disk_waits_for_those_who_are_late() {
 fn a_node_with_another_secret_is_refused() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let origin = VersionedOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let target = "/a/one";
     assert_eq!(served(&cluster, target, 2), [0; 2]);
     cluster.stop_member("node-1");
@@ -225,19 +226,22 @@ fn a_node_with_another_secret_is_refused() {
     fs::write(&file, text.replace(&right, other.to_str().unwrap())).unwrap();
 
     let wrong = cluster.launch("node-1");
-    until("the node is not ready and says why", SETTLE_DEADLINE, || {
+    until("the node is not ready and reports why", SETTLE_DEADLINE, || {
         let (code, why) = cluster.readiness("node-1")?;
         (code == 503 && why.contains("cluster.secret_file")).then_some(())
     });
     until("its log names the file", SETTLE_DEADLINE, || {
-        wrong.last_words().contains(other.to_str().unwrap()).then_some(())
+        wrong.log_tail().contains(other.to_str().unwrap()).then_some(())
     });
-    let told = fs::read_to_string(cluster.data_dir().join("logs/super-0.log")).unwrap();
-    assert!(told.contains("node-1 is refused") && told.contains("cluster.secret_file"), "{told}");
-    for log in [told, wrong.last_words()] {
-        assert!(!log.contains("5a5a5a5a"), "the secret stands in a log: {log}");
+    let super_log = fs::read_to_string(cluster.data_dir().join("logs/super-0.log")).unwrap();
+    assert!(
+        super_log.contains("node-1 is refused") && super_log.contains("cluster.secret_file"),
+        "{super_log}"
+    );
+    for log in [super_log, wrong.log_tail()] {
+        assert!(!log.contains("5a5a5a5a"), "the secret appears in a log: {log}");
     }
-    // It serves, and nothing that it has not asked the origin about.
+    // The refused node still serves, but validates everything at the origin.
     let version = origin.change();
     purge_everywhere(&cluster, target, 1);
     assert_eq!(served(&cluster, target, 2), [version; 2]);
@@ -249,19 +253,19 @@ fn a_node_with_another_secret_is_refused() {
 }
 
 #[test]
-fn a_hung_super_node_costs_the_origin_nothing() {
+fn a_hung_super_node_causes_no_extra_origin_requests() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     // All fills together take longer than the super-node hangs.
     let origin = Origin::start(&["--rate", "256KiB"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 2).start();
     let targets: Vec<_> = (0..FILLS).map(|n| format!("/o/{FILL_BYTES}/slow-{n}")).collect();
     let fetch = |node: usize| {
-        let asked = targets.iter().map(|target| {
+        let threads = targets.iter().map(|target| {
             let (mut client, target) = (cluster.edge(node), target.clone());
             std::thread::spawn(move || client.get(&target).unwrap().body.len())
         });
-        asked.collect::<Vec<_>>()
+        threads.collect::<Vec<_>>()
     };
     let fills = fetch(0);
     until("all fills run", SETTLE_DEADLINE, || {
@@ -273,8 +277,8 @@ fn a_hung_super_node_costs_the_origin_nothing() {
     std::thread::sleep(HANGS_FOR);
     let during = fetch(1);
     drop(paused);
-    for asked in fills.into_iter().chain(during) {
-        assert_eq!(asked.join().unwrap(), FILL_BYTES);
+    for download in fills.into_iter().chain(during) {
+        assert_eq!(download.join().unwrap(), FILL_BYTES);
     }
     for target in &targets {
         assert_eq!(origin.requests_for(target), 1, "{target} was fetched twice");
@@ -285,8 +289,8 @@ fn a_hung_super_node_costs_the_origin_nothing() {
 fn a_purge_of_an_unknown_url_takes_no_lease() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Versions::start();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 2);
+    let origin = VersionedOrigin::start();
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
     let cluster = setup.flags(&["--site", "purge={ from = [\"127.0.0.1\"] }"]).start();
     let leases = || cluster.metric("super-0", "shoal_index_leases_given_total");
     let purge = |target: &str| cluster.edge(0).request("PURGE", target, &[]).unwrap().head.status;

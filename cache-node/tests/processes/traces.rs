@@ -1,4 +1,4 @@
-//! Request ids and traces through a real cluster, told to a real OpenTelemetry collector.
+//! Tests request IDs and traces through a real cluster, exported to a real OpenTelemetry collector.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -11,36 +11,38 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, Process, Scripted, Setup, Then, free_port, run, turn, until};
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, Process, ScriptedOrigin, free_port, run, turn, until,
+};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 const DEADLINE: Duration = Duration::from_secs(30);
-/// More than one chunk, so that peers are asked for chunks.
+/// More than one chunk, so that nodes request chunks from peers.
 const BODY_BYTES: usize = 3 * 1024 * 1024;
 
-/// What the origin saw of each request, in order: its request's head in lower case.
-type Heads = Arc<Mutex<Vec<String>>>;
+/// The head of each request that the origin received, in order and in lower case.
+type RequestHeads = Arc<Mutex<Vec<String>>>;
 
-fn origin() -> (Scripted, Heads) {
-    let heads = Heads::default();
+fn origin() -> (ScriptedOrigin, RequestHeads) {
+    let heads = RequestHeads::default();
     let seen = heads.clone();
-    let origin = Scripted::start(move |asked, out: &mut TcpStream| {
-        seen.lock().unwrap().push(asked.head.clone());
-        let length = if asked.target == "/small" { 5 } else { BODY_BYTES };
+    let origin = ScriptedOrigin::start(move |request, out: &mut TcpStream| {
+        seen.lock().unwrap().push(request.head.clone());
+        let length = if request.target == "/small" { 5 } else { BODY_BYTES };
         write!(
             out,
             "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nX-Request-Id: of-the-origin\r\n\
              Content-Length: {length}\r\n\r\n"
         )?;
         out.write_all(&vec![b'a'; length])?;
-        Ok(Then::Keep)
+        Ok(AfterReply::Keep)
     });
     (origin, heads)
 }
 
-/// A line of a request's head.
-fn line(head: &str, name: &str) -> String {
+/// Returns the value of a header in a request's head.
+fn header_value(head: &str, name: &str) -> String {
     let found = head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
     found.unwrap_or_default().to_owned()
 }
@@ -55,7 +57,7 @@ struct Collector {
 impl Collector {
     fn start(folder: &Path) -> Self {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/otel-collector/build.sh");
-        // The first time it is built, which takes minutes.
+        // The first run builds the collector, which takes minutes.
         let built = Command::new(script).output().unwrap();
         assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
         let program = String::from_utf8(built.stdout).unwrap();
@@ -78,17 +80,17 @@ impl Collector {
         Self { _process: process, endpoint: format!("http://127.0.0.1:{port}"), file }
     }
 
-    /// All spans that came so far.
-    fn spans(&self) -> Vec<Span> {
+    /// Returns all spans received so far.
+    fn spans(&self) -> Vec<CollectedSpan> {
         let text = fs::read_to_string(&self.file).unwrap_or_default();
-        // The last line may be on its way.
+        // The last line may be incomplete.
         let batches = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-        batches.flat_map(|batch| spans_of(&batch)).collect()
+        batches.flat_map(|batch| parse_spans(&batch)).collect()
     }
 }
 
 #[derive(Clone, Debug)]
-struct Span {
+struct CollectedSpan {
     instance: String,
     name: String,
     trace: String,
@@ -96,35 +98,35 @@ struct Span {
     parent: String,
     /// 2 server, 3 client.
     kind: u64,
-    facts: BTreeMap<String, String>,
+    attributes: BTreeMap<String, String>,
 }
 
-fn attributes(of: &Value) -> BTreeMap<String, String> {
+fn attributes(owner: &Value) -> BTreeMap<String, String> {
     let text = |value: &Value| match value.as_object().and_then(|kinds| kinds.values().next()) {
         Some(Value::String(text)) => text.clone(),
         Some(other) => other.to_string(),
         None => String::new(),
     };
-    let all = of["attributes"].as_array().cloned().unwrap_or_default();
+    let all = owner["attributes"].as_array().cloned().unwrap_or_default();
     all.iter().map(|one| (one["key"].as_str().unwrap().to_owned(), text(&one["value"]))).collect()
 }
 
-fn spans_of(batch: &Value) -> Vec<Span> {
+fn parse_spans(batch: &Value) -> Vec<CollectedSpan> {
     let mut spans = Vec::new();
     for resource in batch["resourceSpans"].as_array().unwrap() {
-        let of = attributes(&resource["resource"]);
-        assert_eq!(of["service.name"], "shoal");
+        let resource_attributes = attributes(&resource["resource"]);
+        assert_eq!(resource_attributes["service.name"], "shoal");
         for scope in resource["scopeSpans"].as_array().unwrap() {
             for span in scope["spans"].as_array().unwrap() {
                 let text = |key: &str| span[key].as_str().unwrap_or_default().to_owned();
-                spans.push(Span {
-                    instance: of["service.instance.id"].clone(),
+                spans.push(CollectedSpan {
+                    instance: resource_attributes["service.instance.id"].clone(),
                     name: text("name"),
                     trace: text("traceId"),
                     id: text("spanId"),
                     parent: text("parentSpanId"),
                     kind: span["kind"].as_u64().unwrap(),
-                    facts: attributes(span),
+                    attributes: attributes(span),
                 });
             }
         }
@@ -132,14 +134,15 @@ fn spans_of(batch: &Value) -> Vec<Span> {
     spans
 }
 
-/// The node that takes no copy of what node 0 has filled: it has to ask a peer.
-fn without_copy(cluster: &Cluster) -> usize {
+/// Returns the node that got no copy of the object that node 0 filled, and so has to fetch it from
+/// a peer.
+fn find_node_without_copy(cluster: &Cluster) -> usize {
     let url = format!("{}/big;sid=hunter2?secret=1", cluster.edge_url(0));
     until("a copy is taken", DEADLINE, || {
-        let told = cluster.call("node-0", ("POST", "/v1/swarm"), &json!({ "url": url }));
+        let swarm = cluster.call("node-0", ("POST", "/v1/swarm"), &json!({ "url": url }));
         let has = |node: usize| {
             let name = format!("node-{node}");
-            let mut members = told["members"].as_array().unwrap().iter();
+            let mut members = swarm["members"].as_array().unwrap().iter();
             members.any(|member| {
                 member["name"] == name
                     && member["has"].as_array().is_some_and(|has| !has.is_empty())
@@ -153,11 +156,15 @@ fn without_copy(cluster: &Cluster) -> usize {
     })
 }
 
-/// The span of that name and kind, of that member if one is named, whose parent is `parent`.
-fn beneath(spans: &[Span], parent: &str, (member, name, kind): (&str, &str, u64)) -> Option<Span> {
-    let fits = |span: &&Span| {
-        let there = member.is_empty() || span.instance == member;
-        there && span.parent == parent && span.name == name && span.kind == kind
+/// Finds the child span of `parent` with that name and kind, and of that member if one is named.
+fn find_child(
+    spans: &[CollectedSpan],
+    parent: &str,
+    (member, name, kind): (&str, &str, u64),
+) -> Option<CollectedSpan> {
+    let fits = |span: &&CollectedSpan| {
+        let is_member = member.is_empty() || span.instance == member;
+        is_member && span.parent == parent && span.name == name && span.kind == kind
     };
     spans.iter().find(fits).cloned()
 }
@@ -168,12 +175,13 @@ fn get(cluster: &Cluster, node: usize, headers: &[(&str, &str)]) -> String {
     reply.head.header("x-request-id").to_owned()
 }
 
-/// Edge, index, peer and origin, each beneath what asked it.
-fn chain(spans: &[Span], node: &str) -> Option<[Span; 3]> {
-    let edge = beneath(spans, CALLER, (node, "GET", 2))?;
-    let asked = beneath(spans, &edge.id, (node, "shoal.v1.Index/Acquire", 3))?;
-    let answered = beneath(spans, &asked.id, ("super-0", "shoal.v1.Index/Acquire", 2))?;
-    Some([edge, asked, answered])
+/// Finds a request's edge span, and the client and server spans of its call to the index, each a
+/// child of the previous one.
+fn find_span_chain(spans: &[CollectedSpan], node: &str) -> Option<[CollectedSpan; 3]> {
+    let edge = find_child(spans, CALLER, (node, "GET", 2))?;
+    let client_span = find_child(spans, &edge.id, (node, "shoal.v1.Index/Acquire", 3))?;
+    let server_span = find_child(spans, &client_span.id, ("super-0", "shoal.v1.Index/Acquire", 2))?;
+    Some([edge, client_span, server_span])
 }
 
 #[test]
@@ -183,7 +191,7 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     let folder = tempfile::tempdir().unwrap();
     let collector = Collector::start(folder.path());
     let (origin, heads) = origin();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 3);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
     let cluster = setup.variable("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.endpoint).start();
 
     let parent = format!("00-{TRACE}-{CALLER}-01");
@@ -192,43 +200,48 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     assert_eq!(get(&cluster, 0, &headers), "of-the-client", "from the origin");
     let (edge, fetched) = until("the fill's spans", DEADLINE, || {
         let spans = collector.spans();
-        let [edge, ..] = chain(&spans, "node-0")?;
-        Some((edge.clone(), beneath(&spans, &edge.id, ("node-0", "GET", 3))?))
+        let [edge, ..] = find_span_chain(&spans, "node-0")?;
+        Some((edge.clone(), find_child(&spans, &edge.id, ("node-0", "GET", 3))?))
     });
     assert_eq!((&edge.trace, &fetched.trace), (&TRACE.to_owned(), &TRACE.to_owned()));
-    assert_eq!(edge.facts["shoal.request_id"], "of-the-client");
-    assert_eq!((&*edge.facts["url.path"], &*edge.facts["shoal.tier"]), ("/big;sid=*", "origin"));
-    assert!(fetched.facts["url.full"].ends_with("/big;sid=*"));
-    assert_eq!(edge.facts["http.response.status_code"], "200");
+    assert_eq!(edge.attributes["shoal.request_id"], "of-the-client");
+    assert_eq!(
+        (&*edge.attributes["url.path"], &*edge.attributes["shoal.tier"]),
+        ("/big;sid=*", "origin")
+    );
+    assert!(fetched.attributes["url.full"].ends_with("/big;sid=*"));
+    assert_eq!(edge.attributes["http.response.status_code"], "200");
     let head = heads.lock().unwrap().last().cloned().unwrap();
-    assert_eq!(line(&head, "x-request-id"), "of-the-client");
-    assert_eq!(line(&head, "traceparent"), format!("00-{TRACE}-{}-01", fetched.id));
-    assert_eq!(line(&head, "tracestate"), "a=1,b=2");
+    assert_eq!(header_value(&head, "x-request-id"), "of-the-client");
+    assert_eq!(header_value(&head, "traceparent"), format!("00-{TRACE}-{}-01", fetched.id));
+    assert_eq!(header_value(&head, "tracestate"), "a=1,b=2");
 
-    let far = without_copy(&cluster);
+    let far = find_node_without_copy(&cluster);
     let name = &*format!("node-{far}");
     assert_eq!(get(&cluster, far, &headers), "of-the-client", "from a peer");
     let spans = until("the transfer's spans", DEADLINE, || {
         let spans = collector.spans();
-        let [edge, ..] = chain(&spans, name)?;
+        let [edge, ..] = find_span_chain(&spans, name)?;
         for call in ["shoal.v1.Peer/GetManifest", "shoal.v1.Peer/GetChunks"] {
-            let asked = beneath(&spans, &edge.id, (name, call, 3))?;
-            let answered = beneath(&spans, &asked.id, ("", call, 2))?;
-            assert_eq!(answered.facts["shoal.request_id"], "of-the-client");
+            let client_span = find_child(&spans, &edge.id, (name, call, 3))?;
+            let server_span = find_child(&spans, &client_span.id, ("", call, 2))?;
+            assert_eq!(server_span.attributes["shoal.request_id"], "of-the-client");
         }
         Some(spans)
     });
-    assert_eq!(heads.lock().unwrap().len(), 1, "the origin was asked once");
+    assert_eq!(heads.lock().unwrap().len(), 1, "the origin got one request");
     assert!(spans.iter().all(|span| span.trace == TRACE), "{spans:#?}");
-    let told = fs::read_to_string(&collector.file).unwrap();
-    assert!(!told.contains("secret"), "no query is told");
+    let exported = fs::read_to_string(&collector.file).unwrap();
+    assert!(!exported.contains("secret"), "the query must not be exported");
 
-    let own = get(&cluster, far, &[]);
-    assert_eq!(own.len(), 32, "a hit has an id while spans are told: {own}");
+    let generated_id = get(&cluster, far, &[]);
+    assert_eq!(generated_id.len(), 32, "a hit has an id while spans are exported: {generated_id}");
     until("the hit's span", DEADLINE, || {
         let spans = collector.spans();
-        let hit = spans.iter().find(|span| span.facts.get("shoal.request_id") == Some(&own))?;
-        assert_eq!((&*hit.parent, &*hit.facts["shoal.tier"]), ("", "memory"));
+        let hit = spans
+            .iter()
+            .find(|span| span.attributes.get("shoal.request_id") == Some(&generated_id))?;
+        assert_eq!((&*hit.parent, &*hit.attributes["shoal.tier"]), ("", "memory"));
         Some(())
     });
     assert!(cluster.metric(name, "shoal_otlp_spans_total") > 0.0);
@@ -236,8 +249,8 @@ fn a_request_is_one_trace_from_edge_to_index_peer_and_origin() {
     assert!(cluster.stop().success());
 }
 
-/// The steps of a request that a member's log tells, which has a JSON document a line.
-fn logged(log: &Path, id: &str) -> Vec<String> {
+/// Returns the steps of a request in a member's log, which has one JSON document per line.
+fn read_logged_steps(log: &Path, id: &str) -> Vec<String> {
     let text = fs::read_to_string(log).unwrap();
     let lines = text.lines().map(|line| {
         serde_json::from_str::<Value>(line).unwrap_or_else(|error| panic!("{error}: {line}"))
@@ -251,20 +264,20 @@ fn the_logs_of_all_members_name_the_request() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, heads) = origin();
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 3);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 3);
     let setup = setup.variable("SHOAL_LOG_FORMAT", "json");
     let cluster = setup.variable("SHOAL_LOG_LEVEL", "info,shoal_node=debug").start();
     assert_eq!(get(&cluster, 0, &[("x-request-id", "the-first")]), "the-first");
-    assert_eq!(line(heads.lock().unwrap().last().unwrap(), "x-request-id"), "the-first");
-    let far = without_copy(&cluster);
+    assert_eq!(header_value(heads.lock().unwrap().last().unwrap(), "x-request-id"), "the-first");
+    let far = find_node_without_copy(&cluster);
     assert_eq!(get(&cluster, far, &[("x-request-id", "the-second")]), "the-second");
-    assert_eq!(heads.lock().unwrap().len(), 1, "the origin was asked once");
-    // Stopped, nobody is in the middle of a line.
+    assert_eq!(heads.lock().unwrap().len(), 1, "the origin got one request");
+    // Stop the cluster first, so that no log ends in a partial line.
     let logs = cluster.data_dir().join("logs");
     assert!(cluster.stop().success());
 
     let has = |member: &str, id: &str, step: &str| {
-        logged(&logs.join(format!("{member}.log")), id).iter().any(|found| found == step)
+        read_logged_steps(&logs.join(format!("{member}.log")), id).iter().any(|found| found == step)
     };
     let (edge, acquire) = (format!("node-{far}"), "shoal.v1.Index/Acquire");
     for (member, id) in [("node-0", "the-first"), (&*edge, "the-second")] {
@@ -277,12 +290,12 @@ fn the_logs_of_all_members_name_the_request() {
 }
 
 #[test]
-fn a_receiver_that_is_not_there_harms_nothing() {
+fn an_unreachable_collector_does_not_affect_requests() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, _) = origin();
     let nobody = format!("http://127.0.0.1:{}", free_port());
-    let setup = Setup::new(folder.path(), origin.url()).members(1, 1);
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 1);
     let cluster = setup.variable("OTEL_EXPORTER_OTLP_ENDPOINT", &nobody).start();
     for _ in 0..3 {
         get(&cluster, 0, &[]);
@@ -293,34 +306,34 @@ fn a_receiver_that_is_not_there_harms_nothing() {
         });
     }
     assert!(cluster.stop().success());
-    let done = run(Command::new("grep").args(["-rh", "takes no spans"]).arg(folder.path()));
+    let done = run(Command::new("grep").args(["-rh", "cannot export spans"]).arg(folder.path()));
     assert_eq!(done.output.lines().count(), 2, "once on each member: {}", done.output);
 }
 
 #[test]
-fn without_a_receiver_ids_and_contexts_go_on_as_they_came() {
+fn without_a_collector_ids_and_contexts_are_forwarded_unchanged() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (origin, heads) = origin();
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let parent = format!("00-{TRACE}-{CALLER}-00");
     let headers = [("x-request-id", "of-the-client"), ("traceparent", &*parent)];
     assert_eq!(get(&cluster, 0, &headers), "of-the-client");
     let head = heads.lock().unwrap().last().cloned().unwrap();
-    assert_eq!(line(&head, "x-request-id"), "of-the-client");
-    assert_eq!(line(&head, "traceparent"), parent);
+    assert_eq!(header_value(&head, "x-request-id"), "of-the-client");
+    assert_eq!(header_value(&head, "traceparent"), parent);
     let small = |headers: &[(&str, &str)]| {
         let reply = cluster.edge(0).request("GET", "/small", headers).unwrap();
         reply.head.header("x-request-id").to_owned()
     };
-    assert_eq!(small(&[]).len(), 32, "whoever has to wait gets an id");
-    until("it is a hit in memory, without an id, and without the origin's", DEADLINE, || {
+    assert_eq!(small(&[]).len(), 32, "a miss gets an id");
+    until("a memory hit has no id, not even the origin's", DEADLINE, || {
         small(&[]).is_empty().then_some(())
     });
     assert_eq!(small(&[("x-request-id", "a-hit")]), "a-hit");
     let other = cluster.edge(0).request("GET", "/other", &[("x-request-id", "no id")]).unwrap();
     let made = other.head.header("x-request-id").to_owned();
     assert_eq!(made.len(), 32, "{made}");
-    assert_eq!(line(heads.lock().unwrap().last().unwrap(), "x-request-id"), made);
+    assert_eq!(header_value(heads.lock().unwrap().last().unwrap(), "x-request-id"), made);
     assert!(cluster.stop().success());
 }

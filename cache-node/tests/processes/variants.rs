@@ -1,6 +1,6 @@
-//! What varies, on real clusters: every client gets the variant that it asked for, whichever node
-//! it asks; purges and unsafe requests reach all of them; and what is stale is served while it is
-//! validated, where its origin allows that.
+//! Tests `Vary` on real clusters. Every client gets the variant that it requested from any node,
+//! and purges and unsafe requests invalidate all variants. A stale response is served during
+//! revalidation if its origin allows that.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -10,23 +10,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::common::{Cluster, Setup, run, shoal, turn, until};
+use crate::common::{Cluster, ClusterSetup, run, shoal, turn, until};
 
 const NODES: usize = 2;
 
-/// An origin that answers in the language asked for, with the version of now.
+/// An origin that responds in the requested language, with its current version.
 #[derive(Clone)]
-struct Languages {
+struct LanguageOrigin {
     url: String,
     version: Arc<AtomicU64>,
-    asked: Arc<AtomicU64>,
+    requests: Arc<AtomicU64>,
 }
 
-impl Languages {
+impl LanguageOrigin {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let origin = Self { url, version: Arc::default(), asked: Arc::default() };
+        let origin = Self { url, version: Arc::default(), requests: Arc::default() };
         let shared = origin.clone();
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
@@ -50,7 +50,7 @@ impl Languages {
                     _ => {}
                 }
             }
-            self.asked.fetch_add(1, Ordering::SeqCst);
+            self.requests.fetch_add(1, Ordering::SeqCst);
             let body = format!("{language} {}", self.version.load(Ordering::SeqCst));
             let etag = format!("\"{}\"", body.replace(' ', "-"));
             let control = if first.contains("/swr") {
@@ -81,13 +81,13 @@ fn read(cluster: &Cluster, node: usize, target: &str, language: &str) -> (String
     let headers = [("accept-language", language)];
     let reply = cluster.edge(node).request("GET", target, &headers).unwrap();
     assert_eq!(reply.head.status, 200);
-    assert_eq!(reply.head.header("shoal-selected"), "", "marks stay inside");
+    assert_eq!(reply.head.header("shoal-selected"), "", "internal headers must not reach clients");
     let body = String::from_utf8(reply.body).unwrap();
     (body, reply.head.header("cache-status").to_owned())
 }
 
-/// Every language at every node is of that version.
-fn all_are_of(cluster: &Cluster, version: u64) {
+/// Asserts that every node serves that version in every language.
+fn assert_all_serve(cluster: &Cluster, version: u64) {
     for language in ["en", "de", "fr"] {
         for node in 0..NODES {
             let (body, status) = read(cluster, node, "/page", language);
@@ -100,14 +100,14 @@ fn all_are_of(cluster: &Cluster, version: u64) {
 fn every_client_gets_its_variant_and_purges_reach_them_all() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Languages::start();
-    let cluster = Setup::new(folder.path(), &origin.url).members(1, NODES).start();
-    all_are_of(&cluster, 0);
+    let origin = LanguageOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, NODES).start();
+    assert_all_serve(&cluster, 0);
     // Clients have the last byte before the object is stored.
     until("the other node has stored it", Duration::from_secs(20), || {
         read(&cluster, 1, "/page", "de").1.contains("; hit;").then_some(())
     });
-    assert_eq!(origin.asked.load(Ordering::SeqCst), 3, "each variant once, for all nodes");
+    assert_eq!(origin.requests.load(Ordering::SeqCst), 3, "each variant once, for all nodes");
 
     let version = origin.change();
     let token = fs::read_to_string(cluster.data_dir().join("admin-token")).unwrap();
@@ -116,20 +116,20 @@ fn every_client_gets_its_variant_and_purges_reach_them_all() {
     let mut purge = shoal(&["purge", "--admin", &admin, "--yes", &page]);
     let purged = run(purge.env("SHOAL_TOKEN", token));
     assert_eq!(purged.code, Some(0), "{}{}", purged.output, purged.errors);
-    all_are_of(&cluster, version);
+    assert_all_serve(&cluster, version);
 
     let version = origin.change();
     let posted = cluster.edge(0).request("POST", "/page", &[("content-length", "0")]).unwrap();
     assert_eq!(posted.head.status, 204);
-    all_are_of(&cluster, version);
+    assert_all_serve(&cluster, version);
 }
 
 #[test]
-fn a_stale_answer_is_given_while_it_is_validated() {
+fn a_stale_response_is_served_during_revalidation() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Languages::start();
-    let cluster = Setup::new(folder.path(), &origin.url).members(1, 1).start();
+    let origin = LanguageOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, 1).start();
     assert_eq!(read(&cluster, 0, "/swr", "en").0, "en 0");
     thread::sleep(Duration::from_millis(1_200));
     let version = origin.change();
@@ -140,8 +140,8 @@ fn a_stale_answer_is_given_while_it_is_validated() {
     until("the new version", Duration::from_secs(10), || {
         (read(&cluster, 0, "/swr", "en").0 == new).then_some(())
     });
-    let asked = [("cache-control", "only-if-cached")];
-    let reply = cluster.edge(0).request("GET", "/never-asked", &asked).unwrap();
+    let headers = [("cache-control", "only-if-cached")];
+    let reply = cluster.edge(0).request("GET", "/never-asked", &headers).unwrap();
     assert_eq!(reply.head.status, 504);
 }
 
@@ -149,20 +149,20 @@ fn a_stale_answer_is_given_while_it_is_validated() {
 fn without_the_tier_variants_stay_apart() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Languages::start();
-    let cluster = Setup::new(folder.path(), &origin.url).members(1, NODES).start();
+    let origin = LanguageOrigin::start();
+    let cluster = ClusterSetup::new(folder.path(), &origin.url).members(1, NODES).start();
     for language in ["en", "de"] {
         assert_eq!(read(&cluster, 0, "/page", language).0, format!("{language} 0"));
     }
     cluster.kill("super-0");
     let version = origin.change();
-    // Once the nodes' sessions have run out, nothing counts without the origin's word.
+    // Once their sessions have expired, nodes serve nothing without validating it at the origin.
     for node in 0..NODES {
-        until("the origin's word", Duration::from_secs(45), || {
+        until("the origin's new version", Duration::from_secs(45), || {
             (read(&cluster, node, "/page", "en").0 == format!("en {version}")).then_some(())
         });
     }
     for _ in 0..2 {
-        all_are_of(&cluster, version);
+        assert_all_serve(&cluster, version);
     }
 }

@@ -1,4 +1,4 @@
-//! Documents: one title each, and links that lead somewhere, anchors included.
+//! Rules for documents: each has one title, and all links and anchors resolve.
 
 use crate::tree::Tree;
 
@@ -13,7 +13,7 @@ fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
 }
 
 /// A document has exactly one title.
-pub(crate) fn one_title(path: &str, text: &str) -> Vec<String> {
+pub(crate) fn check_one_title(path: &str, text: &str) -> Vec<String> {
     let titles = prose(text).filter(|(_, line)| line.starts_with("# ")).count();
     if !path.ends_with(".md") || titles == 1 {
         return Vec::new();
@@ -22,7 +22,7 @@ pub(crate) fn one_title(path: &str, text: &str) -> Vec<String> {
 }
 
 /// Every link to a file of the tree, and to a heading in it, resolves.
-pub(crate) fn links(tree: &Tree) -> Vec<String> {
+pub(crate) fn check_links(tree: &Tree) -> Vec<String> {
     let mut problems = Vec::new();
     for (path, text) in tree.files.iter().filter(|(path, _)| path.ends_with(".md")) {
         for (line, target) in targets(text) {
@@ -43,7 +43,7 @@ pub(crate) fn links(tree: &Tree) -> Vec<String> {
     problems
 }
 
-/// What `[text](target)` points at, absolute addresses left out.
+/// Returns the targets of `[text](target)` links, except absolute URLs.
 fn targets(text: &str) -> Vec<(usize, &str)> {
     let mut found = Vec::new();
     for (number, line) in prose(text) {
@@ -59,7 +59,7 @@ fn targets(text: &str) -> Vec<(usize, &str)> {
     found
 }
 
-/// `target` as seen from the file `from`; nothing when it leaves the tree.
+/// Resolves `target` relative to the file `from`. Returns `None` if it is outside the tree.
 fn resolve(from: &str, target: &str) -> Option<String> {
     let mut parts: Vec<_> = from.split('/').collect();
     parts.pop();
@@ -75,7 +75,8 @@ fn resolve(from: &str, target: &str) -> Option<String> {
     Some(parts.join("/"))
 }
 
-/// A heading's anchor: lower case, punctuation gone, spaces as hyphens. Empty for other lines.
+/// A heading's anchor: lower case, without punctuation, and with hyphens for spaces. Empty for
+/// other lines.
 fn slug(line: &str) -> String {
     let heading = line.trim_start_matches('#');
     if heading.len() == line.len() || !heading.starts_with(' ') {
@@ -88,9 +89,9 @@ fn slug(line: &str) -> String {
 #[test]
 fn titles_are_counted_outside_code() {
     let fenced = "# A\n```sh\n# a comment\n```\n## B\n";
-    assert!(one_title("a.md", fenced).is_empty());
-    assert_eq!(one_title("a.md", "## A\n").len(), 1);
-    assert_eq!(one_title("a.md", "# A\n# B\n").len(), 1);
+    assert!(check_one_title("a.md", fenced).is_empty());
+    assert_eq!(check_one_title("a.md", "## A\n").len(), 1);
+    assert_eq!(check_one_title("a.md", "# A\n# B\n").len(), 1);
 }
 
 #[test]
@@ -98,10 +99,10 @@ fn broken_links_are_caught() {
     let text = "# A\n## The read path\n[b](docs/b.md) [c](docs/) [d](#the-read-path)\n\
                 [e](https://e.example/x) `[f](gone.md)`\n";
     let b = "# B\n[a](../A.md#the-read-path)\n[up](../../out.md)\n";
-    let tree = Tree::of(&[("A.md", text), ("docs/b.md", b)]);
-    assert_eq!(links(&tree), ["docs/b.md:3: ../../out.md: no such file"]);
+    let tree = Tree::from_files(&[("A.md", text), ("docs/b.md", b)]);
+    assert_eq!(check_links(&tree), ["docs/b.md:3: ../../out.md: no such file"]);
     for bad in ["[b](docs/c.md)", "[d](#no-such)", "[b](docs/b.md#no-such)"] {
-        let tree = Tree::of(&[("A.md", bad), ("docs/b.md", "# B\n")]);
-        assert_eq!(links(&tree).len(), 1, "{bad}");
+        let tree = Tree::from_files(&[("A.md", bad), ("docs/b.md", "# B\n")]);
+        assert_eq!(check_links(&tree).len(), 1, "{bad}");
     }
 }

@@ -1,9 +1,9 @@
-//! Rules of the tree that no compiler holds: file sizes, headers, links, metric names.
-//! Each rule is a pure function from text to problems, applied here to the whole workspace and,
-//! beside its code, to a bad sample that it must catch.
+//! Repository rules that no compiler enforces: file sizes, headers, links, metric names. Each rule
+//! is a pure function from text to problems. This file applies it to the whole workspace, and a
+//! test next to its code applies it to a bad sample that it must catch.
 //!
-//! Not here: what clippy holds (`clippy.toml`, `[workspace.lints]`), dependencies (`deny.toml`), and
-//! the layers: each is a crate, and its `Cargo.toml` says what it may use.
+//! Enforced elsewhere: clippy's rules (`clippy.toml`, `[workspace.lints]`), dependencies
+//! (`deny.toml`), and the layers: each is a crate, and its `Cargo.toml` lists what it may use.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -20,51 +20,51 @@ mod tree;
 
 use tree::Tree;
 
-/// Fails with every problem at once, so that one run shows the whole work.
-fn judge(problems: &[String]) {
+/// Fails with all problems at once, so that one run shows everything that needs fixing.
+fn assert_no_problems(problems: &[String]) {
     assert!(problems.is_empty(), "{} problem(s):\n{}", problems.len(), problems.join("\n"));
 }
 
 #[test]
-fn files_keep_their_form() {
+fn files_follow_the_repository_rules() {
     let tree = Tree::read();
-    judge(&tree.each(files::lines));
-    judge(&tree.each(files::header));
-    judge(&tree.each(files::unfinished));
-    judge(&tree.each(files::own_paths));
-    judge(&tree.each(files::exemptions));
-    judge(&files::executables(&tree));
+    assert_no_problems(&tree.each(files::check_length));
+    assert_no_problems(&tree.each(files::check_header));
+    assert_no_problems(&tree.each(files::check_unfinished));
+    assert_no_problems(&tree.each(files::check_machine_paths));
+    assert_no_problems(&tree.each(files::check_exemptions));
+    assert_no_problems(&files::check_executables(&tree));
 }
 
 #[test]
-fn documents_hold_together() {
+fn documents_have_one_title_and_valid_links() {
     let tree = Tree::read();
-    judge(&tree.each(docs::one_title));
-    judge(&docs::links(&tree));
+    assert_no_problems(&tree.each(docs::check_one_title));
+    assert_no_problems(&docs::check_links(&tree));
 }
 
 #[test]
 fn metrics_are_documented() {
     let tree = Tree::read();
-    judge(&metrics::page(&tree));
-    judge(&metrics::mentions(&tree));
+    assert_no_problems(&metrics::check_page(&tree));
+    assert_no_problems(&metrics::check_mentions(&tree));
 }
 
 #[test]
 fn the_configuration_is_documented() {
     let tree = Tree::read();
-    judge(&settings::page(&tree));
+    assert_no_problems(&settings::check_page(&tree));
 }
 
 #[test]
 fn site_keys_are_documented() {
     let tree = Tree::read();
-    judge(&site_keys::check_tables(&tree));
-    judge(&site_keys::check_openapi(&tree));
-    judge(&site_keys::find_unmentioned(&Tree::read()));
+    assert_no_problems(&site_keys::check_tables(&tree));
+    assert_no_problems(&site_keys::check_openapi(&tree));
+    assert_no_problems(&site_keys::find_unmentioned(&Tree::read()));
 }
 
 #[test]
 fn hostile_input_is_tested() {
-    judge(&hostile::tested(&Tree::read()));
+    assert_no_problems(&hostile::check_tests_exist(&Tree::read()));
 }

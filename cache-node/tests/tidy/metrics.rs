@@ -1,23 +1,23 @@
-//! `docs/metrics.md` lists exactly the metrics of `cache-node/base/src/metrics.rs` and of
-//! `operator/src/metrics.rs`, and no dashboard, alert or page names one that is not there, nor does
-//! the operator read one from nodes.
+//! Checks that `docs/metrics.md` lists exactly the metrics of `cache-node/base/src/metrics.rs` and
+//! `operator/src/metrics.rs`. Every metric that a dashboard, an alert or a page names, or that the
+//! operator reads from nodes, must exist.
 
 use std::fmt::Write;
 
 use crate::page;
-use crate::source::{code, literal};
-use crate::tree::{Tree, line_of, words};
+use crate::source::{blank_non_code, parse_literal};
+use crate::tree::{Tree, find_word, line_of};
 
 const SOURCE: &str = "cache-node/base/src/metrics.rs";
-/// Where the operator registers its own, and their part of the page.
+/// The file where the operator registers its metrics, and their section of the page.
 const OPERATOR: (&str, &str) = ("operator/src/metrics.rs", "operator-metrics");
 const PAGE: &str = "docs/metrics.md";
-/// What the operator reads of nodes to scale pools, and what its tests have in the place of nodes.
+/// The files that name node metrics: the operator's pool scaling, and the fake nodes of its tests.
 const READERS: [&str; 2] =
     ["operator/src/reconcile/scaling.rs", "operator/tests/apiserver/members.rs"];
 
-/// Registering methods of `Metrics`, with the type that Prometheus shows and whether labels' names
-/// follow the help.
+/// The registration methods of `Metrics`, each with its Prometheus type and whether label names
+/// follow the help text.
 const METHODS: [(&str, &str, bool); 8] = [
     ("counter", "counter", false),
     ("counters", "counter", true),
@@ -38,18 +38,19 @@ struct Metric {
     help: String,
 }
 
-/// The metrics that `source` registers, in its order, and what cannot be read.
-fn registered(source: &str) -> (Vec<Metric>, Vec<String>) {
-    let source = shipped(source);
-    let code = code(source);
+/// Returns the metrics that `source` registers, in order, and the registrations that cannot be
+/// parsed.
+fn parse_registrations(source: &str) -> (Vec<Metric>, Vec<String>) {
+    let source = without_tests(source);
+    let code = blank_non_code(source);
     let mut found = Vec::new();
     for (method, kind, labelled) in METHODS {
         for (at, call) in code.match_indices(&format!(".{method}(")) {
-            found.push((at, arguments(&source[at + call.len()..], kind, labelled)));
+            found.push((at, parse_arguments(&source[at + call.len()..], kind, labelled)));
         }
         for (at, call) in source.match_indices(&format!(" {method}(\"")) {
             let (above, text) = (&source[..at], &source[at + call.len() - 1..]);
-            found.push((at, documented(above, text, kind, labelled)));
+            found.push((at, parse_documented_metric(above, text, kind, labelled)));
         }
     }
     found.sort_by_key(|(at, _)| *at);
@@ -72,11 +73,11 @@ fn registered(source: &str) -> (Vec<Metric>, Vec<String>) {
     (metrics, problems)
 }
 
-fn arguments(text: &str, kind: &'static str, labelled: bool) -> Option<Metric> {
-    let (name, rest) = literal(text.trim_start())?;
-    let (help, rest) = literal(rest.trim_start().strip_prefix(',')?.trim_start())?;
+fn parse_arguments(text: &str, kind: &'static str, labelled: bool) -> Option<Metric> {
+    let (name, rest) = parse_literal(text.trim_start())?;
+    let (help, rest) = parse_literal(rest.trim_start().strip_prefix(',')?.trim_start())?;
     let label = if labelled {
-        literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0
+        parse_literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0
     } else {
         String::new()
     };
@@ -84,11 +85,16 @@ fn arguments(text: &str, kind: &'static str, labelled: bool) -> Option<Metric> {
 }
 
 /// A metric whose help text is the comment above it, as in the macro `metrics!`.
-fn documented(above: &str, text: &str, kind: &'static str, labelled: bool) -> Option<Metric> {
+fn parse_documented_metric(
+    above: &str,
+    text: &str,
+    kind: &'static str,
+    labelled: bool,
+) -> Option<Metric> {
     let help = comment(above);
-    let (name, rest) = literal(text.trim_start())?;
+    let (name, rest) = parse_literal(text.trim_start())?;
     let label = match labelled {
-        true => literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0,
+        true => parse_literal(rest.trim_start().strip_prefix(',')?.trim_start())?.0,
         false => String::new(),
     };
     (!help.is_empty()).then_some(Metric { name, kind, label, help })
@@ -112,13 +118,13 @@ fn table(metrics: &[Metric]) -> String {
     text
 }
 
-/// What stands before a file's tests.
-fn shipped(source: &str) -> &str {
+/// Returns the part of a file before its tests.
+fn without_tests(source: &str) -> &str {
     let end = source.find("#[cfg(test)]").unwrap_or(source.len());
     &source[..end]
 }
 
-/// What is shipped of [`SOURCE`] and of the files of the folder beside it.
+/// Returns [`SOURCE`] and the files of its submodules, without their tests.
 fn sources(tree: &Tree) -> String {
     let beside = SOURCE.trim_end_matches(".rs");
     let of_metrics = |path: &str| {
@@ -126,16 +132,16 @@ fn sources(tree: &Tree) -> String {
         path == SOURCE || within
     };
     let found = tree.files.iter().filter(|(path, _)| of_metrics(path));
-    found.map(|(_, text)| shipped(text)).collect()
+    found.map(|(_, text)| without_tests(text)).collect()
 }
 
 /// The page agrees with the source.
-pub(crate) fn page(tree: &Tree) -> Vec<String> {
-    let (metrics, mut problems) = registered(&sources(tree));
+pub(crate) fn check_page(tree: &Tree) -> Vec<String> {
+    let (metrics, mut problems) = parse_registrations(&sources(tree));
     problems.extend(page::check(tree, PAGE, "metrics", &table(&metrics), SOURCE));
     let (source, part) = OPERATOR;
     if tree.has(source) {
-        let (metrics, wrong) = registered(tree.text(source));
+        let (metrics, wrong) = parse_registrations(tree.text(source));
         problems.extend(wrong);
         problems.extend(page::check(tree, PAGE, part, &table(&metrics), source));
     }
@@ -143,18 +149,18 @@ pub(crate) fn page(tree: &Tree) -> Vec<String> {
 }
 
 /// Every metric that a page, dashboard or alert names, or the operator reads, exists.
-pub(crate) fn mentions(tree: &Tree) -> Vec<String> {
-    let (mut metrics, mut problems) = registered(&sources(tree));
+pub(crate) fn check_mentions(tree: &Tree) -> Vec<String> {
+    let (mut metrics, mut problems) = parse_registrations(&sources(tree));
     if tree.has(OPERATOR.0) {
-        metrics.extend(registered(tree.text(OPERATOR.0)).0);
+        metrics.extend(parse_registrations(tree.text(OPERATOR.0)).0);
     }
     let pages = tree.files.iter().filter(|(path, _)| {
         path.starts_with("deploy/") || path.starts_with("docs/") || path.ends_with(".md")
     });
     let readers = tree.files.iter().filter(|(path, _)| READERS.contains(&path.as_str()));
-    let readers = readers.map(|(path, text)| (path, shipped(text)));
+    let readers = readers.map(|(path, text)| (path, without_tests(text)));
     for (path, text) in pages.map(|(path, text)| (path, text.as_str())).chain(readers) {
-        for (at, name) in mentioned(text) {
+        for (at, name) in find_mentions(text) {
             if !metrics.iter().any(|metric| is_series(metric, name)) {
                 let line = line_of(text, at);
                 problems.push(format!("{path}:{line}: {name}: {SOURCE} has no such metric"));
@@ -165,14 +171,14 @@ pub(crate) fn mentions(tree: &Tree) -> Vec<String> {
 }
 
 /// The words `shoal_...` that are neither a crate nor a bare prefix.
-fn mentioned(text: &str) -> Vec<(usize, &str)> {
+fn find_mentions(text: &str) -> Vec<(usize, &str)> {
     let starts = text.match_indices("shoal_").map(|(at, _)| at);
     let whole = starts.map(|at| {
         let rest = &text[at..];
         let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len());
         (at, &rest[..end])
     });
-    let whole = whole.filter(|&(at, name)| words(text, name).any(|word| word == at));
+    let whole = whole.filter(|&(at, name)| find_word(text, name).any(|word| word == at));
     let others = [
         "shoal_",
         "shoal_base",
@@ -225,12 +231,12 @@ mod tests {
     "#;
 
     fn tree(page: &str, dashboard: &str) -> Tree {
-        Tree::of(&[(SOURCE, SAMPLE), (PAGE, page), ("deploy/a.json", dashboard)])
+        Tree::from_files(&[(SOURCE, SAMPLE), (PAGE, page), ("deploy/a.json", dashboard)])
     }
 
     #[test]
     fn registrations_are_read() {
-        let (metrics, problems) = registered(SAMPLE);
+        let (metrics, problems) = parse_registrations(SAMPLE);
         assert_eq!(problems, Vec::<String>::new());
         assert_eq!(
             table(&metrics),
@@ -251,28 +257,31 @@ mod tests {
             "m.summary(\"shoal_a\", \"Help.\")",
             "",
         ] {
-            assert!(!registered(bad).1.is_empty(), "{bad}");
+            assert!(!parse_registrations(bad).1.is_empty(), "{bad}");
         }
     }
 
     #[test]
     fn a_page_that_differs_is_caught() {
         let marks = "# M\n<!-- metrics: begin -->\n<!-- metrics: end -->\n";
-        let right = page::replaced(marks, "metrics", &table(&registered(SAMPLE).0)).unwrap();
-        assert_eq!(page(&tree(&right, "")), Vec::<String>::new());
+        let right = page::replace_section(marks, "metrics", &table(&parse_registrations(SAMPLE).0))
+            .unwrap();
+        assert_eq!(check_page(&tree(&right, "")), Vec::<String>::new());
         for bad in [right.replace("Waits.", "Waiting."), right.replace("end", ""), String::new()] {
-            assert_eq!(page(&tree(&bad, "")).len(), 1, "{bad}");
+            assert_eq!(check_page(&tree(&bad, "")).len(), 1, "{bad}");
         }
     }
 
     #[test]
     fn mentions_of_unknown_metrics_are_caught() {
         let good = "rate(shoal_a_total[1m]) shoal_c_seconds_bucket shoal_node my_shoal_x";
-        assert_eq!(mentions(&tree("", good)), Vec::<String>::new());
+        assert_eq!(check_mentions(&tree("", good)), Vec::<String>::new());
         for bad in ["shoal_a_totals", "sum(shoal_gone)", "shoal_a_total_bucket"] {
-            assert_eq!(mentions(&tree("", bad)).len(), 1, "{bad}");
+            assert_eq!(check_mentions(&tree("", bad)).len(), 1, "{bad}");
         }
-        let read = |source: &str| mentions(&Tree::of(&[(SOURCE, SAMPLE), (READERS[0], source)]));
+        let read = |source: &str| {
+            check_mentions(&Tree::from_files(&[(SOURCE, SAMPLE), (READERS[0], source)]))
+        };
         assert_eq!(read("[\"shoal_a_total\"] #[cfg(test)] \"shoal_gone\""), Vec::<String>::new());
         assert_eq!(read("[\"shoal_gone\"]").len(), 1);
     }

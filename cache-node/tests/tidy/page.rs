@@ -1,12 +1,12 @@
-//! Pages with a part that follows from the sources, between two marks. With `SHOAL_WRITE_DOCS=1`
-//! that part is written instead of compared (`make docs`).
+//! Pages with a section that is generated from the sources, between two markers. With
+//! `SHOAL_WRITE_DOCS=1` (`make docs`), that section is written instead of compared.
 
 use std::fs;
 
 use crate::tree::Tree;
 
-/// Compares the part of `page` between the marks of `name` with `wanted`, which follows from
-/// `source`.
+/// Compares the section of `page` between the markers of `name` with `wanted`, which is generated
+/// from `source`.
 pub(crate) fn check(
     tree: &Tree,
     page: &str,
@@ -18,7 +18,7 @@ pub(crate) fn check(
     let on_disk = fs::read_to_string(tree.root.join(page)).ok();
     let writes = std::env::var_os("SHOAL_WRITE_DOCS").is_some() && on_disk.is_some();
     let text = on_disk.filter(|_| writes).unwrap_or_else(|| tree.text(page).to_owned());
-    let Some(whole) = replaced(&text, name, wanted) else {
+    let Some(whole) = replace_section(&text, name, wanted) else {
         return vec![format!("{page}: no `{}` ... `{}`", begin(name), end(name))];
     };
     if whole == text {
@@ -41,8 +41,8 @@ fn end(name: &str) -> String {
     format!("<!-- {name}: end -->")
 }
 
-/// The page with the part of `name` replaced; nothing without its two marks.
-pub(crate) fn replaced(page: &str, name: &str, wanted: &str) -> Option<String> {
+/// Returns the page with the section `name` replaced, or `None` if a marker is missing.
+pub(crate) fn replace_section(page: &str, name: &str, wanted: &str) -> Option<String> {
     let (begin, end) = (begin(name), end(name));
     let (before, rest) = page.split_once(&begin)?;
     let (_, after) = rest.split_once(&end)?;
@@ -52,8 +52,8 @@ pub(crate) fn replaced(page: &str, name: &str, wanted: &str) -> Option<String> {
 #[test]
 fn only_the_part_between_the_marks_is_replaced() {
     let page = "a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n";
-    let new = replaced(page, "x", "new\n").unwrap();
+    let new = replace_section(page, "x", "new\n").unwrap();
     assert_eq!(new, "a\n<!-- x: begin -->\nnew\n<!-- x: end -->\nb\n");
-    assert_eq!(replaced(&new, "x", "new\n"), Some(new.clone()));
-    assert_eq!(replaced(page, "y", "new\n"), None);
+    assert_eq!(replace_section(&new, "x", "new\n"), Some(new.clone()));
+    assert_eq!(replace_section(page, "y", "new\n"), None);
 }

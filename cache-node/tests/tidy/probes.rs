@@ -9,10 +9,10 @@ use library::{PROBES, run};
 /// Cases per probe; `SHOAL_PROBE_CASES` sets more.
 const CASES: u64 = 3_000;
 
-/// A small generator of its own, so that a seed always has the same result.
-struct Rng(u64);
+/// A small local generator, so that a seed always gives the same result.
+struct XorShift(u64);
 
-impl Rng {
+impl XorShift {
     fn below(&mut self, end: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -20,8 +20,8 @@ impl Rng {
         (self.0 % end.max(1) as u64) as usize
     }
 
-    /// A seed, bent.
-    fn case(&mut self, seeds: &[&[u8]]) -> Vec<u8> {
+    /// Returns a randomly mutated seed input.
+    fn mutate(&mut self, seeds: &[&[u8]]) -> Vec<u8> {
         const PIECES: [&[u8]; 14] = [
             b",",
             b";",
@@ -63,13 +63,13 @@ impl Rng {
 }
 
 #[test]
-fn parsers_hold_against_seeded_nonsense() {
+fn parsers_do_not_panic_on_mutated_input() {
     let cases = std::env::var("SHOAL_PROBE_CASES").ok().and_then(|cases| cases.parse().ok());
     for (number, probe) in PROBES.iter().enumerate() {
-        let mut rng = Rng(0x9e37_79b9_7f4a_7c15 ^ number as u64);
+        let mut rng = XorShift(0x9e37_79b9_7f4a_7c15 ^ number as u64);
         probe.seeds.iter().for_each(|seed| (probe.run)(seed));
         for case in 0..cases.unwrap_or(CASES) {
-            let bytes = rng.case(probe.seeds);
+            let bytes = rng.mutate(probe.seeds);
             let ran = std::panic::catch_unwind(|| run(probe.name, &bytes));
             let shown = String::from_utf8_lossy(&bytes);
             assert!(ran.is_ok(), "{} case {case}: {shown:?}", probe.name);

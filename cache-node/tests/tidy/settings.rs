@@ -32,7 +32,7 @@ fn choices(help: &str, value: &str) -> String {
 }
 
 /// The page's table of keys agrees with the member's.
-pub(crate) fn page(tree: &Tree) -> Vec<String> {
+pub(crate) fn check_page(tree: &Tree) -> Vec<String> {
     page::check(tree, PAGE, "keys", &table(KEYS), SOURCE)
 }
 
@@ -61,10 +61,10 @@ mod tests {
     #[test]
     fn a_page_that_differs_is_caught() {
         let marks = "<!-- keys: begin --><!-- keys: end -->";
-        let right = page::replaced(marks, "keys", &table(KEYS)).unwrap();
-        let of = |text: &str| page(&Tree::of(&[(PAGE, text)]));
-        assert_eq!(of(&right), Vec::<String>::new());
-        assert_eq!(of(&right.replace("8080", "80")).len(), 1);
-        assert_eq!(of("").len(), 1);
+        let right = page::replace_section(marks, "keys", &table(KEYS)).unwrap();
+        let check = |text: &str| check_page(&Tree::from_files(&[(PAGE, text)]));
+        assert_eq!(check(&right), Vec::<String>::new());
+        assert_eq!(check(&right.replace("8080", "80")).len(), 1);
+        assert_eq!(check("").len(), 1);
     }
 }

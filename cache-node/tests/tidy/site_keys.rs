@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use shoal_http::site::schema::{MANUAL_LINK, USES_SECRETS, properties, site_schema};
 
 use crate::page;
-use crate::tree::{Tree, words};
+use crate::tree::{Tree, find_word};
 
 const SOURCE: &str = "SiteConfig";
 const PAGE: &str = "docs/sites.md";
@@ -34,7 +34,7 @@ pub(crate) fn find_unmentioned(tree: &Tree) -> Vec<String> {
     let mut problems = Vec::new();
     for (table, schema) in properties(site_schema()) {
         for (key, _) in properties(schema).chain(properties(&schema["items"])) {
-            if words(tree.text(PAGE), key).next().is_none() {
+            if find_word(tree.text(PAGE), key).next().is_none() {
                 problems.push(format!("{PAGE}: describe `{table}.{key}`"));
             }
         }
@@ -141,7 +141,7 @@ fn outdated_documents_are_reported() {
     let page = "<!-- site: begin --><!-- site: end -->\n\
                 <!-- site.key: begin --><!-- site.key: end -->";
     let openapi = "\n   \"Key\": {\n   },\n   \"Ttl\": {\n   },\n   \"Site\": {\n   }";
-    let tree = Tree::of(&[(PAGE, page), (OPENAPI, openapi)]);
+    let tree = Tree::from_files(&[(PAGE, page), (OPENAPI, openapi)]);
     assert_eq!(check_tables(&tree).len(), 2);
     assert!(check_openapi(&tree)[0].contains("make docs"));
     assert!(find_unmentioned(&tree).contains(&format!("{PAGE}: describe `ttl.default_s`")));

@@ -1,8 +1,8 @@
 //! Just enough of Rust's lexical grammar to tell code from comments and literals.
 
-/// `text` with every comment and literal overwritten by spaces, byte for byte: offsets and line
-/// numbers stay.
-pub(crate) fn code(text: &str) -> String {
+/// Returns `text` with every comment and literal replaced by spaces, byte for byte, so that offsets
+/// and line numbers are preserved.
+pub(crate) fn blank_non_code(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
@@ -98,8 +98,8 @@ fn raw_string_bytes(rest: &str) -> usize {
     rest[open..].find(&end).map_or(rest.len(), |at| open + at + end.len())
 }
 
-/// The string literal that `text` begins with, its escapes undone, and what follows it.
-pub(crate) fn literal(text: &str) -> Option<(String, &str)> {
+/// Returns the unescaped string literal at the start of `text`, and the text after it.
+pub(crate) fn parse_literal(text: &str) -> Option<(String, &str)> {
     if !text.starts_with('"') {
         return None;
     }
@@ -130,14 +130,14 @@ fn comments_and_literals_are_blanked() {
         (r"match c { '\'' => 'a, '{' => b }", "match c {      => 'a,     => b }"),
         ("for r in crate_r {}", "for r in crate_r {}"),
     ] {
-        assert_eq!(code(text), expected);
-        assert_eq!(code(text).len(), text.len());
+        assert_eq!(blank_non_code(text), expected);
+        assert_eq!(blank_non_code(text).len(), text.len());
     }
 }
 
 #[test]
 fn literals_are_unescaped() {
-    let (value, rest) = literal("\"a \\\"b\\\" \\\n   c\", d").unwrap();
+    let (value, rest) = parse_literal("\"a \\\"b\\\" \\\n   c\", d").unwrap();
     assert_eq!((value.as_str(), rest), ("a \"b\" c", ", d"));
-    assert!(literal("name").is_none());
+    assert!(parse_literal("name").is_none());
 }

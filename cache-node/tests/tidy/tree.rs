@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Every text file under the workspace root, by its path from there with `/` between parts; and the
-/// pictures, without a text.
+/// Every text file under the workspace root, keyed by its relative path with `/` as separator.
+/// Pictures are included, with empty text.
 pub(crate) struct Tree {
     pub(crate) root: PathBuf,
     pub(crate) files: BTreeMap<String, String>,
@@ -21,18 +21,19 @@ impl Tree {
         Self { root, files }
     }
 
-    /// A tree of the given files alone.
-    pub(crate) fn of(files: &[(&str, &str)]) -> Self {
+    /// Builds a tree of only the given files.
+    pub(crate) fn from_files(files: &[(&str, &str)]) -> Self {
         let own = |(path, text): &(&str, &str)| ((*path).to_owned(), (*text).to_owned());
         Self { root: PathBuf::new(), files: files.iter().map(own).collect() }
     }
 
-    /// A file's text; empty when there is none, which every rule that needs it reports.
+    /// A file's text, or an empty string if it is missing. Every rule that needs the file reports
+    /// that.
     pub(crate) fn text(&self, path: &str) -> &str {
         self.files.get(path).map_or("", String::as_str)
     }
 
-    /// Whether a file or folder of that path is there.
+    /// Whether a file or folder with that path exists.
     pub(crate) fn has(&self, path: &str) -> bool {
         let folder = format!("{path}/");
         path.is_empty()
@@ -50,8 +51,7 @@ impl Tree {
     }
 }
 
-/// Version control, build output (marked by cargo's `CACHEDIR.TAG`) and files that are no text are
-/// left out.
+/// Skips version control, build output (marked by cargo's `CACHEDIR.TAG`) and binary files.
 fn collect(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
     if folder.join("CACHEDIR.TAG").exists() {
         return;
@@ -64,14 +64,14 @@ fn collect(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
         }
         if path.is_dir() {
             collect(root, &path, files);
-        } else if let Some(text) = text_of(&path) {
+        } else if let Some(text) = read_text(&path) {
             let parts = path.strip_prefix(root).unwrap().iter().map(|part| part.to_string_lossy());
             files.insert(parts.collect::<Vec<_>>().join("/"), text);
         }
     }
 }
 
-fn text_of(path: &Path) -> Option<String> {
+fn read_text(path: &Path) -> Option<String> {
     let picture = path.extension().is_some_and(|kind| kind == "webp");
     if picture { Some(String::new()) } else { fs::read_to_string(path).ok() }
 }
@@ -81,8 +81,9 @@ pub(crate) fn line_of(text: &str, at: usize) -> usize {
     text[..at].matches('\n').count() + 1
 }
 
-/// Where `word` stands in `text` with no letter, digit or underscore on either side.
-pub(crate) fn words<'a>(text: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
+/// Returns the offsets at which `word` occurs in `text` with no letter, digit or underscore on
+/// either side.
+pub(crate) fn find_word<'a>(text: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
     let inner = |c: char| c.is_alphanumeric() || c == '_';
     text.match_indices(word).map(|(at, _)| at).filter(move |&at| {
         !text[..at].chars().next_back().is_some_and(inner)
@@ -92,13 +93,13 @@ pub(crate) fn words<'a>(text: &'a str, word: &'a str) -> impl Iterator<Item = us
 
 #[test]
 fn words_are_whole() {
-    assert_eq!(words("a bb bbb, bb", "bb").collect::<Vec<_>>(), [2, 10]);
+    assert_eq!(find_word("a bb bbb, bb", "bb").collect::<Vec<_>>(), [2, 10]);
     assert_eq!(line_of("a\nb\nc", 4), 3);
 }
 
 #[test]
 fn folders_count_as_present() {
-    let tree = Tree::of(&[("docs/api/a.md", ""), ("docs-old", "")]);
+    let tree = Tree::from_files(&[("docs/api/a.md", ""), ("docs-old", "")]);
     assert!(tree.has("docs") && tree.has("docs/api") && tree.has("docs/api/a.md"));
     assert!(!tree.has("doc") && !tree.has("docs/api/b.md"));
 }

@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use crate::tls::{MEMBER_NAME, Security, TlsFiles, node_name};
 
 /// Signs the certificates of one cluster's members.
-pub(crate) struct Authority {
+pub(crate) struct TestAuthority {
     issuer: Issuer<'static, KeyPair>,
     ca: String,
     scratch: TempDir,
 }
 
-impl Authority {
+impl TestAuthority {
     pub(crate) fn new() -> Self {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();

@@ -41,7 +41,8 @@ pub(crate) fn hash_to_instance(facts: &[&[u8]]) -> u64 {
 
 /// Queries the process at a member's address; `None` if none answers, or it is of release 0.1.
 pub(crate) async fn identify(channels: &Channels, member: &Member) -> Option<v1::IdentifyReply> {
-    let mut client = FactsClient::new(channels.to(&member.cluster_address, &member.name).ok()?);
+    let mut client =
+        FactsClient::new(channels.channel_to(&member.cluster_address, &member.name).ok()?);
     with_deadline(ms(IDENTIFY_DEADLINE_MS), client.identify(v1::IdentifyRequest {})).await.ok()
 }
 

@@ -34,14 +34,14 @@ pub enum Matcher {
 
 /// A matcher, and whether its fence is soft.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Fenced {
-    /// What it matches.
+pub struct FenceRule {
+    /// The objects that the fence matches.
     pub matcher: Matcher,
     /// The fence makes objects stale, and removes nothing.
     pub soft: bool,
 }
 
-impl TryFrom<&v1::FenceMatcher> for Fenced {
+impl TryFrom<&v1::FenceMatcher> for FenceRule {
     type Error = WireError;
 
     fn try_from(wire: &v1::FenceMatcher) -> Result<Self, WireError> {
@@ -60,34 +60,34 @@ impl TryFrom<&v1::FenceMatcher> for Fenced {
     }
 }
 
-impl From<&Fenced> for v1::FenceMatcher {
-    fn from(Fenced { matcher, soft }: &Fenced) -> Self {
-        let of =
+impl From<&FenceRule> for v1::FenceMatcher {
+    fn from(FenceRule { matcher, soft }: &FenceRule) -> Self {
+        let label_matcher =
             |site: &String, label: &u64| v1::LabelMatcher { site: site.clone(), label: *label };
         let matcher = match matcher {
             Matcher::Key(key) => Wire::Key(key.to_wire()),
             Matcher::Site(site) => Wire::Site(site.clone()),
-            Matcher::Prefix(site, label) => Wire::Prefix(of(site, label)),
-            Matcher::Tag(site, label) => Wire::Tag(of(site, label)),
+            Matcher::Prefix(site, label) => Wire::Prefix(label_matcher(site, label)),
+            Matcher::Tag(site, label) => Wire::Tag(label_matcher(site, label)),
         };
         Self { matcher: Some(matcher), soft: *soft }
     }
 }
 
-/// What the fences leave of an object.
+/// The effect of the fences on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Verdict {
+pub enum FenceVerdict {
     /// No fence covers it.
     Clear,
-    /// A soft one does: it is stale, whatever its freshness says.
+    /// A soft fence covers the object: it is stale, regardless of its freshness lifetime.
     Stale,
-    /// A hard one does: it is not served any more.
+    /// A hard fence covers the object: it is no longer served.
     Gone,
 }
 
-/// What fences look at in an object.
+/// The properties of an object that fences are matched against.
 #[derive(Clone, Copy, Debug)]
-pub struct Subject<'a> {
+pub struct FenceSubject<'a> {
     /// Its key.
     pub key: &'a ObjectKey,
     /// Its site.
@@ -100,7 +100,7 @@ pub struct Subject<'a> {
     pub fence_position: u64,
 }
 
-impl<'a> From<&'a ObjectHead> for Subject<'a> {
+impl<'a> From<&'a ObjectHead> for FenceSubject<'a> {
     fn from(head: &'a ObjectHead) -> Self {
         let Labels { hashes, every_tag } = &head.labels;
         Self {
@@ -115,91 +115,91 @@ impl<'a> From<&'a ObjectHead> for Subject<'a> {
 
 /// The newest positions of a hard and of a soft fence; 0 for none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Newest {
+struct NewestPositions {
     hard: u64,
     soft: u64,
 }
 
-impl Newest {
-    fn at(&mut self, soft: bool) -> &mut u64 {
+impl NewestPositions {
+    fn position_mut(&mut self, soft: bool) -> &mut u64 {
         if soft { &mut self.soft } else { &mut self.hard }
     }
 
-    fn and(self, other: Self) -> Self {
+    fn merge(self, other: Self) -> Self {
         Self { hard: self.hard.max(other.hard), soft: self.soft.max(other.soft) }
     }
 
-    fn on(self, fence_position: u64) -> Verdict {
+    fn verdict_for(self, fence_position: u64) -> FenceVerdict {
         match () {
-            () if fence_position < self.hard => Verdict::Gone,
-            () if fence_position < self.soft => Verdict::Stale,
-            () => Verdict::Clear,
+            () if fence_position < self.hard => FenceVerdict::Gone,
+            () if fence_position < self.soft => FenceVerdict::Stale,
+            () => FenceVerdict::Clear,
         }
     }
 }
 
 /// The fences of one site's labels, of one kind.
 #[derive(Clone, Debug, Default)]
-struct Labelled {
-    by_label: HashMap<u64, Newest>,
-    newest: Newest,
+struct LabelFences {
+    by_label: HashMap<u64, NewestPositions>,
+    newest: NewestPositions,
 }
 
-impl Labelled {
+impl LabelFences {
     fn set(&mut self, label: u64, soft: bool, position: u64) {
         set(&mut self.by_label, label, soft, position);
-        let newest = self.newest.at(soft);
+        let newest = self.newest.position_mut(soft);
         if position >= *newest {
             *newest = position;
             return;
         }
         // The previous newest may have been removed.
         let all = self.by_label.values().copied();
-        self.newest = all.fold(Newest::default(), Newest::and);
+        self.newest = all.fold(NewestPositions::default(), NewestPositions::merge);
     }
 
-    fn find_newest(&self, labels: &[u64]) -> Newest {
+    fn find_newest(&self, labels: &[u64]) -> NewestPositions {
         if self.by_label.is_empty() {
-            return Newest::default();
+            return NewestPositions::default();
         }
-        let of = |label: &u64| self.by_label.get(label).copied().unwrap_or_default();
-        labels.iter().map(of).fold(Newest::default(), Newest::and)
+        let positions_for = |label: &u64| self.by_label.get(label).copied().unwrap_or_default();
+        labels.iter().map(positions_for).fold(NewestPositions::default(), NewestPositions::merge)
     }
 }
 
 /// The fences of one site.
 #[derive(Clone, Debug, Default)]
-struct OfSite {
-    whole: Newest,
-    prefixes: Labelled,
-    tags: Labelled,
+struct SiteFences {
+    whole: NewestPositions,
+    prefixes: LabelFences,
+    tags: LabelFences,
 }
 
 /// Sets the position at `key`, or removes it with position 0.
-fn set<K: Eq + Hash>(map: &mut HashMap<K, Newest>, key: K, soft: bool, position: u64) {
+fn set<K: Eq + Hash>(map: &mut HashMap<K, NewestPositions>, key: K, soft: bool, position: u64) {
     let mut entry = match map.entry(key) {
         Entry::Occupied(entry) => entry,
         Entry::Vacant(_) if position == 0 => return,
-        Entry::Vacant(entry) => entry.insert_entry(Newest::default()),
+        Entry::Vacant(entry) => entry.insert_entry(NewestPositions::default()),
     };
-    *entry.get_mut().at(soft) = position;
-    if *entry.get() == Newest::default() {
+    *entry.get_mut().position_mut(soft) = position;
+    if *entry.get() == NewestPositions::default() {
         entry.remove();
     }
 }
 
-/// A set of fences, found by what they match.
+/// A set of fences, indexed by matcher.
 #[derive(Clone, Debug, Default)]
 pub struct Fences {
-    keys: HashMap<ObjectKey, Newest>,
-    sites: HashMap<String, OfSite>,
-    in_order: BTreeSet<(u64, Fenced)>,
-    positions: HashMap<Fenced, u64>,
+    keys: HashMap<ObjectKey, NewestPositions>,
+    sites: HashMap<String, SiteFences>,
+    in_order: BTreeSet<(u64, FenceRule)>,
+    positions: HashMap<FenceRule, u64>,
 }
 
 impl Fences {
     /// Adds a fence. Does nothing if a newer one with the same matcher is known.
-    pub fn add(&mut self, position: u64, fenced: Fenced) {
+    pub fn add(&mut self, position: u64, fenced: FenceRule) {
         let known = self.positions.get(&fenced).copied();
         if known.is_some_and(|known| known >= position) {
             return;
@@ -212,27 +212,27 @@ impl Fences {
         self.in_order.insert((position, fenced));
     }
 
-    fn set(&mut self, Fenced { matcher, soft }: &Fenced, position: u64) {
+    fn set(&mut self, FenceRule { matcher, soft }: &FenceRule, position: u64) {
         let (site, soft) = match matcher {
             Matcher::Key(key) => return set(&mut self.keys, *key, *soft, position),
             Matcher::Site(site) | Matcher::Prefix(site, _) | Matcher::Tag(site, _) => (site, *soft),
         };
-        let of = self.sites.entry(site.clone()).or_default();
+        let site_fences = self.sites.entry(site.clone()).or_default();
         match matcher {
-            Matcher::Prefix(_, label) => of.prefixes.set(*label, soft, position),
-            Matcher::Tag(_, label) => of.tags.set(*label, soft, position),
-            _ => *of.whole.at(soft) = position,
+            Matcher::Prefix(_, label) => site_fences.prefixes.set(*label, soft, position),
+            Matcher::Tag(_, label) => site_fences.tags.set(*label, soft, position),
+            _ => *site_fences.whole.position_mut(soft) = position,
         }
-        let empty = of.whole == Newest::default()
-            && of.prefixes.by_label.is_empty()
-            && of.tags.by_label.is_empty();
+        let empty = site_fences.whole == NewestPositions::default()
+            && site_fences.prefixes.by_label.is_empty()
+            && site_fences.tags.by_label.is_empty();
         if empty {
             self.sites.remove(site);
         }
     }
 
     /// Forgets a fence.
-    fn remove(&mut self, (position, fenced): &(u64, Fenced)) {
+    fn remove(&mut self, (position, fenced): &(u64, FenceRule)) {
         self.set(fenced, 0);
         self.positions.remove(fenced);
         self.in_order.remove(&(*position, fenced.clone()));
@@ -246,7 +246,7 @@ impl Fences {
     }
 
     /// Forgets the oldest fence.
-    pub fn forget_oldest(&mut self) -> Option<(u64, Fenced)> {
+    pub fn forget_oldest(&mut self) -> Option<(u64, FenceRule)> {
         let oldest = self.in_order.first().cloned()?;
         self.remove(&oldest);
         Some(oldest)
@@ -268,43 +268,45 @@ impl Fences {
     }
 
     /// The newest position of a matcher; `None` if it has no fence.
-    pub fn find_position(&self, fenced: &Fenced) -> Option<u64> {
+    pub fn find_position(&self, fenced: &FenceRule) -> Option<u64> {
         self.positions.get(fenced).copied()
     }
 
     /// Fences that came after `position`, oldest first.
-    pub fn after(&self, position: u64) -> impl Iterator<Item = &(u64, Fenced)> {
+    pub fn after(&self, position: u64) -> impl Iterator<Item = &(u64, FenceRule)> {
         let kept = self.in_order.iter().rev().take_while(move |(at, _)| *at > position);
         let mut kept: Vec<_> = kept.collect();
         kept.reverse();
         kept.into_iter()
     }
 
-    /// What the fences leave of an object.
-    pub fn verdict(&self, subject: &Subject<'_>) -> Verdict {
+    /// Returns the effect of the fences on an object.
+    pub fn verdict(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
         if self.is_empty() {
-            return Verdict::Clear;
+            return FenceVerdict::Clear;
         }
-        self.newest(subject).on(subject.fence_position)
+        self.newest(subject).verdict_for(subject.fence_position)
     }
 
     /// The position of the newest fence that covers an object; `None` when it is clear.
-    pub fn covering(&self, subject: &Subject<'_>) -> Option<u64> {
-        let Newest { hard, soft } = self.newest(subject);
+    pub fn covering(&self, subject: &FenceSubject<'_>) -> Option<u64> {
+        let NewestPositions { hard, soft } = self.newest(subject);
         Some(hard.max(soft)).filter(|newest| subject.fence_position < *newest)
     }
 
-    fn newest(&self, subject: &Subject<'_>) -> Newest {
-        let Subject { key, site, labels, every_tag, fence_position: _ } = *subject;
+    fn newest(&self, subject: &FenceSubject<'_>) -> NewestPositions {
+        let FenceSubject { key, site, labels, every_tag, fence_position: _ } = *subject;
         let mut newest = self.keys.get(key).copied().unwrap_or_default();
-        if let Some(OfSite { whole, prefixes, tags }) = self.sites.get(site) {
-            newest =
-                newest.and(*whole).and(prefixes.find_newest(labels)).and(tags.find_newest(labels));
+        if let Some(SiteFences { whole, prefixes, tags }) = self.sites.get(site) {
+            newest = newest
+                .merge(*whole)
+                .merge(prefixes.find_newest(labels))
+                .merge(tags.find_newest(labels));
             if labels.is_empty() {
-                newest = newest.and(prefixes.newest);
+                newest = newest.merge(prefixes.newest);
             }
             if labels.is_empty() || every_tag {
-                newest = newest.and(tags.newest);
+                newest = newest.merge(tags.newest);
             }
         }
         newest

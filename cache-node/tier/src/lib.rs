@@ -1,19 +1,19 @@
-//! The index of who holds which chunks: the super-nodes that agree on it, and the nodes that ask
-//! them.
+//! The index of which nodes hold which chunks: the super-nodes that replicate it, and the client
+//! that nodes use to query it.
 //!
 //! | module | purpose |
 //! |---|---|
-//! | [`supernode`] | keeps the index, by Raft |
-//! | [`directory`] | a node's client of the index, and what it does without one |
-//! | [`home`] | who has a key, and who fills it |
+//! | [`supernode`] | replicates the index with Raft |
+//! | [`directory`] | a node's client of the index, and its fallback while the tier is down |
+//! | [`home`] | decides which nodes serve a key and which node fills it |
 //! | [`budget`] | PURE: divides the origin budget of a site among the nodes |
-//! | [`fences`] | PURE: what purges match |
+//! | [`fences`] | PURE: matches objects against purges |
 //! | [`facts`] | what every member reports about its own process |
 //! | `support` | whether members of other versions can read a site |
-//! | `reminder` | PURE: when a lasting failure is logged |
+//! | `reminder` | PURE: rate-limits log lines about a lasting failure |
 //!
-//! A super-node calls its own index by the same calls as everyone else: `supernode` and `directory`
-//! do not know each other.
+//! A super-node queries its own index through the same RPCs as any other member: `supernode` and
+//! `directory` do not import each other.
 
 #[cfg(test)]
 mod arbitrary;
@@ -37,12 +37,12 @@ const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// The milliseconds of a duration.
+/// Converts a duration to milliseconds, saturating.
 fn as_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A count as a metric shows it.
+/// Converts a count to a gauge value, saturating.
 fn gauge(count: impl TryInto<i64>) -> i64 {
     count.try_into().unwrap_or(i64::MAX)
 }

@@ -4,11 +4,11 @@
 use std::time::{Duration, Instant};
 
 /// How long a failure lasts before it is logged.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Between two log lines about one failure.
+const FIRST_LOG_AFTER: Duration = Duration::from_secs(3);
+/// Interval between log lines about the same failure.
 const REPEAT_EVERY: Duration = Duration::from_secs(600);
 
-/// One failure that may last.
+/// Tracks when an ongoing failure is next logged.
 #[derive(Debug, Default)]
 pub(crate) struct Reminder {
     /// When the next line is due; `None` while nothing fails.
@@ -19,7 +19,7 @@ pub(crate) struct Reminder {
 impl Reminder {
     /// Records a failed attempt; returns whether to log it.
     pub(crate) fn note_failure(&mut self, now: Instant) -> bool {
-        let is_due = *self.due.get_or_insert(now + PATIENCE) <= now;
+        let is_due = *self.due.get_or_insert(now + FIRST_LOG_AFTER) <= now;
         if is_due {
             *self = Self { due: Some(now + REPEAT_EVERY), is_logged: true };
         }

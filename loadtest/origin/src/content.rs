@@ -1,12 +1,12 @@
-//! What an object's bytes are (PURE): a function of seed, path, version and offset.
+//! Generates an object's bytes (PURE) as a function of seed, path, version and offset.
 //!
-//! Anybody who knows the seed can verify any part of any reply without having seen the rest: the
-//! bytes are the output of BLAKE3's keyed extendable output, which seeks. Two paths, versions or
-//! seeds share no bytes. Nothing here knows HTTP beyond the form of a path.
+//! The bytes are BLAKE3's keyed extendable output, which is seekable, so anyone who knows the seed
+//! can verify any part of a reply on its own. Different paths, versions or seeds give unrelated
+//! bytes. This module knows nothing about HTTP except the form of a path.
 //!
-//! A path is `/o/<size>/<name>`: exactly `<size>` bytes, a plain number. Percent-escapes are
-//! decoded before the bytes are derived, since a cache may normalise them on the way. Of the
-//! query only `version` counts.
+//! The path `/o/<size>/<name>` names an object of exactly `<size>` bytes, written as a plain
+//! number. Percent-escapes are decoded first, because a cache may normalise them. The only query
+//! parameter that affects the bytes is `version`.
 
 use std::io;
 
@@ -22,7 +22,7 @@ pub const OBJECT_PREFIX: &str = "/o/";
 
 const KEY_CONTEXT: &str = "shoal-loadtest object content v1";
 
-/// What a hash is for; the uses share a key but no output.
+/// Domain separation tags: bodies and validators share a key but not their output.
 const BODY: u8 = 0;
 const VALIDATOR: u8 = 1;
 
@@ -41,13 +41,17 @@ impl ObjectName {
     /// When it does not have the form `/o/<size>/<name>`.
     pub fn parse(path_and_query: &str) -> Result<Self, String> {
         let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
-        let refused = |what: &str| format!("{what}, for example /o/4096/a");
+        let with_example = |what: &str| format!("{what}, for example /o/4096/a");
         let Some(rest) = path.strip_prefix(OBJECT_PREFIX) else {
-            return Err(refused(&format!("`{path}` is no object: a path is /o/<size>/<name>")));
+            return Err(with_example(&format!(
+                "`{path}` is not an object: a path is /o/<size>/<name>"
+            )));
         };
         let (size, name) = rest.split_once('/').unwrap_or((rest, ""));
         if size.is_empty() || !size.bytes().all(|byte| byte.is_ascii_digit()) {
-            return Err(refused(&format!("`{size}` in the path is no size: write plain bytes")));
+            return Err(with_example(&format!(
+                "`{size}` in the path is not a size: write plain bytes"
+            )));
         }
         let size_bytes = size.parse().ok().filter(|size| *size <= OBJECT_SIZE_MAX_BYTES);
         let size_bytes = size_bytes.ok_or_else(|| {
@@ -55,7 +59,7 @@ impl ObjectName {
             format!("an object of {size} bytes is too large: {limit}")
         })?;
         if name.is_empty() {
-            return Err(refused("the object has no name: write /o/<size>/<name>"));
+            return Err(with_example("the object has no name: write /o/<size>/<name>"));
         }
         let version = percent::pairs(query).find(|(key, _)| *key == "version");
         Ok(Self {
@@ -65,7 +69,7 @@ impl ObjectName {
         })
     }
 
-    /// The same object in a version of its own; 0 is the one without a version.
+    /// The same object with another version; 0 means unversioned.
     pub fn with_version(&self, version: u32) -> Self {
         let version = if version == 0 { String::new() } else { version.to_string() };
         Self { version: version.into_bytes(), ..self.clone() }
@@ -81,29 +85,28 @@ impl ObjectName {
         &self.path
     }
 
-    /// The version asked for; empty without one.
+    /// The requested version; empty if unversioned.
     pub fn version(&self) -> &[u8] {
         &self.version
     }
 }
 
-/// All objects of one seed.
+/// Generates the content of all objects for one seed.
 #[derive(Clone, Debug)]
-pub struct Content {
+pub struct ContentGenerator {
     key: [u8; 32],
 }
 
-impl Content {
+impl ContentGenerator {
     /// The objects of `seed`.
     pub fn new(seed: u64) -> Self {
         Self { key: blake3::derive_key(KEY_CONTEXT, &seed.to_le_bytes()) }
     }
 
-    /// Fills `buf` from `offset` on and returns how many bytes there were; fewer than `buf` holds
-    /// only at the object's end.
+    /// Fills `buf` starting at `offset`, and returns the number of bytes written, which is less
+    /// than `buf.len()` only at the object's end.
     ///
-    /// # Errors
-    /// When `path` names no object.
+    /// # Errors When `path` names no object.
     pub fn read(&self, path: &str, offset: u64, buf: &mut [u8]) -> Result<usize, String> {
         Ok(self.open(&ObjectName::parse(path)?, offset).read(buf))
     }
@@ -132,7 +135,7 @@ impl Content {
     fn hasher(&self, object: &ObjectName, domain: u8) -> Hasher {
         let mut hasher = Hasher::new_keyed(&self.key);
         hasher.update(&[domain]);
-        // The length keeps a path's end and a version's start apart.
+        // The length prefix keeps the boundary between path and version unambiguous.
         hasher.update(&(object.path.len() as u64).to_le_bytes());
         hasher.update(&object.path).update(&object.version);
         hasher
@@ -155,7 +158,7 @@ impl ContentReader {
         len
     }
 
-    /// Lets the object end `bytes` after the position, if it does not end before.
+    /// Limits the reader to at most `bytes` more bytes.
     pub fn up_to(mut self, bytes: u64) -> Self {
         self.left_bytes = self.left_bytes.min(bytes);
         self
@@ -181,13 +184,13 @@ mod tests {
 
     fn whole(seed: u64, path: &str) -> Vec<u8> {
         let mut bytes = vec![0; 5000];
-        let len = Content::new(seed).read(path, 0, &mut bytes).unwrap();
+        let len = ContentGenerator::new(seed).read(path, 0, &mut bytes).unwrap();
         bytes.truncate(len);
         bytes
     }
 
     #[test]
-    fn bytes_follow_from_seed_path_and_version() {
+    fn bytes_depend_on_seed_path_and_version() {
         let base = whole(1, "/o/1000/a");
         assert_eq!(base.len(), 1000);
         assert_eq!(base, whole(1, "/o/1000/a"));
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn numbered_versions_are_those_of_the_query() {
+    fn with_version_matches_the_version_parameter() {
         let object = ObjectName::parse("/o/10/a").unwrap();
         assert_eq!(object.with_version(7), ObjectName::parse("/o/10/a?version=7").unwrap());
         assert_eq!(object.with_version(7).with_version(0), object);
@@ -214,12 +217,12 @@ mod tests {
 
     #[test]
     fn etags_differ_with_the_version_and_not_with_other_parameters() {
-        let content = Content::new(1);
+        let content = ContentGenerator::new(1);
         let etag = content.etag("/o/10/a").unwrap();
         assert!(etag.starts_with('"') && etag.ends_with('"') && etag.len() == 34, "{etag}");
         assert_eq!(etag, content.etag("/o/10/a?delay-ms=1").unwrap());
         assert_ne!(etag, content.etag("/o/10/a?version=b").unwrap());
-        assert_ne!(etag, Content::new(2).etag("/o/10/a").unwrap());
+        assert_ne!(etag, ContentGenerator::new(2).etag("/o/10/a").unwrap());
     }
 
     #[test]
@@ -228,10 +231,10 @@ mod tests {
         let refused = |path| parse(path).unwrap_err();
         assert_eq!(parse("/o/0/a"), Ok(0));
         assert_eq!(parse("/o/12/deep/name.tar.gz?x=1"), Ok(12));
-        assert!(refused("/").contains("is no object"));
-        assert!(refused("/o/+5/a").contains("is no size"));
-        assert!(refused("/o/4KiB/a").contains("is no size"));
-        assert!(refused("/o//a").contains("is no size"));
+        assert!(refused("/").contains("is not an object"));
+        assert!(refused("/o/+5/a").contains("is not a size"));
+        assert!(refused("/o/4KiB/a").contains("is not a size"));
+        assert!(refused("/o//a").contains("is not a size"));
         assert!(refused("/o/1099511627777/a").contains("is too large"));
         assert!(refused("/o/99999999999999999999999/a").contains("is too large"));
         assert!(refused("/o/5").contains("has no name"));
@@ -240,28 +243,29 @@ mod tests {
     }
 
     #[test]
-    fn the_far_end_of_a_large_object_is_as_near_as_its_start() {
+    fn end_of_a_huge_object_is_read_by_seeking() {
         let path = "/o/1099511627776/huge";
         let mut tail = [0; 64];
-        let len = Content::new(1).read(path, OBJECT_SIZE_MAX_BYTES - 10, &mut tail).unwrap();
+        let len =
+            ContentGenerator::new(1).read(path, OBJECT_SIZE_MAX_BYTES - 10, &mut tail).unwrap();
         assert_eq!(len, 10);
-        assert_eq!(Content::new(1).read(path, OBJECT_SIZE_MAX_BYTES, &mut tail), Ok(0));
+        assert_eq!(ContentGenerator::new(1).read(path, OBJECT_SIZE_MAX_BYTES, &mut tail), Ok(0));
     }
 
     proptest! {
         #[test]
-        fn any_range_is_that_part_of_the_whole(offset in 0_u64..5200, len in 0_usize..700) {
+        fn any_range_matches_that_part_of_the_object(offset in 0_u64..5200, len in 0_usize..700) {
             let all = whole(9, "/o/5000/r");
             let mut part = vec![0; len];
-            let got = Content::new(9).read("/o/5000/r", offset, &mut part).unwrap();
+            let got = ContentGenerator::new(9).read("/o/5000/r", offset, &mut part).unwrap();
             let start = usize::try_from(offset).unwrap().min(all.len());
             let end = (start + len).min(all.len());
             prop_assert_eq!(&part[..got], &all[start..end]);
         }
 
         #[test]
-        fn pieces_join_without_a_seam(cuts in proptest::collection::vec(1_usize..900, 1..12)) {
-            let content = Content::new(4);
+        fn consecutive_reads_match_one_whole_read(cuts in proptest::collection::vec(1_usize..900, 1..12)) {
+            let content = ContentGenerator::new(4);
             let object = ObjectName::parse("/o/5000/s").unwrap();
             let mut reader = content.open(&object, 0);
             let mut joined = Vec::new();

@@ -1,11 +1,12 @@
-//! A deterministic HTTP origin: `shoal up` starts it for demos, and the load test checks every byte
-//! against it. All bytes follow from a seed, so nothing is stored and everybody can verify them.
+//! A deterministic HTTP origin. `shoal up` starts it for demos, and the load tester checks every
+//! byte against it. All bytes are derived from a seed, so nothing is stored and any client can
+//! verify them.
 //!
 //! | module | purpose |
 //! |---|---|
 //! | [`origin`] | the server |
-//! | [`scenario`] | how it behaves |
-//! | [`content`] | what its objects consist of |
+//! | [`scenario`] | its settings |
+//! | [`content`] | the bytes of its objects |
 //! | [`rng`], [`percent`] | random numbers, URLs |
 
 pub mod content;
@@ -14,5 +15,5 @@ pub mod percent;
 pub mod rng;
 pub mod scenario;
 
-pub use origin::Origin;
+pub use origin::DemoOriginServer;
 pub use scenario::OriginScenario;

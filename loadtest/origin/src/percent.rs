@@ -1,4 +1,4 @@
-//! Percent-decoding and query strings (PURE), as RFC 3986 section 2.1 has them: `+` is a plus.
+//! Percent-decoding and query strings (PURE), following RFC 3986 section 2.1: `+` is not a space.
 
 use percent_encoding::percent_decode_str;
 

@@ -3,14 +3,14 @@
 //! xoshiro256++ by Blackman and Vigna, seeded through SplitMix64 as its authors advise. Not for
 //! secrets.
 
-/// A stream of pseudo-random numbers that follows from its seed.
+/// A stream of pseudo-random numbers determined by its seed.
 #[derive(Clone, Debug)]
-pub struct Rng {
+pub struct Xoshiro256 {
     state: [u64; 4],
 }
 
-impl Rng {
-    /// A generator for `seed`; `stream` keeps the uses of one seed apart.
+impl Xoshiro256 {
+    /// A generator for `seed`. Different `stream` values give independent sequences from one seed.
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut mix = seed ^ stream.wrapping_mul(0xD1B5_4A32_D192_ED03);
         Self { state: std::array::from_fn(|_| split_mix(&mut mix)) }
@@ -59,14 +59,14 @@ mod tests {
     #[test]
     fn follows_the_published_algorithm() {
         // First outputs of the authors' C code for the state 1, 2, 3, 4.
-        let mut rng = Rng { state: [1, 2, 3, 4] };
+        let mut rng = Xoshiro256 { state: [1, 2, 3, 4] };
         let first: Vec<u64> = (0..4).map(|_| rng.next_u64()).collect();
         assert_eq!(first, [41_943_041, 58_720_359, 3_588_806_011_781_223, 3_591_011_842_654_386]);
     }
 
     #[test]
-    fn seeds_and_streams_differ_and_repeat() {
-        let draw = |seed, stream| Rng::new(seed, stream).next_u64();
+    fn output_is_repeatable_and_differs_by_seed_and_stream() {
+        let draw = |seed, stream| Xoshiro256::new(seed, stream).next_u64();
         assert_eq!(draw(7, 0), draw(7, 0));
         assert_ne!(draw(7, 0), draw(8, 0));
         assert_ne!(draw(7, 0), draw(7, 1));
@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn unit_and_below_stay_in_their_bounds_and_fill_them() {
-        let mut rng = Rng::new(1, 0);
+        let mut rng = Xoshiro256::new(1, 0);
         let mut seen = [0_u32; 10];
         for _ in 0..10_000 {
             assert!((0.0..1.0).contains(&rng.unit()));
@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_shuffle_keeps_every_item() {
         let mut items: Vec<usize> = (0..100).collect();
-        Rng::new(3, 0).shuffle(&mut items);
+        Xoshiro256::new(3, 0).shuffle(&mut items);
         assert_ne!(items, (0..100).collect::<Vec<_>>());
         items.sort_unstable();
         assert_eq!(items, (0..100).collect::<Vec<_>>());

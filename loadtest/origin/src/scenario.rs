@@ -1,14 +1,14 @@
-//! How the origin behaves.
+//! The origin's settings.
 
 use std::{net::SocketAddr, time::Duration};
 
-/// The longest wait that a flag or a query parameter may ask of the origin.
+/// The longest delay that a flag or a query parameter may request.
 pub const WAIT_MAX_MS: u64 = 600_000;
 
-/// How the origin behaves.
+/// The origin's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OriginScenario {
-    /// Where it listens.
+    /// The listen address.
     pub listen: SocketAddr,
     /// The seed of its content.
     pub seed: u64,
@@ -16,7 +16,7 @@ pub struct OriginScenario {
     pub rate_bytes_per_s: Option<u64>,
     /// `max-age` of its replies.
     pub max_age_s: u64,
-    /// Wait before each reply's head.
+    /// Delay before each reply's head.
     pub latency: Duration,
 }
 

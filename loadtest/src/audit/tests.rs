@@ -1,20 +1,21 @@
-//! Origin counts and what is concluded from them.
+//! Tests for the origin traffic figures and the threshold checks.
 
 use std::{sync::Arc, time::Duration};
 
 use super::*;
 use crate::origin::stats::StatsDocument;
-use crate::sample::{Failure, Recorder, Sample};
+use crate::sample::{RequestFailure, RequestSample, SampleRecorder};
 
 /// Two objects, of 1000 and 100 bytes.
-fn catalog() -> Catalog {
-    Catalog::new("load", 1, vec![1000, 100])
+fn catalog() -> WorkloadCatalog {
+    WorkloadCatalog::new("load", 1, vec![1000, 100])
 }
 
 fn counts(paths: &[(&str, u64)]) -> StatsDocument {
     let mut document = StatsDocument { instance: "i".into(), ..StatsDocument::default() };
     for (path, body_bytes) in paths {
-        let counts = Counts { requests: 1, body_bytes: *body_bytes, ..Counts::default() };
+        let counts =
+            OriginCounters { requests: 1, body_bytes: *body_bytes, ..OriginCounters::default() };
         document.paths.insert((*path).to_owned(), counts);
         document.totals.requests += 1;
         document.totals.body_bytes += body_bytes;
@@ -23,28 +24,33 @@ fn counts(paths: &[(&str, u64)]) -> StatsDocument {
 }
 
 /// Ten verified requests for each of the two objects.
-fn run(before: StatsDocument, after: StatsDocument) -> Outcome {
+fn run(before: StatsDocument, after: StatsDocument) -> LoadOutcome {
     let catalog = catalog();
-    let mut recorder = Recorder::default();
+    let mut recorder = SampleRecorder::default();
     for object in [0, 1] {
         (0..10).for_each(|_| recorder.record(sample(object, &catalog, None), false));
     }
-    Outcome {
+    LoadOutcome {
         recorder,
         catalog: Arc::new(catalog),
         sent: 20,
         elapsed: Duration::from_secs(4),
-        counts: Some(CountsAround { before, after: Ok(after) }),
-        ..Outcome::default()
+        counts: Some(OriginSnapshots { before, after: Ok(after) }),
+        ..LoadOutcome::default()
     }
 }
 
-fn sample(object: usize, catalog: &Catalog, failure: Option<FailureKind>) -> Sample {
-    let failure = failure.map(|kind| Failure::new(kind, ""));
-    Sample { object, received_bytes: catalog.size_bytes(object), failure, ..Sample::default() }
+fn sample(object: usize, catalog: &WorkloadCatalog, failure: Option<FailureKind>) -> RequestSample {
+    let failure = failure.map(|kind| RequestFailure::new(kind, ""));
+    RequestSample {
+        object,
+        received_bytes: catalog.size_bytes(object),
+        failure,
+        ..RequestSample::default()
+    }
 }
 
-const LIMITS: Limits = Limits {
+const LIMITS: ThresholdLimits = ThresholdLimits {
     failures_max: 0,
     wrong_max: 0,
     stale_max: None,
@@ -63,7 +69,7 @@ fn missed(findings: &Findings) -> Vec<&'static str> {
 }
 
 #[test]
-fn each_byte_once_is_a_ratio_of_one() {
+fn fetching_each_byte_once_gives_a_ratio_of_one() {
     let before = counts(&[("/o/1000/load-1-0", 5000), ("/", 7)]);
     let after = counts(&[("/o/1000/load-1-0", 6000), ("/o/100/load-1-1", 100), ("/", 7)]);
     let findings = Findings::new(&run(before, after), &LIMITS);
@@ -87,7 +93,7 @@ fn the_worst_object_is_named_even_if_it_is_small() {
 }
 
 #[test]
-fn bytes_at_other_paths_count_and_are_shown() {
+fn bytes_for_other_paths_are_counted_and_reported() {
     let after = counts(&[("/o/1000/load-1-0", 1000), ("/o/1000/other", 500)]);
     let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
     let origin = findings.origin.as_ref().unwrap().as_ref().unwrap();
@@ -104,23 +110,25 @@ fn queries_that_a_cache_adds_belong_to_their_object() {
 }
 
 #[test]
-fn counts_that_do_not_compare_miss_every_threshold_that_needs_them() {
-    let needing = ["max-origin-ratio", "max-object-ratio", "min-offload"];
+fn origin_restart_or_reset_misses_all_origin_thresholds() {
+    let origin_thresholds = ["max-origin-ratio", "max-object-ratio", "min-offload"];
     let restarted = StatsDocument { instance: "j".into(), ..counts(&[]) };
     let reset = StatsDocument { resets: 1, ..counts(&[]) };
-    for (after, word) in [(restarted, "restarted"), (reset, "reset")] {
+    for (after, expected) in [(restarted, "restarted"), (reset, "reset")] {
         let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
         let reason = findings.origin.as_ref().unwrap().as_ref().unwrap_err();
-        assert!(reason.contains(word), "{reason}");
-        assert_eq!(missed(&findings), needing);
+        assert!(reason.contains(expected), "{reason}");
+        assert_eq!(missed(&findings), origin_thresholds);
     }
 }
 
 #[test]
-fn counts_that_cannot_be_read_are_said_and_miss_their_thresholds() {
-    let counts = CountsAround { before: counts(&[]), after: Err("no answer".to_owned()) };
-    let run =
-        Outcome { counts: Some(counts), ..run(StatsDocument::default(), StatsDocument::default()) };
+fn unreadable_origin_counters_are_reported_and_miss_origin_thresholds() {
+    let counts = OriginSnapshots { before: counts(&[]), after: Err("no answer".to_owned()) };
+    let run = LoadOutcome {
+        counts: Some(counts),
+        ..run(StatsDocument::default(), StatsDocument::default())
+    };
     let findings = Findings::new(&run, &LIMITS);
     assert_eq!(findings.origin, Some(Err("no answer".to_owned())));
     assert_eq!(missed(&findings), ["max-origin-ratio", "max-object-ratio", "min-offload"]);
@@ -134,38 +142,38 @@ fn truncated_paths_leave_the_worst_object_unknown() {
 }
 
 #[test]
-fn a_warm_cache_takes_nothing_and_meets_everything() {
+fn warm_cache_without_origin_traffic_meets_all_thresholds() {
     let findings = Findings::new(&run(counts(&[]), counts(&[])), &LIMITS);
     assert!(findings.ok(), "{:?}", missed(&findings));
 }
 
 #[test]
-fn wrong_bytes_miss_both_their_thresholds_and_an_allowance_is_kept() {
+fn wrong_bytes_miss_max_failures_and_max_wrong_unless_allowed() {
     let mut run = run(counts(&[]), counts(&[]));
     let wrong = sample(0, &catalog(), Some(FailureKind::Wrong));
     run.recorder.record(wrong, false);
     assert_eq!(missed(&Findings::new(&run, &LIMITS)), ["max-failures", "max-wrong"]);
-    let allowing = Limits { failures_max: 1, wrong_max: 1, ..LIMITS };
+    let allowing = ThresholdLimits { failures_max: 1, wrong_max: 1, ..LIMITS };
     assert!(Findings::new(&run, &allowing).ok());
 }
 
 #[test]
-fn bytes_taken_for_nothing_are_no_success() {
+fn origin_bytes_without_received_objects_miss_thresholds() {
     let mut run = run(counts(&[]), counts(&[("/o/1000/load-1-0", 1000)]));
-    run.recorder = Recorder::default();
+    run.recorder = SampleRecorder::default();
     let findings = Findings::new(&run, &LIMITS);
     assert_eq!(missed(&findings), ["max-origin-ratio", "min-offload"]);
 }
 
 #[test]
-fn speed_is_judged_where_it_matters_and_no_reply_is_not_fast() {
+fn latency_and_rate_thresholds_are_checked_and_missed_without_replies() {
     let mut run = run(counts(&[]), counts(&[]));
     for ms in 1..=80 {
         let finished = Duration::from_millis(ms);
-        run.recorder.record(Sample { finished, ..sample(0, &catalog(), None) }, false);
+        run.recorder.record(RequestSample { finished, ..sample(0, &catalog(), None) }, false);
     }
     let ms = |ms| Some(Duration::from_millis(ms));
-    let fast = Limits {
+    let fast = ThresholdLimits {
         p50_max: ms(40),
         p99_max: ms(90),
         p99_9_max: ms(79),
@@ -175,17 +183,17 @@ fn speed_is_judged_where_it_matters_and_no_reply_is_not_fast() {
     let findings = Findings::new(&run, &fast);
     assert_eq!(missed(&findings), ["max-p99-9"], "{findings:?}");
     assert_eq!(
-        missed(&Findings::new(&run, &Limits { rate_min_per_s: Some(26.0), ..LIMITS })),
+        missed(&Findings::new(&run, &ThresholdLimits { rate_min_per_s: Some(26.0), ..LIMITS })),
         ["min-rate"]
     );
-    run.recorder = Recorder::default();
+    run.recorder = SampleRecorder::default();
     let missed = missed(&Findings::new(&run, &fast));
     assert!(["max-p50", "max-p99", "min-rate"].iter().all(|flag| missed.contains(flag)));
 }
 
 #[test]
 fn verdicts_name_flag_value_and_limit() {
-    let check = Check {
+    let check = ThresholdCheck {
         flag: "max-origin-ratio",
         bound: Bound::Max,
         limit: 1.05,
@@ -194,7 +202,8 @@ fn verdicts_name_flag_value_and_limit() {
         met: false,
     };
     assert_eq!(check.to_string(), "missed  --max-origin-ratio: 1.3, wanted at most 1.05");
-    let check = Check { flag: "min-offload", bound: Bound::Min, value: None, unit: "%", ..check };
+    let check =
+        ThresholdCheck { flag: "min-offload", bound: Bound::Min, value: None, unit: "%", ..check };
     let wanted = "missed  --min-offload: could not be measured, wanted at least 1.05 %";
     assert_eq!(check.to_string(), wanted);
 }

@@ -1,5 +1,5 @@
-//! HTTP/1.1 connections of the benchmarks' own clients: one request at a time, no pool, and no request
-//! sent twice.
+//! HTTP/1.1 connections for the benchmarks' own clients: one request at a time, no pool and no
+//! retries.
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -12,36 +12,36 @@ use hyper_util::rt::TokioIo;
 use shoal_node::tasks::Tasks;
 use tokio::net::TcpStream;
 
-/// For a whole page.
+/// Timeout for fetching a whole page.
 const PAGE_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest page, in bytes.
 const PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// A connection; it ends with this.
+/// One HTTP/1.1 connection, closed on drop.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct BenchConnection {
     sender: SendRequest<Full<Bytes>>,
-    /// What requests name as their host.
+    /// The Host header of requests.
     host: String,
 }
 
-impl Connection {
+impl BenchConnection {
     pub(super) async fn open(address: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        Self::over(stream, address.to_string()).await
+        Self::from_stream(stream, address.to_string()).await
     }
 
-    /// Over a stream that is there already.
-    pub(super) async fn over(stream: TcpStream, host: String) -> io::Result<Self> {
+    /// Uses an existing stream.
+    pub(super) async fn from_stream(stream: TcpStream, host: String) -> io::Result<Self> {
         let (sender, connection) =
             handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-        // How it ends, the request sees too.
+        // Connection errors also reach the pending request.
         Tasks::new().spawn("connection", async move { drop(connection.await) });
         Ok(Self { sender, host })
     }
 
-    /// Asks for `path`; the body is still to be read.
+    /// Requests `path`, and returns the response with its body unread.
     pub(super) async fn get(&mut self, path: &str) -> io::Result<Response<Incoming>> {
         self.send(Request::get(path), Bytes::new()).await
     }
@@ -57,9 +57,13 @@ impl Connection {
         self.sender.send_request(request).await.map_err(io::Error::other)
     }
 
-    /// All of the page at `path`, after `body` was posted to it if there is one; an error unless it is
-    /// answered with 200.
-    pub(super) async fn page(&mut self, path: &str, body: Option<String>) -> io::Result<Bytes> {
+    /// Fetches the whole page at `path`, with a POST of `body` if there is one. Any status other
+    /// than 200 is an error.
+    pub(super) async fn fetch_page(
+        &mut self,
+        path: &str,
+        body: Option<String>,
+    ) -> io::Result<Bytes> {
         let request = match body {
             Some(_) => Request::post(path).header(header::CONTENT_TYPE, "application/json"),
             None => Request::get(path),

@@ -1,5 +1,5 @@
-//! Benchmarks of Shoal's own parts. The flags of each are its scenario, which its report repeats; one runner
-//! checks them, measures, and writes the report.
+//! Benchmarks of Shoal's own components. Each benchmark's flags form its scenario, which its report
+//! includes. One shared runner validates the flags, measures, and writes the report.
 pub mod cluster;
 mod connection;
 pub mod http;
@@ -36,60 +36,60 @@ use crate::{
 };
 use shoal_node::{signals::Signals, tasks::Tasks};
 
-/// Changes when a key is removed or means something else.
+/// Increment this when a key is removed or changes its meaning.
 pub const REPORT_VERSION: u32 = 1;
 
-/// A benchmark, by its flags.
-pub trait Bench: Serialize + Sized {
-    /// What it finds.
-    type Found: Serialize;
+/// A benchmark, implemented on the type that holds its flags.
+pub trait Benchmark: Serialize + Sized {
+    /// The benchmark's results.
+    type Measurements: Serialize;
 
-    /// The CSV's columns: keys of what [`Bench::lines`] returns, separated by commas.
+    /// The CSV columns: keys of the rows that [`Benchmark::csv_rows`] returns, separated by commas.
     const COLUMNS: &'static str;
 
-    /// Whether a missed figure changes the exit code.
+    /// Whether a missed target changes the exit code.
     fn enforces(&self) -> bool {
         false
     }
 
-    /// Fills in what other flags determine, and refuses what does not fit together.
+    /// Fills in derived defaults and rejects conflicting flags.
     ///
-    /// # Errors
-    /// Which flag is wrong, and what to write instead.
+    /// # Errors A message that names the wrong flag and the remedy.
     fn check(&mut self) -> Result<(), UsageError> {
         Ok(())
     }
 
-    /// Measures until `stop`. All processes are gone when it returns, or when it is dropped.
+    /// Measures until done or until `stop`. All child processes have exited when the future
+    /// completes or is dropped.
     fn measure(
         &self,
         stop: &CancellationToken,
-    ) -> impl Future<Output = Result<Measured<Self::Found>>>;
+    ) -> impl Future<Output = Result<BenchOutcome<Self::Measurements>>>;
 
-    /// The report for people.
+    /// Builds the human-readable report.
     fn sheet(report: &ReportOf<Self>) -> Sheet<'_>;
 
-    /// The single measurements.
-    fn lines(found: &Self::Found) -> Vec<Value>;
+    /// The individual measurements, one per CSV row.
+    fn csv_rows(found: &Self::Measurements) -> Vec<Value>;
 }
 
 /// A benchmark's flags, and where its report goes.
 #[derive(Clone, Debug, Args)]
-pub struct Reported<B: Args> {
-    /// Its own flags.
+pub struct BenchArgs<B: Args> {
+    /// The benchmark's own flags.
     #[command(flatten)]
     pub bench: B,
-    /// The others.
+    /// The output flags.
     #[command(flatten)]
     pub outputs: OutputArgs,
 }
 
 /// What a benchmark measured.
 #[derive(Debug)]
-pub struct Measured<F> {
-    /// The figures.
-    pub found: F,
-    /// Those with a target.
+pub struct BenchOutcome<F> {
+    /// The results.
+    pub results: F,
+    /// The figures that have a target.
     pub targets: Vec<Target>,
     /// A signal ended it early.
     pub interrupted: bool,
@@ -100,18 +100,18 @@ pub struct Measured<F> {
 /// A benchmark's report.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "{S}Report")]
-pub struct Report<S, F> {
-    /// Version of this document's form: 1.
+pub struct BenchReport<S, F> {
+    /// Version of this document's format: 1.
     pub report_version: u32,
     /// Version of `shoal-loadtest`.
     pub tool_version: &'static str,
-    /// When the report was made, since 1970.
+    /// When the report was made, in milliseconds since the Unix epoch.
     pub made_at_unix_ms: u64,
     /// True when everything was measured and no figure is missed.
     pub ok: bool,
     /// True when a signal ended it early.
     pub interrupted: bool,
-    /// Where it ran, and how to run it again.
+    /// The machine and command line of the run.
     pub environment: Environment,
     /// Processors that this process may use.
     pub cores: usize,
@@ -121,25 +121,25 @@ pub struct Report<S, F> {
     pub scenario: S,
     /// Figures compared with their goals.
     pub targets: Vec<Target>,
-    /// What was found.
+    /// The results.
     #[serde(flatten)]
     pub found: F,
 }
 
 /// The report of a benchmark.
-pub type ReportOf<B> = Report<B, <B as Bench>::Found>;
+pub type ReportOf<B> = BenchReport<B, <B as Benchmark>::Measurements>;
 
-/// Results below a key of their own.
+/// Wraps results under the key `results`.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Results<R> {
-    /// What was found.
+    /// The results.
     pub results: R,
 }
 
-impl<S, F> Report<S, F> {
-    fn new(scenario: S, measured: Measured<F>) -> Self {
-        let Measured { found, targets, interrupted, failed } = measured;
-        let environment = Environment::here();
+impl<S, F> BenchReport<S, F> {
+    fn new(scenario: S, measured: BenchOutcome<F>) -> Self {
+        let BenchOutcome { results: found, targets, interrupted, failed } = measured;
+        let environment = Environment::current();
         Self {
             report_version: REPORT_VERSION,
             tool_version: env!("CARGO_PKG_VERSION"),
@@ -155,31 +155,31 @@ impl<S, F> Report<S, F> {
         }
     }
 
-    /// What all benchmarks' reports for people have in common.
-    fn sheet_of(&self, title: &str, setting: String) -> Sheet<'_> {
+    /// The parts of the human-readable report that all benchmarks share.
+    fn base_sheet(&self, title: &str, setting: String) -> Sheet<'_> {
         let mut sheet = Sheet::new(title, &self.environment, self.made_at_unix_ms);
         (sheet.setting, sheet.interrupted) = (setting, self.interrupted);
         sheet.verdict = match (self.targets.is_empty(), self.ok) {
             (true, _) => None,
-            (false, true) => Some((true, "All measured figures are good enough")),
-            (false, false) => Some((false, "A figure is missed, or could not be measured")),
+            (false, true) => Some((true, "All measured figures meet their targets")),
+            (false, false) => Some((false, "A figure missed its target, or could not be measured")),
         };
         sheet.sections = vec![target::table(&self.targets)];
         sheet
     }
 }
 
-/// Runs a benchmark from its flags to its report.
-pub(crate) async fn run<B: Bench + Args>(command: Reported<B>) -> Result<ExitCode> {
-    let Reported { mut bench, outputs } = command;
+/// Runs a benchmark and writes its report.
+pub(crate) async fn run<B: Benchmark + Args>(command: BenchArgs<B>) -> Result<ExitCode> {
+    let BenchArgs { mut bench, outputs } = command;
     bench.check()?;
-    output::check(&outputs)?;
+    output::check_writable(&outputs)?;
     let stop = Signals::listen(&Tasks::new())?.stop;
     let measured = bench.measure(&stop).await?;
     let failed = measured.failed || measured.interrupted;
-    let report = Report::new(bench, measured);
+    let report = BenchReport::new(bench, measured);
     output::write(&outputs, &report, &B::sheet(&report), || {
-        csv::lines(B::COLUMNS, &B::lines(&report.found))
+        csv::format_rows(B::COLUMNS, &B::csv_rows(&report.found))
     })?;
     Ok(match (failed, report.ok || !report.scenario.enforces()) {
         (true, _) => ExitCode::from(EXIT_FAILED),
@@ -189,38 +189,39 @@ pub(crate) async fn run<B: Bench + Args>(command: Reported<B>) -> Result<ExitCod
 }
 
 /// Shows progress on standard error.
-fn say(text: &str) {
-    // Nobody reads a closed stderr.
+fn log_progress(text: &str) {
+    // Progress output is best effort.
     drop(writeln!(stderr(), "{text}"));
 }
 
-/// A whole number with one of these units, each with its factor.
-fn scaled(text: &str, units: &[(&str, u64)], bounds: RangeInclusive<u64>) -> Option<u64> {
+/// Parses a whole number with one of the suffixes in `units`, and multiplies it by that suffix's
+/// factor.
+fn parse_scaled(text: &str, units: &[(&str, u64)], bounds: RangeInclusive<u64>) -> Option<u64> {
     let found = units.iter().find_map(|(unit, factor)| {
         text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*factor)
     });
     found.filter(|value| bounds.contains(value))
 }
 
-/// Refuses a flag's value that others rule out.
+/// Rejects a value outside `bounds`, for limits that depend on other flags.
 fn check_range(flag: &str, value: u16, bounds: RangeInclusive<u16>) -> Result<(), UsageError> {
     let (low, high) = (bounds.start(), bounds.end());
     let refused = || UsageError::new(format!("--{flag} is {value}; expected {low} to {high}"));
     bounds.contains(&value).then_some(()).ok_or_else(refused)
 }
 
-/// Serialises single measurements.
-fn values<'a, T: Serialize + 'a>(rows: impl IntoIterator<Item = &'a T>) -> Vec<Value> {
+/// Serialises measurements as JSON rows.
+fn to_json_rows<'a, T: Serialize + 'a>(rows: impl IntoIterator<Item = &'a T>) -> Vec<Value> {
     let rows = rows.into_iter();
     rows.map(|row| serde_json::to_value(row).unwrap_or_default()).collect()
 }
 
-/// One of the bars that are compared with one another; `own` if it is Shoal's.
+/// One bar of a comparison chart; `own` is true for Shoal.
 fn bar(group: &str, name: &str, own: bool, value: f64, shown: String) -> Bar {
     Bar { group: group.to_owned(), name: name.to_owned(), own, value, shown }
 }
 
-/// The median; 0 of nothing.
+/// The median; 0 if `values` is empty.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
     match values.len() {
@@ -230,12 +231,12 @@ fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// The median of each figure by itself; what is no figure is the first one's.
+/// Takes the median of each numeric field separately. Other fields come from the first run.
 fn medians<'a, T>(runs: impl IntoIterator<Item = &'a T>) -> Option<T>
 where
     T: Serialize + DeserializeOwned + 'a,
 {
-    let runs = values(runs);
+    let runs = to_json_rows(runs);
     let mut all = runs.first()?.clone();
     for (key, value) in all.as_object_mut()? {
         let figures: Vec<&Value> = runs.iter().map(|run| &run[key]).collect();
@@ -249,7 +250,8 @@ where
     serde_json::from_value(all).ok()
 }
 
-/// Where a benchmark keeps its data: in `given`, or in a folder that goes with the second value.
+/// The folder for a benchmark's data: `given`, or a temporary folder that is deleted when the
+/// returned guard is dropped.
 fn data_folder(given: Option<&Path>, prefix: &str) -> Result<(PathBuf, Option<TempDir>)> {
     if let Some(given) = given {
         return Ok((given.to_owned(), None));
@@ -260,10 +262,10 @@ fn data_folder(given: Option<&Path>, prefix: &str) -> Result<(PathBuf, Option<Te
 
 #[cfg(test)]
 mod tests {
-    use super::Bench;
+    use super::Benchmark;
 
-    /// A benchmark with these flags, or what is wrong with them.
-    pub(super) fn flags<B: Bench + clap::Args>(line: &str) -> Result<B, String> {
+    /// Parses and validates a benchmark's flags.
+    pub(super) fn parse_flags<B: Benchmark + clap::Args>(line: &str) -> Result<B, String> {
         let command = B::augment_args(clap::Command::new("bench").no_binary_name(true));
         let matches = command.try_get_matches_from(line.split_whitespace());
         let read = matches.and_then(|matches| B::from_arg_matches(&matches));
@@ -271,11 +273,11 @@ mod tests {
         bench.check().map(|()| bench).map_err(|error| error.to_string())
     }
 
-    /// Each of these lines is refused, and what is said names the flag beside it.
-    pub(super) fn refuses<B: Bench + clap::Args>(lines: &[(&str, &str)]) {
+    /// Asserts that each command line is rejected with an error that names the paired flag.
+    pub(super) fn assert_rejected<B: Benchmark + clap::Args>(lines: &[(&str, &str)]) {
         for (line, flag) in lines {
-            let told = flags::<B>(line).err().unwrap_or_default();
-            assert!(told.contains(flag), "{line}: {told}");
+            let message = parse_flags::<B>(line).err().unwrap_or_default();
+            assert!(message.contains(flag), "{line}: {message}");
         }
     }
 }

@@ -1,5 +1,6 @@
-//! `store`: what a node's store costs without anything else of a node: the space of small objects, their removal
-//! after a purge while others are requested, and reading a file that is larger than the memory cache.
+//! `store`: measures a node's store in isolation: the space that small objects take, their removal
+//! after a purge while other objects are requested, and reading a file that is larger than the
+//! memory cache.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -16,29 +17,31 @@ use shoal_proto::{ChunkHash, Freshness, Header, Labels, ObjectHead, ObjectKey};
 use shoal_proto::{limits::CHUNK_BYTES_MAX, manifest::chunk_size_for};
 use tokio_util::sync::CancellationToken;
 
-use super::{Bench, Measured, Report, Results, data_folder, say, values};
+use super::{
+    BenchOutcome, BenchReport, Benchmark, Results, data_folder, log_progress, to_json_rows,
+};
 use crate::clock::Clock;
 use crate::process::{disk::bytes_in, usage};
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::values::{size, whole};
 use crate::units::{ms, show_bytes, show_count};
 
 /// The default of `store.memory`.
 const MEMORY_BYTES: u64 = 192 << 20;
 /// Objects that are requested while the others are removed.
-const HOT: u64 = 1_000;
-/// Requests for them in each [`PAUSE`].
+const HOT_OBJECTS: u64 = 1_000;
+/// Requests for hot objects per [`PAUSE`].
 const HITS: usize = 20;
 const PAUSE: Duration = Duration::from_millis(1);
-/// How long they are requested before the removal.
-const BEFORE: Duration = Duration::from_secs(3);
+/// How long hot objects are requested before the removal starts.
+const BASELINE_DURATION: Duration = Duration::from_secs(3);
 /// Keys per step of a removal, as in a node.
 const PAGE: usize = 256;
-/// Objects that are stored at a time.
+/// Objects that are stored concurrently.
 const IN_FLIGHT: usize = 64;
 /// The sites of the purged and of the hot objects.
 const PURGED: &str = "purged";
-const STAYS: &str = "stays";
+const KEPT: &str = "stays";
 
 /// Flags of `store`.
 #[derive(Clone, Debug, Args, Serialize, JsonSchema)]
@@ -48,7 +51,7 @@ pub struct StoreScenario {
     /// Objects that are stored and removed.
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = whole(1..=50_000_000_u64))]
     pub objects: u64,
-    /// Length of each.
+    /// Size of each object.
     #[arg(long = "size", value_name = "BYTES", default_value = "1KiB", value_parser = size(1..=64 << 10))]
     pub object_bytes: u64,
     /// Length of the file.
@@ -63,7 +66,7 @@ pub struct StoreScenario {
     pub data_dir: Option<PathBuf>,
 }
 
-/// What it came to.
+/// Results of the store benchmark.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct StoreResults {
     /// Objects stored per second.
@@ -78,7 +81,7 @@ pub struct StoreResults {
     pub removal_cpu_ms: u64,
     /// Time of a hit in memory before the removal, 99th percentile in microseconds.
     pub hit_p99_us: f64,
-    /// The same during the removal.
+    /// Time of a hit in memory during the removal, 99th percentile in microseconds.
     pub hit_p99_meanwhile_us: f64,
     /// Bytes of the file read per second.
     pub read_bytes_per_s: f64,
@@ -86,102 +89,111 @@ pub struct StoreResults {
     pub read_cpu_s_per_gib: f64,
 }
 
-impl Bench for StoreScenario {
-    type Found = Results<StoreResults>;
+impl Benchmark for StoreScenario {
+    type Measurements = Results<StoreResults>;
 
     const COLUMNS: &'static str = "stored_per_s,charged_bytes,disk_bytes,removal_ms,removal_cpu_ms,hit_p99_us,\
          hit_p99_meanwhile_us,read_bytes_per_s,read_cpu_s_per_gib";
 
-    async fn measure(&self, stop: &CancellationToken) -> Result<Measured<Self::Found>> {
+    async fn measure(&self, stop: &CancellationToken) -> Result<BenchOutcome<Self::Measurements>> {
         let mut results = StoreResults::default();
         let interrupted = tokio::select! {
             done = measure(self, &mut results) => done.map(|()| false)?,
             () = stop.cancelled() => true,
         };
-        Ok(Measured { found: Results { results }, targets: Vec::new(), interrupted, failed: false })
+        Ok(BenchOutcome {
+            results: Results { results },
+            targets: Vec::new(),
+            interrupted,
+            failed: false,
+        })
     }
 
-    fn sheet(report: &Report<Self, Self::Found>) -> Sheet<'_> {
-        let asked = &report.scenario;
+    fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
+        let scenario = &report.scenario;
         let setting = format!(
             "{} objects of {}, and a file of {}",
-            show_count(asked.objects),
-            show_bytes(asked.object_bytes),
-            show_bytes(asked.file_bytes),
+            show_count(scenario.objects),
+            show_bytes(scenario.object_bytes),
+            show_bytes(scenario.file_bytes),
         );
-        let mut sheet = report.sheet_of("A node's store", setting);
+        let mut sheet = report.base_sheet("A node's store", setting);
         let results = std::slice::from_ref(&report.found.results);
         let objects =
             "stored per s: stored_per_s | of the budget: charged_bytes | on disk: disk_bytes";
-        sheet.sections.push(Section::of("Each object", objects, results));
+        sheet.sections.push(ReportSection::from_rows("Each object", objects, results));
         let removal = "time: removal_ms | CPU time: removal_cpu_ms | hits before, p99: hit_p99_us | \
-             meanwhile: hit_p99_meanwhile_us";
-        sheet.sections.push(Section::of("Removal of all objects", removal, results));
+             during removal: hit_p99_meanwhile_us";
+        sheet.sections.push(ReportSection::from_rows("Removal of all objects", removal, results));
         let file = "read: read_bytes_per_s | CPU s per GiB: read_cpu_s_per_gib";
-        sheet.sections.push(Section::of("The file", file, results));
+        sheet.sections.push(ReportSection::from_rows("The file", file, results));
         sheet
     }
 
-    fn lines(found: &Self::Found) -> Vec<Value> {
-        values([&found.results])
+    fn csv_rows(found: &Self::Measurements) -> Vec<Value> {
+        to_json_rows([&found.results])
     }
 }
 
-async fn measure(asked: &StoreScenario, results: &mut StoreResults) -> Result<()> {
-    let (dir, _temporary) = data_folder(asked.data_dir.as_deref(), "shoal-store-")?;
+async fn measure(scenario: &StoreScenario, results: &mut StoreResults) -> Result<()> {
+    let (dir, _temporary) = data_folder(scenario.data_dir.as_deref(), "shoal-store-")?;
     let config = StoreConfig {
         dir: dir.clone(),
-        budget_bytes: 2 * asked.file_bytes + asked.objects * (asked.object_bytes + 4096),
+        budget_bytes: 2 * scenario.file_bytes + scenario.objects * (scenario.object_bytes + 4096),
         memory_bytes: MEMORY_BYTES,
         objects_max: usize::MAX,
         cut_from_bytes: CUT_FROM_BYTES,
     };
     let store = Store::open(config, StoreMetrics::new(&Metrics::new()?)?).await?;
-    read_file(&store, asked, results).await?;
+    read_file(&store, scenario, results).await?;
 
-    say(&format!("storing {} objects", asked.objects));
+    log_progress(&format!("storing {} objects", scenario.objects));
     let clock = Clock::start();
     let put = |site| {
         let store = &store;
-        move |number| async move { put(store, site, number, asked.object_bytes).await.map(drop) }
+        move |number| async move { put(store, site, number, scenario.object_bytes).await.map(drop) }
     };
-    let all = stream::iter(0..asked.objects).map(put(PURGED));
+    let all = stream::iter(0..scenario.objects).map(put(PURGED));
     all.buffer_unordered(IN_FLIGHT).try_collect::<()>().await?;
-    results.stored_per_s = asked.objects as f64 / clock.now().as_secs_f64();
-    results.charged_bytes = store.usage().bytes / asked.objects;
-    results.disk_bytes = bytes_in(&dir) / asked.objects;
-    stream::iter(0..HOT).map(put(STAYS)).buffered(1).try_collect::<()>().await?;
+    results.stored_per_s = scenario.objects as f64 / clock.now().as_secs_f64();
+    results.charged_bytes = store.usage().bytes / scenario.objects;
+    results.disk_bytes = bytes_in(&dir) / scenario.objects;
+    stream::iter(0..HOT_OBJECTS).map(put(KEPT)).buffered(1).try_collect::<()>().await?;
 
-    say("removing them");
+    log_progress("removing them");
     let pause = async {
-        tokio::time::sleep(BEFORE).await;
+        tokio::time::sleep(BASELINE_DURATION).await;
         Ok(())
     };
-    results.hit_p99_us = hits(&store, pause).await?;
-    let (clock, before) = (Clock::start(), usage::of(std::process::id()).cpu);
-    results.hit_p99_meanwhile_us = hits(&store, remove(&store)).await?;
+    results.hit_p99_us = measure_hits(&store, pause).await?;
+    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
+    results.hit_p99_meanwhile_us = measure_hits(&store, remove(&store)).await?;
     results.removal_ms = ms(clock.now());
-    results.removal_cpu_ms = ms(usage::of(std::process::id()).cpu.saturating_sub(before));
-    anyhow::ensure!(store.usage().objects as u64 == HOT, "other objects are left than should be");
+    results.removal_cpu_ms = ms(usage::read_process(std::process::id()).cpu.saturating_sub(before));
+    anyhow::ensure!(
+        store.usage().objects as u64 == HOT_OBJECTS,
+        "an unexpected number of objects is left"
+    );
     store.close().await;
     Ok(())
 }
 
-/// Stores a file, reads it from its beginning to its end, and removes it.
+/// Stores a file, reads it sequentially, and removes it.
 async fn read_file(
     store: &Arc<Store>,
-    asked: &StoreScenario,
+    scenario: &StoreScenario,
     results: &mut StoreResults,
 ) -> Result<()> {
-    say(&format!("storing and reading a file of {}", show_bytes(asked.file_bytes)));
-    let file = put(store, STAYS, u64::MAX, asked.file_bytes).await?;
-    let (clock, before) = (Clock::start(), usage::of(std::process::id()).cpu);
+    log_progress(&format!("storing and reading a file of {}", show_bytes(scenario.file_bytes)));
+    let file = put(store, KEPT, u64::MAX, scenario.file_bytes).await?;
+    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
     let chunks = stream::iter(0..file.manifest().chunk_count());
-    let reads = chunks.map(|chunk| file.read_chunk(chunk)).buffered(asked.in_flight.into());
+    let reads = chunks.map(|chunk| file.read_chunk(chunk)).buffered(scenario.in_flight.into());
     reads.try_for_each(async |_| Ok(())).await?;
-    let cpu = usage::of(std::process::id()).cpu.saturating_sub(before);
-    results.read_bytes_per_s = asked.file_bytes as f64 / clock.now().as_secs_f64();
-    results.read_cpu_s_per_gib = cpu.as_secs_f64() * (1_u64 << 30) as f64 / asked.file_bytes as f64;
+    let cpu = usage::read_process(std::process::id()).cpu.saturating_sub(before);
+    results.read_bytes_per_s = scenario.file_bytes as f64 / clock.now().as_secs_f64();
+    results.read_cpu_s_per_gib =
+        cpu.as_secs_f64() * (1_u64 << 30) as f64 / scenario.file_bytes as f64;
     store.remove(&file.manifest().head().key).await?;
     Ok(())
 }
@@ -191,7 +203,7 @@ fn key(site: &str, number: u64) -> ObjectKey {
     ObjectKey::new(*blake3::hash(text.as_bytes()).as_bytes())
 }
 
-/// Stores an object with bytes that no compression makes smaller.
+/// Stores an object of incompressible bytes.
 async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<StoredObject>> {
     let etag = format!("\"{number:x}-{length:x}\"");
     let headers = [
@@ -230,7 +242,7 @@ async fn put(store: &Store, site: &str, number: u64, length: u64) -> Result<Arc<
             .fill(&mut bytes);
         let chunk = &bytes[..(length - start).min(chunk_size.into()) as usize];
         partial
-            .put_chunk(index as u32, Bytes::copy_from_slice(chunk), ChunkHash::of(chunk))
+            .put_chunk(index as u32, Bytes::copy_from_slice(chunk), ChunkHash::from_chunk(chunk))
             .await?;
     }
     Ok(partial.finish(length).await?)
@@ -249,8 +261,8 @@ async fn remove(store: &Store) -> Result<()> {
 
 /// Requests the hot objects at a steady rate until `work` ends. Returns the 99th percentile of the time of a
 /// hit, in microseconds.
-async fn hits(store: &Store, work: impl Future<Output = Result<()>>) -> Result<f64> {
-    let keys: Vec<_> = (0..HOT).map(|number| key(STAYS, number)).collect();
+async fn measure_hits(store: &Store, work: impl Future<Output = Result<()>>) -> Result<f64> {
+    let keys: Vec<_> = (0..HOT_OBJECTS).map(|number| key(KEPT, number)).collect();
     let mut times = Vec::new();
     let request = async {
         let mut keys = keys.iter().cycle();
@@ -274,15 +286,18 @@ async fn hits(store: &Store, work: impl Future<Output = Result<()>>) -> Result<f
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[tokio::test]
     async fn everything_is_measured() {
-        let asked = flags::<StoreScenario>("--objects 300 --file 3MiB").unwrap();
-        let measured = asked.measure(&CancellationToken::new()).await.unwrap();
-        let results = measured.found.results;
+        let scenario = parse_flags::<StoreScenario>("--objects 300 --file 3MiB").unwrap();
+        let measured = scenario.measure(&CancellationToken::new()).await.unwrap();
+        let results = measured.results.results;
         assert!(results.charged_bytes > 1024 && results.disk_bytes > 1024, "{results:?}");
         assert!(results.read_bytes_per_s > 0.0 && results.hit_p99_us > 0.0, "{results:?}");
-        refuses::<StoreScenario>(&[("--size 1MiB", "--size"), ("--objects 0", "--objects")]);
+        assert_rejected::<StoreScenario>(&[
+            ("--size 1MiB", "--size"),
+            ("--objects 0", "--objects"),
+        ]);
     }
 }

@@ -1,20 +1,20 @@
-//! Figures that a benchmark is to reach (PURE): each with what is good enough and what is aimed at. A figure
-//! that was not measured is neither met nor missed.
+//! Performance targets of benchmarks (PURE): each has a required limit and a more ambitious aim. A
+//! figure that was not measured is neither met nor missed.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 use strum::Display;
 
-use crate::{report::sheet::Section, units::show_number};
+use crate::{report::sheet::ReportSection, units::show_number};
 
-/// Which way is better.
+/// Whether higher or lower values are better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Better {
-    /// More.
+    /// Higher is better.
     #[strum(to_string = "at least")]
     Higher,
-    /// Less.
+    /// Lower is better.
     #[strum(to_string = "at most")]
     Lower,
 }
@@ -23,13 +23,13 @@ pub enum Better {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
-    /// As good as aimed at.
+    /// The aim is reached.
     #[strum(to_string = "aim reached")]
     Aim,
-    /// Good enough.
+    /// The limit is met.
     #[strum(to_string = "met")]
     Met,
-    /// Not good enough.
+    /// The limit is missed.
     #[strum(to_string = "MISSED")]
     Missed,
     /// Not measured.
@@ -37,32 +37,32 @@ pub enum Verdict {
     Unmeasured,
 }
 
-/// One figure.
+/// One figure and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct Target {
-    /// What it is.
+    /// The figure's name.
     pub figure: &'static str,
     /// Its unit; empty for ratios.
     pub unit: &'static str,
     /// The measured value; null when it was not measured.
     pub value: Option<f64>,
-    /// Which way is better.
+    /// Whether higher or lower values are better.
     pub better: Better,
     /// The limit for `met`.
     pub least: f64,
     /// The goal.
     pub aim: f64,
-    /// True unless it was measured and is not good enough.
+    /// False only if the figure was measured and missed its limit.
     pub met: bool,
     /// How the value compares.
     pub verdict: Verdict,
 }
 
-/// A figure, its unit, which way is better, its value, the limit and the goal.
-pub type Judged = (&'static str, &'static str, Better, Option<f64>, f64, f64);
+/// The input for a [`Target`]: name, unit, direction, value, limit and aim.
+pub type TargetRow = (&'static str, &'static str, Better, Option<f64>, f64, f64);
 
-impl From<Judged> for Target {
-    fn from((figure, unit, better, value, least, aim): Judged) -> Self {
+impl From<TargetRow> for Target {
+    fn from((figure, unit, better, value, least, aim): TargetRow) -> Self {
         let reaches = |value: f64, wanted: f64| match better {
             Better::Higher => value >= wanted,
             Better::Lower => value <= wanted,
@@ -92,10 +92,10 @@ impl Target {
 }
 
 /// All figures as a table.
-pub(super) fn table(targets: &[Target]) -> Section {
+pub(super) fn table(targets: &[Target]) -> ReportSection {
     let heading = ["", "measured", "wanted", "aim", ""].map(str::to_owned).to_vec();
     let rows = targets.iter().map(Target::row).collect();
-    Section { title: "Figures".to_owned(), heading, rows, ..Section::default() }
+    ReportSection { title: "Figures".to_owned(), heading, rows, ..ReportSection::default() }
 }
 
 #[cfg(test)]
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdicts_follow_the_better_side() {
+    fn verdict_depends_on_limit_and_aim() {
         let verdict = |better, value| Target::from(("f", "u", better, value, 100.0, 20.0)).verdict;
         assert_eq!(verdict(Better::Lower, Some(20.0)), Verdict::Aim);
         assert_eq!(verdict(Better::Lower, Some(99.0)), Verdict::Met);

@@ -1,4 +1,4 @@
-//! `play`: a scenario from its file to its report.
+//! The `play` command: reads a scenario file, runs it and writes the report.
 
 use std::io::{Write, stderr};
 use std::path::Path;
@@ -9,63 +9,65 @@ use shoal_node::{input, signals::Signals, tasks::Tasks};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use super::run::{earlier, finish, load};
+use super::run::{finish_report, read_baseline, run_load};
 use crate::clock::Clock;
 use crate::output::{self, EXIT_FAILED, print};
-use crate::play::{self, Programs, Stage};
-use crate::report::{Baseline, Played, Report};
-use crate::scenario::play::{FILE_BYTES_MAX, PlayArgs, RunningArgs, SHIPPED};
+use crate::play::{self, PlayCluster, Programs};
+use crate::report::{Baseline, Played, RunReport};
+use crate::scenario::play::{BUILT_IN_SCENARIOS, FILE_BYTES_MAX, PlayArgs, RunningArgs};
 use crate::scenario::run::EdgeArgs;
 use crate::scenario::{PlayScenario, UsageError};
-use crate::tasks::blocking;
-use crate::tier::lab::{self, Lab};
+use crate::tasks::run_blocking;
+use crate::tier::lab::{self, NetworkLab};
 
 /// Plays a scenario, or lists the built-in ones.
 pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
-    let Some(wanted) = args.scenario.as_ref().filter(|_| !args.list) else {
+    let Some(name_or_path) = args.scenario.as_ref().filter(|_| !args.list) else {
         print(&list_scenarios())?;
         return Ok(ExitCode::SUCCESS);
     };
-    let text = read_scenario_text(wanted)?;
+    let text = read_scenario_text(name_or_path)?;
     let is_running = !args.running.edge.is_empty();
     let mut scenario = match is_running {
-        false => PlayScenario::read(wanted, &text, &args.set)?,
-        true => PlayScenario::read_for_load(wanted, &text, &args.set)?,
+        false => PlayScenario::read(name_or_path, &text, &args.set)?,
+        true => PlayScenario::read_for_load(name_or_path, &text, &args.set)?,
     };
-    let mut before = earlier(args.baseline.as_deref())?;
-    output::check(&args.outputs)?;
+    let mut baseline = read_baseline(args.baseline.as_deref())?;
+    output::check_writable(&args.outputs)?;
     let (name, about) = (scenario.name.clone(), scenario.about.clone());
     let mut played = Played { name, about, toml: text, ..Played::default() };
     let report = if is_running {
-        use_running(&mut scenario, args.running)?;
+        target_running_cluster(&mut scenario, args.running)?;
         played.left_out = scenario.faults.iter().map(ToString::to_string).collect();
-        Some(load_running(&scenario, &played).await?)
+        Some(load_running_cluster(&scenario, &played).await?)
     } else {
         drop(writeln!(stderr(), "{}: {}; starting the cluster", played.name, played.about));
-        let lab = play::hosts(&scenario)?;
-        let hub = lab.as_ref().map(Lab::join_hub).transpose()?;
+        let lab = play::create_hosts(&scenario)?;
+        let hub = lab.as_ref().map(NetworkLab::join_hub).transpose()?;
         played.super_nodes = Some(scenario.cluster.super_nodes);
         played.nodes = Some(scenario.cluster.nodes);
-        let compares = scenario.cluster.budget.is_some() && before.is_none() && lab.is_none();
-        if compares {
+        let needs_baseline_run =
+            scenario.cluster.budget.is_some() && baseline.is_none() && lab.is_none();
+        if needs_baseline_run {
             let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
-            before = perform_without_budget(&scenario, programs).await?;
+            baseline = play_without_budget(&scenario, programs).await?;
         }
-        let is_interrupted = compares && before.is_none();
+        let is_interrupted = needs_baseline_run && baseline.is_none();
         let perform = async move || {
             let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
-            perform(&scenario, programs, lab).await
+            play_on_new_cluster(&scenario, programs, lab).await
         };
         let done = match hub {
             None if is_interrupted => None,
             None => perform().await?,
-            // All threads that reach the hosts must be in the hub's namespace from their start.
+            // Every thread that connects to the hosts must be started inside the hub's network
+            // namespace.
             Some(hub) => {
                 let within_hub = move || {
                     lab::enter(&hub)?;
                     Runtime::new()?.block_on(perform())
                 };
-                blocking("stage", within_hub).await??
+                run_blocking("stage", within_hub).await??
             }
         };
         done.map(|(report, version)| {
@@ -74,15 +76,15 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
         })
     };
     let Some(mut report) = report else {
-        drop(writeln!(stderr(), "ended before the load began: there is no report"));
+        drop(writeln!(stderr(), "stopped before the load started; no report was written"));
         return Ok(ExitCode::from(EXIT_FAILED));
     };
     report.played = Some(played);
-    finish(report, before, &args.outputs)
+    finish_report(report, baseline, &args.outputs)
 }
 
 fn list_scenarios() -> String {
-    let lines = SHIPPED.iter().filter_map(|(name, text)| {
+    let lines = BUILT_IN_SCENARIOS.iter().filter_map(|(name, text)| {
         let scenario = PlayScenario::read(name, text, &[]).ok()?;
         Some(format!("{name:<16}{}\n", scenario.about))
     });
@@ -91,7 +93,7 @@ fn list_scenarios() -> String {
 
 /// The text of the built-in scenario or the file `wanted`.
 fn read_scenario_text(wanted: &str) -> Result<String, UsageError> {
-    match SHIPPED.iter().find(|(name, _)| *name == wanted) {
+    match BUILT_IN_SCENARIOS.iter().find(|(name, _)| *name == wanted) {
         Some((_, text)) => Ok((*text).to_owned()),
         None => input::read_text(Path::new(wanted), FILE_BYTES_MAX).map_err(|error| {
             let remedy = "give a file, or a name that `shoal-loadtest play --list` shows";
@@ -102,28 +104,32 @@ fn read_scenario_text(wanted: &str) -> Result<String, UsageError> {
 
 /// Plays the scenario on a cluster without its budget. Returns that run as a named baseline, or `None` if
 /// a signal ended it.
-async fn perform_without_budget(
+async fn play_without_budget(
     scenario: &PlayScenario,
     programs: Programs<'_>,
 ) -> Result<Option<(String, Baseline)>> {
     let mut scenario = scenario.clone();
     scenario.cluster.budget = None;
     drop(writeln!(stderr(), "two runs: first without the budget, then with it"));
-    let done = perform(&scenario, programs, None).await?;
+    let done = play_on_new_cluster(&scenario, programs, None).await?;
     let Some((report, _)) = done.filter(|(report, _)| !report.interrupted) else { return Ok(None) };
     let baseline = Baseline::read(&serde_json::to_string(&report)?).map_err(anyhow::Error::msg)?;
     Ok(Some(("without a budget".to_owned(), baseline)))
 }
 
-/// Has the scenario's load go to a running cluster, with purges if it has them.
-fn use_running(scenario: &mut PlayScenario, running: RunningArgs) -> Result<(), UsageError> {
+/// Points the scenario's load, and its purges if it has any, at a running cluster.
+fn target_running_cluster(
+    scenario: &mut PlayScenario,
+    running: RunningArgs,
+) -> Result<(), UsageError> {
     let RunningArgs { edge, origin, admin, admin_ca, host, token_file } = running;
     let (name, load) = (&scenario.name, &mut scenario.load);
     let host = host.or(load.edges.host.take());
     load.edges = EdgeArgs { edge, origin, admins: admin, admin_ca, host, ..load.edges.clone() };
     load.edges.check()?;
     if scenario.cluster.budget.is_some() {
-        // The budget of a running cluster is not changed, so its effect is not judged.
+        // `play` does not change the budget of a running cluster, so it does not check the budget's
+        // effect.
         load.limits.origin_concurrency_max = None;
     }
     let has_purges = load.purges.purge_every.is_some();
@@ -143,62 +149,68 @@ fn use_running(scenario: &mut PlayScenario, running: RunningArgs) -> Result<(), 
     load.check_purges()
 }
 
-/// The scenario's load alone: a running cluster is not broken.
-async fn load_running(scenario: &PlayScenario, played: &Played) -> Result<Report> {
-    let mut said = format!("{}: {}\n", played.name, played.about);
+/// Runs only the scenario's load. Faults are never injected into a running cluster.
+async fn load_running_cluster(scenario: &PlayScenario, played: &Played) -> Result<RunReport> {
+    let mut notice = format!("{}: {}\n", played.name, played.about);
     if !played.left_out.is_empty() {
-        said += "not done, for this can be done only to a cluster that play starts itself:\n";
-        said.extend(played.left_out.iter().map(|fault| format!("  {fault}\n")));
+        notice +=
+            "skipped, because faults are only injected into a cluster that play starts itself:\n";
+        notice.extend(played.left_out.iter().map(|fault| format!("  {fault}\n")));
     }
-    drop(stderr().write_all(said.as_bytes()));
-    load(&scenario.load, &Signals::listen(&Tasks::new())?).await
+    drop(stderr().write_all(notice.as_bytes()));
+    run_load(&scenario.load, &Signals::listen(&Tasks::new())?).await
 }
 
-/// The scenario from the cluster's start to its end, and the members' version; none when it was told to stop
-/// before the load.
-async fn perform(
+/// Starts a cluster, plays the scenario and stops the cluster. Returns the report and the members'
+/// version, or `None` if a signal arrived before the load started.
+async fn play_on_new_cluster(
     scenario: &PlayScenario,
     programs: Programs<'_>,
-    lab: Option<Lab>,
-) -> Result<Option<(Report, Option<String>)>> {
+    lab: Option<NetworkLab>,
+) -> Result<Option<(RunReport, Option<String>)>> {
     let signals = Signals::listen(&Tasks::new())?;
     let folder = tempfile::tempdir()?;
     let mut stage = tokio::select! {
-        stage = Stage::set(scenario, programs, folder.path(), lab) => stage?,
+        stage = PlayCluster::start(scenario, programs, folder.path(), lab) => stage?,
         () = signals.stop.cancelled() => return Ok(None),
     };
-    let report = on_stage(scenario, &mut stage, &signals).await;
+    let report = run_load_and_faults(scenario, &mut stage, &signals).await;
     let version = stage.version.clone();
-    stage.end().await?;
+    stage.shut_down().await?;
     Ok(Some((report?, version)))
 }
 
-/// The load and the faults, side by side.
-async fn on_stage(scenario: &PlayScenario, stage: &mut Stage, signals: &Signals) -> Result<Report> {
-    let mut wanted = scenario.load.clone();
-    wanted.edges = EdgeArgs {
+/// Runs the load and injects the faults concurrently.
+async fn run_load_and_faults(
+    scenario: &PlayScenario,
+    stage: &mut PlayCluster,
+    signals: &Signals,
+) -> Result<RunReport> {
+    let mut load_scenario = scenario.load.clone();
+    load_scenario.edges = EdgeArgs {
         edge: Vec::new(),
         edges_file: Some(stage.edges_file.clone()),
         origin: Some(stage.origin().parse().map_err(UsageError::new)?),
         admins: stage.admins().filter_map(|admin| admin.parse().ok()).collect(),
-        host: stage.host().or(wanted.edges.host),
-        ..wanted.edges
+        host: stage.host().or(load_scenario.edges.host),
+        ..load_scenario.edges
     };
-    wanted.edges.check()?;
-    wanted.purges.token_file = wanted.purges.purge_every.map(|_| stage.token_file.clone());
-    let over = CancellationToken::new();
+    load_scenario.edges.check()?;
+    load_scenario.purges.token_file =
+        load_scenario.purges.purge_every.map(|_| stage.token_file.clone());
+    let load_finished = CancellationToken::new();
     let loading = async {
-        let _over = over.clone().drop_guard();
-        load(&wanted, signals).await
+        let _cancel_on_exit = load_finished.clone().drop_guard();
+        run_load(&load_scenario, signals).await
     };
-    let breaking = stage.break_it(&scenario.faults, Clock::start(), over.clone());
-    let (report, marks) = tokio::join!(loading, breaking);
+    let injecting = stage.inject_faults(&scenario.faults, Clock::start(), load_finished.clone());
+    let (report, marks) = tokio::join!(loading, injecting);
     let mut report = report?;
     if !scenario.faults.is_empty() {
         // Restarted nodes count from zero again.
         report.uploads = None;
     }
-    // A fault that could not be carried out leaves the scenario's question open.
+    // If a fault could not be injected, the scenario has not tested what it is meant to test.
     report.ok &= marks.iter().all(|mark| mark.done);
     report.marks = marks;
     Ok(report)

@@ -1,12 +1,13 @@
-//! HTTP clients: how connections are made, and one client for each connection that is kept apart.
+//! HTTP clients for the edges: connection setup, TLS, and one client per edge and HTTP/2
+//! connection.
 //!
-//! A client speaks to one edge, whatever host its requests name, so that `--host` is what goes on
-//! the wire: the Host header, HTTP/2's authority, and the name that TLS asks for.
+//! A client connects to one edge regardless of the host in its requests, so `--host` is what goes
+//! on the wire: as the Host header, the HTTP/2 authority and the TLS server name.
 //!
-//! It is known which connections have served a request before. A server may close an idle connection at the
-//! very moment at which a client takes it for another request: what comes of that is no failure of the
-//! server, and HTTP's clients send such a request again (RFC 9112, section 9.3.1). It can happen on a
-//! connection that has served before, and on no other.
+//! This module tracks which connections have already served a request. A server may close an idle
+//! connection just as a client reuses it. The resulting error is not a server failure, and HTTP
+//! clients resend such requests (RFC 9112, section 9.3.1). It can only happen on a reused
+//! connection.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
@@ -37,52 +38,50 @@ use crate::scenario::run::Protocol;
 
 /// Idle connections kept for one edge.
 const IDLE_CONNECTIONS_MAX: usize = 512;
-/// An idle connection is dropped after so long, before servers usually do it.
-const IDLE_CONNECTION: Duration = Duration::from_secs(4);
-/// The longest wait for a connection.
+/// Idle timeout of pooled connections, shorter than the usual server timeouts.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// What a connection reads ahead.
+/// Maximum read buffer of an HTTP/1 connection.
 const CONNECTION_BUFFER_MAX_BYTES: usize = 128 << 10;
-/// Flow-control windows of HTTP/2: a stream's, and a connection's.
+/// HTTP/2 flow-control windows, per stream and per connection.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// The protocol's name where one is agreed on (RFC 7301).
+/// The ALPN protocol identifier of HTTP/2 (RFC 7301).
 const ALPN_HTTP2: &[u8] = b"h2";
 
 type Connector = BoxCloneSyncService<Uri, TokioIo<TcpStream>, BoxError>;
 /// A client without request bodies.
 pub(super) type HttpClient = Client<HttpsConnector<Connector>, Empty<Bytes>>;
 
-/// Makes clients that speak alike.
+/// Creates and caches HTTP clients that share one protocol and TLS configuration.
 #[derive(Clone, Debug)]
-pub(super) struct Clients {
+pub(super) struct EdgeClients {
     tls: ClientConfig,
     protocol: Protocol,
-    /// By edge, and the turn among its connections.
-    made: Arc<Mutex<HashMap<(usize, u64), HttpClient>>>,
-    /// Both ends of connections that have served.
+    /// Clients by edge number and connection index.
+    clients: Arc<Mutex<HashMap<(usize, u64), HttpClient>>>,
+    /// Local and remote addresses of the connections that have served a request.
     served: Arc<Mutex<HashSet<(SocketAddr, SocketAddr)>>>,
 }
 
-impl Clients {
-    /// Clients that speak `protocol`. Certificates are only looked for when some address `needs_tls`.
+impl EdgeClients {
+    /// Prepares clients for `protocol`. System root certificates are only loaded if `needs_tls`.
     ///
-    /// # Errors
-    /// When there are no certificates to trust.
+    /// # Errors When there are no certificates to trust.
     pub(super) fn new(protocol: &Protocol, needs_tls: bool) -> Result<Self> {
-        let (tls, protocol) = (config(protocol, needs_tls)?, protocol.clone());
-        Ok(Self { tls, protocol, made: Arc::default(), served: Arc::default() })
+        let (tls, protocol) = (tls_config(protocol, needs_tls)?, protocol.clone());
+        Ok(Self { tls, protocol, clients: Arc::default(), served: Arc::default() })
     }
 
     /// The client for the request `number` to an edge.
-    pub(super) fn of(&self, (edge, url): (usize, &EdgeUrl), number: u64) -> HttpClient {
+    pub(super) fn client_for(&self, (edge, url): (usize, &EdgeUrl), number: u64) -> HttpClient {
         let http2 = self.protocol.http2;
-        let turns = if http2 { self.protocol.connections.max(1) as u64 } else { 1 };
-        let mut made = self.made.lock();
-        made.entry((edge, number % turns)).or_insert_with(|| self.client(url, http2)).clone()
+        let connections = if http2 { self.protocol.connections.max(1) as u64 } else { 1 };
+        let mut made = self.clients.lock();
+        made.entry((edge, number % connections)).or_insert_with(|| self.client(url, http2)).clone()
     }
 
-    /// Makes a client for one address.
+    /// Creates a client for one address.
     pub(super) fn client(&self, url: &EdgeUrl, http2: bool) -> HttpClient {
         let (to, served) = (url.authority().to_owned(), Arc::clone(&self.served));
         let connector = service_fn(move |_: Uri| {
@@ -91,7 +90,7 @@ impl Clients {
                 let stream = TcpStream::connect(to);
                 let stream = tokio::time::timeout(CONNECT_TIMEOUT, stream).await??;
                 stream.set_nodelay(true)?;
-                // An earlier connection may have had the same ends.
+                // A closed connection may have used the same address pair.
                 served.lock().remove(&(stream.local_addr()?, stream.peer_addr()?));
                 Ok::<_, BoxError>(TokioIo::new(stream))
             }
@@ -101,7 +100,7 @@ impl Clients {
         Client::builder(TokioExecutor::new())
             .retry_canceled_requests(false)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .pool_idle_timeout(IDLE_CONNECTION)
+            .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_timer(TokioTimer::new())
             .http1_max_buf_size(CONNECTION_BUFFER_MAX_BYTES)
             .http2_initial_stream_window_size(STREAM_WINDOW_BYTES)
@@ -110,9 +109,9 @@ impl Clients {
             .build(HttpsConnector::from((Connector::new(connector), tls)))
     }
 
-    /// Notes that the connection of a response has served.
+    /// Records that the response's connection has served a request.
     pub(super) fn note_served<B>(&self, response: &Response<B>) {
-        self.served.lock().extend(ends(response.extensions()));
+        self.served.lock().extend(address_pair(response.extensions()));
     }
 
     /// Whether the connection of a failed request had served another one before.
@@ -121,15 +120,15 @@ impl Clients {
         if let Some(connected) = error.connect_info() {
             connected.get_extras(&mut extras);
         }
-        ends(&extras).is_some_and(|ends| self.served.lock().contains(&ends))
+        address_pair(&extras).is_some_and(|ends| self.served.lock().contains(&ends))
     }
 }
 
-fn ends(extras: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
+fn address_pair(extras: &Extensions) -> Option<(SocketAddr, SocketAddr)> {
     extras.get::<HttpInfo>().map(|info| (info.local_addr(), info.remote_addr()))
 }
 
-fn config(protocol: &Protocol, needs_tls: bool) -> Result<ClientConfig> {
+fn tls_config(protocol: &Protocol, needs_tls: bool) -> Result<ClientConfig> {
     let provider = Arc::new(ring::default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
@@ -139,19 +138,19 @@ fn config(protocol: &Protocol, needs_tls: bool) -> Result<ClientConfig> {
         return Ok(builder.with_no_client_auth());
     }
     let builder = match &protocol.cacert {
-        Some(path) => builder.with_root_certificates(roots(path)?),
-        None if needs_tls => builder
-            .with_native_roots()
-            .context("no root certificates; install ca-certificates, or name a file by --cacert")?,
+        Some(path) => builder.with_root_certificates(read_root_store(path)?),
+        None if needs_tls => builder.with_native_roots().context(
+            "no root certificates; install ca-certificates, or give a file with --cacert",
+        )?,
         None => builder.with_root_certificates(RootCertStore::empty()),
     };
     Ok(builder.with_no_client_auth())
 }
 
-fn roots(path: &Path) -> Result<RootCertStore> {
+fn read_root_store(path: &Path) -> Result<RootCertStore> {
     let failed = |reason: String| {
         let path = secrets::display_path(path);
-        anyhow!("--cacert {path}: {reason}; give a file of certificates as PEM")
+        anyhow!("--cacert {path}: {reason}; give a PEM file of certificates")
     };
     let mut roots = RootCertStore::empty();
     let found = SecretFile::read(path).and_then(|file| file.certificates());
@@ -161,7 +160,7 @@ fn roots(path: &Path) -> Result<RootCertStore> {
     Ok(roots)
 }
 
-/// Takes any certificate, as `--insecure` says; that the server has its key is checked all the same.
+/// Accepts any certificate, for `--insecure`. Handshake signatures are still verified.
 #[derive(Debug)]
 struct AnyCertificate(Arc<CryptoProvider>);
 

@@ -1,42 +1,42 @@
-//! Which edges are listed now, and which were not at some time (PURE).
+//! Tracks which edges are currently listed, and when each was last absent from the list (PURE).
 //!
-//! An edge keeps its number for the whole run, listed or not, so that its sums stay together.
+//! An edge keeps its number for the whole run, listed or not, so that its results stay together.
 
 use std::time::Duration;
 
 use crate::scenario::{EdgeUrl, run::EDGES_MAX};
 
 #[derive(Clone, Debug)]
-struct Entry {
+struct EdgeEntry {
     url: EdgeUrl,
-    /// When it was last listed after having been missing.
-    back_at: Option<Duration>,
+    /// When the edge was last added to the list.
+    listed_at: Option<Duration>,
 }
 
 /// All edges of a run.
 #[derive(Clone, Debug, Default)]
-pub(super) struct EdgeBook {
-    entries: Vec<Entry>,
+pub(super) struct EdgeList {
+    entries: Vec<EdgeEntry>,
     pub(super) listed: Vec<usize>,
 }
 
-/// What a new list changed.
+/// The difference between a new edge list and the previous one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Change {
-    /// Edges that are listed now and were not.
+pub(super) struct EdgeListChange {
+    /// Newly listed edges.
     pub(super) added: usize,
     /// Edges that are no longer listed.
     pub(super) removed: usize,
-    /// New edges beyond [`EDGES_MAX`], which are left out.
+    /// New edges that are ignored because they exceed [`EDGES_MAX`].
     pub(super) refused: usize,
 }
 
-impl EdgeBook {
-    /// Takes `list` as what is listed from `now` on.
-    pub(super) fn update(&mut self, list: &[EdgeUrl], now: Duration) -> Change {
-        let (mut listed, mut change) = (Vec::new(), Change::default());
+impl EdgeList {
+    /// Replaces the listed edges with `list` at time `now`.
+    pub(super) fn update(&mut self, list: &[EdgeUrl], now: Duration) -> EdgeListChange {
+        let (mut listed, mut change) = (Vec::new(), EdgeListChange::default());
         for url in list {
-            match self.number(url) {
+            match self.find_or_insert(url) {
                 Some(number) if listed.contains(&number) => {}
                 Some(number) => listed.push(number),
                 None => change.refused += 1,
@@ -44,25 +44,26 @@ impl EdgeBook {
         }
         for number in listed.iter().filter(|number| !self.listed.contains(number)) {
             change.added += 1;
-            self.entries[*number].back_at = Some(now);
+            self.entries[*number].listed_at = Some(now);
         }
         change.removed = self.listed.len() + change.added - listed.len();
         self.listed = listed;
         change
     }
 
-    fn number(&mut self, url: &EdgeUrl) -> Option<usize> {
+    fn find_or_insert(&mut self, url: &EdgeUrl) -> Option<usize> {
         let known = self.entries.iter().position(|entry| entry.url == *url);
         known.or_else(|| {
             let number = self.entries.len();
             (number < EDGES_MAX).then(|| {
-                self.entries.push(Entry { url: url.clone(), back_at: None });
+                self.entries.push(EdgeEntry { url: url.clone(), listed_at: None });
                 number
             })
         })
     }
 
-    /// The edge for the request `number`: listed edges take turns. None when none is listed.
+    /// Picks the edge for request `number`, round-robin over the listed edges. Returns `None` if
+    /// the list is empty.
     pub(super) fn pick(&self, number: u64) -> Option<(usize, EdgeUrl)> {
         let turns = self.listed.len() as u64;
         let turn = usize::try_from(number.checked_rem(turns)?).ok()?;
@@ -72,7 +73,7 @@ impl EdgeBook {
 
     /// True when the edge was not listed at some moment from `since` until now.
     pub(super) fn missing_since(&self, edge: usize, since: Duration) -> bool {
-        let back_at = self.entries.get(edge).and_then(|entry| entry.back_at);
+        let back_at = self.entries.get(edge).and_then(|entry| entry.listed_at);
         !self.listed.contains(&edge) || back_at.is_some_and(|at| at > since)
     }
 
@@ -92,42 +93,48 @@ mod tests {
         ports.iter().map(|port| format!("http://a:{port}").parse().unwrap()).collect()
     }
 
-    fn picks(book: &EdgeBook, count: u64) -> Vec<usize> {
-        (0..count).map(|number| book.pick(number).unwrap().0).collect()
+    fn picks(edges: &EdgeList, count: u64) -> Vec<usize> {
+        (0..count).map(|number| edges.pick(number).unwrap().0).collect()
     }
 
     #[test]
-    fn listed_edges_take_turns() {
-        let mut book = EdgeBook::default();
-        assert_eq!(book.pick(0), None);
-        book.update(&urls(&[1, 2, 3]), S(0));
-        assert_eq!(picks(&book, 5), [0, 1, 2, 0, 1]);
-        assert_eq!(book.update(&urls(&[3, 1]), S(1)), Change { removed: 1, ..Change::default() });
-        assert_eq!(picks(&book, 3), [2, 0, 2]);
-        assert_eq!(book.update(&urls(&[3, 4]), S(1)), Change { added: 1, removed: 1, refused: 0 });
-        assert_eq!(picks(&book, 2), [2, 3]);
+    fn listed_edges_are_picked_round_robin() {
+        let mut edges = EdgeList::default();
+        assert_eq!(edges.pick(0), None);
+        edges.update(&urls(&[1, 2, 3]), S(0));
+        assert_eq!(picks(&edges, 5), [0, 1, 2, 0, 1]);
+        assert_eq!(
+            edges.update(&urls(&[3, 1]), S(1)),
+            EdgeListChange { removed: 1, ..EdgeListChange::default() }
+        );
+        assert_eq!(picks(&edges, 3), [2, 0, 2]);
+        assert_eq!(
+            edges.update(&urls(&[3, 4]), S(1)),
+            EdgeListChange { added: 1, removed: 1, refused: 0 }
+        );
+        assert_eq!(picks(&edges, 2), [2, 3]);
     }
 
     #[test]
-    fn missing_is_known_while_and_after() {
-        let mut book = EdgeBook::default();
-        book.update(&urls(&[1, 2]), S(0));
-        assert!(!book.missing_since(0, S(0)), "the first listing is no coming back");
-        book.update(&urls(&[2]), S(5));
-        assert!(book.missing_since(0, S(6)));
-        assert!(!book.missing_since(1, S(0)));
-        book.update(&urls(&[1, 2]), S(8));
-        assert!(book.missing_since(0, S(7)), "it was missing until 8");
-        assert!(!book.missing_since(0, S(8)));
+    fn absence_is_reported_during_and_after_it() {
+        let mut edges = EdgeList::default();
+        edges.update(&urls(&[1, 2]), S(0));
+        assert!(!edges.missing_since(0, S(0)), "the first listing does not count as a return");
+        edges.update(&urls(&[2]), S(5));
+        assert!(edges.missing_since(0, S(6)));
+        assert!(!edges.missing_since(1, S(0)));
+        edges.update(&urls(&[1, 2]), S(8));
+        assert!(edges.missing_since(0, S(7)), "it was missing until 8");
+        assert!(!edges.missing_since(0, S(8)));
     }
 
     #[test]
-    fn a_list_may_repeat_itself_and_has_a_bound() {
-        let mut book = EdgeBook::default();
-        assert_eq!(book.update(&urls(&[1, 1]), S(0)).added, 1);
-        assert_eq!(book.listed.len(), 1);
+    fn duplicates_are_ignored_and_the_list_is_capped() {
+        let mut edges = EdgeList::default();
+        assert_eq!(edges.update(&urls(&[1, 1]), S(0)).added, 1);
+        assert_eq!(edges.listed.len(), 1);
         let many: Vec<u16> = (1..=1030).collect();
-        let change = book.update(&urls(&many), S(1));
-        assert_eq!((change.refused, book.listed.len()), (6, EDGES_MAX));
+        let change = edges.update(&urls(&many), S(1));
+        assert_eq!((change.refused, edges.listed.len()), (6, EDGES_MAX));
     }
 }

@@ -1,4 +1,4 @@
-//! The file that `--edges-file` names: read at the start, and again whenever its text changes.
+//! Reads the `--edges-file` at the start of a run, and again whenever it changes.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,18 +7,17 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use shoal_node::input;
 
-use super::{Run, edges::Change, progress::Progress};
+use super::{LoadRun, edges::EdgeListChange, progress::ProgressDisplay};
 use crate::scenario::{EdgeUrl, run::EDGES_MAX};
 
-/// How often the file is looked at.
+/// Poll interval of the file.
 const EDGES_POLL: Duration = Duration::from_millis(200);
-/// The longest file that is read.
+/// Maximum size of the file.
 const EDGES_FILE_MAX_BYTES: u64 = 256 << 10;
 
-/// Reads the list.
+/// Reads the edge list.
 ///
-/// # Errors
-/// When the file cannot be read, is too long, has a line that is no edge, or is empty.
+/// # Errors When the file is unreadable, too large or empty, or has a line that is not an edge URL.
 pub(super) async fn read(path: &Path) -> Result<Vec<EdgeUrl>> {
     let list = load(path).await?;
     let path = path.display();
@@ -27,7 +26,7 @@ pub(super) async fn read(path: &Path) -> Result<Vec<EdgeUrl>> {
     Ok(list)
 }
 
-/// The same, but the list may be empty.
+/// Like [`read`], but accepts an empty list.
 async fn load(path: &Path) -> Result<Vec<EdgeUrl>> {
     let (name, path) = (path.display(), path.to_owned());
     let bytes = tokio::task::spawn_blocking(move || input::read_bytes(&path, EDGES_FILE_MAX_BYTES));
@@ -38,7 +37,7 @@ async fn load(path: &Path) -> Result<Vec<EdgeUrl>> {
     list.map_err(|(line, error)| anyhow!("--edges-file {name}, line {line}: {error}"))
 }
 
-/// One URL per line; empty lines and what follows a `#` do not count.
+/// Parses one URL per line, ignoring empty lines and everything after a `#`.
 fn parse(text: &str) -> Result<Vec<EdgeUrl>, (usize, String)> {
     let lines = text.lines().enumerate().filter_map(|(index, line)| {
         let line = input::trim(line.split('#').next().unwrap_or(""));
@@ -47,10 +46,10 @@ fn parse(text: &str) -> Result<Vec<EdgeUrl>, (usize, String)> {
     lines.map(|(number, line)| line.parse().map_err(|error| (number, error))).collect()
 }
 
-/// Follows the file until the task is aborted. A list that cannot be used is told once and changes
-/// nothing; an empty one is a file that is just being written.
-pub(super) async fn follow(path: PathBuf, run: Arc<Run>, progress: Progress) {
-    let (mut told, mut last) = (String::new(), Vec::<EdgeUrl>::new());
+/// Polls the file until the task is aborted. An invalid list is reported once and ignored. An empty
+/// list is ignored, because the file is probably being rewritten.
+pub(super) async fn watch(path: PathBuf, run: Arc<LoadRun>, progress: ProgressDisplay) {
+    let (mut last_message, mut last) = (String::new(), Vec::<EdgeUrl>::new());
     loop {
         tokio::time::sleep(EDGES_POLL).await;
         let message = match load(&path).await {
@@ -59,21 +58,21 @@ pub(super) async fn follow(path: PathBuf, run: Arc<Run>, progress: Progress) {
                 let edges = &mut run.ledger.lock().edges;
                 let change = edges.update(&list, run.clock.now());
                 last = list;
-                announcement(change, edges.listed.len())
+                describe_change(change, edges.listed.len())
             }
             Err(error) => Some(format!("{error:#}")),
         };
-        if let Some(message) = message.filter(|message| *message != told) {
+        if let Some(message) = message.filter(|message| *message != last_message) {
             progress.note(&message);
-            told = message;
+            last_message = message;
         }
     }
 }
 
-fn announcement(change: Change, listed: usize) -> Option<String> {
-    let Change { added, removed, refused } = change;
+fn describe_change(change: EdgeListChange, listed: usize) -> Option<String> {
+    let EdgeListChange { added, removed, refused } = change;
     if refused > 0 {
-        return Some(format!("{refused} edges are left out: one run takes at most {EDGES_MAX}"));
+        return Some(format!("{refused} edges are ignored: a run supports at most {EDGES_MAX}"));
     }
     let changed = added + removed > 0;
     changed.then(|| format!("edges changed: {added} added, {removed} removed, {listed} listed"))
@@ -93,18 +92,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_file_that_cannot_be_used_is_named_with_the_remedy() {
+    async fn invalid_file_error_gives_the_reason_and_remedy() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("edges");
-        let said = async || read(&path).await.unwrap_err().to_string();
-        assert!(said().await.contains("write one URL per line"));
+        let error_text = async || read(&path).await.unwrap_err().to_string();
+        assert!(error_text().await.contains("write one URL per line"));
         std::fs::write(&path, "").unwrap();
-        assert!(said().await.contains("no edge in it"));
+        assert!(error_text().await.contains("no edge in it"));
         std::fs::write(&path, "http://a:1\nftp://b:2\n").unwrap();
-        assert!(said().await.contains("line 2: `ftp://b:2`"));
+        assert!(error_text().await.contains("line 2: `ftp://b:2`"));
         std::fs::write(&path, "\u{feff}http://a:1\r\n").unwrap();
         assert_eq!(read(&path).await.unwrap().len(), 1);
         std::fs::write(&path, " ".repeat(300 << 10)).unwrap();
-        assert!(said().await.contains("longer than"));
+        assert!(error_text().await.contains("longer than"));
     }
 }

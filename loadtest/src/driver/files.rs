@@ -1,21 +1,20 @@
-//! The objects of a run as files, for an origin of another kind.
+//! Writes the objects of a run to files, so that another web server can act as the origin.
 
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::content::{Content, ObjectName};
+use crate::content::{ContentGenerator, ObjectName};
 use crate::scenario::load::CatalogArgs;
 use crate::workload::Workload;
 
-/// Writes every object that a run with the same flags asks for below `folder`, at its path; returns
-/// how many there are and their bytes.
+/// Writes every object that a run with the same flags requests to its path under `folder`. Returns
+/// the number of objects and their total size.
 ///
-/// # Errors
-/// When one cannot be written.
+/// # Errors When a file cannot be written.
 pub fn write(folder: &Path, args: &CatalogArgs) -> io::Result<(usize, u64)> {
     let catalog = Workload::objects(args);
-    let content = Content::new(args.content_seed);
+    let content = ContentGenerator::new(args.content_seed);
     let mut bytes = 0;
     for object in 0..catalog.count() {
         let path = catalog.path(object);
@@ -30,22 +29,24 @@ pub fn write(folder: &Path, args: &CatalogArgs) -> io::Result<(usize, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::{Cli, Command};
+    use crate::scenario::{LoadtestCli, LoadtestCommand};
     use clap::Parser;
 
     #[test]
-    fn files_are_what_a_run_expects() {
+    fn written_files_match_the_expected_content() {
         let folder = tempfile::tempdir().unwrap();
         let line =
             ["shoal-loadtest", "objects", "--objects=4", "--sizes=100:1,70000:1", "--seed=3"];
         let line = line.into_iter().map(Into::into).chain([folder.path().as_os_str().to_owned()]);
-        let Command::Objects(args) = Cli::parse_from(line).command else { unreachable!() };
+        let LoadtestCommand::Objects(args) = LoadtestCli::parse_from(line).command else {
+            unreachable!()
+        };
         assert_eq!(write(&args.folder, &args.catalog).unwrap(), (4, 140_200));
         let catalog = Workload::objects(&args.catalog);
         for object in 0..4 {
             let path = catalog.path(object);
             let mut expected = vec![0; usize::try_from(catalog.size_bytes(object)).unwrap()];
-            Content::new(3).read(&path, 0, &mut expected).unwrap();
+            ContentGenerator::new(3).read(&path, 0, &mut expected).unwrap();
             assert_eq!(fs::read(folder.path().join(&path[1..])).unwrap(), expected, "{path}");
         }
     }

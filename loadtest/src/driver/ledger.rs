@@ -1,34 +1,34 @@
-//! What the tasks of a run share: sums, edges, and failures that wait for a verdict (PURE).
+//! The mutable state that the tasks of a run share: totals, edges and unclassified failures (PURE).
 //!
-//! They share it under one short lock; nothing is awaited and nothing is sent under it.
+//! One lock protects it. The lock is held briefly, and never across an await or a send.
 
 use std::{iter::Sum, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use super::edges::EdgeBook;
-use super::waiting::Pending;
-use crate::sample::{FailureKind, Recorder, Sample};
+use super::edges::EdgeList;
+use super::pending::PendingFailures;
+use crate::sample::{FailureKind, RequestSample, SampleRecorder};
 use crate::scenario::EdgeUrl;
 
 /// Counts for the progress display.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Live {
+pub(super) struct LiveCounts {
     /// Requests verified.
     pub(super) verified: u64,
     /// Requests failed.
     pub(super) failed: u64,
-    /// Of them, with wrong bytes.
+    /// Failed requests that received wrong bytes.
     pub(super) wrong: u64,
     /// Requests abandoned.
     pub(super) abandoned: u64,
-    /// Times that a request was sent again.
+    /// Number of resends.
     pub(super) resent: u64,
     /// Body bytes received.
     pub(super) received_bytes: u64,
 }
 
-impl Sum for Live {
+impl Sum for LiveCounts {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
         all.fold(Self::default(), |sum, one| Self {
             verified: sum.verified + one.verified,
@@ -41,40 +41,41 @@ impl Sum for Live {
     }
 }
 
-/// The shared state; see the module.
+/// The shared state of a run.
 #[derive(Debug)]
-pub(super) struct Ledger {
-    pub(super) recorder: Recorder,
-    pub(super) edges: EdgeBook,
-    pub(super) pending: Pending,
+pub(super) struct RunLedger {
+    pub(super) recorder: SampleRecorder,
+    pub(super) edges: EdgeList,
+    pub(super) pending: PendingFailures,
     /// Requests that were sent.
     pub(super) sent: u64,
-    /// Requests that waited for others to end first, by `--max-in-flight`.
+    /// Requests that were delayed by `--max-in-flight`.
     pub(super) held_back: u64,
 }
 
-impl Ledger {
-    /// Empty sums. With `down_grace`, failures wait for a verdict.
+impl RunLedger {
+    /// An empty ledger. With `down_grace`, failures wait that long before they are classified.
     pub(super) fn new(down_grace: Option<Duration>) -> Self {
-        let (recorder, edges) = (Recorder::default(), EdgeBook::default());
-        Self { recorder, edges, pending: Pending::new(down_grace), sent: 0, held_back: 0 }
+        let (recorder, edges) = (SampleRecorder::default(), EdgeList::default());
+        Self { recorder, edges, pending: PendingFailures::new(down_grace), sent: 0, held_back: 0 }
     }
 
-    /// The edge for the request `number`, which is sent to it now.
+    /// Picks the edge for request `number`, and counts the request as sent.
     pub(super) fn pick(&mut self, number: u64) -> Option<(usize, EdgeUrl)> {
         let picked = self.edges.pick(number);
         self.sent += u64::from(picked.is_some());
         picked
     }
 
-    /// A request that was sent has ended: recorded, unless it waits for what becomes of its edge.
-    pub(super) fn finished(&mut self, sample: Sample) {
+    /// Records a finished request, or defers a failure until it is known whether its edge left the
+    /// list.
+    pub(super) fn record(&mut self, sample: RequestSample) {
         if let Some((sample, abandoned)) = self.pending.push(sample, &self.edges) {
             self.recorder.record(sample, abandoned);
         }
     }
 
-    /// Judges the failures whose time has come.
+    /// Records the pending failures that can be classified at `now`.
     pub(super) fn settle(&mut self, now: Duration) {
         for (sample, abandoned) in self.pending.settle(now, &self.edges) {
             self.recorder.record(sample, abandoned);
@@ -82,9 +83,9 @@ impl Ledger {
     }
 
     /// The counts so far.
-    pub(super) fn live(&self) -> Live {
+    pub(super) fn live(&self) -> LiveCounts {
         let recorder = &self.recorder;
-        Live {
+        LiveCounts {
             verified: recorder.verified,
             failed: recorder.failures(),
             wrong: recorder.failures_of(FailureKind::Wrong),

@@ -1,6 +1,6 @@
-//! The run as it goes: a bar on a terminal, a line every few seconds elsewhere. All on stderr, so
-//! that stdout holds the report alone. A process that has a share of a run writes lines for programs on stdout:
-//! the one that started it reads them, and shows the sums over all of them in the same way.
+//! Shows the progress of a run: a bar on a terminal, otherwise a line every few seconds. Progress
+//! goes to stderr, so that stdout holds only the report. A worker process instead writes JSON lines
+//! to stdout; its parent reads them and shows the totals of all workers.
 
 use std::collections::VecDeque;
 use std::io::{IsTerminal, Write, stderr, stdout};
@@ -10,106 +10,106 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde::{Deserialize, Serialize};
 
-use super::Run;
-use super::ledger::Live;
+use super::LoadRun;
+use super::ledger::LiveCounts;
 use crate::clock::{Clock, wall_unix_ms};
-use crate::sample::{Example, FailureKind};
-use crate::scenario::Scenario;
+use crate::sample::{FailedRequest, FailureKind};
+use crate::scenario::RunScenario;
 use crate::units::{ms, show_bytes};
 
-/// How often the bar is redrawn, waiting failures are judged, and a share's sums are told.
+/// How often the bar is redrawn, pending failures are classified, and a worker reports its totals.
 const TICK: Duration = Duration::from_millis(200);
-/// How often the sums are told as a line of JSON.
-const FOLLOW_EVERY: Duration = Duration::from_secs(1);
-/// How often a line is written where there is no terminal.
-const LINE_EVERY: Duration = Duration::from_secs(5);
-/// The span over which the bar's rates are taken.
+/// How often `--follow` prints a JSON line.
+const JSON_LINE_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a line is written when stderr is not a terminal.
+const TEXT_LINE_INTERVAL: Duration = Duration::from_secs(5);
+/// The window over which the bar's rates are averaged.
 const BAR_SPAN: Duration = Duration::from_secs(2);
 
 const TEMPLATE: &str = "{bar:28.cyan/blue} {msg}";
 
-/// What there is to show.
-pub(super) trait Source: Send + Sync {
-    /// Counts so far, once what can be judged at `now` is judged.
-    fn live(&self, now: Duration) -> Live;
+/// Supplies the figures for the progress display.
+pub(super) trait ProgressSource: Send + Sync {
+    /// Classifies the failures that are due at `now`, and returns the counts so far.
+    fn live(&self, now: Duration) -> LiveCounts;
 
     /// The first failures since the last call.
-    fn take_failures(&self) -> Vec<Seen>;
+    fn take_failures(&self) -> Vec<RecentFailure>;
 }
 
-/// The sums so far and the failures since the last line, as a line of JSON; `docs/load-testing.md` lists its
-/// fields.
+/// One JSON progress line: the totals so far and the failures since the previous line.
+/// `docs/load-testing.md` lists its fields.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Told {
+pub(super) struct ProgressLine {
     pub(super) at_ms: u64,
     pub(super) at_unix_ms: u64,
     #[serde(flatten)]
-    pub(super) live: Live,
-    pub(super) failures: Vec<Seen>,
+    pub(super) live: LiveCounts,
+    pub(super) failures: Vec<RecentFailure>,
 }
 
-/// A failure in such a line.
+/// A failure in a [`ProgressLine`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Seen {
+pub(super) struct RecentFailure {
     at_ms: u64,
     kind: FailureKind,
     detail: String,
 }
 
-impl From<Example> for Seen {
-    fn from(example: Example) -> Self {
+impl From<FailedRequest> for RecentFailure {
+    fn from(example: FailedRequest) -> Self {
         let (at_ms, failure) = (ms(example.at), example.failure);
         Self { at_ms, kind: failure.kind, detail: failure.detail }
     }
 }
 
-impl Source for Run {
-    fn live(&self, now: Duration) -> Live {
+impl ProgressSource for LoadRun {
+    fn live(&self, now: Duration) -> LiveCounts {
         let mut ledger = self.ledger.lock();
         ledger.settle(now);
         ledger.live()
     }
 
-    fn take_failures(&self) -> Vec<Seen> {
-        self.ledger.lock().recorder.take_recent().into_iter().map(Seen::from).collect()
+    fn take_failures(&self) -> Vec<RecentFailure> {
+        self.ledger.lock().recorder.take_recent().into_iter().map(RecentFailure::from).collect()
     }
 }
 
-/// Where progress is shown. Clones show in the same place.
+/// Where progress is shown. Clones share the same display.
 #[derive(Clone, Debug)]
-pub(super) enum Progress {
-    /// On a terminal.
+pub(super) enum ProgressDisplay {
+    /// A bar on a terminal.
     Bar(ProgressBar),
-    /// Elsewhere, for people.
+    /// Text lines, when stderr is not a terminal.
     Lines,
-    /// The sums as lines of JSON.
+    /// JSON lines on stderr.
     Json,
-    /// The same for the process that started this one.
-    Starter,
+    /// JSON lines on stdout, for the parent process.
+    Parent,
 }
 
-impl Progress {
-    /// For a run of this scenario.
-    pub(super) fn new(scenario: &Scenario) -> Self {
+impl ProgressDisplay {
+    /// Chooses the display for this scenario.
+    pub(super) fn new(scenario: &RunScenario) -> Self {
         match (scenario.worker, scenario.follow) {
-            (Some(_), _) => Self::Starter,
+            (Some(_), _) => Self::Parent,
             (None, true) => Self::Json,
             (None, false) if stderr().is_terminal() => Self::Bar(bar(scenario.load.duration)),
             (None, false) => Self::Lines,
         }
     }
 
-    /// Shows one message among the progress.
+    /// Prints a message without disturbing the progress display.
     pub(super) fn note(&self, message: &str) {
         match self {
             Self::Bar(bar) => bar.println(message),
-            // Progress is a courtesy: a closed stderr must not end a run.
+            // Progress output is best effort: a closed stderr must not end a run.
             Self::Lines | Self::Json => drop(writeln!(stderr(), "{message}")),
-            Self::Starter => drop(writeln!(stdout(), "{message}")),
+            Self::Parent => drop(writeln!(stdout(), "{message}")),
         }
     }
 
-    /// Takes the bar away.
+    /// Clears the bar.
     pub(super) fn finish(&self) {
         if let Self::Bar(bar) = self {
             bar.finish_and_clear();
@@ -117,12 +117,12 @@ impl Progress {
     }
 
     /// Shows counts until the task is aborted.
-    pub(super) async fn follow<S: Source>(self, source: Arc<S>, clock: Clock) {
-        let mut rates = Rates::default();
+    pub(super) async fn run<S: ProgressSource>(self, source: Arc<S>, clock: Clock) {
+        let mut rates = RateWindow::default();
         let (every, span) = match &self {
-            Self::Bar(_) | Self::Starter => (Duration::ZERO, BAR_SPAN),
-            Self::Lines => (LINE_EVERY, LINE_EVERY),
-            Self::Json => (FOLLOW_EVERY, LINE_EVERY),
+            Self::Bar(_) | Self::Parent => (Duration::ZERO, BAR_SPAN),
+            Self::Lines => (TEXT_LINE_INTERVAL, TEXT_LINE_INTERVAL),
+            Self::Json => (JSON_LINE_INTERVAL, TEXT_LINE_INTERVAL),
         };
         let mut line_at = every;
         loop {
@@ -140,10 +140,11 @@ impl Progress {
                     bar.set_message(rates.line(now, &live));
                 }
                 Self::Lines => self.note(&rates.line(now, &live)),
-                Self::Json | Self::Starter => {
+                Self::Json | Self::Parent => {
                     let (at_ms, at_unix_ms) = (ms(now), wall_unix_ms());
-                    let told = Told { at_ms, at_unix_ms, live, failures: source.take_failures() };
-                    self.note(&serde_json::to_string(&told).unwrap_or_default());
+                    let line =
+                        ProgressLine { at_ms, at_unix_ms, live, failures: source.take_failures() };
+                    self.note(&serde_json::to_string(&line).unwrap_or_default());
                 }
             }
         }
@@ -157,22 +158,22 @@ fn bar(duration: Duration) -> ProgressBar {
     bar.with_style(style.progress_chars("━━─"))
 }
 
-/// Rates over the last moments (PURE).
+/// Computes rates over a sliding window (PURE).
 #[derive(Clone, Debug, Default)]
-struct Rates {
-    points: VecDeque<(Duration, Live)>,
+struct RateWindow {
+    points: VecDeque<(Duration, LiveCounts)>,
 }
 
-impl Rates {
-    fn push(&mut self, now: Duration, live: Live, span: Duration) {
+impl RateWindow {
+    fn push(&mut self, now: Duration, live: LiveCounts, span: Duration) {
         self.points.push_back((now, live));
-        // One point at or before the span's start stays, so that the rates cover all of it.
+        // Keep one point at or before the window's start, so that the rates cover the whole window.
         while self.points.get(1).is_some_and(|(at, _)| *at + span <= now) {
             self.points.pop_front();
         }
     }
 
-    fn line(&self, now: Duration, live: &Live) -> String {
+    fn line(&self, now: Duration, live: &LiveCounts) -> String {
         let (since, base) = self.points.front().copied().unwrap_or_default();
         let seconds = now.saturating_sub(since).as_secs_f64();
         let per_s = |amount: u64| if seconds > 0.0 { amount as f64 / seconds } else { 0.0 };
@@ -184,9 +185,9 @@ impl Rates {
             show_bytes(bytes as u64),
             live.failed
         );
-        for (count, word) in [(live.wrong, "wrong"), (live.abandoned, "abandoned")] {
+        for (count, label) in [(live.wrong, "wrong"), (live.abandoned, "abandoned")] {
             if count > 0 {
-                line.push_str(&format!("  {count} {word}"));
+                line.push_str(&format!("  {count} {label}"));
             }
         }
         line
@@ -198,13 +199,13 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::sample::Failure;
+    use crate::sample::RequestFailure;
 
     #[test]
-    fn rates_are_of_the_last_span_only() {
-        let mut rates = Rates::default();
+    fn rates_cover_only_the_last_window() {
+        let mut rates = RateWindow::default();
         let span = Duration::from_secs(2);
-        let mut live = Live::default();
+        let mut live = LiveCounts::default();
         for second in 0..10_u64 {
             live.verified += if second < 5 { 1000 } else { 100 };
             live.received_bytes += 1 << 20;
@@ -216,12 +217,14 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_told_as_json_with_the_failures_since() {
-        let live = Live { verified: 7, failed: 1, resent: 2, ..Live::default() };
-        let failure = Failure::new(FailureKind::Closed, "seen");
-        let example = Example { edge: Some(0), object: 3, at: Duration::from_millis(900), failure };
-        let told = Told { at_ms: 1000, at_unix_ms: 0, live, failures: vec![example.into()] };
-        let line = serde_json::to_value(told).unwrap();
+    fn json_line_has_totals_and_recent_failures() {
+        let live = LiveCounts { verified: 7, failed: 1, resent: 2, ..LiveCounts::default() };
+        let failure = RequestFailure::new(FailureKind::Closed, "seen");
+        let example =
+            FailedRequest { edge: Some(0), object: 3, at: Duration::from_millis(900), failure };
+        let progress =
+            ProgressLine { at_ms: 1000, at_unix_ms: 0, live, failures: vec![example.into()] };
+        let line = serde_json::to_value(progress).unwrap();
         assert_eq!((&line["at_ms"], &line["verified"]), (&json!(1000), &json!(7)));
         assert_eq!((&line["failed"], &line["resent"]), (&json!(1), &json!(2)));
         let expected = json!([{ "at_ms": 900, "kind": "closed", "detail": "seen" }]);
@@ -229,9 +232,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_bad_is_shown_when_it_happens() {
-        let live = Live { failed: 3, wrong: 1, abandoned: 2, ..Live::default() };
-        let line = Rates::default().line(Duration::ZERO, &live);
+    fn wrong_and_abandoned_counts_are_shown_when_nonzero() {
+        let live = LiveCounts { failed: 3, wrong: 1, abandoned: 2, ..LiveCounts::default() };
+        let line = RateWindow::default().line(Duration::ZERO, &live);
         assert!(line.ends_with("3 failed  1 wrong  2 abandoned"), "{line}");
     }
 }

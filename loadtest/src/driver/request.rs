@@ -1,8 +1,8 @@
-//! One request, sent once. With `--resend` it is sent again in one case, and that is counted: when a
-//! connection that had served before ended without a byte of the reply; see `clients`.
+//! Sends one request and verifies its reply. With `--resend`, a request is resent (and the resend
+//! counted) only when a reused connection closes before the first byte of the reply; see `clients`.
 //!
-//! The client's own repetition of requests is off. Time counts from the intended moment; the
-//! timeout counts from sending.
+//! The HTTP client's own retries are off. Latency is measured from the scheduled time; the timeout
+//! runs from the actual send.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -10,47 +10,48 @@ use http::{Request, Response, Version, header};
 use http_body_util::{BodyStream, Empty};
 use hyper::body::Incoming;
 
-use super::Run;
+use super::LoadRun;
 use super::clients::HttpClient;
-use super::expect::{Expectation, Head};
+use super::expect::{Expectation, ReceivedHead};
 use super::verify::Verifier;
-use super::versions::Window;
+use super::versions::VersionWindow;
 use crate::content::ObjectName;
-use crate::sample::{CacheStatus, Failure, FailureKind, Sample};
+use crate::sample::{CacheStatus, FailureKind, RequestFailure, RequestSample};
 use crate::scenario::EdgeUrl;
-use crate::units::{chain, show_duration};
-use crate::workload::Due;
+use crate::units::{error_chain, show_duration};
+use crate::workload::ScheduledRequest;
 
-/// Times that one request is sent again: so many connections may have been closed at a time.
+/// Maximum resends of one request. Several pooled connections may have been closed at once.
 const RESENDS_MAX: u32 = 16;
 const USER_AGENT: &str = concat!("shoal-loadtest/", env!("CARGO_PKG_VERSION"));
 
-impl Run {
-    /// Sends what is due to the next edge, and keeps what came of it; true if that was verified.
-    pub(super) async fn send(&self, due: Due) -> bool {
+impl LoadRun {
+    /// Sends a request to the next edge and records the result. Returns true if the reply was
+    /// verified.
+    pub(super) async fn send(&self, due: ScheduledRequest) -> bool {
         let picked = self.ledger.lock().pick(due.number);
         let Some((edge, url)) = picked else {
             let detail = "no edge was listed".to_owned();
-            self.ledger.lock().recorder.unsent(due.object, self.clock.now(), detail);
+            self.ledger.lock().recorder.record_unsent(due.object, self.clock.now(), detail);
             return false;
         };
         let sample = self.request(due, edge, &url).await;
         let is_verified = sample.failure.is_none();
-        self.ledger.lock().finished(sample);
+        self.ledger.lock().record(sample);
         is_verified
     }
 
     /// Sends one request and verifies its reply.
-    async fn request(&self, due: Due, edge: usize, url: &EdgeUrl) -> Sample {
+    async fn request(&self, due: ScheduledRequest, edge: usize, url: &EdgeUrl) -> RequestSample {
         let (window, sent) = (self.versions.window(due.object), self.clock.now());
-        // Kept outside the timeout so that it survives it.
-        let mut sample = Sample {
+        // Declared outside the timed future, so that a timeout keeps the partial results.
+        let mut sample = RequestSample {
             edge,
             object: due.object,
-            kind: due.wish.kind(),
+            kind: due.spec.kind(),
             intended: due.at,
             sent,
-            ..Sample::default()
+            ..RequestSample::default()
         };
         let mut version = None;
         let exchange = self.exchange(due, url, window, &mut sample, &mut version);
@@ -58,15 +59,15 @@ impl Run {
         let failure = match tokio::time::timeout(timeout, exchange).await {
             Ok(result) => result.err(),
             Err(_) => {
-                let seen = match version {
+                let progress = match version {
                     Some(_) => {
                         let size = self.catalog.size_bytes(due.object);
                         format!("{} of {size} bytes received", sample.received_bytes)
                     }
                     None => "no reply".to_owned(),
                 };
-                let detail = format!("{seen} after {}", show_duration(timeout));
-                Some(Failure::new(FailureKind::Timeout, detail))
+                let detail = format!("{progress} after {}", show_duration(timeout));
+                Some(RequestFailure::new(FailureKind::Timeout, detail))
             }
         };
         sample.finished = self.clock.now();
@@ -74,20 +75,20 @@ impl Run {
         sample
     }
 
-    /// Sets `version` once the reply's head is found right.
+    /// Sends the request and checks the reply. Sets `version` once the head has passed its checks.
     async fn exchange(
         &self,
-        due: Due,
+        due: ScheduledRequest,
         url: &EdgeUrl,
-        window: Option<Window>,
-        sample: &mut Sample,
+        window: Option<VersionWindow>,
+        sample: &mut RequestSample,
         version: &mut Option<u32>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), RequestFailure> {
         let path = self.catalog.path(due.object);
         let name = ObjectName::parse(&path)
-            .map_err(|error| Failure::new(FailureKind::Wrong, error.to_string()))?;
+            .map_err(|error| RequestFailure::new(FailureKind::Wrong, error.to_string()))?;
         let expectation =
-            Expectation { content: &self.content, name: &name, wish: due.wish, window };
+            Expectation { content: &self.content, name: &name, spec: due.spec, window };
         let host = self.scenario.edges.host.as_deref().unwrap_or(url.authority());
         let mut request = Request::get(format!("{}://{host}{path}", url.scheme()))
             .header(header::USER_AGENT, USER_AGENT);
@@ -99,26 +100,26 @@ impl Run {
         }
         let request = request
             .body(Empty::new())
-            .map_err(|error| Failure::new(FailureKind::Connect, chain(&error)))?;
-        let client = self.clients.of((sample.edge, url), due.number);
-        let response = self.head(&client, request, &mut sample.resent).await?;
+            .map_err(|error| RequestFailure::new(FailureKind::Connect, error_chain(&error)))?;
+        let client = self.clients.client_for((sample.edge, url), due.number);
+        let response = self.send_with_resends(&client, request, &mut sample.resent).await?;
         sample.audited = window.is_some_and(|window| window.purged);
         let text = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
         let lines = response.headers().get_all("cache-status").iter();
         sample.cache_status = CacheStatus::parse(lines.filter_map(|line| line.to_str().ok()));
         if self.scenario.protocol.http2 && response.version() != Version::HTTP_2 {
             let detail = format!("{:?}, not HTTP/2", response.version());
-            return Err(Failure::new(FailureKind::Status, detail));
+            return Err(RequestFailure::new(FailureKind::Status, detail));
         }
         let now = window.map(|window| self.versions.widened(due.object, window));
         let (etag, content_range) = (text(header::ETAG), text(header::CONTENT_RANGE));
-        let head = Head { status: response.status(), etag, content_range };
-        let expected = expectation.judge(head, now)?;
+        let head = ReceivedHead { status: response.status(), etag, content_range };
+        let expected = expectation.check_head(head, now)?;
         *version = Some(expected.version);
         let mut verifier = Verifier::new(expected.body);
         let mut frames = BodyStream::new(response.into_body());
         while let Some(frame) = frames.next().await {
-            let frame = frame.map_err(|error| verifier.truncated(&chain(&error)))?;
+            let frame = frame.map_err(|error| verifier.truncated(&error_chain(&error)))?;
             let Ok(data) = frame.into_data() else { continue };
             sample.first_byte.get_or_insert_with(|| self.clock.now());
             sample.received_bytes += data.len() as u64;
@@ -129,12 +130,12 @@ impl Run {
     }
 
     /// Sends a request and awaits the reply's head.
-    async fn head(
+    async fn send_with_resends(
         &self,
         client: &HttpClient,
         request: Request<Empty<Bytes>>,
         resent: &mut u32,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, RequestFailure> {
         loop {
             let error = match client.request(request.clone()).await {
                 Ok(response) => {
@@ -146,11 +147,11 @@ impl Run {
                 Err(error) => error,
             };
             if error.is_connect() {
-                return Err(Failure::new(FailureKind::Connect, chain(&error)));
+                return Err(RequestFailure::new(FailureKind::Connect, error_chain(&error)));
             }
-            let is_excused = self.scenario.load.resend && self.clients.had_served(&error);
-            if !is_excused || *resent >= RESENDS_MAX {
-                return Err(Failure::new(FailureKind::Closed, chain(&error)));
+            let may_resend = self.scenario.load.resend && self.clients.had_served(&error);
+            if !may_resend || *resent >= RESENDS_MAX {
+                return Err(RequestFailure::new(FailureKind::Closed, error_chain(&error)));
             }
             *resent += 1;
         }

@@ -1,13 +1,13 @@
-//! What has left the origin so far, over a run (PURE): a reading for each second at most.
+//! Cumulative origin traffic over a run (PURE), with at most one reading per second.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// One reading.
+/// The origin's totals at one point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reading {
-    /// When, from the run's start.
+pub struct TrafficReading {
+    /// Time since the start of the run.
     pub at: Duration,
     /// Requests so far.
     pub requests: u64,
@@ -15,9 +15,9 @@ pub struct Reading {
     pub body_bytes: u64,
 }
 
-/// What the counts were at `at` (PURE): between two readings, as if they had grown evenly. None
-/// before the first reading and after the last.
-pub fn at(readings: &[Reading], at: Duration) -> Option<(f64, f64)> {
+/// The request and byte totals at `at`, interpolated linearly between two readings (PURE). Returns
+/// `None` before the first reading and after the last.
+pub fn interpolate(readings: &[TrafficReading], at: Duration) -> Option<(f64, f64)> {
     let after = readings.partition_point(|reading| reading.at < at);
     let right = readings.get(after)?;
     let left = readings[after.saturating_sub(1)];
@@ -35,16 +35,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn between_readings_counts_grow_evenly() {
+    fn counts_are_interpolated_linearly_between_readings() {
         let reading = |second| {
             let (at, requests) = (Duration::from_secs(second), second * 10);
-            Reading { at, requests, body_bytes: requests * 100 }
+            TrafficReading { at, requests, body_bytes: requests * 100 }
         };
         let readings = [1, 2, 6].map(reading);
-        let seen = |ms| at(&readings, Duration::from_millis(ms));
-        assert_eq!(seen(1_000), Some((10.0, 1_000.0)));
-        assert_eq!(seen(1_500), Some((15.0, 1_500.0)));
-        assert_eq!(seen(4_000), Some((40.0, 4_000.0)));
-        assert_eq!((seen(500), seen(6_500)), (None, None));
+        let totals_at = |ms| interpolate(&readings, Duration::from_millis(ms));
+        assert_eq!(totals_at(1_000), Some((10.0, 1_000.0)));
+        assert_eq!(totals_at(1_500), Some((15.0, 1_500.0)));
+        assert_eq!(totals_at(4_000), Some((40.0, 4_000.0)));
+        assert_eq!((totals_at(500), totals_at(6_500)), (None, None));
     }
 }

@@ -1,29 +1,29 @@
-//! What nodes sent to one another during a run, by their own account: how evenly the load of uploads
-//! is spread over them.
+//! Peer uploads during a run, read from the nodes' metrics, and how evenly they are spread across
+//! the nodes.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{scenario::run::EdgeArgs, tier::metrics};
 
-/// The sample that counts what a node sends to others.
-const SENT: &str = "shoal_peer_bytes_total{direction=\"out\"}";
+/// The metric that counts the bytes that a node sends to peers.
+const UPLOAD_METRIC: &str = "shoal_peer_bytes_total{direction=\"out\"}";
 
 /// Bytes sent to other nodes, by node.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct Uploads {
-    /// In the order in which the nodes were named.
+    /// In the order in which the nodes were given.
     pub bytes: Vec<u64>,
-    /// The busiest node's by the mean; none when nothing was sent.
+    /// The busiest node's bytes divided by the mean; null when nothing was sent.
     pub busiest_by_mean: Option<f64>,
 }
 
-/// What every node has sent so far; none when one does not say.
+/// Reads how many bytes each node has uploaded so far. Returns `None` if any node does not answer.
 pub async fn read(edges: &EdgeArgs) -> Option<Vec<u64>> {
     let trust = edges.trust();
     let urls: Vec<String> = edges.admins.iter().map(ToString::to_string).collect();
-    let asked = urls.iter().map(|url| metrics::counter((url, &trust), SENT));
-    futures::future::join_all(asked).await.into_iter().collect()
+    let requests = urls.iter().map(|url| metrics::fetch_counter((url, &trust), UPLOAD_METRIC));
+    futures::future::join_all(requests).await.into_iter().collect()
 }
 
 impl Uploads {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_busiest_is_held_against_the_mean() {
+    fn busiest_node_is_divided_by_the_mean() {
         let uploads = Uploads::between(&[5, 5, 5], &[15, 25, 35]);
         assert_eq!((uploads.bytes, uploads.busiest_by_mean), (vec![10, 20, 30], Some(1.5)));
         assert_eq!(Uploads::between(&[5], &[5]).busiest_by_mean, None, "nothing was sent");

@@ -1,9 +1,9 @@
-//! Comparing a body with what it should be, as it comes (PURE).
+//! Compares a streamed body with its expected content (PURE).
 
 use crate::content::ContentReader;
-use crate::sample::{Failure, FailureKind};
+use crate::sample::{FailureKind, RequestFailure};
 
-/// Expected bytes made at a time.
+/// How many expected bytes are generated at a time.
 const COMPARE_BYTES: usize = 16 << 10;
 
 /// Compares one body from its first byte on.
@@ -16,7 +16,7 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Expects what `expected` reads.
+    /// Creates a verifier for the bytes that `expected` yields.
     pub(super) fn new(expected: ContentReader) -> Self {
         let size_bytes = expected.left_bytes();
         let scratch = usize::try_from(size_bytes).unwrap_or(usize::MAX).min(COMPARE_BYTES);
@@ -25,15 +25,14 @@ impl Verifier {
 
     /// Compares the next bytes.
     ///
-    /// # Errors
-    /// The first byte that differs, or bytes after the object's end.
-    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), Failure> {
+    /// # Errors When a byte differs, or there are bytes past the object's end.
+    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), RequestFailure> {
         while !bytes.is_empty() {
-            let room = bytes.len().min(self.scratch.len());
-            let len = self.expected.read(&mut self.scratch[..room]);
+            let limit = bytes.len().min(self.scratch.len());
+            let len = self.expected.read(&mut self.scratch[..limit]);
             if len == 0 {
                 let detail = format!("more bytes than the object's {}", self.size_bytes);
-                return Err(Failure::new(FailureKind::Wrong, detail));
+                return Err(RequestFailure::new(FailureKind::Wrong, detail));
             }
             let (now, rest) = bytes.split_at(len);
             self.compare(now)?;
@@ -43,24 +42,23 @@ impl Verifier {
         Ok(())
     }
 
-    /// Says whether the body was whole.
+    /// Checks that the body was complete.
     ///
-    /// # Errors
-    /// When bytes are missing.
-    pub(super) fn finish(&self) -> Result<(), Failure> {
+    /// # Errors When bytes are missing.
+    pub(super) fn finish(&self) -> Result<(), RequestFailure> {
         if self.offset == self.size_bytes {
             return Ok(());
         }
         Err(self.truncated("the body ended"))
     }
 
-    /// A failure for a body that broke off for the reason `why`.
-    pub(super) fn truncated(&self, why: &str) -> Failure {
+    /// The failure for a body that ended early because of `why`.
+    pub(super) fn truncated(&self, why: &str) -> RequestFailure {
         let detail = format!("after {} of {} bytes: {why}", self.offset, self.size_bytes);
-        Failure::new(FailureKind::Truncated, detail)
+        RequestFailure::new(FailureKind::Truncated, detail)
     }
 
-    fn compare(&self, bytes: &[u8]) -> Result<(), Failure> {
+    fn compare(&self, bytes: &[u8]) -> Result<(), RequestFailure> {
         let expected = &self.scratch[..bytes.len()];
         if bytes == expected {
             return Ok(());
@@ -73,29 +71,29 @@ impl Verifier {
             bytes[at],
             expected[at]
         );
-        Err(Failure::new(FailureKind::Wrong, detail))
+        Err(RequestFailure::new(FailureKind::Wrong, detail))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::content::{Content, ObjectName};
+    use crate::content::{ContentGenerator, ObjectName};
 
     const PATH: &str = "/o/40000/v";
 
     fn verifier() -> Verifier {
-        Verifier::new(Content::new(1).open(&ObjectName::parse(PATH).unwrap(), 0))
+        Verifier::new(ContentGenerator::new(1).open(&ObjectName::parse(PATH).unwrap(), 0))
     }
 
     fn body() -> Vec<u8> {
         let mut body = vec![0; 40_000];
-        Content::new(1).read(PATH, 0, &mut body).unwrap();
+        ContentGenerator::new(1).read(PATH, 0, &mut body).unwrap();
         body
     }
 
     #[test]
-    fn the_right_bytes_pass_in_any_pieces() {
+    fn correct_bytes_pass_in_any_piece_size() {
         for piece in [1, 7, 4096, 30_000, 40_000] {
             let mut verifier = verifier();
             body().chunks(piece).for_each(|bytes| verifier.feed(bytes).unwrap());
@@ -104,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn one_flipped_bit_is_found_and_named() {
+    fn flipped_bit_is_reported_with_its_offset() {
         let mut body = body();
         body[33_333] ^= 0x10;
         let mut verifier = verifier();
@@ -115,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_and_surplus_bytes_are_told_apart() {
+    fn short_body_is_truncated_and_long_body_is_wrong() {
         let mut short = verifier();
         short.feed(&body()[..39_999]).unwrap();
         let failure = short.finish().unwrap_err();
@@ -127,9 +125,9 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_object_takes_no_byte() {
+    fn empty_object_rejects_any_byte() {
         let object = ObjectName::parse("/o/0/e").unwrap();
-        let mut verifier = Verifier::new(Content::new(1).open(&object, 0));
+        let mut verifier = Verifier::new(ContentGenerator::new(1).open(&object, 0));
         assert_eq!(verifier.finish(), Ok(()));
         assert_eq!(verifier.feed(b"x").unwrap_err().kind, FailureKind::Wrong);
     }

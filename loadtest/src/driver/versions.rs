@@ -1,22 +1,22 @@
-//! Which versions of an object a reply may be (PURE but for its lock).
+//! Tracks which versions of an object are valid in a reply (PURE except for its lock).
 //!
 //! The purger raises `latest` before the origin changes an object, and `floor` once the purge is
-//! acknowledged. What a reply may be is between the floor of the moment at which its request was sent
-//! and the latest of the moment at which its head came: it may have changed meanwhile.
+//! acknowledged. A reply is valid from the `floor` at the time its request was sent up to the
+//! `latest` at the time its head arrived, because the object may change in between.
 //!
-//! Whoever purges an object sends all requests for it, also where several processes share a run: nobody has
-//! to hear of another's purges.
+//! When several processes share a run, the process that purges an object also sends all requests
+//! for it, so no process needs to know about another's purges.
 
 use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
-/// The versions that a reply may be.
+/// The range of versions that are valid in a reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Window {
-    /// The oldest.
+pub(super) struct VersionWindow {
+    /// The oldest valid version.
     pub(super) floor: u32,
-    /// The newest that the origin may have had.
+    /// The newest version that the origin may have served.
     pub(super) latest: u32,
     /// A purge by this run has raised the floor.
     pub(super) purged: bool,
@@ -24,33 +24,33 @@ pub(super) struct Window {
 
 /// The windows of all objects that were ever changed.
 #[derive(Debug)]
-pub(super) struct Versions {
-    /// False where nothing changes an object.
-    are_told_apart: bool,
-    windows: Mutex<HashMap<usize, Window>>,
+pub(super) struct VersionTracker {
+    /// False if no object is ever changed.
+    is_enabled: bool,
+    windows: Mutex<HashMap<usize, VersionWindow>>,
 }
 
-impl Versions {
-    /// Versions as the origin has them now, any of which caches may still have.
+impl VersionTracker {
+    /// Starts from the origin's current versions. Caches may still hold any earlier version.
     pub(super) fn new(now: impl Iterator<Item = (usize, u32)>, has_purges: bool) -> Self {
-        let window = |latest| Window { latest, ..Window::default() };
+        let window = |latest| VersionWindow { latest, ..VersionWindow::default() };
         let windows: HashMap<_, _> = now.map(|(object, latest)| (object, window(latest))).collect();
-        Self { are_told_apart: has_purges || !windows.is_empty(), windows: Mutex::new(windows) }
+        Self { is_enabled: has_purges || !windows.is_empty(), windows: Mutex::new(windows) }
     }
 
-    /// What a reply to a request that is sent now may be; none where versions are not told apart.
-    pub(super) fn window(&self, object: usize) -> Option<Window> {
+    /// The valid versions for a request that is sent now; `None` if versions are not tracked.
+    pub(super) fn window(&self, object: usize) -> Option<VersionWindow> {
         let window = || self.windows.lock().get(&object).copied().unwrap_or_default();
-        self.are_told_apart.then(window)
+        self.is_enabled.then(window)
     }
 
-    /// The same window, as wide as it has become meanwhile.
-    pub(super) fn widened(&self, object: usize, window: Window) -> Window {
+    /// Extends `window` to include versions created since it was taken.
+    pub(super) fn widened(&self, object: usize, window: VersionWindow) -> VersionWindow {
         let now = self.window(object).unwrap_or(window);
-        Window { latest: now.latest.max(window.latest), ..window }
+        VersionWindow { latest: now.latest.max(window.latest), ..window }
     }
 
-    /// The version that the object is about to get.
+    /// Allocates the object's next version.
     pub(super) fn raise(&self, object: usize) -> u32 {
         let mut windows = self.windows.lock();
         let window = windows.entry(object).or_default();
@@ -58,7 +58,7 @@ impl Versions {
         window.latest
     }
 
-    /// The purge that made it that version is acknowledged.
+    /// Records that the purge for `version` was acknowledged.
     pub(super) fn confirm(&self, object: usize, version: u32) {
         let mut windows = self.windows.lock();
         let window = windows.entry(object).or_default();
@@ -70,13 +70,13 @@ impl Versions {
 mod tests {
     use super::*;
 
-    fn window(floor: u32, latest: u32, purged: bool) -> Option<Window> {
-        Some(Window { floor, latest, purged })
+    fn window(floor: u32, latest: u32, purged: bool) -> Option<VersionWindow> {
+        Some(VersionWindow { floor, latest, purged })
     }
 
     #[test]
     fn a_change_widens_the_window_and_its_purge_narrows_it() {
-        let versions = Versions::new([(3, 5)].into_iter(), true);
+        let versions = VersionTracker::new([(3, 5)].into_iter(), true);
         assert_eq!(versions.window(1), window(0, 0, false));
         assert_eq!((versions.window(3), versions.raise(3)), (window(0, 5, false), 6));
         assert_eq!(versions.window(3), window(0, 6, false));
@@ -86,16 +86,20 @@ mod tests {
         assert_eq!(versions.raise(3), 7);
         assert_eq!(Some(versions.widened(3, before)), window(6, 7, true));
         versions.confirm(3, 7);
-        assert_eq!(Some(versions.widened(3, before)), window(6, 7, true), "it was sent before");
-        assert_eq!(versions.raise(3), 8, "one that is not confirmed is passed over");
+        assert_eq!(
+            Some(versions.widened(3, before)),
+            window(6, 7, true),
+            "the request was sent before the purge"
+        );
+        assert_eq!(versions.raise(3), 8, "an unconfirmed version is skipped");
         assert_eq!(versions.window(3), window(7, 8, true));
     }
 
     #[test]
-    fn without_any_change_there_are_no_versions() {
-        let none = Versions::new(std::iter::empty(), false);
+    fn versions_are_not_tracked_without_changes() {
+        let none = VersionTracker::new(std::iter::empty(), false);
         assert_eq!(none.window(0), None);
-        let known = Versions::new([(0, 1)].into_iter(), false);
+        let known = VersionTracker::new([(0, 1)].into_iter(), false);
         assert_eq!(known.window(0), window(0, 1, false));
     }
 }

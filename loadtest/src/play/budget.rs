@@ -5,14 +5,14 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use http::Method;
 
-use super::Stage;
-use crate::scenario::play::ClusterWish;
+use super::PlayCluster;
+use crate::scenario::play::ScenarioCluster;
 
-/// For `shoal site set`, which waits until all nodes have applied the change.
+/// Timeout for `shoal site set`, which waits until all nodes have applied the change.
 const SITE_DEADLINE: Duration = Duration::from_secs(60);
 
-impl Stage {
-    pub(super) async fn apply_limits(&self, cluster: &ClusterWish) -> Result<()> {
+impl PlayCluster {
+    pub(super) async fn apply_limits(&self, cluster: &ScenarioCluster) -> Result<()> {
         let keys = [("workers", cluster.origin_workers), ("work-ms", cluster.origin_work_ms)];
         let query = keys.iter().filter_map(|(key, value)| Some(format!("{key}={}", (*value)?)));
         let query = query.collect::<Vec<_>>().join("&");

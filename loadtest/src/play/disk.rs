@@ -1,5 +1,5 @@
-//! Disks that can fill up: small file systems in memory, each over one member's folder and seen only
-//! by who is started on it. They take root.
+//! Disks that can fill up: a small tmpfs mounted over one member's folder, visible only to
+//! processes in its mount namespace. Requires root.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -8,49 +8,49 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::process::Process;
-use crate::tasks::blocking;
+use crate::process::ManagedProcess;
+use crate::tasks::run_blocking;
 
-/// For it to be mounted.
+/// Timeout for the mount.
 const MOUNT_DEADLINE: Duration = Duration::from_secs(20);
-/// Mounts it over a folder, with what is in there copied onto it, and says so; it is there until standard
-/// input ends.
+/// Mounts a tmpfs over a folder, copies the folder's content into it and prints `true`. The mount
+/// lasts until standard input closes.
 const SCRIPT: &str = "cp -a \"$1\" \"$1.kept\" && mount -t tmpfs -o size=\"$2\" shoal-play \"$1\" \
                       && cp -a \"$1.kept/.\" \"$1/\" && echo true && exec cat > /dev/null";
-/// What it is filled with at once, in bytes: much first, then the last of it.
-const PORTIONS_BYTES: [usize; 2] = [64 * 1024, 512];
+/// Write sizes for filling the disk, in bytes: large writes first, then small ones for the rest.
+const WRITE_SIZES_BYTES: [usize; 2] = [64 * 1024, 512];
 
-/// A small file system; it ends with this.
+/// A small tmpfs, unmounted when this value is dropped.
 #[derive(Debug)]
-pub(super) struct SmallDisk {
-    holder: Process,
+pub(super) struct FillableDisk {
+    holder: ManagedProcess,
     folder: PathBuf,
 }
 
-impl SmallDisk {
-    /// Mounts it over `folder`.
-    pub(super) async fn over(folder: &Path, bytes: u64, log: &Path) -> Result<Self> {
+impl FillableDisk {
+    /// Mounts a tmpfs of `bytes` over `folder`.
+    pub(super) async fn mount(folder: &Path, bytes: u64, log: &Path) -> Result<Self> {
         let (path, size) = (folder.display().to_string(), bytes.to_string());
         let args = ["--mount", "sh", "-ec", SCRIPT, "sh", &path, &size];
-        let holder = Process::start("disk", Path::new("unshare"), &args, log, true);
+        let holder = ManagedProcess::start("disk", Path::new("unshare"), &args, log, true);
         let mut holder = holder.context("no program `unshare`; install util-linux")?;
-        let _is_mounted: bool = holder.says(MOUNT_DEADLINE).await?;
+        let _is_mounted: bool = holder.read_json_line(MOUNT_DEADLINE).await?;
         Ok(Self { holder, folder: folder.to_owned() })
     }
 
-    /// What a command begins with that is to see it.
-    pub(super) fn wrap(&self) -> Vec<String> {
+    /// The command prefix that runs a program in the disk's mount namespace.
+    pub(super) fn command_prefix(&self) -> Vec<String> {
         let pid = self.holder.pid().to_string();
         ["nsenter", "--mount", "--target", &pid].map(str::to_owned).to_vec()
     }
 
-    /// Takes everything that is left.
+    /// Fills all free space.
     pub(super) async fn fill(&self) -> io::Result<()> {
         let filler = self.filler();
-        let filled = blocking("filler", move || -> io::Result<()> {
+        let filled = run_blocking("filler", move || -> io::Result<()> {
             let mut file = File::create(&filler)?;
-            for bytes in PORTIONS_BYTES {
-                // Ends when the disk is full, which is what is wanted.
+            for bytes in WRITE_SIZES_BYTES {
+                // The loop ends when the disk is full, which is the goal.
                 while file.write_all(&vec![0xa5; bytes]).is_ok() {}
             }
             Ok(())
@@ -58,12 +58,12 @@ impl SmallDisk {
         filled.await?
     }
 
-    /// Gives back what it was filled with.
+    /// Frees the space that `fill` took.
     pub(super) fn empty(&self) -> io::Result<()> {
         fs::remove_file(self.filler())
     }
 
-    /// The file that takes the room. What a process sees is open to root in `/proc`.
+    /// The path of the filler file. Root can reach another process's mounts through `/proc`.
     fn filler(&self) -> PathBuf {
         let root = Path::new("/proc").join(self.holder.pid().to_string()).join("root");
         root.join(self.folder.strip_prefix("/").unwrap_or(&self.folder)).join("filler")

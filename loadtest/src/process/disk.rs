@@ -1,27 +1,27 @@
-//! How much a folder holds: the lengths of its files, each counted once however many names it has,
-//! so that a checkpoint made of hard links costs nothing. What is reserved and not yet written does
-//! not count.
+//! Measures the size of a folder as the sum of its file lengths. Hard-linked files count once, so a
+//! checkpoint made of hard links adds nothing. Preallocated space that is not yet written does not
+//! count.
 
 use std::{collections::HashSet, fs, os::unix::fs::MetadataExt, path::Path};
 
-/// Folders below one another; deeper ones are not looked into.
+/// Maximum recursion depth; deeper folders are skipped.
 const DEPTH_MAX: usize = 8;
 
 /// Bytes in `folder` and below it; files that vanish meanwhile do not count.
 pub fn bytes_in(folder: &Path) -> u64 {
     let mut seen = HashSet::new();
-    add(folder, DEPTH_MAX, &mut seen)
+    sum_sizes(folder, DEPTH_MAX, &mut seen)
 }
 
-fn add(folder: &Path, depth: usize, seen: &mut HashSet<(u64, u64)>) -> u64 {
+fn sum_sizes(folder: &Path, depth: usize, seen: &mut HashSet<(u64, u64)>) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     let mut sum = 0;
     for entry in entries.flatten() {
-        let Ok(facts) = fs::symlink_metadata(entry.path()) else { continue };
-        if facts.is_dir() && depth > 0 {
-            sum += add(&entry.path(), depth - 1, seen);
-        } else if facts.is_file() && seen.insert((facts.dev(), facts.ino())) {
-            sum += facts.len();
+        let Ok(metadata) = fs::symlink_metadata(entry.path()) else { continue };
+        if metadata.is_dir() && depth > 0 {
+            sum += sum_sizes(&entry.path(), depth - 1, seen);
+        } else if metadata.is_file() && seen.insert((metadata.dev(), metadata.ino())) {
+            sum += metadata.len();
         }
     }
     sum
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_with_two_names_counts_once() {
+    fn hard_linked_file_counts_once() {
         let folder = tempfile::tempdir().unwrap();
         let below = folder.path().join("below");
         fs::create_dir(&below).unwrap();

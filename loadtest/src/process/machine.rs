@@ -1,5 +1,5 @@
-//! On what machine this runs, as far as figures depend on it. No name or address of the machine:
-//! reports are handed on.
+//! Describes the hardware and operating system that affect the results. Host names and addresses
+//! are left out, because reports get shared.
 
 use std::{env::consts::ARCH, fs, num::NonZero, thread};
 
@@ -7,23 +7,23 @@ use procfs::{Current, Meminfo};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-/// What figures depend on.
+/// The hardware and operating system that affect the results.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Machine {
-    /// The processor's name; null where the kernel does not tell.
+    /// The CPU model; null if the kernel does not report it.
     pub cpu: Option<String>,
     /// Processors that this process may use.
     pub cpus: usize,
-    /// Memory; null where the kernel does not tell.
+    /// Total memory; null if the kernel does not report it.
     pub memory_bytes: Option<u64>,
     /// The kernel's name and release.
     pub kernel: String,
-    /// The system's name; null where it does not tell.
+    /// The operating system's name; null if unknown.
     pub system: Option<String>,
 }
 
-/// This machine.
-pub fn here() -> Machine {
+/// Describes this machine.
+pub fn describe() -> Machine {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let of_kernel = |name: &str| read(&format!("/proc/sys/kernel/{name}")).trim().to_owned();
     Machine {
@@ -38,14 +38,14 @@ pub fn here() -> Machine {
 /// The value of the first line `name SEPARATOR value`.
 fn field(text: &str, name: &str, separator: char) -> Option<String> {
     let value = text.lines().find_map(|line| {
-        let (own, value) = line.split_once(separator)?;
-        (own.trim() == name).then(|| value.trim().trim_matches('"').to_owned())
+        let (key, value) = line.split_once(separator)?;
+        (key.trim() == name).then(|| value.trim().trim_matches('"').to_owned())
     });
     value.filter(|value| !value.is_empty())
 }
 
-/// Words as a shell takes them back.
-pub fn quoted(words: impl Iterator<Item = String>) -> String {
+/// Joins arguments into a command line, quoted for a POSIX shell.
+pub fn shell_quote(words: impl Iterator<Item = String>) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@%+".contains(c);
     let quoted = words.map(|word| match !word.is_empty() && word.chars().all(plain) {
         true => word,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_of_files_with_names_and_values() {
+    fn field_returns_the_named_value_unless_empty() {
         let text = "processor : 0\nmodel name\t: A CPU\nNAME=\"x\"\nempty :\n";
         assert_eq!(field(text, "model name", ':').as_deref(), Some("A CPU"));
         assert_eq!(field(text, "NAME", '=').as_deref(), Some("x"));
@@ -67,15 +67,18 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_is_known() {
-        let machine = here();
+    fn this_machine_reports_cpus_kernel_and_memory() {
+        let machine = describe();
         assert!(machine.cpus > 0 && machine.kernel.starts_with("Linux"), "{machine:?}");
         assert!(machine.memory_bytes.is_some_and(|bytes| bytes > 1 << 20), "{machine:?}");
     }
 
     #[test]
-    fn a_shell_reads_words_as_they_were() {
+    fn shell_quote_escapes_spaces_quotes_and_empty_arguments() {
         let words = ["run", "--edge=http://a:1", "two words", "it's", ""].map(str::to_owned);
-        assert_eq!(quoted(words.into_iter()), "run --edge=http://a:1 'two words' 'it'\\''s' ''");
+        assert_eq!(
+            shell_quote(words.into_iter()),
+            "run --edge=http://a:1 'two words' 'it'\\''s' ''"
+        );
     }
 }

@@ -1,8 +1,8 @@
-//! Child processes that a benchmark measures: started with a log of their own, stopped in order or
-//! killed, and looked at from outside.
+//! Child processes that a benchmark measures: starts each with its own log, stops or kills it, and
+//! reads its resource usage.
 //!
-//! Invariants: none outlives this process while it ends in order, nor do processes that it started
-//! itself; none inherits settings that were meant for another program.
+//! Invariants: when this process exits normally, no child or grandchild outlives it; no child
+//! inherits environment settings that were meant for another program.
 
 pub mod disk;
 pub mod machine;
@@ -20,31 +20,29 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// For a child to end after SIGTERM, before it is killed.
+/// How long a child may take to exit after SIGTERM, before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
-/// The end of a log that is quoted, in bytes.
+/// How much of the end of a log is quoted in errors, in bytes.
 const TAIL_BYTES_MAX: usize = 2_048;
-/// Settings in the environment that would change what is measured.
-const FOREIGN_VARIABLES: [&str; 2] = ["SHOAL_", "ETCD_"];
+/// Prefixes of environment variables that would affect measurements.
+const REMOVED_ENV_PREFIXES: [&str; 2] = ["SHOAL_", "ETCD_"];
 
-/// A running child; killed when dropped, with those that it started.
+/// A running child process. Dropping it kills its whole process group.
 #[derive(Debug)]
-pub struct Process {
+pub struct ManagedProcess {
     name: String,
     pid: u32,
     log: PathBuf,
     child: Child,
     lines: Option<Lines<BufReader<ChildStdout>>>,
-    /// Held for as long as the child is to run: some stop when it closes.
+    /// Kept open while the child runs, because some programs exit when it closes.
     stdin: Option<ChildStdin>,
 }
 
-impl Process {
-    /// Starts `program`; what it says goes to `log`, its standard output too unless that is
-    /// `piped`.
+impl ManagedProcess {
+    /// Starts `program` with stderr written to `log`, and stdout too unless `piped`.
     ///
-    /// # Errors
-    /// When it cannot be started or its log not be written.
+    /// # Errors When the program cannot be started or the log cannot be opened.
     pub fn start<S: AsRef<OsStr>>(
         name: &str,
         program: &Path,
@@ -52,13 +50,13 @@ impl Process {
         log: &Path,
         piped: bool,
     ) -> Result<Self> {
-        let said = OpenOptions::new().append(true).create(true).open(log);
-        let said = said.with_context(|| format!("{name}: its log cannot be written"))?;
+        let log_file = OpenOptions::new().append(true).create(true).open(log);
+        let said = log_file.with_context(|| format!("{name}: its log cannot be written"))?;
         let out = said.try_clone()?;
         let mut command = Command::new(program);
         for (variable, _) in std::env::vars_os() {
             let text = variable.to_string_lossy();
-            if FOREIGN_VARIABLES.iter().any(|prefix| text.starts_with(prefix)) {
+            if REMOVED_ENV_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
                 command.env_remove(&variable);
             }
         }
@@ -67,7 +65,7 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(if piped { Stdio::piped() } else { out.into() })
             .stderr(said)
-            // Ctrl-C in a terminal is for the benchmark, which then stops its children in order.
+            // Ctrl-C must reach only the benchmark, which then stops its children gracefully.
             .process_group(0)
             .kill_on_drop(true);
         let mut child = command.spawn().with_context(|| format!("{name} cannot be started"))?;
@@ -81,80 +79,76 @@ impl Process {
         })
     }
 
-    /// Its process id.
+    /// The child's process ID.
     pub fn pid(&self) -> u32 {
         self.pid
     }
 
-    /// Its standard output, once, when it was piped.
-    pub fn output(&mut self) -> Option<ChildStdout> {
+    /// Takes the child's standard output, if it was piped.
+    pub fn take_stdout(&mut self) -> Option<ChildStdout> {
         self.child.stdout.take()
     }
 
-    /// Its standard input, once; whoever takes it has to hold it for as long as the child is to run.
-    pub fn input(&mut self) -> Option<ChildStdin> {
+    /// Takes the child's standard input. The caller must keep it open while the child runs.
+    pub fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.stdin.take()
     }
 
-    /// The next line of its standard output, as JSON.
+    /// Reads the next line of standard output and parses it as JSON.
     ///
-    /// # Errors
-    /// When none comes `within` that time, or another one than expected.
-    pub async fn says<T: DeserializeOwned>(&mut self, within: Duration) -> Result<T> {
-        if let Some(output) = self.output() {
+    /// # Errors When no line arrives `within` the timeout, or the line is not a `T`.
+    pub async fn read_json_line<T: DeserializeOwned>(&mut self, within: Duration) -> Result<T> {
+        if let Some(output) = self.take_stdout() {
             self.lines = Some(BufReader::new(output).lines());
         }
         let line = match &mut self.lines {
             Some(lines) => tokio::time::timeout(within, lines.next_line()).await,
             None => Ok(Ok(None)),
         };
-        let what = match line {
+        let problem = match line {
             Ok(Ok(Some(line))) => match serde_json::from_str(&line) {
-                Ok(said) => return Ok(said),
-                Err(error) => format!("said {line:?}: {error}"),
+                Ok(value) => return Ok(value),
+                Err(error) => format!("printed {line:?}: {error}"),
             },
             Ok(Ok(None)) => "ended".to_owned(),
             Ok(Err(error)) => format!("cannot be read: {error}"),
-            Err(_) => format!("said nothing within {} s", within.as_secs()),
+            Err(_) => format!("printed nothing within {} s", within.as_secs()),
         };
-        bail!("{} {what}; its log ends:\n{}", self.name, self.log_tail())
+        bail!("{} {problem}; its log ends:\n{}", self.name, self.log_tail())
     }
 
-    /// How it ended, if it has.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// The exit status, if the child has exited.
+    pub fn exit_status(&mut self) -> Option<ExitStatus> {
         self.child.try_wait().ok().flatten()
     }
 
-    /// The last of what it said.
+    /// The end of the child's log.
     pub fn log_tail(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap_or_default();
         let end = &bytes[bytes.len().saturating_sub(TAIL_BYTES_MAX)..];
         String::from_utf8_lossy(end).into_owned()
     }
 
-    /// SIGKILL, and waits for its end.
+    /// Sends SIGKILL and waits for the child to exit.
     ///
-    /// # Errors
-    /// When the operating system does not kill it.
+    /// # Errors When the child cannot be killed.
     pub async fn kill(&mut self) -> Result<()> {
         self.child.kill().await.with_context(|| format!("{} cannot be killed", self.name))
     }
 
-    /// SIGKILL without waiting.
+    /// Sends SIGKILL without waiting.
     ///
-    /// # Errors
-    /// When the operating system does not kill it.
+    /// # Errors When the child cannot be killed.
     pub fn kill_now(&mut self) -> Result<()> {
         self.child.start_kill().with_context(|| format!("{} cannot be killed", self.name))
     }
 
-    /// SIGTERM; SIGKILL after [`STOP_DEADLINE`].
+    /// Sends SIGTERM, then SIGKILL after [`STOP_DEADLINE`].
     ///
-    /// # Errors
-    /// When it does not even end then.
+    /// # Errors When the child cannot be killed.
     pub async fn stop(&mut self) -> Result<()> {
-        if let Some(pid) = self.running() {
-            // One that has just ended needs no signal.
+        if let Some(pid) = self.live_pid() {
+            // The signal fails if the process has just exited, which is fine.
             let _ = kill_process(pid, Signal::TERM);
         }
         match tokio::time::timeout(STOP_DEADLINE, self.child.wait()).await {
@@ -163,25 +157,24 @@ impl Process {
         }
     }
 
-    /// Its id, until its end was noticed: another process may have it after that.
-    fn running(&self) -> Option<Pid> {
+    /// The child's process ID until it has been reaped; after that, the ID may be reused.
+    fn live_pid(&self) -> Option<Pid> {
         self.child.id().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw)
     }
 }
 
-impl Drop for Process {
+impl Drop for ManagedProcess {
     fn drop(&mut self) {
-        if let Some(pid) = self.running() {
+        if let Some(pid) = self.live_pid() {
             // Some programs' workers outlive them.
             let _ = kill_process_group(pid, Signal::KILL);
         }
     }
 }
 
-/// The program `shoal`, found like any other.
+/// Finds the `shoal` executable with [`find_program`].
 ///
-/// # Errors
-/// When it is not there.
+/// # Errors When it is not found.
 pub fn find_shoal(given: Option<&Path>) -> Result<PathBuf> {
     find_program("shoal", given).context(
         "the program `shoal` is neither beside this one nor on PATH; build it there \
@@ -189,7 +182,8 @@ pub fn find_shoal(given: Option<&Path>) -> Result<PathBuf> {
     )
 }
 
-/// The program called `name`: where `given` says, else beside this one, else on `PATH`.
+/// Finds the program `name`: at `given` if set, otherwise next to this executable, otherwise on
+/// `PATH`.
 pub fn find_program(name: &str, given: Option<&Path>) -> Option<PathBuf> {
     if let Some(given) = given {
         return given.is_file().then(|| given.to_owned());
@@ -205,23 +199,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_child_is_stopped_and_its_last_words_are_known() {
+    async fn child_output_is_logged_and_stop_ends_the_child() {
         let folder = tempfile::tempdir().unwrap();
         let log = folder.path().join("log");
         let shell = find_program("sh", None).unwrap();
         let script = ["-c", "echo here; exec sleep 100"];
-        let mut process = Process::start("sh", &shell, &script, &log, false).unwrap();
+        let mut process = ManagedProcess::start("sh", &shell, &script, &log, false).unwrap();
         assert!(process.pid() > 0);
         while process.log_tail() != "here\n" {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        assert!(process.ended().is_none());
+        assert!(process.exit_status().is_none());
         process.stop().await.unwrap();
-        assert!(process.ended().is_some());
+        assert!(process.exit_status().is_some());
     }
 
     #[test]
-    fn a_program_that_is_not_there_is_not_found() {
+    fn missing_program_is_not_found() {
         assert_eq!(find_program("no-such-program-here", None), None);
         assert_eq!(find_program("sh", Some(Path::new("/nowhere/sh"))), None);
     }

@@ -1,18 +1,20 @@
-//! A run beside an earlier one (PURE): what the earlier run's JSON report says, and which figures became
-//! better or worse. Only figures that are shown are read, so reports of older and newer versions serve too.
+//! Compares a run with the JSON report of an earlier run (PURE), and shows which figures became
+//! better or worse. Only the displayed figures are read, so reports from older and newer versions
+//! also work.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use strum::IntoStaticStr;
 
-use super::document::{CurvePoint, REPORT_VERSION, Report};
-use super::over_time::StretchReport;
+use super::document::{CurvePoint, REPORT_VERSION, RunReport};
+use super::over_time::IntervalReport;
 
-/// Figures that differ by less are called the same: runs on one machine differ by as much.
+/// Figures that differ by at most this percentage count as equal, because runs on one machine vary
+/// that much.
 const SAME_PCT: f64 = 5.0;
 
-/// How a figure is written for people.
+/// The unit in which a figure is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema, IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
@@ -29,7 +31,7 @@ pub enum Unit {
     Pct,
 }
 
-/// What is compared: its name, its unit, where it is in a report, and whether more of it is better.
+/// The compared figures: name, unit, JSON pointer into the report, and whether higher is better.
 const FIGURES: [(&str, Unit, &str, bool); 17] = [
     ("failed requests", Unit::Number, "/requests/failed", false),
     ("verified requests per second", Unit::Number, "/requests/verified_per_s", true),
@@ -50,7 +52,8 @@ const FIGURES: [(&str, Unit, &str, bool); 17] = [
     ("offload by bytes", Unit::Pct, "/origin/offload_bytes_pct", true),
 ];
 
-/// Flags without which figures cannot be compared: key, name, and what older reports mean by its absence.
+/// Settings that must match for figures to be comparable: key, name, and the value assumed when an
+/// older report lacks the key.
 const CONDITIONS: [(&str, &str, &str); 7] = [
     ("duration_ms", "duration in ms", "unknown"),
     ("rate_per_s", "requests per second", "unknown"),
@@ -61,17 +64,17 @@ const CONDITIONS: [(&str, &str, &str); 7] = [
     ("workload_seed", "workload seed", "unknown"),
 ];
 
-/// What became of a figure.
+/// How a figure changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema, IntoStaticStr)]
 #[schemars(rename = "FigureChange")]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
-pub enum Change {
-    /// Better, by more than chance.
+pub enum FigureChange {
+    /// Better by more than the noise margin.
     Better,
-    /// Worse, by more than chance.
+    /// Worse by more than the noise margin.
     Worse,
-    /// Not different by more than chance.
+    /// Within the noise margin.
     #[strum(serialize = "about the same")]
     Same,
 }
@@ -79,19 +82,19 @@ pub enum Change {
 /// One figure of both runs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 #[schemars(rename = "ComparedFigure")]
-pub struct Row {
-    /// What it is.
+pub struct ComparedFigure {
+    /// The figure's name.
     pub what: &'static str,
-    /// Its unit.
+    /// The figure's unit.
     pub unit: Unit,
-    /// Of the earlier run.
+    /// The value in the earlier run.
     pub before: f64,
-    /// Of this run.
+    /// The value in this run.
     pub now: f64,
-    /// This run divided by the earlier one; null where that was zero.
+    /// This run divided by the earlier run; null if the earlier value is zero.
     pub ratio: Option<f64>,
-    /// What became of it.
-    pub change: Change,
+    /// How the figure changed.
+    pub change: FigureChange,
 }
 
 /// Both runs side by side.
@@ -107,9 +110,9 @@ pub struct Comparison {
     pub command: Option<String>,
     /// Flags that differ: the figures are then not comparable.
     pub differences: Vec<String>,
-    /// Every figure that both have.
-    pub rows: Vec<Row>,
-    /// For the charts.
+    /// Every figure that both reports contain.
+    pub rows: Vec<ComparedFigure>,
+    /// The earlier report, for the charts.
     #[serde(skip)]
     pub run: Baseline,
 }
@@ -121,24 +124,23 @@ pub struct Baseline {
     tool_version: String,
     made_at_unix_ms: u64,
     scenario: Value,
-    /// Its latency by percentile.
+    /// The earlier run's latency by percentile.
     pub latency_curve: Vec<CurvePoint>,
-    /// Its course.
+    /// The earlier run's time series.
     #[serde(default)]
-    pub stretches: Vec<StretchReport>,
+    pub stretches: Vec<IntervalReport>,
     #[serde(flatten)]
     others: Value,
 }
 
 impl Baseline {
-    /// Reads an earlier run's JSON report.
+    /// Parses an earlier run's JSON report.
     ///
-    /// # Errors
-    /// When it is none, or has another version.
+    /// # Errors When the text is not a run report, or has another `report_version`.
     pub fn read(text: &str) -> Result<Self, String> {
         let remedy = "give the file that `--json FILE` of a run or a scenario wrote";
         let baseline: Self = serde_json::from_str(text)
-            .map_err(|error| format!("this is no report of a run: {error}; {remedy}"))?;
+            .map_err(|error| format!("not a run report: {error}; {remedy}"))?;
         match baseline.report_version {
             REPORT_VERSION => Ok(baseline),
             other => Err(format!(
@@ -147,21 +149,26 @@ impl Baseline {
         }
     }
 
-    /// Compares `report` with this one, which people know by `name`.
-    pub fn beside(self, report: &Report, name: String) -> Comparison {
+    /// Compares `report` with this baseline, which is displayed as `name`.
+    pub fn compare(self, report: &RunReport, name: String) -> Comparison {
         let now = serde_json::to_value(report).unwrap_or_default();
-        let figure = |(what, unit, path, more): (_, _, &str, _)| {
-            let of = |report: &Value| report.pointer(path)?.as_f64();
-            Some(row(what, unit, (of(&self.others)?, of(&now)?), more))
+        let figure = |(what, unit, path, higher_is_better): (_, _, &str, _)| {
+            let value_in = |report: &Value| report.pointer(path)?.as_f64();
+            Some(compare_figure(
+                what,
+                unit,
+                (value_in(&self.others)?, value_in(&now)?),
+                higher_is_better,
+            ))
         };
-        let said = |scenario: &Value, key: &str, absent: &str| match &scenario[key] {
+        let setting = |scenario: &Value, key: &str, absent: &str| match &scenario[key] {
             Value::Null => absent.to_owned(),
             Value::String(text) => text.clone(),
             other => other.as_f64().map_or_else(|| other.to_string(), |value| value.to_string()),
         };
         let difference = |(key, name, absent): (&str, &str, &str)| {
             let (before, now) =
-                (said(&self.scenario, key, absent), said(&now["scenario"], key, absent));
+                (setting(&self.scenario, key, absent), setting(&now["scenario"], key, absent));
             (before != now).then(|| format!("{name}: {before} before, {now} now"))
         };
         Comparison {
@@ -176,15 +183,20 @@ impl Baseline {
     }
 }
 
-fn row(what: &'static str, unit: Unit, (before, now): (f64, f64), more_is_better: bool) -> Row {
+fn compare_figure(
+    what: &'static str,
+    unit: Unit,
+    (before, now): (f64, f64),
+    more_is_better: bool,
+) -> ComparedFigure {
     let grew = now > before;
-    let apart_pct = 100.0 * (now - before).abs() / before.abs().max(1e-9);
-    let change = match (apart_pct <= SAME_PCT, grew == more_is_better) {
-        (true, _) => Change::Same,
-        (false, true) => Change::Better,
-        (false, false) => Change::Worse,
+    let difference_pct = 100.0 * (now - before).abs() / before.abs().max(1e-9);
+    let change = match (difference_pct <= SAME_PCT, grew == more_is_better) {
+        (true, _) => FigureChange::Same,
+        (false, true) => FigureChange::Better,
+        (false, false) => FigureChange::Worse,
     };
-    Row { what, unit, before, now, ratio: (before > 0.0).then(|| now / before), change }
+    ComparedFigure { what, unit, before, now, ratio: (before > 0.0).then(|| now / before), change }
 }
 
 #[cfg(test)]
@@ -192,24 +204,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn better_depends_on_which_way_is_good() {
-        let of = |before, now, more| row("x", Unit::Number, (before, now), more).change;
-        assert_eq!(of(100.0, 104.0, true), Change::Same);
+    fn change_is_better_or_worse_depending_on_direction() {
+        let change_for =
+            |before, now, more| compare_figure("x", Unit::Number, (before, now), more).change;
+        assert_eq!(change_for(100.0, 104.0, true), FigureChange::Same);
         assert_eq!(
-            (of(100.0, 120.0, true), of(100.0, 120.0, false)),
-            (Change::Better, Change::Worse)
+            (change_for(100.0, 120.0, true), change_for(100.0, 120.0, false)),
+            (FigureChange::Better, FigureChange::Worse)
         );
         assert_eq!(
-            (of(100.0, 80.0, true), of(100.0, 80.0, false)),
-            (Change::Worse, Change::Better)
+            (change_for(100.0, 80.0, true), change_for(100.0, 80.0, false)),
+            (FigureChange::Worse, FigureChange::Better)
         );
-        assert_eq!((of(0.0, 0.0, false), of(0.0, 3.0, false)), (Change::Same, Change::Worse));
-        assert_eq!(row("x", Unit::Us, (0.0, 3.0), false).ratio, None);
+        assert_eq!(
+            (change_for(0.0, 0.0, false), change_for(0.0, 3.0, false)),
+            (FigureChange::Same, FigureChange::Worse)
+        );
+        assert_eq!(compare_figure("x", Unit::Us, (0.0, 3.0), false).ratio, None);
     }
 
     #[test]
-    fn what_is_no_report_is_said() {
-        let said = Baseline::read("{}").unwrap_err();
-        assert!(said.contains("no report") && said.contains("--json FILE"), "{said}");
+    fn invalid_report_is_rejected_with_a_remedy() {
+        let message = Baseline::read("{}").unwrap_err();
+        assert!(
+            message.contains("not a run report") && message.contains("--json FILE"),
+            "{message}"
+        );
     }
 }

@@ -1,13 +1,13 @@
-//! CSV (PURE): of a run, a line for each second; of a benchmark, one for each measurement. Columns are keys
-//! of the JSON report.
+//! CSV output (PURE): one line per second of a run, or per measurement of a benchmark. The columns
+//! are keys of the JSON report.
 
 use serde_json::Value;
 
 use super::sheet::find;
 
-/// Rows with these of their keys as columns, separated by commas, `above.below` where one lies within
-/// another. What is null or not there is empty.
-pub fn lines(columns: &str, rows: &[Value]) -> String {
+/// Formats `rows` as CSV. `columns` is a comma-separated list of keys, with `outer.inner` for
+/// nested keys. Null and missing values become empty cells.
+pub fn format_rows(columns: &str, rows: &[Value]) -> String {
     let line = |row: &Value| {
         let cells = columns.split(',').map(|column| cell(find(row, column)));
         cells.collect::<Vec<_>>().join(",") + "\n"
@@ -35,12 +35,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_are_found_by_their_keys_and_quoted_where_need_be() {
+    fn cells_are_looked_up_by_key_and_quoted_when_needed() {
         let rows = [
             json!({ "who": "a, \"b\"", "times": { "p50_us": 7 }, "why": null }),
             json!({ "who": "c", "times": { "p50_us": 1.5 } }),
         ];
-        let text = lines("who,times.p50_us,why", &rows);
+        let text = format_rows("who,times.p50_us,why", &rows);
         assert_eq!(text, "who,times.p50_us,why\n\"a, \"\"b\"\"\",7,\nc,1.5,\n");
     }
 }

@@ -1,4 +1,5 @@
-//! The report as a document. Names carry units; times of requests are in microseconds.
+//! The JSON document of a run's report. Field names include their unit; request times are in
+//! microseconds.
 
 use std::cmp::Reverse;
 
@@ -9,36 +10,36 @@ use strum::VariantArray;
 use super::baseline::Comparison;
 use super::environment::{Environment, Played};
 use super::generator::Generator;
-use super::over_time::{StretchReport, stretches};
-use super::sources::{SourceReport, sources};
-use crate::audit::{Check, Findings, OriginUse};
+use super::over_time::{IntervalReport, build_intervals};
+use super::sources::{SourceReport, source_reports};
+use crate::audit::{Findings, OriginUse, ThresholdCheck};
 use crate::clock;
-use crate::driver::Outcome;
+use crate::driver::LoadOutcome;
 use crate::driver::uploads::Uploads;
 use crate::play::Mark;
-use crate::sample::{FailureKind, Kind, Latency, RequestCounts, Second, Times};
-use crate::scenario::Scenario;
+use crate::sample::{FailureKind, LatencyHistogram, RequestCounts, RequestKind, Second, Times};
+use crate::scenario::RunScenario;
 use crate::units::ms;
 
-/// Changes when a key is removed or means something else.
+/// Increment this when a key is removed or changes its meaning.
 pub(super) const REPORT_VERSION: u32 = 1;
 
 /// Points of the latency curve for each power of ten.
 const CURVE_POINTS_PER_DECADE: u32 = 8;
-/// The curve ends at 99.999 %, or where the number of requests ends.
+/// The curve ends at 99.999 %, or earlier if there are too few requests.
 const CURVE_DECADES_MAX: u32 = 5;
 
-/// Everything there is to say about a run.
+/// The complete report of a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "RunReport")]
-pub struct Report {
-    /// Version of this document's form: 1.
+pub struct RunReport {
+    /// Version of this document's format: 1.
     pub report_version: u32,
     /// Version of `shoal-loadtest`.
     pub tool_version: &'static str,
-    /// When the report was made, since 1970.
+    /// When the report was made, in milliseconds since the Unix epoch.
     pub made_at_unix_ms: u64,
-    /// Where it ran, and how to run it again.
+    /// The machine and command line of the run.
     pub environment: Environment,
     /// The scenario of `play`; null for `run`.
     pub played: Option<Played>,
@@ -46,23 +47,24 @@ pub struct Report {
     pub ok: bool,
     /// True when a signal ended the run early.
     pub interrupted: bool,
-    /// From the first request's due moment to the last reply.
+    /// From the first request's scheduled time to the last reply.
     pub elapsed_ms: u64,
     /// The flags; `objects` are those of the trace, if there is one.
-    pub scenario: Scenario,
+    pub scenario: RunScenario,
     /// How many requests there were.
     pub requests: Requests,
     /// What was received.
     pub received: Received,
-    /// Due moment to last byte, of verified requests.
+    /// Scheduled time to last byte, for verified requests.
     pub latency: Times,
-    /// Due to first byte of the body, of verified requests.
+    /// Scheduled time to first body byte, for verified requests.
     pub first_byte: Times,
-    /// Due to sent, of all requests that were sent: what the load test itself added.
+    /// Scheduled time to actual send, for all sent requests: the delay that the load tester added.
     pub send_lag: Times,
-    /// What the load test itself cost, and what it did to the figures.
+    /// The load tester's own CPU cost, and whether it kept up.
     pub generator: Generator,
-    /// Points evenly spread on a scale of nines, as far as the number of requests carries.
+    /// Latency percentiles, evenly spaced on a scale of nines, as far as the number of requests
+    /// allows.
     pub latency_curve: Vec<CurvePoint>,
     /// Failures by kind, every kind listed.
     pub failures: Vec<FailureCount>,
@@ -71,31 +73,32 @@ pub struct Report {
     /// Verified requests by the last member of their `Cache-Status` (RFC 9211), most frequent
     /// first.
     pub cache_statuses: Vec<CacheStatusSums>,
-    /// Requests by what they asked for, the kinds that there were.
+    /// Requests by kind, for the kinds that occurred.
     pub kinds: Vec<KindReport>,
-    /// What came of purges; null without `--purge-every`.
+    /// Purge results; null without `--purge-every`.
     pub purges: Option<PurgeReport>,
-    /// Verified requests by where their bytes came from, with where their time went.
+    /// Verified requests by the source of their bytes, with a breakdown of their time.
     pub sources: Vec<SourceReport>,
     /// Every edge that was ever listed.
     pub edges: Vec<EdgeReport>,
-    /// What the origin's counts say; null without `--origin`, or when they do not compare.
+    /// Origin traffic; null without `--origin`, or when the origin's counters are not comparable.
     pub origin: Option<OriginUse>,
-    /// Why the counts do not compare, such as a restart of the origin; else null.
+    /// Why the origin's counters are not comparable, such as a restart; otherwise null.
     pub origin_unknown_reason: Option<String>,
-    /// What nodes sent to one another, with `--admins`: `bytes` of each node in the order named,
-    /// and `busiest_by_mean`, null when nothing was sent; null without `--admins` or when a node
-    /// did not say.
+    /// Traffic between nodes, with `--admins`: `bytes` per node in the order given, and
+    /// `busiest_by_mean`, which is null when nothing was sent. Null without `--admins` or when a
+    /// node did not answer.
     pub uploads: Option<Uploads>,
     /// Every threshold of the run.
-    pub thresholds: Vec<Check>,
+    pub thresholds: Vec<ThresholdCheck>,
     /// One entry for each second from the start; a request belongs to the second in which it ended.
     pub timeline: Vec<Second>,
-    /// The same time in at most 720 stretches of equal length: sources, latency and the origin.
-    pub stretches: Vec<StretchReport>,
-    /// What was done to the cluster meanwhile, by `shoal-loadtest play`; empty otherwise.
+    /// The run divided into at most 720 intervals of equal length, each with sources, latency and
+    /// origin traffic.
+    pub stretches: Vec<IntervalReport>,
+    /// The faults that `shoal-loadtest play` injected; empty for `run`.
     pub marks: Vec<Mark>,
-    /// With `--baseline FILE`: this run beside that one; else null.
+    /// With `--baseline FILE`: the comparison with that report; otherwise null.
     pub comparison: Option<Comparison>,
 }
 
@@ -103,12 +106,12 @@ pub struct Report {
 /// sum of `verified`, `abandoned`, `unfinished` and all other failures.
 #[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub struct Requests {
-    /// Due within the run.
+    /// Scheduled during the run.
     pub due: u64,
     /// Sent.
     pub sent: u64,
-    /// The status that was due, and every byte was right: 200 for an object, 206 with the right
-    /// `Content-Range` for a part, 304 without a byte where the tag is the object's own.
+    /// Received the expected status and correct bytes: 200 for an object, 206 with the right
+    /// `Content-Range` for a range, 304 without a body for a matching tag.
     pub verified: u64,
     /// Failed in any way, `unsent` included.
     pub failed: u64,
@@ -117,34 +120,33 @@ pub struct Requests {
     pub abandoned: u64,
     /// Cut off by an interruption.
     pub unfinished: u64,
-    /// Times that a request was sent again, after a connection that had served before was closed
-    /// without a byte; 0 without `--resend`.
+    /// Resends after a reused connection closed before any response byte; 0 without `--resend`.
     pub resent: u64,
     /// Verified requests per second of `elapsed_ms`.
     pub verified_per_s: f64,
 }
 
-/// What was received.
+/// Totals of the received data.
 #[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub struct Received {
     /// Body bytes of all requests, failed ones too.
     pub bytes: u64,
-    /// The same per second of `elapsed_ms`.
+    /// Body bytes per second of `elapsed_ms`.
     pub bytes_per_s: f64,
-    /// Different objects of which at least one request was verified.
+    /// Distinct objects with at least one verified request.
     pub objects_touched: u64,
-    /// The sizes of these objects together, each version once.
+    /// The total size of these objects, counting each version once.
     pub unique_bytes: u64,
 }
 
 /// One point of the latency curve.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CurvePoint {
-    /// Share of requests at or below.
+    /// The percentile, from 0 to 100.
     pub percentile: f64,
-    /// They took at most this long to the last byte.
+    /// Time to the last byte at this percentile.
     pub latency_us: u64,
-    /// Their time to the first byte.
+    /// Time to the first byte at this percentile.
     pub first_byte_us: u64,
 }
 
@@ -153,22 +155,22 @@ pub struct CurvePoint {
 pub struct FailureCount {
     /// The kind of failure.
     pub kind: FailureKind,
-    /// How many.
+    /// Number of failures.
     pub count: u64,
 }
 
 /// One failure.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct FailureExample {
-    /// Which kind.
+    /// The kind of failure.
     pub kind: FailureKind,
-    /// Where it was sent; null for `unsent`.
+    /// The edge that the request was sent to; null for `unsent`.
     pub edge: Option<String>,
-    /// What was asked for.
+    /// The requested path.
     pub path: String,
     /// When it failed, from the run's start.
     pub at_ms: u64,
-    /// What was seen.
+    /// A description of the failure.
     pub detail: String,
 }
 
@@ -180,70 +182,71 @@ pub struct CacheStatusSums {
     pub cache_status: String,
     /// Its `detail`: `memory`, `disk`, `peer` or `origin`, else `unstated`.
     pub source: &'static str,
-    /// How many.
+    /// Number of requests.
     pub requests: u64,
     /// Share of all verified requests.
     pub requests_pct: f64,
     /// Body bytes.
     pub received_bytes: u64,
-    /// Median of their latency.
+    /// Median latency.
     pub p50_us: u64,
-    /// 99 % lie at or below.
+    /// 99th percentile of the latency.
     pub p99_us: u64,
 }
 
-/// Sums of one kind of requests.
+/// Totals for one kind of request.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct KindReport {
-    /// Its name.
-    pub kind: Kind,
+    /// The kind of request.
+    pub kind: RequestKind,
     /// Requests verified.
     pub verified: u64,
     /// Requests failed, without those that were never sent.
     pub failed: u64,
     /// Body bytes.
     pub received_bytes: u64,
-    /// Median of their latency.
+    /// Median latency.
     pub p50_us: u64,
-    /// 99 % lie at or below.
+    /// 99th percentile of the latency.
     pub p99_us: u64,
 }
 
-/// What came of purges.
+/// Results of the purges during a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 #[schemars(rename = "PurgesUnderLoad")]
 pub struct PurgeReport {
-    /// Acknowledged: from then on nothing older may be served.
+    /// Acknowledged purges, after which no older version may be served.
     pub acknowledged: u64,
-    /// Purges that were not; the older version may then be served.
+    /// Purges that were not acknowledged; the older version may still be served.
     pub failed: u64,
-    /// Why not, the first three different reasons.
+    /// The first three distinct failure reasons.
     pub reasons: Vec<String>,
-    /// From the order to the acknowledgement.
+    /// Time from the purge request to its acknowledgement.
     pub took: Times,
-    /// Replies that could have been stale: to requests sent after a purge of their object.
+    /// Replies that could have been stale, because their request was sent after a purge of the
+    /// object.
     pub audited: u64,
-    /// Of them, those that were; `--max-stale` cannot be judged when `audited` is 0.
+    /// Audited replies that were stale. `--max-stale` cannot be checked when `audited` is 0.
     pub stale: u64,
 }
 
-/// Sums of one edge.
+/// Totals for one edge.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct EdgeReport {
-    /// Its address.
+    /// The edge's address.
     pub edge: String,
-    /// What became of its requests.
+    /// The results of the edge's requests.
     #[serde(flatten)]
     pub requests: RequestCounts,
 }
 
-impl Report {
-    /// Puts together what a run was, what came of it and what that proves.
-    pub fn new(scenario: &Scenario, outcome: &Outcome) -> Self {
-        let Outcome { recorder, catalog, elapsed, .. } = outcome;
+impl RunReport {
+    /// Builds the report from a run's scenario and outcome, and checks the thresholds.
+    pub fn new(scenario: &RunScenario, outcome: &LoadOutcome) -> Self {
+        let LoadOutcome { recorder, catalog, elapsed, .. } = outcome;
         let findings = Findings::new(outcome, &scenario.limits);
-        let mut wanted = scenario.clone();
-        wanted.load.catalog.objects = catalog.count();
+        let mut reported = scenario.clone();
+        reported.load.catalog.objects = catalog.count();
         let per_s = |amount: u64| amount as f64 / elapsed.as_secs_f64().max(1e-6);
         let (verified, bytes) = (recorder.verified, recorder.received_bytes);
         let edges = outcome.edges.iter().enumerate().map(|(number, edge)| EdgeReport {
@@ -255,12 +258,12 @@ impl Report {
             report_version: REPORT_VERSION,
             tool_version: env!("CARGO_PKG_VERSION"),
             made_at_unix_ms: clock::wall_unix_ms(),
-            environment: Environment::here(),
+            environment: Environment::current(),
             played: None,
             ok: findings.ok(),
             interrupted: outcome.interrupted,
             elapsed_ms: ms(*elapsed),
-            scenario: wanted,
+            scenario: reported,
             requests: Requests {
                 due: outcome.due(),
                 sent: outcome.sent,
@@ -287,7 +290,7 @@ impl Report {
             cache_statuses: cache_statuses(outcome),
             kinds: kinds(outcome),
             purges: scenario.purges.purge_every.map(|_| purges(outcome)),
-            sources: sources(recorder),
+            sources: source_reports(recorder),
             edges: edges.collect(),
             origin_unknown_reason: findings
                 .origin
@@ -297,22 +300,22 @@ impl Report {
             uploads: uploads.map(|(before, after)| Uploads::between(before, after)),
             thresholds: findings.checks,
             timeline: recorder.timeline.seconds.clone(),
-            stretches: stretches(&recorder.course, &outcome.traffic, *elapsed),
+            stretches: build_intervals(&recorder.course, &outcome.traffic, *elapsed),
             marks: Vec::new(),
             comparison: None,
         }
     }
 }
 
-/// Quantiles that are evenly spread on a scale of nines, as far as there are requests to tell.
-pub(super) fn quantiles(latency: &Latency) -> impl Iterator<Item = f64> + use<> {
+/// Quantiles evenly spaced on a scale of nines, as far as the number of requests allows.
+pub(super) fn quantiles(latency: &LatencyHistogram) -> impl Iterator<Item = f64> + use<> {
     let count = latency.count() as f64;
     let points = 0..=CURVE_POINTS_PER_DECADE * CURVE_DECADES_MAX;
     let above = |point: u32| 10_f64.powf(-f64::from(point) / f64::from(CURVE_POINTS_PER_DECADE));
     points.map(above).take_while(move |above| above * count >= 1.0).map(|above| 1.0 - above)
 }
 
-fn curve(latency: &Latency, first_byte: &Latency) -> Vec<CurvePoint> {
+fn curve(latency: &LatencyHistogram, first_byte: &LatencyHistogram) -> Vec<CurvePoint> {
     let points = quantiles(latency).map(|quantile| CurvePoint {
         percentile: 100.0 * quantile,
         latency_us: latency.quantile_us(quantile),
@@ -321,7 +324,7 @@ fn curve(latency: &Latency, first_byte: &Latency) -> Vec<CurvePoint> {
     points.collect()
 }
 
-fn failures(outcome: &Outcome) -> Vec<FailureCount> {
+fn failures(outcome: &LoadOutcome) -> Vec<FailureCount> {
     let count = |kind: &FailureKind| outcome.recorder.failures_of(*kind);
     FailureKind::VARIANTS
         .iter()
@@ -329,7 +332,7 @@ fn failures(outcome: &Outcome) -> Vec<FailureCount> {
         .collect()
 }
 
-fn examples(outcome: &Outcome) -> Vec<FailureExample> {
+fn examples(outcome: &LoadOutcome) -> Vec<FailureExample> {
     let examples = outcome.recorder.examples.iter().map(|example| FailureExample {
         kind: example.failure.kind,
         edge: example.edge.and_then(|edge| outcome.edges.get(edge)).map(ToString::to_string),
@@ -340,7 +343,7 @@ fn examples(outcome: &Outcome) -> Vec<FailureExample> {
     examples.collect()
 }
 
-fn cache_statuses(outcome: &Outcome) -> Vec<CacheStatusSums> {
+fn cache_statuses(outcome: &LoadOutcome) -> Vec<CacheStatusSums> {
     let verified = outcome.recorder.verified.max(1) as f64;
     let rows = outcome.recorder.statuses.iter().map(|(status, sums)| CacheStatusSums {
         cache_status: status.handling.to_string(),
@@ -356,7 +359,7 @@ fn cache_statuses(outcome: &Outcome) -> Vec<CacheStatusSums> {
     rows
 }
 
-fn kinds(outcome: &Outcome) -> Vec<KindReport> {
+fn kinds(outcome: &LoadOutcome) -> Vec<KindReport> {
     let kinds = outcome.recorder.kinds.iter().map(|(kind, sums)| KindReport {
         kind: *kind,
         verified: sums.latency.count(),
@@ -368,7 +371,7 @@ fn kinds(outcome: &Outcome) -> Vec<KindReport> {
     kinds.collect()
 }
 
-fn purges(outcome: &Outcome) -> PurgeReport {
+fn purges(outcome: &LoadOutcome) -> PurgeReport {
     let sums = &outcome.recorder.purges;
     PurgeReport {
         acknowledged: sums.acknowledged,

@@ -1,16 +1,16 @@
-//! Where a run took place, what was played, and how to repeat it.
+//! The parts of a report that describe the machine, the command line and the scenario.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::process::machine::{self, Machine};
 
-/// Everything that a repetition needs to know.
+/// What is needed to repeat a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Environment {
     /// The machine that sent the requests, without its name.
     pub machine: Machine,
-    /// The command line, as a shell takes it.
+    /// The command line, quoted for a shell.
     pub command: String,
     /// True for a development build, which takes more processor time.
     pub debug_build: bool,
@@ -19,30 +19,29 @@ pub struct Environment {
 /// The scenario that was played.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Played {
-    /// Its name.
+    /// The scenario's name.
     pub name: String,
-    /// What it shows.
+    /// The scenario's description.
     pub about: String,
-    /// Super-nodes of the cluster that was started for it; null where it was there.
+    /// Super-nodes of the cluster that `play` started; null for an existing cluster.
     pub super_nodes: Option<u16>,
-    /// Nodes of that cluster; null where it was there.
+    /// Nodes of the cluster that `play` started; null for an existing cluster.
     pub nodes: Option<u16>,
-    /// What `shoal --version` says; null when it says nothing.
+    /// The output of `shoal --version`; null if unavailable.
     pub product_version: Option<String>,
-    /// All of it, as a file.
+    /// The text of the scenario file.
     pub toml: String,
-    /// With `--edge`: what it does to a cluster, and was not done to this one, as in `kill node-3
-    /// at 25s`; empty otherwise.
+    /// With `--edge`: the faults that were skipped, such as `kill node-3 at 25s`; otherwise empty.
     pub left_out: Vec<String>,
 }
 
 impl Environment {
     /// This machine and this command.
-    pub fn here() -> Self {
+    pub fn current() -> Self {
         let mut words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-        // Wherever the program lies: its name is what another machine knows it by.
+        // Replace the program's path with its name, so that the command works on other machines.
         let program = words.next().map(|_| "shoal-loadtest".to_owned());
-        let command = machine::quoted(program.into_iter().chain(words));
-        Self { machine: machine::here(), command, debug_build: cfg!(debug_assertions) }
+        let command = machine::shell_quote(program.into_iter().chain(words));
+        Self { machine: machine::describe(), command, debug_build: cfg!(debug_assertions) }
     }
 }

@@ -1,9 +1,9 @@
-//! A report as one HTML page (PURE): nothing is loaded from anywhere, and the page follows the reader's
-//! choice of light or dark. The result comes first, then the details, and at the end how to repeat it.
+//! Renders a report as one self-contained HTML page (PURE) that follows the reader's light or dark
+//! theme. The result comes first, then the details, then how to repeat the run.
 
 use std::time::{Duration, SystemTime};
 
-use super::sheet::{Place, Section, Sheet};
+use super::sheet::{ReportSection, SectionVisibility, Sheet};
 use crate::units::show_bytes;
 
 /// The style of all pages.
@@ -32,36 +32,36 @@ impl Sheet<'_> {
              </head><body><main><h1>{title}</h1>{}{}{thresholds}{sections}{}</main></body></html>\n",
             self.summary(),
             self.contents(),
-            self.repeat(),
+            self.repeat_section(),
         )
     }
 
     fn summary(&self) -> String {
-        let verdict = self.verdict.map(|(good, word)| match good {
-            true => paragraph("verdict good", &format!("\u{2713} {word}")),
-            false => paragraph("verdict missed", &format!("\u{2717} {word}")),
+        let verdict = self.verdict.map(|(good, label)| match good {
+            true => paragraph("verdict good", &format!("\u{2713} {label}")),
+            false => paragraph("verdict missed", &format!("\u{2717} {label}")),
         });
-        let ended = "It was ended early, so figures are missing.";
+        let ended = "The run ended early, so figures are missing.";
         let debug = "From a development build: a release build is faster.";
         let warnings = [(self.interrupted, ended), (self.environment.debug_build, debug)];
         let warnings =
             warnings.into_iter().filter(|(is, _)| *is).map(|(_, text)| paragraph("warn", text));
         let problems = self.problems.iter().map(|text| paragraph("missed", text));
-        let says: String =
-            self.says.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
+        let findings: String =
+            self.findings.iter().map(|text| format!("<li>{}</li>", escape(text))).collect();
         let tile = |(name, value): &(&str, String)| {
             format!("<div class=\"tile\"><dt>{name}</dt><dd>{}</dd></div>", escape(value))
         };
         let tiles: String = self.tiles.iter().map(tile).collect();
         let since = Duration::from_millis(self.made_at_unix_ms);
-        // A clock beyond that is shown as the epoch.
+        // A later time is shown as the epoch.
         let since = if since > DATE_MAX { Duration::ZERO } else { since };
         let date = httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + since);
         let parts =
             [Some(paragraph("lead", self.about)).filter(|_| !self.about.is_empty()), verdict];
         let top: String = parts.into_iter().flatten().chain(warnings).chain(problems).collect();
         format!(
-            "{top}<ul class=\"says\">{says}</ul><dl class=\"tiles\">{tiles}</dl>{}<p class=\"dim\">Made at \
+            "{top}<ul class=\"says\">{findings}</ul><dl class=\"tiles\">{tiles}</dl>{}<p class=\"dim\">Made at \
              <time>{date}</time> by shoal-loadtest {}</p>",
             paragraph("dim", &self.setting),
             env!("CARGO_PKG_VERSION"),
@@ -69,18 +69,20 @@ impl Sheet<'_> {
     }
 
     fn contents(&self) -> String {
-        let listed = |it: &&Section| !it.is_empty() && it.place != Place::Folded;
+        let listed =
+            |it: &&ReportSection| !it.is_empty() && it.visibility != SectionVisibility::Folded;
         let thresholds = (!self.thresholds.is_empty()).then_some("Thresholds");
         let titles = self.sections.iter().filter(listed).map(|section| section.title.as_str());
         let titles = thresholds.into_iter().chain(titles).chain(["How to repeat it"]);
-        let link = |title| format!("<li><a href=\"#{}\">{}</a></li>", id(title), escape(title));
+        let link =
+            |title| format!("<li><a href=\"#{}\">{}</a></li>", anchor_id(title), escape(title));
         format!(
             "<nav aria-label=\"Contents\"><ul>{}</ul></nav>",
             titles.map(link).collect::<String>()
         )
     }
 
-    fn repeat(&self) -> String {
+    fn repeat_section(&self) -> String {
         let machine = &self.environment.machine;
         let unknown = || "unknown".to_owned();
         let debug = if self.environment.debug_build { ", a development build" } else { "" };
@@ -92,8 +94,10 @@ impl Sheet<'_> {
             ("system", machine.system.clone().unwrap_or_else(unknown)),
             ("shoal-loadtest", format!("{}{debug}", env!("CARGO_PKG_VERSION"))),
         ];
-        let facts =
-            Section::facts("Environment", facts.into_iter().chain(self.facts.clone()).collect());
+        let facts = ReportSection::facts(
+            "Environment",
+            facts.into_iter().chain(self.facts.clone()).collect(),
+        );
         let toml = self.toml.map_or_else(String::new, |toml| {
             let toml = escape(toml);
             format!("<details><summary>The scenario's file</summary><pre><code>{toml}</code></pre></details>")
@@ -105,12 +109,12 @@ impl Sheet<'_> {
 }
 
 fn titled(title: &str, content: &str) -> String {
-    format!("<section id=\"{}\"><h2>{}</h2>{content}</section>\n", id(title), escape(title))
+    format!("<section id=\"{}\"><h2>{}</h2>{content}</section>\n", anchor_id(title), escape(title))
 }
 
-fn section(section: &Section) -> String {
+fn section(section: &ReportSection) -> String {
     let table = table(section);
-    if section.place == Place::Folded {
+    if section.visibility == SectionVisibility::Folded {
         return format!(
             "<details><summary>{}</summary>{table}</details>\n",
             escape(&section.title)
@@ -120,8 +124,8 @@ fn section(section: &Section) -> String {
     titled(&section.title, &format!("{notes}{}{table}", section.charts))
 }
 
-/// A table that the keyboard can scroll too; nothing without rows.
-fn table(section: &Section) -> String {
+/// Renders a keyboard-scrollable table; empty if the section has no rows.
+fn table(section: &ReportSection) -> String {
     if section.rows.is_empty() {
         return String::new();
     }
@@ -155,13 +159,13 @@ fn paragraph(class: &str, text: &str) -> String {
     format!("<p class=\"{class}\">{}</p>", escape(text))
 }
 
-/// The name by which a part of the page is linked.
-pub(super) fn id(title: &str) -> String {
+/// The anchor ID for a title.
+pub(super) fn anchor_id(title: &str) -> String {
     let words = title.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("-").to_ascii_lowercase()
 }
 
-/// Makes text that came from outside harmless.
+/// Escapes text for HTML.
 pub(super) fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
     text.replace('>', "&gt;").replace('"', "&quot;")
@@ -173,7 +177,7 @@ mod tests {
     use crate::report::environment::Environment;
 
     #[test]
-    fn foreign_text_is_harmless() {
+    fn html_special_characters_are_escaped() {
         assert_eq!(
             escape("<script>\"a&b\"</script>"),
             "&lt;script&gt;&quot;a&amp;b&quot;&lt;/script&gt;"
@@ -182,7 +186,7 @@ mod tests {
 
     #[test]
     fn dates_never_panic() {
-        let environment = Environment::here();
+        let environment = Environment::current();
         for time in [0, u64::MAX] {
             let page = Sheet::new("", &environment, time).page();
             assert!(page.contains("Thu, 01 Jan 1970 00:00:00 GMT"), "{page}");

@@ -1,7 +1,8 @@
-//! Reports: each is one document, which people get as text or as an HTML page, and programs as JSON or CSV.
+//! Reports. Each is one document, rendered as text or HTML for people and as JSON or CSV for
+//! programs.
 //!
-//! All forms come from the same document, so they cannot disagree. Doc comments of the documents' fields are
-//! what users read: `docs/reports.schema.json` is written from them.
+//! All formats come from the same document, so they cannot disagree. Users read the doc comments of
+//! the documents' fields: `docs/reports.schema.json` is generated from them.
 mod baseline;
 pub mod charts;
 pub mod csv;
@@ -15,4 +16,4 @@ pub mod sheet;
 mod sources;
 mod summary;
 
-pub use self::{baseline::Baseline, document::Report, environment::Played};
+pub use self::{baseline::Baseline, document::RunReport, environment::Played};

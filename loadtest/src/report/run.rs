@@ -1,46 +1,47 @@
-//! A run's report for people (PURE): its tables and charts.
+//! Builds the tables and charts of a run's report (PURE).
 
 use serde::Serialize;
 use serde_json::{Value, json};
 use strum::VariantArray;
 
-use super::baseline::{Comparison, Row};
-use super::charts::{Axis, Chart, Line, Part, Point, Scale, divided};
+use super::baseline::{ComparedFigure, Comparison};
+use super::charts::{Axis, BarSegment, Point, Scale, Series, SeriesChart, stacked_bars};
 use super::csv;
-use super::document::{CurvePoint, Report};
-use super::over_time::StretchReport;
-use super::sheet::{Place, Section, Sheet, show};
+use super::document::{CurvePoint, RunReport};
+use super::over_time::IntervalReport;
+use super::sheet::{ReportSection, SectionVisibility, Sheet, format_value};
 use super::sources::SourceReport;
-use crate::sample::{Kind, Second, Source, SourceSums};
+use crate::sample::{ReplySource, RequestKind, Second, SourceSums};
 use crate::units::{show_bytes, show_us};
 
-/// Edges shown one by one; the others are in the JSON form.
+/// Maximum edges in the table; the JSON report has all of them.
 const EDGE_ROWS_MAX: usize = 50;
 /// Sources with fewer requests have no curve.
 const SOURCE_REQUESTS_MIN: u64 = 20;
-/// The last stretch needs this part of the others' length for its rates to mean anything.
-const WHOLE_PART: f64 = 0.5;
-/// The charts over time.
+/// The last interval is charted only if it has at least this fraction of the full length; otherwise
+/// its rates are noise.
+const LAST_INTERVAL_FRACTION_MIN: f64 = 0.5;
+/// Titles of the charts over time.
 const CHARTS: [&str; 6] = [
     "Verified requests per second, by where their bytes came from",
     "Bytes received per second, by where they came from",
     "Latency, from when a request was due to its last byte",
-    "Offload: bytes that did not leave the origin",
-    "Bytes that left the origin per second",
+    "Offload: share of bytes not fetched from the origin",
+    "Bytes sent by the origin per second",
     "Failed and abandoned requests per second",
 ];
 const NOTHING_VERIFIED: &str = "No request was verified.";
-const ORIGIN_UNKNOWN: &str = "Unknown: there are no counts of the origin.";
+const ORIGIN_UNKNOWN: &str = "Unknown: the origin's counters are not available.";
 const NO_FAILURES: &str = "No request failed or was abandoned.";
-/// The parts of a request's time: class and name.
+/// The phases of a request: CSS class and name.
 const PARTS: [(&str, &str); 3] = [
-    ("unsent", "waited to be sent (the load test's own)"),
+    ("unsent", "waiting to be sent (load tester lag)"),
     ("waiting", "sent to first byte"),
     ("body", "first to last byte"),
 ];
 
-impl Report {
-    /// The report for people.
+impl RunReport {
+    /// Builds the human-readable report.
     pub fn sheet(&self) -> Sheet<'_> {
         let name = self.played.as_ref().map_or("Load test", |played| played.name.as_str());
         let mut sheet = Sheet::new(name, &self.environment, self.made_at_unix_ms);
@@ -59,14 +60,16 @@ impl Report {
     pub fn csv(&self) -> String {
         let columns = "second,verified,failed,abandoned,received_bytes,latency_max_us";
         let seconds = self.timeline.iter().enumerate();
-        let rows: Vec<_> = seconds.map(|(number, sums)| with("second", number, sums)).collect();
-        csv::lines(columns, &rows)
+        let rows: Vec<_> =
+            seconds.map(|(number, sums)| with_column("second", number, sums)).collect();
+        csv::format_rows(columns, &rows)
     }
 
-    fn overview(&self) -> [Section; 2] {
+    fn overview(&self) -> [ReportSection; 2] {
         let columns = ": name | due | sent | verified | failed | abandoned | unfinished | \
              verified/s: verified_per_s";
-        let requests = Section::of("Requests", columns, &[named("all", &self.requests)]);
+        let requests =
+            ReportSection::from_rows("Requests", columns, &[named("all", &self.requests)]);
         let clients = self.scenario.load.closed_clients.map(|clients| {
             let plural = if clients == 1 { "" } else { "s" };
             format!(
@@ -82,10 +85,10 @@ impl Report {
             named("to first byte", &self.first_byte),
             named(sent, &self.send_lag),
         ];
-        [requests, Section::of("Time", columns, &rows).with(clients)]
+        [requests, ReportSection::from_rows("Time", columns, &rows).with_notes(clients)]
     }
 
-    fn over_time(&self) -> Vec<Section> {
+    fn over_time(&self) -> Vec<ReportSection> {
         let columns = ": number | what was done: what | at: at_ms | for: for_ms";
         let marks = self.marks.iter().zip(1..).map(|(mark, number): (_, u32)| {
             let lasted = mark.until_ms.map(|until| until.saturating_sub(mark.at_ms));
@@ -94,26 +97,27 @@ impl Report {
             json!({ "number": number, "what": what, "at_ms": mark.at_ms, "for_ms": lasted })
         });
         let marks: Vec<_> = marks.collect();
-        let mut section = Section::of("Over time", columns, &marks).at(Place::Page);
+        let mut section = ReportSection::from_rows("Over time", columns, &marks)
+            .with_visibility(SectionVisibility::Page);
         if !marks.is_empty() {
-            let note = "Charts show what was done by number, and shade how long it lasted.";
+            let note = "Charts mark each fault with its number and shade its duration.";
             section.notes.push(note.to_owned());
         }
-        let stretches = whole(&self.stretches);
+        let stretches = without_short_tail(&self.stretches);
         if stretches.is_empty() {
             section.notes.push(NOTHING_VERIFIED.to_owned());
             return vec![section];
         }
         section.charts = self.charts(stretches);
-        let columns = "from: from_ms | memory/s: memory | disk/s: disk | peer/s: peer | \
-             origin/s: origin | unstated/s: unstated | received: received_bytes_per_s | \
-             50 %: p50_us | 99 %: p99_us | 99.9 %: p99_9_us | offload: offload_pct | \
-             left the origin: origin_bytes_per_s";
-        let row = |stretch: &StretchReport| {
+        let columns = "from: from_ms | memory/s: memory | disk/s: disk | peer/s: peer | origin/s: origin \
+             | unstated/s: unstated | received: received_bytes_per_s | 50 %: p50_us | 99 %: \
+             p99_us | 99.9 %: p99_9_us | offload: offload_pct | from the origin: \
+             origin_bytes_per_s";
+        let row = |stretch: &IntervalReport| {
             let per_s = |amount: f64| amount / stretch.seconds();
             let mut row = serde_json::to_value(stretch).unwrap_or_default();
-            for source in Source::VARIANTS {
-                row[source.name()] = per_s(stretch.from(*source).requests as f64).into();
+            for source in ReplySource::VARIANTS {
+                row[source.name()] = per_s(stretch.by_source(*source).requests as f64).into();
             }
             row["received_bytes_per_s"] = per_s(stretch.bytes() as f64).into();
             row["origin_bytes_per_s"] = stretch.origin_bytes.map(per_s).into();
@@ -121,50 +125,51 @@ impl Report {
             row
         };
         let rows: Vec<_> = self.stretches.iter().map(row).collect();
-        let table = Section::of("The charts over time as a table", columns, &rows);
-        vec![section, table.at(Place::Folded)]
+        let table = ReportSection::from_rows("The charts over time as a table", columns, &rows);
+        vec![section, table.with_visibility(SectionVisibility::Folded)]
     }
 
-    fn charts(&self, stretches: &[StretchReport]) -> String {
+    fn charts(&self, stretches: &[IntervalReport]) -> String {
         let seconds = (self.elapsed_ms as f64 / 1e3).max(1.0);
-        let line = |class, name, value: &dyn Fn(&StretchReport) -> Option<f64>| -> Line {
+        let line = |class, name, value: &dyn Fn(&IntervalReport) -> Option<f64>| -> Series {
             (class, name, points(stretches, seconds, value))
         };
-        let sources = |value: fn(&SourceSums) -> u64| -> Vec<Line> {
-            let all = Source::VARIANTS.iter().map(|source| {
-                let rate = |it: &StretchReport| value(it.from(*source)) as f64 / it.seconds();
+        let sources = |value: fn(&SourceSums) -> u64| -> Vec<Series> {
+            let all = ReplySource::VARIANTS.iter().map(|source| {
+                let rate = |it: &IntervalReport| value(it.by_source(*source)) as f64 / it.seconds();
                 line(source.name(), source.name(), &|it| Some(rate(it)))
             });
             all.filter(|(.., points)| points.iter().any(|point| point.2 > Some(0.0))).collect()
         };
-        let per_second = |class, name, value: fn(&Second) -> u64| -> Line {
+        let per_second = |class, name, value: fn(&Second) -> u64| -> Series {
             let point = |(at, second)| (at as f64, 1.0, Some(value(second) as f64));
             (class, name, self.timeline.iter().enumerate().map(point).collect())
         };
         let failures = vec![
             per_second("bad", "failed", |second| second.requests.failed),
-            per_second("abandoned", "abandoned: their edge left", |it| it.requests.abandoned),
+            per_second("abandoned", "abandoned (edge removed)", |it| it.requests.abandoned),
         ];
-        let left = |it: &StretchReport| it.origin_bytes.map(|bytes| bytes / it.seconds());
+        let origin_rate = |it: &IntervalReport| it.origin_bytes.map(|bytes| bytes / it.seconds());
         let contents = [
             (Scale::Number, sources(|from| from.requests), NOTHING_VERIFIED),
             (Scale::Bytes, sources(|from| from.bytes), NOTHING_VERIFIED),
             (Scale::LogUs, self.latency_lines(stretches, seconds), NOTHING_VERIFIED),
-            (Scale::Percent, vec![line("p50", "", &StretchReport::offload_pct)], ORIGIN_UNKNOWN),
-            (Scale::Bytes, vec![line("origin", "", &left)], ORIGIN_UNKNOWN),
+            (Scale::Percent, vec![line("p50", "", &IntervalReport::offload_pct)], ORIGIN_UNKNOWN),
+            (Scale::Bytes, vec![line("origin", "", &origin_rate)], ORIGIN_UNKNOWN),
             (Scale::Number, failures, NO_FAILURES),
         ];
         let axis = Axis::Time(seconds, &self.marks);
         let charts = CHARTS.into_iter().zip(contents).map(|(title, (scale, lines, nothing))| {
-            Chart { title, axis, scale, lines, nothing }.figure()
+            SeriesChart { title, axis, scale, lines, empty_text: nothing }.figure()
         });
         charts.collect()
     }
 
-    /// Latency over time, beside that of the baseline.
-    fn latency_lines(&self, stretches: &[StretchReport], seconds: f64) -> Vec<Line> {
-        let before = self.comparison.as_ref().map_or(&[][..], |it| whole(&it.run.stretches));
-        let line = |stretches: &[StretchReport], value: fn(&StretchReport) -> Option<u64>| {
+    /// Latency over time, together with the baseline's latency.
+    fn latency_lines(&self, stretches: &[IntervalReport], seconds: f64) -> Vec<Series> {
+        let before =
+            self.comparison.as_ref().map_or(&[][..], |it| without_short_tail(&it.run.stretches));
+        let line = |stretches: &[IntervalReport], value: fn(&IntervalReport) -> Option<u64>| {
             points(stretches, seconds, &|it| value(it).map(log_us))
         };
         let mut lines = vec![
@@ -178,7 +183,7 @@ impl Report {
         lines
     }
 
-    fn percentiles(&self) -> [Section; 2] {
+    fn percentiles(&self) -> [ReportSection; 2] {
         fn curve(points: impl Iterator<Item = (f64, u64)>) -> Vec<Point> {
             points.map(|(percentile, us)| (nines(percentile), 0.0, Some(log_us(us)))).collect()
         }
@@ -187,7 +192,7 @@ impl Report {
         };
         let first_byte = self.latency_curve.iter().map(|it| (it.percentile, it.first_byte_us));
         let before = self.comparison.iter().map(|comparison| {
-            ("before", "all of the baseline", latency(&comparison.run.latency_curve))
+            ("before", "baseline, all requests", latency(&comparison.run.latency_curve))
         });
         let enough = self.sources.iter().filter(|source| source.requests >= SOURCE_REQUESTS_MIN);
         let sources = enough.map(|source| {
@@ -198,44 +203,48 @@ impl Report {
             ("firstbyte", "all, to the first byte", curve(first_byte)),
             ("all", "all, to the last byte", latency(&self.latency_curve)),
         ];
-        let lines: Vec<Line> = before.chain(sources).chain(all).collect();
+        let lines: Vec<Series> = before.chain(sources).chain(all).collect();
         let last = lines.iter().filter_map(|(.., points)| points.last()).map(|point| point.0);
-        let chart = Chart {
-            title: "How long the fastest part of the requests took at most",
+        let chart = SeriesChart {
+            title: "Latency at each percentile",
             axis: Axis::Nines(last.fold(1.0, f64::max)),
             scale: Scale::LogUs,
             lines,
-            nothing: NOTHING_VERIFIED,
+            empty_text: NOTHING_VERIFIED,
         };
         let from = match self.scenario.load.closed_clients {
             None => "due, so a stall counts for all requests that it delayed.",
             Some(_) => "sent: in a closed loop, requests that a stall delayed are missing.",
         };
-        let section = Section {
+        let section = ReportSection {
             title: "Latency by percentile".to_owned(),
             charts: chart.figure(),
             notes: vec![format!("From when a request was {from}")],
-            place: Place::Page,
-            ..Section::default()
+            visibility: SectionVisibility::Page,
+            ..ReportSection::default()
         };
-        let columns = "part of the requests: percentile | last byte within: latency_us | \
-             first byte within: first_byte_us";
-        let table = Section::of("Latency by percentile as a table", columns, &self.latency_curve);
-        [section, table.at(Place::Folded)]
+        let columns = "percentile: percentile | last byte within: latency_us | first byte within: \
+             first_byte_us";
+        let table = ReportSection::from_rows(
+            "Latency by percentile as a table",
+            columns,
+            &self.latency_curve,
+        );
+        [section, table.with_visibility(SectionVisibility::Folded)]
     }
 
-    fn where_time_went(&self) -> Section {
+    fn where_time_went(&self) -> ReportSection {
         let columns = "from: source | requests | of all: requests_pct | received: received_bytes | \
              of the time: time_pct | mean to send: unsent_mean_us | \
              to first byte: waiting_mean_us | to last: body_mean_us | 50 %: p50_us | \
              99 %: p99_us | 99.9 %: p99_9_us";
-        let mut section =
-            Section::of("Where the time went", columns, &self.sources).at(Place::Page);
+        let mut section = ReportSection::from_rows("Where the time went", columns, &self.sources)
+            .with_visibility(SectionVisibility::Page);
         if self.sources.is_empty() {
-            return section.with([NOTHING_VERIFIED.to_owned()]);
+            return section.with_notes([NOTHING_VERIFIED.to_owned()]);
         }
         let bytes: u64 = self.sources.iter().map(|source| source.received_bytes).sum();
-        let share = |of: &dyn Fn(&SourceReport) -> f64| -> Vec<Part> {
+        let share = |of: &dyn Fn(&SourceReport) -> f64| -> Vec<BarSegment> {
             let part =
                 |it: &SourceReport| (it.source, it.source, of(it), format!("{:.1} %", of(it)));
             self.sources.iter().map(part).collect()
@@ -254,44 +263,44 @@ impl Report {
             (it.source, parts.collect::<Vec<_>>(), text(times.iter().sum()))
         });
         let names: Vec<_> = self.sources.iter().map(|it| (it.source, it.source)).collect();
-        section.charts = divided("Shares of requests, bytes and time", &names, &shares)
-            + &divided("The mean time of one request", &PARTS, &parts.collect::<Vec<_>>());
-        let from =
-            "By the header Cache-Status: the node's memory, its disk, another node, or the origin.";
-        section.with([from.to_owned()])
+        section.charts = stacked_bars("Shares of requests, bytes and time", &names, &shares)
+            + &stacked_bars("The mean time of one request", &PARTS, &parts.collect::<Vec<_>>());
+        let from = "According to the Cache-Status header: the node's memory, its disk, another node, \
+             or the origin.";
+        section.with_notes([from.to_owned()])
     }
 
-    fn cache_statuses(&self) -> Section {
+    fn cache_statuses(&self) -> ReportSection {
         let columns = ": name | requests | share: requests_pct | received: received_bytes | \
              p50: p50_us | p99: p99_us";
-        let told = self.cache_statuses.iter().any(|row| row.cache_status != "none");
-        let rows = self.cache_statuses.iter().filter(|_| told).map(|row| {
+        let has_statuses = self.cache_statuses.iter().any(|row| row.cache_status != "none");
+        let rows = self.cache_statuses.iter().filter(|_| has_statuses).map(|row| {
             let name = format!("{} {}", row.cache_status, row.source);
             named(name.trim_end_matches(" unstated"), row)
         });
-        Section::of("Cache-Status", columns, &rows.collect::<Vec<_>>())
+        ReportSection::from_rows("Cache-Status", columns, &rows.collect::<Vec<_>>())
     }
 
-    /// If there is more than one kind of requests.
-    fn kinds(&self) -> Section {
+    /// Requests by kind; empty unless there is more than one kind.
+    fn kinds(&self) -> ReportSection {
         let columns = ": name | verified | failed | received: received_bytes | p50: p50_us | \
              p99: p99_us";
         let rows = self.kinds.iter().filter(|_| self.kinds.len() > 1).map(|row| {
             let name = match row.kind {
-                Kind::Whole => "whole objects",
-                Kind::Range => "ranges",
-                Kind::SameTag => "what is new (304)",
-                Kind::OtherTag => "another version (200)",
+                RequestKind::Whole => "whole objects",
+                RequestKind::Range => "ranges",
+                RequestKind::SameTag => "conditional, unchanged (304)",
+                RequestKind::OtherTag => "conditional, changed (200)",
             };
             named(name, row)
         });
-        Section::of("Requested", columns, &rows.collect::<Vec<_>>())
+        ReportSection::from_rows("Requested", columns, &rows.collect::<Vec<_>>())
     }
 
-    fn origin(&self) -> Option<Section> {
+    fn origin(&self) -> Option<ReportSection> {
         if let Some(reason) = &self.origin_unknown_reason {
-            let section = Section { title: "Origin".to_owned(), ..Section::default() };
-            return Some(section.with([format!("unknown, {reason}")]));
+            let section = ReportSection { title: "Origin".to_owned(), ..ReportSection::default() };
+            return Some(section.with_notes([format!("unknown, {reason}")]));
         }
         let origin = self.origin.as_ref()?;
         let columns = ": name | requests | 304: not_modified | bytes: origin_bytes | \
@@ -308,51 +317,54 @@ impl Report {
             let bytes = show_bytes(origin.elsewhere_bytes);
             format!("{bytes} of them for paths that this run did not request")
         });
-        let truncated = "the origin saw more paths than it counts one by one";
+        let truncated = "the origin saw more paths than it can count individually";
         let truncated = origin.paths_truncated.then(|| truncated.to_owned());
         let notes = worst.into_iter().chain(elsewhere).chain(truncated);
-        Some(Section::of("Origin", columns, &[named("all", origin)]).with(notes))
+        Some(ReportSection::from_rows("Origin", columns, &[named("all", origin)]).with_notes(notes))
     }
 
-    fn uploads(&self) -> Section {
+    fn uploads(&self) -> ReportSection {
         let uploads = self.uploads.iter().map(|uploads| {
             let (nodes, bytes) = (uploads.bytes.len(), show_bytes(uploads.bytes.iter().sum()));
             let busiest =
                 uploads.busiest_by_mean.map_or("-".to_owned(), |ratio| format!("{ratio:.3}"));
             format!("{bytes} from {nodes} nodes; the busiest sent {busiest} times the mean")
         });
-        Section { title: "Uploads".to_owned(), ..Section::default() }.with(uploads)
+        ReportSection { title: "Uploads".to_owned(), ..ReportSection::default() }
+            .with_notes(uploads)
     }
 
-    fn purges(&self) -> Section {
+    fn purges(&self) -> ReportSection {
         let columns = ": name | acknowledged | failed | half within: took.p50_us | \
              all within: took.max_us | audited requests: audited | stale";
         let rows: Vec<_> = self.purges.iter().map(|purges| named("all", purges)).collect();
         let reasons = self.purges.iter().flat_map(|purges| purges.reasons.clone());
-        Section::of("Purges", columns, &rows).with(reasons)
+        ReportSection::from_rows("Purges", columns, &rows).with_notes(reasons)
     }
 
-    fn edges(&self) -> Section {
+    fn edges(&self) -> ReportSection {
         let columns = ": edge | verified | failed | abandoned | received: received_bytes";
         let shown = &self.edges[..self.edges.len().min(EDGE_ROWS_MAX)];
         let more = self.edges.len() - shown.len();
         let more = (more > 0).then(|| format!("and {more} more, see --json"));
-        Section::of("Edges", columns, shown).with(more)
+        ReportSection::from_rows("Edges", columns, shown).with_notes(more)
     }
 
-    fn failures(&self) -> [Section; 2] {
+    fn failures(&self) -> [ReportSection; 2] {
         let failed: Vec<_> = self.failures.iter().filter(|failure| failure.count > 0).collect();
         let columns = ": kind | at: at_ms | edge | path | what happened: detail";
         [
-            Section::of("Failures", ": kind | count", &failed),
-            Section::of("First failures", columns, &self.failure_examples),
+            ReportSection::from_rows("Failures", ": kind | count", &failed),
+            ReportSection::from_rows("First failures", columns, &self.failure_examples),
         ]
     }
 }
 
-fn comparison(comparison: &Comparison) -> Section {
-    let figure = |row: &Row, value: f64| show(&format!("_{}", <&str>::from(row.unit)), value);
-    let row = |row: &Row| {
+fn comparison(comparison: &Comparison) -> ReportSection {
+    let figure = |row: &ComparedFigure, value: f64| {
+        format_value(&format!("_{}", <&str>::from(row.unit)), value)
+    };
+    let row = |row: &ComparedFigure| {
         let ratio = row.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
         let (before, now) = (figure(row, row.before), figure(row, row.now));
         vec![row.what.to_owned(), before, now, ratio, <&str>::from(row.change).to_owned()]
@@ -364,46 +376,46 @@ fn comparison(comparison: &Comparison) -> Section {
             comparison.differences.join("; ")
         )
     });
-    Section {
-        title: format!("Beside the baseline {}", comparison.baseline),
-        heading: ["", "baseline", "this run", "ratio", "which is"].map(str::to_owned).to_vec(),
+    ReportSection {
+        title: format!("Compared with the baseline {}", comparison.baseline),
+        heading: ["", "baseline", "this run", "ratio", "change"].map(str::to_owned).to_vec(),
         rows: comparison.rows.iter().map(row).collect(),
         notes: command.chain(differences).collect(),
-        place: Place::Page,
-        ..Section::default()
+        visibility: SectionVisibility::Page,
+        ..ReportSection::default()
     }
 }
 
-/// A value of each stretch within so many seconds.
+/// One chart point per interval that starts within `seconds`.
 fn points(
-    stretches: &[StretchReport],
+    stretches: &[IntervalReport],
     seconds: f64,
-    value: &dyn Fn(&StretchReport) -> Option<f64>,
+    value: &dyn Fn(&IntervalReport) -> Option<f64>,
 ) -> Vec<Point> {
-    let begins = |stretch: &StretchReport| stretch.from_ms as f64 / 1e3;
+    let begins = |stretch: &IntervalReport| stretch.from_ms as f64 / 1e3;
     let within = stretches.iter().filter(|stretch| begins(stretch) <= seconds);
     within.map(|it| (begins(it), it.seconds(), value(it))).collect()
 }
 
-/// Without a last stretch that is too short for a rate.
-fn whole(stretches: &[StretchReport]) -> &[StretchReport] {
+/// Drops the last interval if it is too short to give a meaningful rate.
+fn without_short_tail(stretches: &[IntervalReport]) -> &[IntervalReport] {
     match stretches {
-        [first, .., last] if last.seconds() < first.seconds() * WHOLE_PART => {
+        [first, .., last] if last.seconds() < first.seconds() * LAST_INTERVAL_FRACTION_MIN => {
             &stretches[..stretches.len() - 1]
         }
         all => all,
     }
 }
 
-/// A row with one more column.
-fn with(key: &str, value: impl Into<Value>, row: &impl Serialize) -> Value {
+/// Serializes a row and adds one column.
+fn with_column(key: &str, value: impl Into<Value>, row: &impl Serialize) -> Value {
     let mut row = serde_json::to_value(row).unwrap_or_default();
     row[key] = value.into();
     row
 }
 
 fn named(name: &str, row: &impl Serialize) -> Value {
-    with("name", name, row)
+    with_column("name", name, row)
 }
 
 fn log_us(us: u64) -> f64 {
@@ -420,13 +432,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_short_last_stretch_has_no_rate() {
+    fn short_last_interval_is_dropped() {
         let stretch =
-            |from_ms, length_ms| StretchReport { from_ms, length_ms, ..StretchReport::default() };
+            |from_ms, length_ms| IntervalReport { from_ms, length_ms, ..IntervalReport::default() };
         let all = [stretch(0, 1_000), stretch(1_000, 1_000), stretch(2_000, 40)];
-        assert_eq!(whole(&all).len(), 2);
-        assert_eq!(whole(&all[..2]).len(), 2);
-        assert_eq!(whole(&all[2..]).len(), 1, "a run that is nothing else is shown");
+        assert_eq!(without_short_tail(&all).len(), 2);
+        assert_eq!(without_short_tail(&all[..2]).len(), 2);
+        assert_eq!(
+            without_short_tail(&all[2..]).len(),
+            1,
+            "a run with only one short interval is shown"
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! What a report says to people (PURE): a verdict, sentences, tables and charts. A terminal shows it as text
-//! and a browser as a page, both from the same [`Sheet`].
+//! The human-readable form of a report (PURE): a verdict, sentences, tables and charts. The
+//! terminal text and the HTML page are both rendered from a [`Sheet`].
 
 use serde::Serialize;
 use serde_json::Value;
@@ -11,31 +11,31 @@ use crate::units::{show_bytes, show_number, show_us};
 
 /// Where a section is shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Place {
-    /// In terminals and on the page.
+pub enum SectionVisibility {
+    /// In the terminal and on the HTML page.
     #[default]
     Everywhere,
-    /// On the page alone.
+    /// Only on the HTML page.
     Page,
-    /// On the page, where readers unfold it.
+    /// Only on the HTML page, collapsed.
     Folded,
 }
 
-/// A table with a title, its charts and notes. Without any of them it is left out.
+/// A titled table with charts and notes. A section without rows, charts or notes is omitted.
 #[derive(Clone, Debug, Default)]
-pub struct Section {
-    /// What it shows.
+pub struct ReportSection {
+    /// The section's title.
     pub title: String,
-    /// HTML, for the page.
+    /// The charts as HTML; only the page shows them.
     pub charts: String,
     /// Names of the columns.
     pub heading: Vec<String>,
     /// The table's cells.
     pub rows: Vec<Vec<String>>,
-    /// Sentences.
+    /// Explanatory sentences.
     pub notes: Vec<String>,
-    /// Where it is shown.
-    pub place: Place,
+    /// Where the section is shown.
+    pub visibility: SectionVisibility,
 }
 
 /// A whole report.
@@ -43,48 +43,48 @@ pub struct Section {
 pub struct Sheet<'a> {
     /// What was measured.
     pub title: String,
-    /// More about that, in one sentence.
+    /// A one-sentence description.
     pub about: &'a str,
     /// What ran where, in one line.
     pub setting: String,
     /// True when a signal ended it early.
     pub interrupted: bool,
-    /// Whether the result is good, and what to call it.
+    /// Whether the run passed, and the text of the verdict.
     pub verdict: Option<(bool, &'static str)>,
-    /// Thresholds, whether each is met, and its line.
+    /// For each threshold: whether it is met, and its text.
     pub thresholds: Vec<(bool, String)>,
-    /// What went wrong, or makes the figures doubtful.
+    /// Errors, and warnings about the figures.
     pub problems: Vec<String>,
     /// The result in words.
-    pub says: Vec<String>,
+    pub findings: Vec<String>,
     /// The most important figures, for the page.
     pub tiles: Vec<(&'static str, String)>,
-    /// In order.
-    pub sections: Vec<Section>,
-    /// What a repetition needs to know beside the environment.
+    /// The sections, in display order.
+    pub sections: Vec<ReportSection>,
+    /// Settings needed to repeat the run, in addition to the environment.
     pub facts: Vec<(&'static str, String)>,
     /// The scenario's file.
     pub toml: Option<&'a str>,
-    /// Where it ran, and how to run it again.
+    /// The machine and command line of the run.
     pub environment: &'a Environment,
     /// When the report was made.
     pub made_at_unix_ms: u64,
 }
 
-/// What `above.below` is in a JSON object; null if it is not there.
+/// Looks up a dotted key such as `outer.inner` in a JSON object; null if it is missing.
 pub(super) fn find<'a>(row: &'a Value, key: &str) -> &'a Value {
     key.split('.').try_fold(row, |value, key| value.get(key)).unwrap_or(&Value::Null)
 }
 
-/// A number for people, in the unit that its key names.
-pub(super) fn show(key: &str, value: f64) -> String {
-    let whole = value.max(0.0).round() as u64;
+/// Formats a number in the unit that its key's suffix names.
+pub(super) fn format_value(key: &str, value: f64) -> String {
+    let rounded = value.max(0.0).round() as u64;
     match key {
-        key if key.ends_with("_us") => show_us(whole),
+        key if key.ends_with("_us") => show_us(rounded),
         key if key.ends_with("_ms") => show_us((value * 1e3).round() as u64),
-        key if key.ends_with("bytes_per_s") => format!("{}/s", show_bytes(whole)),
+        key if key.ends_with("bytes_per_s") => format!("{}/s", show_bytes(rounded)),
         key if key.ends_with("_pct") => format!("{} %", show_number(value)),
-        key if key.contains("bytes") && !key.contains("_per_") => show_bytes(whole),
+        key if key.contains("bytes") && !key.contains("_per_") => show_bytes(rounded),
         _ => show_number(value),
     }
 }
@@ -96,14 +96,14 @@ fn cell(key: &str, value: &Value) -> String {
         Value::Array(items) => {
             items.iter().map(|item| cell(key, item)).collect::<Vec<_>>().join(", ")
         }
-        other => other.as_f64().map_or_else(|| other.to_string(), |value| show(key, value)),
+        other => other.as_f64().map_or_else(|| other.to_string(), |value| format_value(key, value)),
     }
 }
 
-impl Section {
-    /// A table of serialised rows. Each column has a name and the key of its values, or one word for both:
+impl ReportSection {
+    /// Builds a table from serialized rows. Each column is `heading: key`, or one word for both:
     /// `received: received_bytes | failed`.
-    pub fn of<T: Serialize>(title: &str, columns: &str, rows: &[T]) -> Self {
+    pub fn from_rows<T: Serialize>(title: &str, columns: &str, rows: &[T]) -> Self {
         let column = |column: &str| {
             let (name, key) = column.split_once(':').unwrap_or((column, column));
             (name.trim().to_owned(), key.trim().to_owned())
@@ -123,29 +123,34 @@ impl Section {
 
     /// Names and values; empty values are left out.
     pub fn facts(title: &str, facts: Vec<(&str, String)>) -> Self {
-        let known = facts.into_iter().filter(|(_, value)| !value.is_empty());
+        let non_empty = facts.into_iter().filter(|(_, value)| !value.is_empty());
         Self {
             title: title.to_owned(),
             heading: vec![String::new(); 2],
-            rows: known.map(|(name, value)| vec![name.to_owned(), value]).collect(),
+            rows: non_empty.map(|(name, value)| vec![name.to_owned(), value]).collect(),
             ..Self::default()
         }
     }
 
-    /// Bars, which only the page shows: tables have the same figures.
+    /// A bar chart. Only the HTML page shows it; tables have the same figures.
     pub fn bars(title: &str, bars: Vec<Bar>) -> Self {
         let charts = charts::bars(title, &bars);
-        Self { title: title.to_owned(), charts, place: Place::Page, ..Self::default() }
+        Self {
+            title: title.to_owned(),
+            charts,
+            visibility: SectionVisibility::Page,
+            ..Self::default()
+        }
     }
 
-    /// The same with other notes.
-    pub fn with(self, notes: impl IntoIterator<Item = String>) -> Self {
+    /// Replaces the notes.
+    pub fn with_notes(self, notes: impl IntoIterator<Item = String>) -> Self {
         Self { notes: notes.into_iter().collect(), ..self }
     }
 
-    /// The same elsewhere.
-    pub fn at(self, place: Place) -> Self {
-        Self { place, ..self }
+    /// Sets where the section is shown.
+    pub fn with_visibility(self, place: SectionVisibility) -> Self {
+        Self { visibility: place, ..self }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -184,7 +189,7 @@ impl<'a> Sheet<'a> {
             verdict: None,
             thresholds: Vec::new(),
             problems: Vec::new(),
-            says: Vec::new(),
+            findings: Vec::new(),
             tiles: Vec::new(),
             sections: Vec::new(),
             facts: Vec::new(),
@@ -194,18 +199,20 @@ impl<'a> Sheet<'a> {
         }
     }
 
-    /// For a terminal.
+    /// Renders the report as text for a terminal.
     pub fn text(&self) -> String {
         let ended = if self.interrupted { ", ended early" } else { "" };
         let debug = if self.environment.debug_build { ", a development build" } else { "" };
-        let shown = |section: &&Section| section.place == Place::Everywhere && !section.is_empty();
+        let shown = |section: &&ReportSection| {
+            section.visibility == SectionVisibility::Everywhere && !section.is_empty()
+        };
         let lines = |lines: &[String]| (!lines.is_empty()).then(|| lines.join("\n") + "\n");
         let thresholds = self.thresholds.iter().map(|(_, line)| format!("  {line}\n"));
         let thresholds: String = thresholds.collect();
         let parts = std::iter::once(format!("{}{ended}{debug}\n", self.setting))
-            .chain(self.sections.iter().filter(shown).map(Section::text))
+            .chain(self.sections.iter().filter(shown).map(ReportSection::text))
             .chain(lines(&self.problems))
-            .chain(lines(&self.says))
+            .chain(lines(&self.findings))
             .chain((!thresholds.is_empty()).then(|| format!("Thresholds\n{thresholds}")));
         parts.collect::<Vec<_>>().join("\n")
     }
@@ -223,27 +230,27 @@ mod tests {
             value,
             shown: format!("{value}"),
         };
-        let figures = Section {
+        let figures = ReportSection {
             title: "Figures".into(),
             heading: vec!["figure".into(), "is".into()],
             rows: vec![vec!["<a>".into(), "1".into()]],
-            ..Section::default()
+            ..ReportSection::default()
         };
         let bars = vec![bar("shoal", true, 5.0), bar("nginx", false, 2.5)];
-        let nothing = Section { title: "Nothing".into(), ..Section::default() };
+        let nothing = ReportSection { title: "Nothing".into(), ..ReportSection::default() };
         Sheet {
             setting: "here".into(),
             interrupted: true,
             problems: vec!["node-1: <gone>".into()],
-            says: vec!["It is so.".into()],
-            sections: vec![Section::bars("How much", bars), figures, nothing],
+            findings: vec!["It is so.".into()],
+            sections: vec![ReportSection::bars("How much", bars), figures, nothing],
             ..Sheet::new("Something", environment, 0)
         }
     }
 
     #[test]
-    fn a_terminal_gets_tables_failures_and_sentences() {
-        let environment = Environment { debug_build: false, ..Environment::here() };
+    fn text_has_tables_problems_and_findings() {
+        let environment = Environment { debug_build: false, ..Environment::current() };
         let text = sheet(&environment).text();
         let wanted =
             "here, ended early\n\nFigures  is\n<a>       1\n\nnode-1: <gone>\n\nIt is so.\n";
@@ -251,8 +258,8 @@ mod tests {
     }
 
     #[test]
-    fn a_page_says_the_same_and_foreign_text_is_harmless() {
-        let environment = Environment::here();
+    fn page_has_the_same_content_and_escapes_it() {
+        let environment = Environment::current();
         let page = sheet(&environment).page();
         for part in
             ["width:100.0%", "width:50.0%", "&lt;a&gt;", "&lt;gone&gt;", "It is so.", "ended early"]
@@ -271,11 +278,11 @@ mod tests {
         let columns = ": edge | n | p50: times.p50_us";
         let wanted =
             "edge            n      p50\nhttp://a:1  1,000  1.50 ms\nµ             2.5        -\n";
-        assert_eq!(Section::of("edge", columns, &rows).text(), wanted);
-        assert_eq!(show("received_bytes", 2048.0), "2.00 KiB");
-        assert_eq!(show("received_bytes_per_s", 2048.0), "2.00 KiB/s");
-        assert_eq!(show("state_bytes_per_record", 12.0), "12");
-        assert_eq!(show("offload_pct", 99.5), "99.5 %");
-        assert_eq!(show("offload_bytes_pct", 99.5), "99.5 %");
+        assert_eq!(ReportSection::from_rows("edge", columns, &rows).text(), wanted);
+        assert_eq!(format_value("received_bytes", 2048.0), "2.00 KiB");
+        assert_eq!(format_value("received_bytes_per_s", 2048.0), "2.00 KiB/s");
+        assert_eq!(format_value("state_bytes_per_record", 12.0), "12");
+        assert_eq!(format_value("offload_pct", 99.5), "99.5 %");
+        assert_eq!(format_value("offload_bytes_pct", 99.5), "99.5 %");
     }
 }

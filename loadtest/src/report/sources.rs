@@ -1,4 +1,4 @@
-//! Where replies came from and where their time went (PURE).
+//! Breaks down verified requests and their time by source (PURE).
 
 use std::time::Duration;
 
@@ -7,58 +7,58 @@ use serde::Serialize;
 use strum::VariantArray;
 
 use super::document::quantiles;
-use crate::sample::{GroupSums, Recorder, Source};
+use crate::sample::{GroupSums, ReplySource, SampleRecorder};
 
-/// Verified requests whose bytes came from one place.
+/// Verified requests served from one source.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct SourceReport {
     /// `memory`, `disk`, `peer`, `origin` or `unstated`.
     pub source: &'static str,
-    /// How many.
+    /// Number of requests.
     pub requests: u64,
     /// Share of all verified requests.
     pub requests_pct: f64,
     /// Body bytes.
     pub received_bytes: u64,
-    /// Share of all verified requests' time, due to last byte.
+    /// Share of the total time of all verified requests, from scheduled time to last byte.
     pub time_pct: f64,
-    /// Mean from due to sent: what the load test itself added.
+    /// Mean time from scheduled to sent: the delay that the load tester added.
     pub unsent_mean_us: f64,
     /// Mean from sent to first byte.
     pub waiting_mean_us: f64,
     /// Mean from first to last byte.
     pub body_mean_us: f64,
-    /// Half took at most this long.
+    /// Median latency.
     pub p50_us: u64,
-    /// 99 % took at most this long.
+    /// 99th percentile of the latency.
     pub p99_us: u64,
-    /// 99.9 % took at most this long.
+    /// 99.9th percentile of the latency.
     pub p99_9_us: u64,
-    /// As `latency_curve`, of these requests alone.
+    /// Like the report's `latency_curve`, for this source only.
     pub latency_curve: Vec<SourcePoint>,
 }
 
 /// One point of a source's latency curve.
 #[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
 pub struct SourcePoint {
-    /// Share of its requests at or below.
+    /// The percentile, from 0 to 100.
     pub percentile: f64,
-    /// Their latency.
+    /// The latency at this percentile.
     pub latency_us: u64,
 }
 
-/// All sources that there were, from the nearest to the farthest.
-pub(super) fn sources(recorder: &Recorder) -> Vec<SourceReport> {
-    let of = |source: &Source| {
+/// One report per source that served a request, from the nearest to the farthest.
+pub(super) fn source_reports(recorder: &SampleRecorder) -> Vec<SourceReport> {
+    let totals_for = |source: &ReplySource| {
         let mut sums = GroupSums::default();
         let statuses = recorder.statuses.iter().filter(|(status, _)| status.source == *source);
         statuses.for_each(|(_, status)| sums.absorb(status));
         (source.name(), sums)
     };
-    let all: Vec<_> = Source::VARIANTS.iter().map(of).collect();
+    let all: Vec<_> = ReplySource::VARIANTS.iter().map(totals_for).collect();
     let time: Duration = all.iter().map(|(_, sums)| sums.phases.total()).sum();
-    let there = all.iter().filter(|(_, sums)| sums.latency.count() > 0);
-    there.map(|(source, sums)| report(source, sums, recorder.verified, time)).collect()
+    let used = all.iter().filter(|(_, sums)| sums.latency.count() > 0);
+    used.map(|(source, sums)| report(source, sums, recorder.verified, time)).collect()
 }
 
 fn report(source: &'static str, sums: &GroupSums, verified: u64, time: Duration) -> SourceReport {
@@ -88,27 +88,29 @@ fn report(source: &'static str, sums: &GroupSums, verified: u64, time: Duration)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::{CacheStatus, Handling, Sample};
+    use crate::sample::{CacheStatus, Handling, RequestSample};
 
     #[test]
-    fn shares_and_parts_of_the_time_add_up() {
-        let mut recorder = Recorder::default();
-        for (source, wait_ms) in [(Source::Memory, 1), (Source::Memory, 1), (Source::Origin, 96)] {
+    fn time_shares_add_up_and_phases_are_averaged() {
+        let mut recorder = SampleRecorder::default();
+        for (source, wait_ms) in
+            [(ReplySource::Memory, 1), (ReplySource::Memory, 1), (ReplySource::Origin, 96)]
+        {
             let ms = Duration::from_millis;
             recorder.record(
-                Sample {
+                RequestSample {
                     intended: ms(10),
                     sent: ms(10),
                     first_byte: Some(ms(10 + wait_ms)),
                     finished: ms(11 + wait_ms),
                     received_bytes: 5,
                     cache_status: CacheStatus { handling: Handling::Hit, source },
-                    ..Sample::default()
+                    ..RequestSample::default()
                 },
                 false,
             );
         }
-        let [memory, origin] = &sources(&recorder)[..] else { panic!("two sources") };
+        let [memory, origin] = &source_reports(&recorder)[..] else { panic!("two sources") };
         assert_eq!((memory.source, memory.requests, memory.received_bytes), ("memory", 2, 10));
         assert!((memory.time_pct + origin.time_pct - 100.0).abs() < 1e-6);
         assert!((origin.time_pct - 100.0 * 97.0 / 101.0).abs() < 1e-6, "{}", origin.time_pct);

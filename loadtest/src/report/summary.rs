@@ -1,16 +1,17 @@
-//! The top of a run's report (PURE): the result in words first, and then in figures.
+//! The summary at the top of a run's report (PURE): the result in sentences, then the key figures.
 
 use std::fmt::Write as _;
 
-use super::{baseline::Change, document::Report, sheet::Sheet, sources::SourceReport};
+use super::{baseline::FigureChange, document::RunReport, sheet::Sheet, sources::SourceReport};
 use crate::sample::FailureKind;
 use crate::scenario::shape::Shape;
 use crate::units::{show_bytes, show_count, show_number, show_us};
 
-/// Difference between a source's share of time and of requests that gets a sentence, in percent points.
+/// A source is mentioned if its share of time exceeds its share of requests by more than this many
+/// percentage points.
 const NOTABLE_PTS: f64 = 10.0;
 
-impl Report {
+impl RunReport {
     pub(super) fn summarise<'a>(&'a self, sheet: &mut Sheet<'a>) {
         let received = &self.received;
         sheet.setting = format!(
@@ -26,13 +27,13 @@ impl Report {
         sheet.interrupted = self.interrupted;
         let not_done = self.marks.iter().any(|mark| !mark.done);
         sheet.verdict = Some(match (self.ok, not_done) {
-            (_, true) => (false, "Failed: not everything that the scenario does could be done"),
+            (_, true) => (false, "Failed: some of the scenario's faults could not be injected"),
             (true, _) => (true, "Passed: all thresholds are met"),
             (false, _) => (false, "Failed: a threshold is missed"),
         });
         sheet.thresholds = self.thresholds.iter().map(|it| (it.met, it.to_string())).collect();
         sheet.problems = self.generator.warning(&self.send_lag).into_iter().collect();
-        sheet.says = self.sentences();
+        sheet.findings = self.sentences();
         sheet.tiles = self.tiles();
         sheet.facts = self.facts();
         if let Some(played) = &self.played {
@@ -66,7 +67,14 @@ impl Report {
         let left_out = left_out.filter(|left_out| !left_out.is_empty()).map(|left_out| {
             format!("Not done, since play did not start this cluster: {left_out}.")
         });
-        let more = [times, offload, slowest(&self.sources), self.done(), left_out, self.beside()];
+        let more = [
+            times,
+            offload,
+            describe_slowest_source(&self.sources),
+            self.describe_faults(),
+            left_out,
+            self.describe_comparison(),
+        ];
         std::iter::once(self.counts()).chain(more.into_iter().flatten()).collect()
     }
 
@@ -89,31 +97,32 @@ impl Report {
         text + "."
     }
 
-    fn done(&self) -> Option<String> {
+    fn describe_faults(&self) -> Option<String> {
         let done = self.marks.iter().filter(|mark| mark.done).map(|mark| mark.what.as_str());
         let done: Vec<_> = done.collect();
         match done.len() {
             0 => None,
             1..=4 => Some(format!("Meanwhile: {}.", done.join("; "))),
-            count => Some(format!("Meanwhile, {count} things were done to the cluster.")),
+            count => Some(format!("Meanwhile, {count} faults were injected.")),
         }
     }
 
-    fn beside(&self) -> Option<String> {
+    fn describe_comparison(&self) -> Option<String> {
         let comparison = self.comparison.as_ref()?;
-        let parts =
-            [Change::Better, Change::Worse, Change::Same].into_iter().filter_map(|change| {
+        let parts = [FigureChange::Better, FigureChange::Worse, FigureChange::Same]
+            .into_iter()
+            .filter_map(|change| {
                 let rows = comparison.rows.iter().filter(|row| row.change == change);
                 let names: Vec<_> = rows.map(|row| row.what).collect();
                 let list = match change {
-                    Change::Same => String::new(),
+                    FigureChange::Same => String::new(),
                     _ => format!(" ({})", names.join("; ")),
                 };
                 (!names.is_empty())
                     .then(|| format!("{} {}{list}", names.len(), <&str>::from(change)))
             });
         let parts = parts.collect::<Vec<_>>().join(", ");
-        Some(format!("Of the figures beside {}: {parts}.", comparison.baseline))
+        Some(format!("Figures compared with {}: {parts}.", comparison.baseline))
     }
 
     fn tiles(&self) -> Vec<(&'static str, String)> {
@@ -135,7 +144,7 @@ impl Report {
         tiles
     }
 
-    /// What a repetition needs to know beside the machine.
+    /// The settings needed to repeat the run, apart from the machine.
     fn facts(&self) -> Vec<(&'static str, String)> {
         let load = &self.scenario.load;
         let arrivals = match (load.closed_clients, &load.trace, &load.shape) {
@@ -147,7 +156,7 @@ impl Report {
             (None, None, shape) => format!("{shape}, --rate {}", load.rate_per_s),
         };
         let generator = &self.generator;
-        let each = generator.cpu_us_per_request.map(|us| show_us(us.round() as u64));
+        let cpu_per_request = generator.cpu_us_per_request.map(|us| show_us(us.round() as u64));
         let busy = generator.machine_busy_pct.map(|busy| format!("{busy:.0} %"));
         let mut facts = Vec::new();
         if let Some(played) = &self.played {
@@ -160,32 +169,32 @@ impl Report {
             }));
         }
         facts.extend([
-            ("processors that the load test kept busy", format!("{:.2}", generator.busy_cpus)),
-            ("its processor time per request", each.unwrap_or_default()),
-            ("processor time in use by all programs", busy.unwrap_or_default()),
+            ("CPUs used by the load tester", format!("{:.2}", generator.busy_cpus)),
+            ("load tester CPU time per request", cpu_per_request.unwrap_or_default()),
+            ("CPU utilization of the machine", busy.unwrap_or_default()),
             ("requests", arrivals),
             ("objects", load.catalog.objects.to_string()),
             ("popularity exponent", show_number(load.zipf_exponent)),
             ("sizes and their weights", load.catalog.sizes.to_string()),
-            ("seed of the bytes", load.catalog.content_seed.to_string()),
-            ("seed of the workload", load.catalog.workload_seed.to_string()),
+            ("content seed", load.catalog.content_seed.to_string()),
+            ("workload seed", load.catalog.workload_seed.to_string()),
         ]);
         facts
     }
 }
 
-/// The source that took the most time beyond its share of requests.
-fn slowest(sources: &[SourceReport]) -> Option<String> {
-    let beyond = |source: &SourceReport| source.time_pct - source.requests_pct;
-    let slowest = sources.iter().max_by(|a, b| beyond(a).total_cmp(&beyond(b)))?;
+/// A sentence about the source whose share of time most exceeds its share of requests.
+fn describe_slowest_source(sources: &[SourceReport]) -> Option<String> {
+    let excess_pts = |source: &SourceReport| source.time_pct - source.requests_pct;
+    let slowest = sources.iter().max_by(|a, b| excess_pts(a).total_cmp(&excess_pts(b)))?;
     let from = match slowest.source {
         "memory" => "the node's memory",
         "disk" => "the node's disk",
         "peer" => "other nodes",
         "origin" => "the origin",
-        _ => "an unstated place",
+        _ => "an unstated source",
     };
-    (beyond(slowest) > NOTABLE_PTS).then(|| {
+    (excess_pts(slowest) > NOTABLE_PTS).then(|| {
         format!(
             "Replies from {from} took {:.0} % of the time, and were {:.0} % of the requests.",
             slowest.time_pct, slowest.requests_pct

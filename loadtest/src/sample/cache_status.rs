@@ -1,7 +1,7 @@
-//! Reading `Cache-Status` (RFC 9211) far enough to say where a reply came from (PURE).
+//! Parses enough of `Cache-Status` (RFC 9211) to find the source of a reply (PURE).
 //!
-//! The last member of the list is the cache nearest to the client. The values form a closed set,
-//! so that a reply cannot grow the report.
+//! The last member of the list is the cache nearest to the client. Values map to a closed set, so
+//! replies cannot make the report grow without bound.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use strum::{EnumString, IntoStaticStr, VariantArray};
 )]
 #[strum(serialize_all = "kebab-case")]
 pub enum Handling {
-    /// Served without asking anybody.
+    /// Served from the cache.
     Hit,
     /// `fwd=bypass`
     Bypass,
@@ -33,11 +33,11 @@ pub enum Handling {
     Stale,
     /// `fwd=partial`
     Partial,
-    /// Went forward for any other reason.
+    /// Forwarded for any other reason.
     Other,
     /// The member has neither `hit` nor `fwd`.
     Unstated,
-    /// No `Cache-Status` header that can be read.
+    /// No valid `Cache-Status` header.
     #[default]
     None,
 }
@@ -50,7 +50,7 @@ impl fmt::Display for Handling {
     }
 }
 
-/// Where the bytes came from: the `detail` parameter. From the nearest place to the farthest.
+/// The source of the bytes, from the `detail` parameter. Ordered from nearest to farthest.
 #[derive(
     Clone,
     Copy,
@@ -65,7 +65,7 @@ impl fmt::Display for Handling {
     VariantArray,
 )]
 #[strum(serialize_all = "kebab-case")]
-pub enum Source {
+pub enum ReplySource {
     /// The node's memory.
     Memory,
     /// The node's disk.
@@ -74,12 +74,12 @@ pub enum Source {
     Peer,
     /// The origin.
     Origin,
-    /// No `detail`, or one that is not known here.
+    /// No `detail`, or an unknown one.
     #[default]
     Unstated,
 }
 
-impl Source {
+impl ReplySource {
     /// The name in reports.
     pub fn name(self) -> &'static str {
         self.into()
@@ -92,7 +92,7 @@ pub struct CacheStatus {
     /// What the cache did.
     pub handling: Handling,
     /// Where the bytes came from.
-    pub source: Source,
+    pub source: ReplySource,
 }
 
 impl CacheStatus {
@@ -151,13 +151,13 @@ mod tests {
     }
 
     #[test]
-    fn quoted_text_separates_nothing() {
+    fn separators_inside_quotes_are_ignored() {
         assert_eq!(parse(&["\"a, b; fwd=miss\"; hit; detail=disk"]), ("hit".to_owned(), "disk"));
         assert_eq!(parse(&["\"a\\\"; fwd=miss, b\"; hit"]), ("hit".to_owned(), "unstated"));
     }
 
     #[test]
-    fn no_header_is_none() {
+    fn missing_or_empty_header_is_reported_as_none() {
         assert_eq!(parse(&[]), ("none".to_owned(), "unstated"));
         assert_eq!(parse(&["", " , "]), ("none".to_owned(), "unstated"));
     }

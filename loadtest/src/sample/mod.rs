@@ -1,13 +1,13 @@
-//! What one request turned out to be, and the sums over many of them (PURE).
+//! The result of one request, and totals over many requests (PURE).
 //!
-//! All times are offsets from the run's start. Knows nothing of HTTP clients, edges' URLs or
-//! thresholds: edges and objects are numbers here.
+//! All times are offsets from the start of the run. This module knows nothing about HTTP clients,
+//! URLs or thresholds: edges and objects are identified by number.
 
 mod cache_status;
-mod course;
 mod latency;
 mod recorder;
 mod sums;
+mod time_series;
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
-pub use self::cache_status::{CacheStatus, Handling, Source};
-pub use self::course::{Course, Second, SourceSums, Stretch, Timeline};
-pub use self::latency::{Latency, Times};
-pub use self::recorder::{Example, RECENT_FAILURES_MAX, Recorder};
+pub use self::cache_status::{CacheStatus, Handling, ReplySource};
+pub use self::latency::{LatencyHistogram, Times};
+pub use self::recorder::{FailedRequest, RECENT_FAILURES_MAX, SampleRecorder};
 pub use self::sums::{GroupSums, Phases, PurgeSums, RequestCounts};
+pub use self::time_series::{IntervalSeries, IntervalTotals, Second, SourceSums, Timeline};
 
-/// The item at `index`, with empty ones before it where there are none.
+/// The item at `index`; extends the vector with default items if necessary.
 fn slot<T: Default>(items: &mut Vec<T>, index: usize) -> &mut T {
     if items.len() <= index {
         items.resize_with(index + 1, T::default);
@@ -40,13 +40,13 @@ pub enum FailureKind {
     Closed,
     /// Not complete within the timeout.
     Timeout,
-    /// Another status than expected.
+    /// An unexpected status.
     Status,
     /// The body ended before its last byte.
     Truncated,
     /// A wrong byte, `Content-Range` or `ETag`, or too many bytes.
     Wrong,
-    /// An older version than one whose purge had been acknowledged before the request was sent.
+    /// A version that was purged, with the purge acknowledged before the request was sent.
     Stale,
     /// Never sent: too many requests were in flight until the end of the run, or no edge was listed.
     Unsent,
@@ -59,7 +59,7 @@ pub enum FailureKind {
 )]
 #[schemars(rename = "RequestKind")]
 #[serde(rename_all = "snake_case")]
-pub enum Kind {
+pub enum RequestKind {
     /// For the whole object: 200 is expected.
     #[default]
     Whole,
@@ -71,50 +71,49 @@ pub enum Kind {
     OtherTag,
 }
 
-/// A failure and what there is to say about it.
+/// The kind and description of a failure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
-    /// Its class.
+pub struct RequestFailure {
+    /// The kind of failure.
     pub kind: FailureKind,
-    /// What was seen, for people.
+    /// A human-readable description.
     pub detail: String,
 }
 
-impl Failure {
+impl RequestFailure {
     /// A failure of `kind`.
     pub fn new(kind: FailureKind, detail: impl Into<String>) -> Self {
         Self { kind, detail: detail.into() }
     }
 }
 
-/// One request, from its intended moment to its end.
+/// The measurements of one request, from its scheduled time to its end.
 #[derive(Clone, Debug, Default)]
-pub struct Sample {
-    /// Number of the edge it went to.
+pub struct RequestSample {
+    /// Number of the edge that the request went to.
     pub edge: usize,
-    /// Number of the object it asked for.
+    /// Number of the requested object.
     pub object: usize,
-    /// What of it.
-    pub kind: Kind,
-    /// The version that came; 0 where versions are not told apart.
+    /// The kind of request.
+    pub kind: RequestKind,
+    /// The version received; 0 if versions are not tracked.
     pub version: u32,
-    /// True when a purge of the object had been acknowledged before it was sent.
+    /// True if a purge of the object was acknowledged before the request was sent.
     pub audited: bool,
-    /// When it was due; latency counts from here.
+    /// The scheduled time; latency is measured from here.
     pub intended: Duration,
     /// When it was sent.
     pub sent: Duration,
-    /// When the first byte of the body (or the head of an empty reply) was there.
+    /// When the first body byte (or the head of an empty reply) arrived.
     pub first_byte: Option<Duration>,
     /// When the last byte was verified, or the failure seen.
     pub finished: Duration,
     /// Body bytes received, verified or not.
     pub received_bytes: u64,
-    /// How often it was sent again, after a connection that had served before was closed without a
-    /// byte.
+    /// Resends after a reused connection closed before any response byte.
     pub resent: u32,
-    /// What the reply said about caches.
+    /// The reply's `Cache-Status`.
     pub cache_status: CacheStatus,
-    /// None when every byte was right.
-    pub failure: Option<Failure>,
+    /// `None` if the reply was verified.
+    pub failure: Option<RequestFailure>,
 }

@@ -1,8 +1,8 @@
-//! The sums over all requests of a run (PURE).
+//! Accumulates the results of all requests of a run (PURE).
 //!
-//! Invariant: every sample is exactly one of verified, failed (of one kind) or abandoned. Only
-//! verified requests enter the latency histograms; failures are counted beside them, so that a
-//! fast refusal makes no latency look better.
+//! Invariant: every sample is exactly one of verified, failed (with one kind) or abandoned. Only
+//! verified requests enter the latency histograms. Failures are counted separately, so that fast
+//! refusals cannot improve the latency.
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
@@ -11,106 +11,105 @@ use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
 use super::{
-    CacheStatus, Course, Failure, FailureKind, GroupSums, Kind, Latency, Phases, PurgeSums,
-    RequestCounts, Sample, Timeline, slot,
+    CacheStatus, FailureKind, GroupSums, IntervalSeries, LatencyHistogram, Phases, PurgeSums,
+    RequestCounts, RequestFailure, RequestKind, RequestSample, Timeline, slot,
 };
 
-/// Failures of one kind kept with their details; the others are only counted. The bound is by
-/// kind, so that a flood of one does not hide another.
+/// Failures per kind that are kept with their details; the rest are only counted. The limit is per
+/// kind, so that a flood of one kind does not hide another.
 pub(super) const FAILURE_EXAMPLES_PER_KIND_MAX: usize = 3;
 
-/// Failures kept with their details until somebody takes them.
+/// Maximum failures buffered for [`SampleRecorder::take_recent`].
 pub const RECENT_FAILURES_MAX: usize = 64;
 
-/// One failed request, to be looked into.
+/// One failed request, kept for diagnosis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Example {
+pub struct FailedRequest {
     /// Number of the edge; none for a request that was never sent.
     pub edge: Option<usize>,
     /// Number of the object.
     pub object: usize,
     /// When it failed.
     pub at: Duration,
-    /// How.
-    pub failure: Failure,
+    /// The kind and description of the failure.
+    pub failure: RequestFailure,
 }
 
-/// The sums; see the module.
+/// The totals and histograms of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Recorder {
+pub struct SampleRecorder {
     /// Verified requests.
     pub verified: u64,
     /// Requests whose edge went away while they were in flight.
     pub abandoned: u64,
-    /// Times that a request was sent again, after a connection that had served before was closed
-    /// without a byte.
+    /// Resends after a reused connection closed before any response byte.
     pub resent: u64,
     /// Body bytes of all requests, failed ones too.
     pub received_bytes: u64,
-    /// Intended moment to last verified byte.
-    pub latency: Latency,
-    /// Intended moment to first byte of the body.
-    pub first_byte: Latency,
-    /// Intended moment to the moment of sending: what the load generator itself added.
-    pub send_lag: Latency,
-    /// Verified requests by what the nearest cache said.
+    /// Scheduled time to last verified byte.
+    pub latency: LatencyHistogram,
+    /// Scheduled time to first body byte.
+    pub first_byte: LatencyHistogram,
+    /// Scheduled time to actual send: the delay that the load tester added.
+    pub send_lag: LatencyHistogram,
+    /// Verified requests by the status of the nearest cache.
     pub statuses: Vec<(CacheStatus, GroupSums)>,
-    /// By kind, those that there were.
-    pub kinds: BTreeMap<Kind, GroupSums>,
+    /// Totals by request kind, for the kinds that occurred.
+    pub kinds: BTreeMap<RequestKind, GroupSums>,
     /// Replies to requests that were sent after a purge of their object had been acknowledged.
     pub audited: u64,
-    /// What came of purges.
+    /// Purge results.
     pub purges: PurgeSums,
     /// By edge number.
     pub edges: Vec<RequestCounts>,
     /// By second.
     pub timeline: Timeline,
     /// Sources and latencies of verified requests over time.
-    pub course: Course,
+    pub course: IntervalSeries,
     /// The first failures.
-    pub examples: Vec<Example>,
-    recent: Vec<Example>,
+    pub examples: Vec<FailedRequest>,
+    recent: Vec<FailedRequest>,
     failed: [u64; FailureKind::VARIANTS.len()],
-    /// Objects and versions of which at least one request was verified.
+    /// The `(object, version)` pairs with at least one verified request.
     touched: HashSet<(usize, u32)>,
 }
 
-impl Recorder {
-    /// Adds a request that was sent; `abandoned` says that its edge had gone away.
-    pub fn record(&mut self, sample: Sample, abandoned: bool) {
+impl SampleRecorder {
+    /// Records a request that was sent. `abandoned` means that its edge left the list.
+    pub fn record(&mut self, sample: RequestSample, abandoned: bool) {
         let is_verified = sample.failure.is_none();
-        let one = RequestCounts {
+        let counts = RequestCounts {
             verified: is_verified.into(),
             failed: (!is_verified && !abandoned).into(),
             abandoned: (!is_verified && abandoned).into(),
             received_bytes: sample.received_bytes,
         };
-        self.verified += one.verified;
-        self.abandoned += one.abandoned;
-        self.received_bytes += one.received_bytes;
+        self.verified += counts.verified;
+        self.abandoned += counts.abandoned;
+        self.received_bytes += counts.received_bytes;
         self.resent += u64::from(sample.resent);
         self.audited += u64::from(sample.audited);
         self.send_lag.record(sample.sent.saturating_sub(sample.intended));
-        *slot(&mut self.edges, sample.edge) += one;
-        self.timeline.second_mut(sample.finished).requests += one;
+        *slot(&mut self.edges, sample.edge) += counts;
+        self.timeline.second_mut(sample.finished).requests += counts;
         let kind = self.kinds.entry(sample.kind).or_default();
-        kind.failed += one.failed;
-        kind.received_bytes += one.received_bytes;
+        kind.failed += counts.failed;
+        kind.received_bytes += counts.received_bytes;
         match sample.failure {
-            None => self.verified(&sample),
+            None => self.record_verified(&sample),
             Some(_) if abandoned => {}
             Some(failure) => {
                 let (edge, object) = (Some(sample.edge), sample.object);
-                self.failed(Example { edge, object, at: sample.finished, failure });
+                self.record_failure(FailedRequest { edge, object, at: sample.finished, failure });
             }
         }
     }
 
-    /// Adds a request that was due and still could not be sent at `now`.
-    pub fn unsent(&mut self, object: usize, now: Duration, detail: String) {
+    /// Records a scheduled request that still could not be sent at `now`.
+    pub fn record_unsent(&mut self, object: usize, now: Duration, detail: String) {
         self.timeline.second_mut(now).requests.failed += 1;
-        let failure = Failure::new(FailureKind::Unsent, detail);
-        self.failed(Example { edge: None, object, at: now, failure });
+        let failure = RequestFailure::new(FailureKind::Unsent, detail);
+        self.record_failure(FailedRequest { edge: None, object, at: now, failure });
     }
 
     /// Failures of one kind.
@@ -123,7 +122,7 @@ impl Recorder {
         self.failed.iter().sum()
     }
 
-    /// The objects of which at least one request was verified, and of how many versions.
+    /// The number of verified versions of each object that has any.
     pub fn touched(&self) -> BTreeMap<usize, u64> {
         let mut touched = BTreeMap::new();
         for (object, _) in &self.touched {
@@ -132,14 +131,14 @@ impl Recorder {
         touched
     }
 
-    /// The first failures since they were taken last.
-    pub fn take_recent(&mut self) -> Vec<Example> {
+    /// Takes the first failures since the previous call.
+    pub fn take_recent(&mut self) -> Vec<FailedRequest> {
         std::mem::take(&mut self.recent)
     }
 
-    /// Adds all that another process saw, which began so much `later`. Of its edges, `edges` has the
-    /// numbers here.
-    pub fn absorb(&mut self, other: Self, edges: &[usize], later: Duration) {
+    /// Merges the results of another process that started `start_offset` later. `edges` maps that
+    /// process's edge numbers to this recorder's.
+    pub fn absorb(&mut self, other: Self, edges: &[usize], start_offset: Duration) {
         self.verified += other.verified;
         self.abandoned += other.abandoned;
         self.resent += other.resent;
@@ -158,22 +157,22 @@ impl Recorder {
         for (edge, sums) in edges.iter().zip(other.edges) {
             *slot(&mut self.edges, *edge) += sums;
         }
-        self.timeline.absorb(&other.timeline, later);
-        self.course.absorb(&other.course, later);
+        self.timeline.absorb(&other.timeline, start_offset);
+        self.course.absorb(&other.course, start_offset);
         self.failed.iter_mut().zip(other.failed).for_each(|(own, more)| *own += more);
         self.touched.extend(other.touched);
         for mut example in other.examples {
-            example.at += later;
+            example.at += start_offset;
             example.edge = example.edge.and_then(|edge| edges.get(edge).copied());
             self.examples.push(example);
         }
         self.examples.sort_by_key(|example| example.at);
         for example in std::mem::take(&mut self.examples) {
-            self.keep(example);
+            self.keep_example(example);
         }
     }
 
-    fn verified(&mut self, sample: &Sample) {
+    fn record_verified(&mut self, sample: &RequestSample) {
         let latency = sample.finished.saturating_sub(sample.intended);
         self.latency.record(latency);
         if let Some(first_byte) = sample.first_byte {
@@ -184,26 +183,26 @@ impl Recorder {
         let status = self.status_mut(sample.cache_status);
         status.received_bytes += sample.received_bytes;
         status.latency.record(latency);
-        status.phases += Phases::of(sample);
+        status.phases += Phases::from_sample(sample);
         let source = sample.cache_status.source;
-        self.course.verified(sample.finished, source, latency, sample.received_bytes);
+        self.course.record(sample.finished, source, latency, sample.received_bytes);
         let latency_us = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         let second = self.timeline.second_mut(sample.finished);
         second.latency_max_us = second.latency_max_us.max(latency_us);
     }
 
-    fn failed(&mut self, example: Example) {
+    fn record_failure(&mut self, example: FailedRequest) {
         self.failed[example.failure.kind as usize] += 1;
         if self.recent.len() < RECENT_FAILURES_MAX {
             self.recent.push(example.clone());
         }
-        self.keep(example);
+        self.keep_example(example);
     }
 
     /// Keeps an example unless there are enough of its kind.
-    fn keep(&mut self, example: Example) {
-        let is_alike = |known: &&Example| known.failure.kind == example.failure.kind;
-        if self.examples.iter().filter(is_alike).count() < FAILURE_EXAMPLES_PER_KIND_MAX {
+    fn keep_example(&mut self, example: FailedRequest) {
+        let is_same_kind = |kept: &&FailedRequest| kept.failure.kind == example.failure.kind;
+        if self.examples.iter().filter(is_same_kind).count() < FAILURE_EXAMPLES_PER_KIND_MAX {
             self.examples.push(example);
         }
     }

@@ -1,16 +1,16 @@
-//! Sums over some of a run's requests, and over its purges (PURE). Those of several processes can be added.
+//! Totals for groups of requests and for purges (PURE). Totals from several processes can be added.
 
 use std::{ops::AddAssign, time::Duration};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Latency, Sample};
+use super::{LatencyHistogram, RequestSample};
 
-/// Reasons of failures that are kept.
+/// Maximum distinct failure reasons that are kept.
 const REASONS_MAX: usize = 3;
 
-/// Requests by what became of them.
+/// Request counts by result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RequestCounts {
     /// Requests whose every byte was right.
@@ -32,17 +32,16 @@ impl AddAssign for RequestCounts {
     }
 }
 
-/// Sums over the requests of one [`super::Kind`], with one [`super::CacheStatus`], or whose bytes came from one
-/// source.
+/// Totals for the requests of one [`super::RequestKind`], one [`super::CacheStatus`] or one source.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GroupSums {
-    /// Failed requests; those that were never sent are not among them.
+    /// Failed requests, excluding those that were never sent.
     pub failed: u64,
     /// Body bytes.
     pub received_bytes: u64,
-    /// Latency of the verified requests, and with it their number.
-    pub latency: Latency,
-    /// Where their time went, summed up.
+    /// Latency of the verified requests; its count is their number.
+    pub latency: LatencyHistogram,
+    /// Total time per phase.
     pub phases: Phases,
 }
 
@@ -56,10 +55,10 @@ impl GroupSums {
     }
 }
 
-/// The parts of requests' time, one after the other.
+/// The consecutive phases of a request's time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Phases {
-    /// Due to sent: the load test's own.
+    /// Scheduled time to sent: the load tester's own lag.
     pub unsent: Duration,
     /// Sent to first byte of the body.
     pub waiting: Duration,
@@ -68,8 +67,7 @@ pub struct Phases {
 }
 
 impl Phases {
-    /// The parts of one request's time.
-    pub(super) fn of(sample: &Sample) -> Self {
+    pub(super) fn from_sample(sample: &RequestSample) -> Self {
         let first_byte = sample.first_byte.unwrap_or(sample.finished);
         Self {
             unsent: sample.sent.saturating_sub(sample.intended),
@@ -78,7 +76,7 @@ impl Phases {
         }
     }
 
-    /// All of it.
+    /// The sum of all phases.
     pub fn total(self) -> Duration {
         self.unsent + self.waiting + self.body
     }
@@ -95,18 +93,18 @@ impl AddAssign for Phases {
 /// Sums over the purges of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PurgeSums {
-    /// All nodes said, or were outwaited, that they serve nothing older.
+    /// Purges that every node confirmed, or whose unreachable nodes' leases expired.
     pub acknowledged: u64,
-    /// Nobody said so; older versions are then no fault.
+    /// Purges that were not acknowledged; older versions then do not count as stale.
     pub failed: u64,
-    /// From the order to the acknowledgement, of those that were acknowledged.
-    pub took: Latency,
+    /// Time from request to acknowledgement, for acknowledged purges.
+    pub took: LatencyHistogram,
     /// The first reasons of failures.
     pub reasons: Vec<String>,
 }
 
 impl PurgeSums {
-    /// Adds a purge that took so long to be acknowledged, or why it was not.
+    /// Records the time until a purge was acknowledged, or the reason why it failed.
     pub fn record(&mut self, result: Result<Duration, String>) {
         match result {
             Ok(took) => {
@@ -115,7 +113,7 @@ impl PurgeSums {
             }
             Err(reason) => {
                 self.failed += 1;
-                self.keep(reason);
+                self.keep_reason(reason);
             }
         }
     }
@@ -124,10 +122,10 @@ impl PurgeSums {
         self.acknowledged += other.acknowledged;
         self.failed += other.failed;
         self.took.absorb(&other.took);
-        other.reasons.into_iter().for_each(|reason| self.keep(reason));
+        other.reasons.into_iter().for_each(|reason| self.keep_reason(reason));
     }
 
-    fn keep(&mut self, reason: String) {
+    fn keep_reason(&mut self, reason: String) {
         if self.reasons.len() < REASONS_MAX && !self.reasons.contains(&reason) {
             self.reasons.push(reason);
         }

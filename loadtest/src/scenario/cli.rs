@@ -1,4 +1,4 @@
-//! The commands, with the help texts of those that have no module of their own.
+//! The subcommands, and the flags of those that have no module of their own.
 
 use std::{net::SocketAddr, path::PathBuf};
 
@@ -9,10 +9,10 @@ use super::load::CatalogArgs;
 use super::outputs::OutputArgs;
 use super::play::PlayArgs;
 use super::values::{size, whole};
-use super::{Scenario, WAIT_MAX_MS};
-use crate::bench::transfer::EndArgs;
+use super::{RunScenario, WAIT_MAX_MS};
+use crate::bench::transfer::TransferEndArgs;
 use crate::bench::{
-    ClusterScenario, HttpScenario, IndexScenario, PolicyScenario, Reported, StoreScenario,
+    BenchArgs, ClusterScenario, HttpScenario, IndexScenario, PolicyScenario, StoreScenario,
     SwarmScenario, TransferScenario,
 };
 use crate::units::parse_duration;
@@ -20,7 +20,8 @@ use crate::units::parse_duration;
 const EXIT_CODES: &str =
     "Exit codes: 0 success, 1 could not run, 2 a threshold was missed, 64 invalid usage.";
 
-/// Examples for the helps: a command's words, then lines. The first of each are in the program's help.
+/// Examples for `--help`: blocks of a command name followed by example lines. The first example of
+/// each command also appears in the top-level help.
 const EXAMPLES: &str = include_str!("help/examples.txt");
 
 /// The command line, with its examples.
@@ -29,79 +30,79 @@ pub fn command() -> clap::Command {
     let examples: Vec<_> = examples.collect();
     let first: String = examples.iter().map(|(_, lines)| first_example(lines)).collect();
     let help = format!("Examples:\n{first}\n{EXIT_CODES}");
-    with_examples(Cli::command().after_help(help), &examples)
+    with_examples(LoadtestCli::command().after_help(help), &examples)
 }
 
-/// The first example, with the lines that continue it.
+/// The first example, including its continuation lines.
 fn first_example(examples: &str) -> String {
     let mut continues = true;
-    let goes_on = |line: &&str| std::mem::replace(&mut continues, line.ends_with('\\'));
-    examples.lines().take_while(goes_on).map(|line| format!("  {line}\n")).collect()
+    let is_part_of_first = |line: &&str| std::mem::replace(&mut continues, line.ends_with('\\'));
+    examples.lines().take_while(is_part_of_first).map(|line| format!("  {line}\n")).collect()
 }
 
 /// Shoal's load test and deterministic origin.
 #[derive(Clone, Debug, Parser)]
 #[command(name = "shoal-loadtest", version)]
-pub struct Cli {
+pub struct LoadtestCli {
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: LoadtestCommand,
 }
 
 /// What the tool does.
 #[derive(Clone, Debug, Subcommand)]
-pub enum Command {
+pub enum LoadtestCommand {
     /// Serve objects whose bytes are derived from seed, path and offset.
-    Origin(OriginArgs),
+    Origin(ServeOriginArgs),
     /// Write the objects that a run requests as files, for another origin to serve.
     Objects(ObjectsArgs),
     /// Send requests to edges, verify every byte, and check the thresholds.
-    Run(Box<Scenario>),
+    Run(Box<RunScenario>),
     /// Merge the sums of several processes that shared a run into one report.
     Merge(MergeArgs),
     /// Run a scenario: start a cluster, apply load, inject faults, and check the thresholds.
     Play(Box<PlayArgs>),
     /// Measure the super-nodes' index, alone or compared with etcd.
-    Index(Box<Reported<IndexScenario>>),
+    Index(Box<BenchArgs<IndexScenario>>),
     /// Measure the load that thousands of nodes put on the super-nodes.
-    Cluster(Box<Reported<ClusterScenario>>),
+    Cluster(Box<BenchArgs<ClusterScenario>>),
     /// Replay a trace through the nodes' eviction policy, and count the misses.
-    Policy(Reported<PolicyScenario>),
+    Policy(BenchArgs<PolicyScenario>),
     /// Measure a node's store: space, removal after a purge, and reading a large file.
-    Store(Reported<StoreScenario>),
+    Store(BenchArgs<StoreScenario>),
     /// Measure how fast one object reaches many nodes, over connections of a given rate.
-    Swarm(Box<Reported<SwarmScenario>>),
+    Swarm(Box<BenchArgs<SwarmScenario>>),
     /// Measure what it costs to send chunks from one node to another.
-    Transfer(Reported<TransferScenario>),
+    Transfer(BenchArgs<TransferScenario>),
     /// Measure a node's edge, compared with nginx and Varnish.
-    Http(Box<Reported<HttpScenario>>),
+    Http(Box<BenchArgs<HttpScenario>>),
     /// Print a shell completion script.
     Completion(CompletionArgs),
     /// Write a man page for each command.
     Man(ManArgs),
     /// One of the two processes of a transfer.
     #[command(hide = true)]
-    TransferEnd(EndArgs),
+    TransferEnd(TransferEndArgs),
 }
 
 /// Flags of `origin`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = include_str!("help/origin.txt").trim_end())]
-pub struct OriginArgs {
+pub struct ServeOriginArgs {
     /// Address to listen on; port 0 selects a free one.
-    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = listen)]
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0", value_parser = parse_listen)]
     pub listen: SocketAddr,
     /// The seed that determines all bytes.
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Maximum body bytes per second across all connections, for example 20MiB.
-    #[arg(long, value_name = "BYTES_PER_S", value_parser = rate)]
+    #[arg(long, value_name = "BYTES_PER_S", value_parser = parse_rate)]
     pub rate: Option<u64>,
     /// The max-age of responses.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = parse_seconds)]
     pub max_age: u64,
     /// Delay before the headers of every response.
-    #[arg(long, value_name = "N", default_value_t = 0, value_parser = latency_ms)]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = parse_latency_ms)]
     pub latency_ms: u64,
     /// Print the address as one line of JSON.
     #[arg(long)]
@@ -116,7 +117,7 @@ pub struct OriginArgs {
 #[command(after_help = "\
 Each file is the --sums output of one process of a shared run, such as `run --share 1/3`, 2/3 and 3/3.
 The report treats them as one run: percentiles are computed from the sum of all histograms.")]
-// Without `=` a file of sums behind --json would be overwritten.
+// Require `=`, or a sums file that follows --json would be overwritten.
 #[command(mut_arg("json", |json| json.require_equals(true)))]
 pub struct MergeArgs {
     /// Files written by `run --sums`.
@@ -144,25 +145,25 @@ pub struct ObjectsArgs {
     pub catalog: CatalogArgs,
 }
 
-fn listen(text: &str) -> Result<SocketAddr, String> {
+fn parse_listen(text: &str) -> Result<SocketAddr, String> {
     text.parse()
         .map_err(|_| "write an IP address and a port, for example 127.0.0.1:9000".to_owned())
 }
 
-fn rate(text: &str) -> Result<u64, String> {
+fn parse_rate(text: &str) -> Result<u64, String> {
     match size(0..=u64::MAX)(text)? {
         0 => Err("must be at least 1 byte per second; leave the flag out for no limit".to_owned()),
         rate => Ok(rate),
     }
 }
 
-fn latency_ms(text: &str) -> Result<u64, String> {
+fn parse_latency_ms(text: &str) -> Result<u64, String> {
     let ms = parse_duration(text).map(|latency| latency.as_millis().to_string());
     whole(0..=WAIT_MAX_MS)(ms.as_deref().unwrap_or(text))
 }
 
 /// A number of seconds, or a duration with a unit.
-fn seconds(text: &str) -> Result<u64, String> {
+fn parse_seconds(text: &str) -> Result<u64, String> {
     let seconds = text.parse().ok().or_else(|| Some(parse_duration(text).ok()?.as_secs()));
     seconds.ok_or_else(|| "write seconds such as 3600, or a duration such as 1h".to_owned())
 }
@@ -173,9 +174,9 @@ mod tests {
 
     #[test]
     fn every_command_has_examples() {
-        for below in command().get_subcommands().filter(|below| !below.is_hide_set()) {
-            let help = below.get_after_help().map(ToString::to_string).unwrap_or_default();
-            assert!(help.contains("Examples:\n"), "{}", below.get_name());
+        for subcommand in command().get_subcommands().filter(|below| !below.is_hide_set()) {
+            let help = subcommand.get_after_help().map(ToString::to_string).unwrap_or_default();
+            assert!(help.contains("Examples:\n"), "{}", subcommand.get_name());
         }
         command().debug_assert();
     }

@@ -1,12 +1,12 @@
-//! The address of an edge or of the origin (PURE): `http://host:port` or `https://host:port`, nothing
-//! more.
+//! The address of an edge or of the origin (PURE): `http://host:port` or `https://host:port`,
+//! without a path.
 
 use std::{fmt, str::FromStr};
 
 use http::Uri;
 use serde::{Deserialize, Serialize};
 
-/// A server's address. Two spellings of one address are equal.
+/// A server's address, normalised so that different spellings compare equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct EdgeUrl(String);
@@ -16,13 +16,14 @@ impl FromStr for EdgeUrl {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let malformed = || format!("`{text}` is no URL; write for example http://127.0.0.1:8080");
+        let malformed =
+            || format!("`{text}` is not a URL; write for example http://127.0.0.1:8080");
         let port = match text.split_once("://") {
             Some(("http", _)) => 80,
             Some(("https", _)) => 443,
             _ => {
                 let remedy =
-                    "does not start with http:// or https://; the load test speaks nothing else";
+                    "does not start with http:// or https://; no other scheme is supported";
                 return Err(format!("`{text}` {remedy}"));
             }
         };
@@ -76,13 +77,13 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_the_remedy() {
+    fn invalid_addresses_are_rejected_with_a_remedy() {
         assert!(parse("127.0.0.1:8080").unwrap_err().contains("does not start with"));
         assert!(parse("ftp://a:1").unwrap_err().contains("does not start with"));
         assert!(parse("http://a:1/x").unwrap_err().contains("has a path"));
         assert!(parse("http://a:1/?x").unwrap_err().contains("has a path"));
-        assert!(parse("http://").unwrap_err().contains("is no URL"));
-        assert!(parse("http://a b").unwrap_err().contains("is no URL"));
-        assert!(parse("http://me@a:1").unwrap_err().contains("is no URL"));
+        assert!(parse("http://").unwrap_err().contains("is not a URL"));
+        assert!(parse("http://a b").unwrap_err().contains("is not a URL"));
+        assert!(parse("http://me@a:1").unwrap_err().contains("is not a URL"));
     }
 }

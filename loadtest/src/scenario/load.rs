@@ -1,4 +1,4 @@
-//! What is requested, and how often: the flags of `run` for it, which its report repeats.
+//! The flags of `run` that define what is requested and how often. The report includes them.
 
 use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
@@ -37,9 +37,9 @@ pub enum Popularity {
 /// The part of a run's requests that one process sends: every `of`-th, starting with number `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// From 0.
+    /// The zero-based number of this share.
     pub index: u64,
-    /// At least 1.
+    /// The number of shares; at least 1.
     pub of: u64,
 }
 
@@ -47,20 +47,20 @@ impl Share {
     /// Every request.
     pub const WHOLE: Self = Self { index: 0, of: 1 };
 
-    /// Whether the request or client `number` belongs to it.
-    pub fn has(&self, number: u64) -> bool {
+    /// Whether request or client `number` belongs to this share.
+    pub fn contains(&self, number: u64) -> bool {
         number % self.of == self.index
     }
 }
 
-/// As the text that is parsed.
+/// Serializes as `I/N`.
 impl Serialize for Share {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
     }
 }
 
-/// The format that is parsed, which counts from 1.
+/// Formats as `I/N`, where `I` counts from 1.
 impl fmt::Display for Share {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.index + 1, self.of)
@@ -166,11 +166,11 @@ pub struct CatalogArgs {
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub workload_seed: u64,
     /// Prefix of the objects' names; another prefix requests other objects.
-    #[arg(long, value_name = "NAME", default_value = "load", value_parser = prefix)]
+    #[arg(long, value_name = "NAME", default_value = "load", value_parser = parse_prefix)]
     pub prefix: String,
 }
 
-fn prefix(text: &str) -> Result<String, String> {
+fn parse_prefix(text: &str) -> Result<String, String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     if (1..=run::PREFIX_MAX_BYTES).contains(&text.len()) && text.bytes().all(plain) {
         return Ok(text.to_owned());

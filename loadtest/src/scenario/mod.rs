@@ -1,7 +1,7 @@
 //! The command line, and the scenarios that it describes (PURE).
 //!
-//! Flags are parsed into the types that later layers use; `check` then fills in what follows from other
-//! flags and refuses what does not fit together. Reports repeat the same types as their scenario.
+//! Flags are parsed into the types that higher layers use. `check` then fills in derived defaults
+//! and rejects conflicting flags. Reports include the same types as their `scenario`.
 pub mod cli;
 pub mod edge_url;
 pub mod load;
@@ -12,28 +12,27 @@ pub(crate) mod shape;
 pub mod sizes;
 pub(crate) mod values;
 
-pub use cli::{Cli, Command};
+pub use cli::{LoadtestCli, LoadtestCommand};
 pub use edge_url::EdgeUrl;
 pub use play::PlayScenario;
-pub use run::Scenario;
+pub use run::RunScenario;
 pub use shoal_origin::scenario::{OriginScenario, WAIT_MAX_MS};
 pub use sizes::SizeMix;
 
-/// A command line that cannot be carried out; the exit code is 64.
+/// An invalid command line; the exit code is 64.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct UsageError(String);
 
 impl UsageError {
-    /// What is wrong, and what to write instead.
+    /// `text` says what is wrong and how to fix it.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// Refuses what is wrong by the first of these rows.
+    /// Checks rows of `(is_wrong, message)`.
     ///
-    /// # Errors
-    /// The text beside it.
+    /// # Errors The message of the first row that is wrong.
     pub(crate) fn check<const N: usize>(rows: [(bool, String); N]) -> Result<(), Self> {
         match rows.into_iter().find(|(is_wrong, _)| *is_wrong) {
             Some((_, text)) => Err(Self(text)),
@@ -41,10 +40,9 @@ impl UsageError {
         }
     }
 
-    /// Refuses numbers of super-nodes that cannot form a majority at every loss.
+    /// Checks that the number of super-nodes is a valid Raft group size.
     ///
-    /// # Errors
-    /// When it is not 1, 3, 5 or 7.
+    /// # Errors When it is not 1, 3, 5 or 7.
     pub fn check_super_nodes(count: u16) -> Result<(), Self> {
         match count {
             1 | 3 | 5 | 7 => Ok(()),

@@ -1,4 +1,4 @@
-//! Where a report goes: the same flags for all commands that write one.
+//! The report destination flags, shared by all commands that write a report.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! A scenario file (PURE): a cluster, the load on it, what breaks when, and what must hold in the end.
+//! Parses a scenario file (PURE): a cluster, its load, a schedule of faults, and thresholds.
 pub mod faults;
 
 use std::path::PathBuf;
@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use clap::{Args, Parser};
 use serde::Deserialize;
 
-use self::faults::Fault;
-use super::{Cli, Command, EdgeUrl, Scenario, UsageError, outputs::OutputArgs};
+use self::faults::ScenarioFault;
+use super::{EdgeUrl, LoadtestCli, LoadtestCommand, RunScenario, UsageError, outputs::OutputArgs};
 
-/// Nodes of a scenario's cluster.
+/// Maximum nodes in a scenario's cluster.
 const NODES_MAX: u16 = 50;
 /// Largest scenario file, in bytes.
 pub const FILE_BYTES_MAX: u64 = 256 * 1024;
-/// Flags for a load whose edges and origin are not known yet.
-const NOWHERE: [&str; 2] = ["--edge=http://127.0.0.1:1", "--origin=http://127.0.0.1:1"];
+/// Placeholder flags for a load whose edges and origin are not known yet.
+const PLACEHOLDER_FLAGS: [&str; 2] = ["--edge=http://127.0.0.1:1", "--origin=http://127.0.0.1:1"];
 
 /// The built-in scenarios: name and content.
-pub const SHIPPED: [(&str, &str); 13] = [
+pub const BUILT_IN_SCENARIOS: [(&str, &str); 13] = [
     ("quick-look", include_str!("../../scenarios/quick-look.toml")),
     ("cdn-offload", include_str!("../../scenarios/cdn-offload.toml")),
     ("flash-crowd", include_str!("../../scenarios/flash-crowd.toml")),
@@ -93,27 +93,27 @@ pub struct RunningArgs {
 /// A checked scenario.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PlayScenario {
-    /// For people.
+    /// The display name.
     pub name: String,
-    /// What it shows.
+    /// A one-sentence description.
     pub about: String,
     /// The cluster to start.
-    pub cluster: ClusterWish,
+    pub cluster: ScenarioCluster,
     /// Ordered by time.
-    pub faults: Vec<Fault>,
+    pub faults: Vec<ScenarioFault>,
     /// The load, whose edges and origin are not known yet.
-    pub load: Scenario,
+    pub load: RunScenario,
 }
 
 /// The cluster to start.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct ClusterWish {
+pub struct ScenarioCluster {
     /// 1, 3, 5 or 7.
     pub super_nodes: u16,
     /// At least one.
     pub nodes: u16,
-    /// Most bytes per second of the origin, such as `40MiB`; unlimited when left out.
+    /// The origin's maximum bytes per second, such as `40MiB`; unlimited by default.
     pub origin_rate: Option<String>,
     /// Each node's disk budget; the product's default when left out.
     pub store_budget: Option<String>,
@@ -121,16 +121,16 @@ pub struct ClusterWish {
     pub origin_workers: Option<u64>,
     /// How long the origin works on each response, in milliseconds.
     pub origin_work_ms: Option<u64>,
-    /// The site's table `budget`. With it, a first run without the budget becomes the baseline.
+    /// The site's `budget` table. If set, a first run without the budget becomes the baseline.
     pub budget: Option<toml::Value>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct File {
+struct ScenarioFile {
     name: String,
     about: String,
-    cluster: ClusterWish,
+    cluster: ScenarioCluster,
     #[serde(default)]
     load: toml::Table,
     #[serde(default)]
@@ -140,15 +140,14 @@ struct File {
 }
 
 impl PlayScenario {
-    /// Reads a scenario; `set` replaces keys of its load.
+    /// Parses a scenario; `set` overrides keys of its load.
     ///
-    /// # Errors
-    /// What is wrong with it, before anything is started.
+    /// # Errors When the scenario is invalid.
     pub fn read(file: &str, text: &str, set: &[String]) -> Result<Self, UsageError> {
         let scenario = Self::read_for_load(file, text, set)?;
         let duration = scenario.load.load.duration;
         match scenario.faults.iter().find(|fault| fault.ends() >= duration) {
-            Some(Fault { number, .. }) => Err(UsageError::new(format!(
+            Some(ScenarioFault { number, .. }) => Err(UsageError::new(format!(
                 "{file}: fault {number}: it begins or ends after the load's end; load.duration is \
                  {duration:?}"
             ))),
@@ -156,51 +155,51 @@ impl PlayScenario {
         }
     }
 
-    /// The same for its load alone: the times of its faults do not matter.
+    /// Like [`Self::read`], but does not check the times of the faults, for runs that only use the
+    /// load.
     ///
-    /// # Errors
-    /// What is wrong with it.
+    /// # Errors When the scenario is invalid.
     pub fn read_for_load(file: &str, text: &str, set: &[String]) -> Result<Self, UsageError> {
-        let wrong = |what: String| UsageError::new(format!("{file}: {what}"));
-        let File { name, about, cluster, load, thresholds, fault } =
-            toml::from_str(text).map_err(|error| {
-                let keys = "name, about, [cluster], [load], [thresholds] and [[fault]]";
-                wrong(format!("{}; a scenario has {keys}", error.to_string().trim()))
-            })?;
-        cluster.check().map_err(wrong)?;
+        let usage_error = |what: String| UsageError::new(format!("{file}: {what}"));
+        let ScenarioFile { name, about, cluster, load, thresholds, fault } = toml::from_str(text)
+            .map_err(|error| {
+            let keys = "name, about, [cluster], [load], [thresholds] and [[fault]]";
+            usage_error(format!("{}; a scenario has {keys}", error.to_string().trim()))
+        })?;
+        cluster.check().map_err(usage_error)?;
         let mut keys: toml::Table = load.into_iter().chain(thresholds).collect();
         for pair in set {
-            let expected = || wrong(format!("--set {pair}: expected KEY=VALUE"));
+            let expected = || usage_error(format!("--set {pair}: expected KEY=VALUE"));
             let (key, value) = pair.split_once('=').ok_or_else(expected)?;
             let on = value.parse().map(toml::Value::Boolean);
             keys.insert(key.to_owned(), on.unwrap_or_else(|_| toml::Value::String(value.into())));
         }
-        let faults = faults::read(&fault, &cluster).map_err(wrong)?;
-        let flags = keys.iter().filter_map(|(key, value)| flag(key, value));
-        let flags: Vec<String> = flags.chain(NOWHERE.map(str::to_owned)).collect();
-        let load = Scenario::from_flags(flags.iter());
-        let load = load.map_err(|said| wrong(format!("[load], [thresholds] or --set: {said}")))?;
+        let faults = faults::read(&fault, &cluster).map_err(usage_error)?;
+        let flags = keys.iter().filter_map(|(key, value)| to_flag(key, value));
+        let flags: Vec<String> = flags.chain(PLACEHOLDER_FLAGS.map(str::to_owned)).collect();
+        let load = RunScenario::from_flags(flags.iter());
+        let load =
+            load.map_err(|reason| usage_error(format!("[load], [thresholds] or --set: {reason}")))?;
         Ok(Self { name, about, cluster, faults, load })
     }
 }
 
-impl Scenario {
-    /// The scenario that `run` has with these flags.
+impl RunScenario {
+    /// Parses `flags` as the flags of `run`.
     ///
-    /// # Errors
-    /// What `run` says about them.
+    /// # Errors The message that `run` would print for them.
     pub fn from_flags<'a>(flags: impl Iterator<Item = &'a String>) -> Result<Self, String> {
         let line = ["shoal-loadtest", "run"].into_iter().chain(flags.map(String::as_str));
-        let said = |error: clap::Error| error.render().to_string().trim().to_owned();
-        match Cli::try_parse_from(line).map_err(said)?.command {
-            Command::Run(scenario) => scenario.check().map_err(|error| error.to_string()),
+        let render = |error: clap::Error| error.render().to_string().trim().to_owned();
+        match LoadtestCli::try_parse_from(line).map_err(render)?.command {
+            LoadtestCommand::Run(scenario) => scenario.check().map_err(|error| error.to_string()),
             _ => Err("these are not flags of `run`".to_owned()),
         }
     }
 }
 
-/// The flag of a key; none for one that is off.
-fn flag(key: &str, value: &toml::Value) -> Option<String> {
+/// Converts a key and value to a flag; `None` for `false`.
+fn to_flag(key: &str, value: &toml::Value) -> Option<String> {
     let name = format!("--{}", key.replace('_', "-"));
     match value {
         toml::Value::Boolean(on) => on.then_some(name),
@@ -209,8 +208,8 @@ fn flag(key: &str, value: &toml::Value) -> Option<String> {
     }
 }
 
-impl ClusterWish {
-    /// The names of its members.
+impl ScenarioCluster {
+    /// The names of all members.
     pub fn members(&self) -> impl Iterator<Item = String> {
         let super_nodes = (0..self.super_nodes).map(|at| format!("super-{at}"));
         super_nodes.chain((0..self.nodes).map(|at| format!("node-{at}")))
@@ -239,15 +238,15 @@ mod tests {
     const SMALL: &str = "name = 'n'\nabout = 'a'\n[cluster]\nsuper_nodes = 3\nnodes = 2\n";
 
     #[test]
-    fn those_that_come_along_make_sense() {
-        for (name, text) in SHIPPED {
+    fn built_in_scenarios_are_valid() {
+        for (name, text) in BUILT_IN_SCENARIOS {
             let scenario = PlayScenario::read(name, text, &[]).unwrap();
             assert!(!scenario.about.is_empty(), "{name}");
         }
     }
 
     #[test]
-    fn keys_are_flags_of_run_and_set_goes_before_them() {
+    fn keys_become_run_flags_and_set_overrides_them() {
         let text =
             format!("{SMALL}[load]\nrate = 7\nmax_in_flight = 9\n[thresholds]\nmax_wrong = 1\n");
         let set = ["rate=8".to_owned()];
@@ -259,13 +258,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
-        let told = |text: &str| read(&format!("{SMALL}{text}")).unwrap_err().to_string();
-        assert!(told("[load]\nrat = 1\n").contains("--rat"), "{}", told("[load]\nrat = 1\n"));
-        assert!(told("[load]\nrate = -1\n").contains("--rate"));
-        assert!(told("[lod]\n").contains("lod"));
+    fn errors_name_the_invalid_key_or_value() {
+        let error_for = |text: &str| read(&format!("{SMALL}{text}")).unwrap_err().to_string();
+        assert!(
+            error_for("[load]\nrat = 1\n").contains("--rat"),
+            "{}",
+            error_for("[load]\nrat = 1\n")
+        );
+        assert!(error_for("[load]\nrate = -1\n").contains("--rate"));
+        assert!(error_for("[lod]\n").contains("lod"));
         let fault = |at: &str, member: &str| {
-            told(&format!("[[fault]]\nat = '{at}'\nkind = 'kill'\nmember = '{member}'\n"))
+            error_for(&format!("[[fault]]\nat = '{at}'\nkind = 'kill'\nmember = '{member}'\n"))
         };
         assert!(fault("1s", "node-2").contains("node-0 to node-1"), "{}", fault("1s", "node-2"));
         assert!(fault("2m", "node-1").contains("after the load's end"));
@@ -275,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_come_in_the_order_of_time() {
+    fn faults_are_sorted_by_time() {
         let fault = |at: &str, member: &str| {
             format!("[[fault]]\nat = '{at}'\nkind = 'pause'\nmember = '{member}'\n")
         };

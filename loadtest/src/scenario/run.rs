@@ -1,4 +1,4 @@
-//! `run`'s flags, which are the scenario of a run, and whether they fit together.
+//! The flags of `run`, which form the scenario of a run, and their validation.
 
 use std::{collections::HashSet, path::PathBuf, time::Duration};
 
@@ -14,42 +14,42 @@ use super::values::{self, Parse, real, time, whole};
 use super::{EdgeUrl, UsageError};
 use crate::units::show_duration;
 
-/// Edges that one run distinguishes, over its whole time.
+/// Maximum distinct edges over a whole run.
 pub const EDGES_MAX: usize = 1024;
-/// Objects in one run.
+/// Maximum objects in one run.
 pub const OBJECTS_MAX: usize = 1_000_000;
-/// Requests in flight at once.
+/// Maximum requests in flight.
 pub const IN_FLIGHT_MAX: usize = 16_384;
-/// `--close-every`.
+/// Maximum value of `--close-every`.
 pub const CLOSE_EVERY_MAX: u64 = 1_000_000;
 /// The fastest rate.
 pub const RATE_MAX_PER_S: f64 = 100_000.0;
 /// From one request in a hundred seconds to the fastest rate.
 pub const RATES_PER_S: std::ops::RangeInclusive<f64> = 0.01..=RATE_MAX_PER_S;
-/// Processes that share one run.
+/// Maximum processes that share one run.
 pub const SHARES_MAX: u64 = 256;
-/// Connections to one edge over HTTP/2.
+/// Maximum HTTP/2 connections to one edge.
 const CONNECTIONS_MAX: usize = 256;
 /// The shortest time from one purge to the next.
 const PURGE_EVERY_MIN: Duration = Duration::from_millis(100);
-/// Length of `--prefix`.
+/// Maximum length of `--prefix`.
 pub const PREFIX_MAX_BYTES: usize = 64;
 /// The longest run.
 pub const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The longest timeout.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// `--edge-down-grace` when it is left out.
+/// Default of `--edge-down-grace`.
 const EDGE_DOWN_GRACE_DEFAULT: Duration = Duration::from_secs(1);
 /// The longest `--edge-down-grace`.
 const EDGE_DOWN_GRACE_MAX: Duration = Duration::from_secs(300);
-/// `--max-origin-ratio` when `--origin` is given without it.
+/// Default of `--max-origin-ratio` when `--origin` is given.
 pub const ORIGIN_RATIO_DEFAULT: f64 = 1.05;
 
 /// Flags of `run`: a whole run.
 #[derive(Clone, Debug, PartialEq, Args, Serialize, JsonSchema)]
 #[schemars(rename = "RunScenario")]
 #[command(after_help = include_str!("help/run.txt").trim_end())]
-pub struct Scenario {
+pub struct RunScenario {
     /// Where requests go.
     #[command(flatten)]
     #[serde(flatten)]
@@ -65,11 +65,11 @@ pub struct Scenario {
     /// What is purged during the load.
     #[command(flatten)]
     #[serde(flatten)]
-    pub purges: PurgeArgs,
+    pub purges: LoadPurgeArgs,
     /// What must hold at the end.
     #[command(flatten)]
     #[serde(skip)]
-    pub limits: Limits,
+    pub limits: ThresholdLimits,
     /// Where the report goes.
     #[command(flatten)]
     #[serde(skip)]
@@ -135,7 +135,7 @@ pub struct EdgeArgs {
     #[serde(skip)]
     pub admin_ca: Option<PathBuf>,
     /// Host header of every request [default: the edge's address].
-    #[arg(long, value_name = "NAME", value_parser = host)]
+    #[arg(long, value_name = "NAME", value_parser = parse_host)]
     pub host: Option<String>,
 }
 
@@ -161,7 +161,7 @@ pub struct Protocol {
 /// What is purged during the load.
 #[derive(Clone, Debug, PartialEq, Eq, Args, Serialize, JsonSchema)]
 #[command(next_help_heading = "Purges")]
-pub struct PurgeArgs {
+pub struct LoadPurgeArgs {
     /// At this interval, change an object at the --origin and purge it at --admins.
     #[arg(long, value_name = "TIME", value_parser = time(PURGE_EVERY_MIN..=DURATION_MAX))]
     #[serde(rename = "purge_every_ms", serialize_with = "values::ms")]
@@ -176,7 +176,7 @@ pub struct PurgeArgs {
 /// What must hold at the end.
 #[derive(Clone, Debug, PartialEq, Args)]
 #[command(next_help_heading = "Thresholds (exit code 2 when missed)")]
-pub struct Limits {
+pub struct ThresholdLimits {
     /// Maximum failed requests of any kind.
     #[arg(long = "max-failures", value_name = "N", default_value_t = 0)]
     pub failures_max: u64,
@@ -216,23 +216,22 @@ fn latency() -> impl Parse<Duration> {
     time(Duration::from_millis(1)..=DURATION_MAX)
 }
 
-fn host(text: &str) -> Result<String, String> {
+fn parse_host(text: &str) -> Result<String, String> {
     match text.parse::<http::uri::Authority>() {
         Ok(authority) if !authority.as_str().contains('@') => Ok(text.to_owned()),
         _ => Err("must be a host name, with a port if needed, for example demo.local".to_owned()),
     }
 }
 
-impl Scenario {
-    /// Fills in what follows from other flags, and refuses what does not fit together.
+impl RunScenario {
+    /// Fills in derived defaults and rejects conflicting flags.
     ///
-    /// # Errors
-    /// Which flag is wrong, and what to write instead.
+    /// # Errors A message that names the wrong flag and the remedy.
     pub fn check(mut self) -> Result<Self, UsageError> {
         self.edges.check()?;
         self.load.check(self.protocol.http2)?;
         if let Some(share) = self.worker {
-            // Whoever started this process writes the report.
+            // The parent process writes the report.
             (self.outputs, self.workers) = (OutputArgs::default(), None);
             (self.load.share, self.sums) = (Some(share), self.worker_sums.take());
         }
@@ -251,19 +250,18 @@ impl Scenario {
         Ok(self)
     }
 
-    /// Refuses purges that nobody could make. `play` adds what purges need by itself.
+    /// Checks that `--purge-every` has the flags that it needs. `play` supplies them itself.
     ///
-    /// # Errors
-    /// When the origin or the nodes' admin listeners are missing, or when other processes, which do not
-    /// learn of purges, send the rest of the load.
+    /// # Errors When the origin or the nodes' admin listeners are missing, or when the rest of the
+    /// load is sent by separate processes, which would not know about the purges.
     pub fn check_purges(&self) -> Result<(), UsageError> {
         if self.purges.purge_every.is_none() {
             return Ok(());
         }
         let share = self.load.share.filter(|_| self.worker.is_none());
         let admins = "--purge-every needs the admin listeners of nodes: add --admins URL,URL";
-        let shared = "separate processes do not learn of purges; take --workers N on one machine, or leave \
-                      out --purge-every";
+        let shared = "separate processes do not learn of purges; use --workers N on one machine, or \
+             leave out --purge-every";
         UsageError::check([
             (self.edges.origin.is_none(), needs_origin("purge-every")),
             (self.edges.admins.is_empty(), admins.to_owned()),
@@ -278,12 +276,12 @@ fn needs_origin(flag: &str) -> String {
 }
 
 impl EdgeArgs {
-    /// Whom to trust at admin listeners with `https://`.
+    /// The CAs to trust for admin listeners with `https://`.
     pub fn trust(&self) -> Trust {
         self.admin_ca.clone().map_or(Trust::System, Trust::Authority)
     }
 
-    /// Fills in what follows from other flags, and refuses what does not fit together.
+    /// Fills in derived defaults and rejects conflicting flags.
     pub(crate) fn check(&mut self) -> Result<(), UsageError> {
         if let Some(ca) = &self.admin_ca {
             let read = SecretFile::read(ca).and_then(|file| file.certificates());
@@ -297,9 +295,10 @@ impl EdgeArgs {
         let (mut seen, count) = (HashSet::new(), self.edge.len());
         let twice = self.edge.iter().filter(|edge| !seen.insert(*edge)).map(ToString::to_string);
         let twice: String = twice.take(1).collect();
-        let grace = "--edge-down-grace needs --edges-file FILE: only there edges can leave";
+        let grace =
+            "--edge-down-grace needs --edges-file FILE: only edges in that file can be removed";
         let none = "no edge: give --edge URL, --edges URL,URL or --edges-file FILE";
-        let many = format!("{count} edges are too many: one run takes at most {EDGES_MAX}");
+        let many = format!("{count} edges are too many: a run supports at most {EDGES_MAX}");
         UsageError::check([
             (self.edge_down_grace.is_some(), grace.to_owned()),
             (count == 0, none.to_owned()),
@@ -320,8 +319,8 @@ impl LoadArgs {
         let parts =
             format!("--ranges {ranges} and --conditionals {conditionals} are more than 100");
         let speed = "--trace-speed needs --trace FILE: only recorded times can be replayed faster";
-        let close =
-            "--close-every needs HTTP/1.1, where a request can ask for it: leave out it or --http2";
+        let close = "--close-every needs HTTP/1.1, where a request can close its connection: remove it \
+             or --http2";
         let late = format!("--shape {}: that begins after the end, at", self.shape);
         let fast = format!("--shape: its bursts have {burst} requests per second; the limit is");
         UsageError::check([

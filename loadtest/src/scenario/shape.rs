@@ -7,26 +7,25 @@ use serde::{Serialize, Serializer};
 use super::run::{DURATION_MAX, RATE_MAX_PER_S};
 use crate::units::{parse_duration, show_duration};
 
-/// Steps of one shape.
+/// Maximum steps in a shape.
 const STEPS_MAX: usize = 100;
 /// The shortest time from one burst to the next.
 const BURST_EVERY_MIN: Duration = Duration::from_secs(1);
-/// How many times the rate a burst may be.
+/// Maximum burst rate, as a multiple of `--rate`.
 const BURST_TIMES_MAX: f64 = 1_000.0;
-/// Requests of a flash crowd.
+/// Maximum requests in a flash crowd.
 const CROWD_MAX: u64 = 100_000;
 
 const MS: Duration = Duration::from_millis(1);
 const FORMS: &str = "constant, ramp:100..500, steps:100,200,400, burst:every=10s,for=1s,times=5 \
                      or flash:at=5s,requests=1000";
 
-/// A rate over time:
-/// - `Constant`: `--rate`, all the time;
-/// - `Ramp`: from one rate to another, in requests per second, along a straight line;
-/// - `Steps`: rates one after the other, each for an equal part of the run;
-/// - `Burst`: `--rate`, and many times that for a while, again and again; `every` also counts from the start to
-///   the first burst;
-/// - `Flash`: `--rate`, and once very many requests for one object at the same moment.
+/// A request rate over time:
+/// - `Constant`: `--rate` throughout;
+/// - `Ramp`: a linear change from one rate to another, in requests per second;
+/// - `Steps`: a sequence of rates, each for an equal part of the run;
+/// - `Burst`: `--rate`, with periodic bursts at a multiple of it; the first starts after `every`;
+/// - `Flash`: `--rate`, plus one flash crowd of simultaneous requests for one object.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
     Constant,
@@ -36,7 +35,7 @@ pub enum Shape {
     Flash { at: Duration, requests: u64 },
 }
 
-/// As the text that is parsed.
+/// Serializes in the syntax of `--shape`.
 impl Serialize for Shape {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_str(self)
@@ -47,44 +46,44 @@ impl FromStr for Shape {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let no_shape = || format!("`{text}` is no shape; write {FORMS}");
+        let invalid_shape = || format!("`{text}` is not a shape; write {FORMS}");
         let (name, rest) = text.trim().split_once(':').unwrap_or((text.trim(), ""));
         match name {
             "constant" if rest.is_empty() => Ok(Self::Constant),
             "ramp" => {
-                let (from, to) = rest.split_once("..").ok_or_else(no_shape)?;
-                let [from, to] = rates(&[from, to])?[..] else { return Err(no_shape()) };
+                let (from, to) = rest.split_once("..").ok_or_else(invalid_shape)?;
+                let [from, to] = parse_rates(&[from, to])?[..] else { return Err(invalid_shape()) };
                 Ok(Self::Ramp { from, to })
             }
-            "steps" => rates(&rest.split(',').collect::<Vec<_>>()).map(Self::Steps),
+            "steps" => parse_rates(&rest.split(',').collect::<Vec<_>>()).map(Self::Steps),
             "burst" => {
                 let keys = ["every", "for", "times"];
-                let [every, length, times] = values(rest, keys, &no_shape())?;
-                let every = duration(every, BURST_EVERY_MIN..=DURATION_MAX)?;
-                let length = duration(length, MS..=every.saturating_sub(MS))?;
-                let times = number(times, "a number", 0.0..=BURST_TIMES_MAX)?;
+                let [every, length, times] = parse_params(rest, keys, &invalid_shape())?;
+                let every = parse_duration_param(every, BURST_EVERY_MIN..=DURATION_MAX)?;
+                let length = parse_duration_param(length, MS..=every.saturating_sub(MS))?;
+                let times = parse_number_param(times, "a number", 0.0..=BURST_TIMES_MAX)?;
                 Ok(Self::Burst { every, length, times })
             }
             "flash" => {
-                let [at, requests] = values(rest, ["at", "requests"], &no_shape())?;
-                let at = duration(at, Duration::ZERO..=DURATION_MAX)?;
-                let requests = number(requests, "a whole number", 1..=CROWD_MAX)?;
+                let [at, requests] = parse_params(rest, ["at", "requests"], &invalid_shape())?;
+                let at = parse_duration_param(at, Duration::ZERO..=DURATION_MAX)?;
+                let requests = parse_number_param(requests, "a whole number", 1..=CROWD_MAX)?;
                 Ok(Self::Flash { at, requests })
             }
-            _ => Err(no_shape()),
+            _ => Err(invalid_shape()),
         }
     }
 }
 
-/// Rates that are not all zero.
-fn rates(texts: &[&str]) -> Result<Vec<f64>, String> {
+/// Parses a list of rates, of which at least one must be positive.
+fn parse_rates(texts: &[&str]) -> Result<Vec<f64>, String> {
     if texts.len() > STEPS_MAX {
         return Err(format!("{} steps are too many; the limit is {STEPS_MAX}", texts.len()));
     }
     let rate = |text: &&str| {
         let rate = text.trim().parse().ok().filter(|rate| (0.0..=RATE_MAX_PER_S).contains(rate));
         let remedy = format!("write requests per second from 0 to {RATE_MAX_PER_S}");
-        rate.ok_or_else(|| format!("`{text}` is no rate; {remedy}"))
+        rate.ok_or_else(|| format!("`{text}` is not a rate; {remedy}"))
     };
     let rates = texts.iter().map(rate).collect::<Result<Vec<f64>, _>>()?;
     match rates.iter().all(|rate| *rate == 0.0) {
@@ -94,21 +93,21 @@ fn rates(texts: &[&str]) -> Result<Vec<f64>, String> {
 }
 
 /// A key with its value.
-type Pair<'a> = (&'static str, &'a str);
+type ShapeParam<'a> = (&'static str, &'a str);
 
-/// Reads `key=value,key=value`: each of these keys once, and no other.
-fn values<'a, const N: usize>(
+/// Parses `key=value,key=value`. Each of `keys` must occur exactly once, and no other key may.
+fn parse_params<'a, const N: usize>(
     text: &'a str,
     keys: [&'static str; N],
-    no_shape: &str,
-) -> Result<[Pair<'a>; N], String> {
+    invalid_shape: &str,
+) -> Result<[ShapeParam<'a>; N], String> {
     let mut found = keys.map(|key| (key, ""));
     for pair in text.split(',') {
         let known = pair.split_once('=').and_then(|(key, value)| {
             let known = found.iter_mut().find(|(known, _)| *known == key.trim())?;
             known.1.is_empty().then(|| known.1 = value.trim())
         });
-        known.ok_or(no_shape)?;
+        known.ok_or(invalid_shape)?;
     }
     match found.iter().find(|(_, value)| value.is_empty()) {
         Some((key, _)) => Err(format!("it lacks {key}=; write {FORMS}")),
@@ -116,14 +115,17 @@ fn values<'a, const N: usize>(
     }
 }
 
-fn duration((key, text): Pair<'_>, bounds: RangeInclusive<Duration>) -> Result<Duration, String> {
+fn parse_duration_param(
+    (key, text): ShapeParam<'_>,
+    bounds: RangeInclusive<Duration>,
+) -> Result<Duration, String> {
     let (low, high) = (show_duration(*bounds.start()), show_duration(*bounds.end()));
     let read = parse_duration(text).ok().filter(|read| bounds.contains(read));
     read.ok_or_else(|| format!("{key}={text}: expected a time from {low} to {high}"))
 }
 
-fn number<T: FromStr + PartialOrd + fmt::Display>(
-    (key, text): Pair<'_>,
+fn parse_number_param<T: FromStr + PartialOrd + fmt::Display>(
+    (key, text): ShapeParam<'_>,
     what: &str,
     bounds: RangeInclusive<T>,
 ) -> Result<T, String> {
@@ -132,7 +134,7 @@ fn number<T: FromStr + PartialOrd + fmt::Display>(
     read.ok_or_else(|| format!("{key}={text}: expected {what} from {low} to {high}"))
 }
 
-/// The form that is read.
+/// Formats in the syntax of `--shape`.
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -158,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_form_is_read_and_shown_alike() {
+    fn every_shape_round_trips_through_text() {
         for text in [
             "constant",
             "ramp:100..500",
@@ -169,31 +171,31 @@ mod tests {
         ] {
             assert_eq!(text.parse::<Shape>().unwrap().to_string(), text);
         }
-        let turned: Shape = "burst:times=2, for=10ms ,every=1s".parse().unwrap();
-        assert_eq!(turned.to_string(), "burst:every=1s,for=10ms,times=2");
+        let reordered: Shape = "burst:times=2, for=10ms ,every=1s".parse().unwrap();
+        assert_eq!(reordered.to_string(), "burst:every=1s,for=10ms,times=2");
     }
 
     #[test]
-    fn what_is_none_is_refused_with_the_remedy() {
+    fn invalid_shapes_are_rejected_with_a_remedy() {
         for (text, wanted) in [
             ("", "ramp:100..500"),
-            ("sine", "`sine` is no shape; write constant, ramp:"),
+            ("sine", "`sine` is not a shape; write constant, ramp:"),
             ("ramp:5", "ramp:100..500"),
-            ("ramp:-1..5", "`-1` is no rate; write requests per second from 0 to 100000"),
-            ("ramp:1..NaN", "`NaN` is no rate"),
+            ("ramp:-1..5", "`-1` is not a rate; write requests per second from 0 to 100000"),
+            ("ramp:1..NaN", "`NaN` is not a rate"),
             ("steps:0,0", "all its rates are zero"),
-            ("steps:", "`` is no rate"),
+            ("steps:", "`` is not a rate"),
             ("burst:every=10s,for=1s", "it lacks times="),
             ("burst:every=10s,for=10s,times=2", "for=10s: expected a time from 1ms to 9999ms"),
             ("burst:every=1ms,for=1s,times=2", "every=1ms: expected a time from 1s to 24h"),
             ("burst:every=2s,for=1,times=2", "for=1: expected a time from 1ms to 1999ms"),
             ("burst:every=2s,for=1s,times=x", "times=x: expected a number from 0 to 1000"),
-            ("burst:every=2s,every=1s,times=2", "is no shape"),
+            ("burst:every=2s,every=1s,times=2", "is not a shape"),
             ("flash:at=1s,requests=0", "requests=0: expected a whole number from 1 to 100000"),
-            ("flash:at=1s,people=5", "is no shape"),
+            ("flash:at=1s,people=5", "is not a shape"),
         ] {
-            let said = text.parse::<Shape>().unwrap_err().to_string();
-            assert!(said.contains(wanted), "{text}: {said}");
+            let message = text.parse::<Shape>().unwrap_err().to_string();
+            assert!(message.contains(wanted), "{text}: {message}");
         }
         let many = format!("steps:{}", ["1"; 101].join(","));
         assert_eq!(

@@ -1,4 +1,4 @@
-//! The mix of object sizes (PURE): `4KiB:50,64KiB:30`, a size and its weight each.
+//! The mix of object sizes (PURE), written as `SIZE:WEIGHT` pairs: `4KiB:50,64KiB:30`.
 
 use std::{fmt, str::FromStr};
 
@@ -8,10 +8,10 @@ use serde::Serialize;
 use crate::content::OBJECT_SIZE_MAX_BYTES;
 use crate::units::{parse_size, show_bytes};
 
-/// Size classes in one mix.
+/// Maximum size classes in one mix.
 const SIZE_CLASSES_MAX: usize = 64;
 
-/// The largest weight; weights are relative, so more would say nothing new.
+/// The largest weight. Weights are relative, so larger values are never needed.
 const WEIGHT_MAX: u32 = 1_000_000;
 
 /// One size and how often it occurs, relative to the others.
@@ -27,7 +27,7 @@ pub struct SizeClass {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(transparent)]
 pub struct SizeMix {
-    /// As given.
+    /// The classes, in the order given.
     pub classes: Vec<SizeClass>,
 }
 
@@ -50,7 +50,7 @@ impl FromStr for SizeMix {
 fn parse_class(part: &str) -> Result<SizeClass, String> {
     let Some((size, weight)) = part.rsplit_once(':') else {
         let remedy = "write SIZE:WEIGHT,..., for example 4KiB:50,1MiB:15";
-        return Err(format!("`{}` is no size with a weight; {remedy}", part.trim()));
+        return Err(format!("`{}` is not a size with a weight; {remedy}", part.trim()));
     };
     let (size_bytes, weight) = (parse_size(size)?, weight.trim());
     if size_bytes > OBJECT_SIZE_MAX_BYTES {
@@ -58,17 +58,18 @@ fn parse_class(part: &str) -> Result<SizeClass, String> {
         return Err(format!("{size_bytes} bytes are too large; {limit}"));
     }
     let parsed = weight.parse().ok().filter(|weight| *weight <= WEIGHT_MAX);
-    let wrong = || {
+    let invalid_weight = || {
         format!(
-            "the weight `{weight}` is no whole number up to {WEIGHT_MAX}; write for example 4KiB:50"
+            "the weight `{weight}` is not a whole number up to {WEIGHT_MAX}; write for example \
+             4KiB:50"
         )
     };
-    Ok(SizeClass { size_bytes, weight: parsed.ok_or_else(wrong)? })
+    Ok(SizeClass { size_bytes, weight: parsed.ok_or_else(invalid_weight)? })
 }
 
 impl SizeMix {
-    /// Sizes of `objects` objects, class by class, in shares as exact as whole numbers allow
-    /// (largest remainder), so that a small run is not a different mix by chance.
+    /// Assigns sizes to `objects` objects, class by class, as close to the weights as whole numbers
+    /// allow (largest remainder method). Random sampling would skew the mix of a small run.
     pub fn apportion(&self, objects: usize) -> Vec<u64> {
         let total: u128 = self.classes.iter().map(|class| u128::from(class.weight)).sum();
         let share = |class: &SizeClass| objects as u128 * u128::from(class.weight);
@@ -112,21 +113,21 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_mix() {
+    fn invalid_mixes_are_rejected() {
         let refused = |text: &str| text.parse::<SizeMix>().unwrap_err();
-        assert!(refused("").contains("is no size with a weight"));
-        assert!(refused("4KiB").contains("is no size with a weight"));
-        assert!(refused("4KiB:50,").contains("is no size with a weight"));
+        assert!(refused("").contains("is not a size with a weight"));
+        assert!(refused("4KiB").contains("is not a size with a weight"));
+        assert!(refused("4KiB:50,").contains("is not a size with a weight"));
         assert!(refused("4XiB:50").contains("expected a size"));
-        assert!(refused("4KiB:-1").contains("is no whole number up to"));
-        assert!(refused("4KiB:1000001").contains("is no whole number up to"));
+        assert!(refused("4KiB:-1").contains("is not a whole number up to"));
+        assert!(refused("4KiB:1000001").contains("is not a whole number up to"));
         assert!(refused("4KiB:0,1:0").contains("every weight is zero"));
         assert!(refused("2TiB:1").contains("are too large"));
         assert!(refused(&["1:1"; 65].join(",")).contains("65 sizes are too many"));
     }
 
     #[test]
-    fn shares_are_exact() {
+    fn sizes_are_apportioned_by_weight() {
         let sizes = mix("1:50,2:30,3:15,4:5").apportion(400);
         let count = |size| sizes.iter().filter(|&&s| s == size).count();
         assert_eq!([count(1), count(2), count(3), count(4)], [200, 120, 60, 20]);

@@ -1,4 +1,5 @@
-//! Parsers of flags' values (PURE), each with its bounds. Errors say what is accepted; clap names the flag.
+//! Range-checked parsers for flag values (PURE). Errors state what is accepted; clap adds the flag
+//! name.
 
 use std::{fmt::Display, ops::RangeInclusive, str::FromStr, time::Duration};
 
@@ -6,7 +7,7 @@ use serde::Serializer;
 
 use crate::units::{parse_duration, parse_size, show_bytes, show_duration};
 
-/// A parser as clap takes it.
+/// A value parser that clap accepts.
 pub(crate) trait Parse<T>:
     Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static
 {
@@ -14,7 +15,7 @@ pub(crate) trait Parse<T>:
 
 impl<T, F: Fn(&str) -> Result<T, String> + Clone + Send + Sync + 'static> Parse<T> for F {}
 
-/// Reads a value and refuses what lies outside of its bounds.
+/// A parser that rejects values outside `bounds`.
 fn within<T: PartialOrd + Clone + Send + Sync + 'static>(
     bounds: RangeInclusive<T>,
     read: fn(&str) -> Result<T, String>,

@@ -1,22 +1,22 @@
-//! Clusters on the hosts of a lab. `shoal up` makes certificates and configurations on loopback and
-//! ends; every member is then started anew on its host, with that host's addresses, and founds the
-//! cluster again.
+//! Runs a cluster on the hosts of a lab. `shoal up` creates certificates and configurations on
+//! loopback and exits. Each member is then started on its own host, with that host's addresses, and
+//! the members bootstrap the cluster again.
 
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use super::lab::{Host, Lab};
+use super::lab::{LabHost, NetworkLab};
 use super::setup::UpOptions;
-use crate::process::Process;
+use crate::process::ManagedProcess;
 
 /// The origin's host.
 pub const ORIGIN: &str = "origin";
-/// Where the origin listens.
+/// The origin's port.
 pub const ORIGIN_PORT: u16 = 7000;
-/// Where nodes serve clients.
+/// The port on which nodes serve clients.
 pub const EDGE_PORT: u16 = 8080;
-/// Where members' admin listeners are.
+/// The port of members' admin listeners.
 pub const ADMIN_PORT: u16 = 9400;
 const CLUSTER_PORT: u16 = 7400;
 
@@ -24,21 +24,21 @@ const CLUSTER_PORT: u16 = 7400;
 ///
 /// # Errors
 /// When it cannot be started.
-pub fn start_origin(host: &Host, folder: &Path, more: Option<String>) -> Result<Process> {
-    let own = std::env::current_exe()?;
+pub fn start_origin(host: &LabHost, folder: &Path, more: Option<String>) -> Result<ManagedProcess> {
+    let current_exe = std::env::current_exe()?;
     let listen = format!("--listen={}:{ORIGIN_PORT}", host.address);
     let args = ["origin", "--exit-with-parent", &listen].map(str::to_owned).into_iter();
-    host.start(&own, &args.chain(more).collect::<Vec<_>>(), &folder.join("origin.log"))
+    host.start(&current_exe, &args.chain(more).collect::<Vec<_>>(), &folder.join("origin.log"))
 }
 
-/// The arguments of `shoal` that start the member of `host` there, for the first time.
+/// The arguments of `shoal` for the first start of a member on `host`. Deletes the member's data
+/// from the loopback cluster, which is invalid on the new addresses.
 ///
-/// # Errors
-/// When what it has learnt of the cluster on loopback, which does not hold here, cannot be removed.
-pub fn member_args(lab: &Lab, host: &Host, options: &UpOptions) -> Result<Vec<String>> {
+/// # Errors When that data cannot be deleted.
+pub fn member_args(lab: &NetworkLab, host: &LabHost, options: &UpOptions) -> Result<Vec<String>> {
     let data = options.member_folder(&host.name).join("data");
     std::fs::remove_dir_all(&data).with_context(|| data.display().to_string())?;
-    let is_super = |host: &&Host| host.name.starts_with("super-");
+    let is_super = |host: &&LabHost| host.name.starts_with("super-");
     let seeds = lab.hosts.iter().filter(is_super);
     let seeds: Vec<_> = seeds.map(|seed| format!("{}:{CLUSTER_PORT}", seed.address)).collect();
     let address = host.address;

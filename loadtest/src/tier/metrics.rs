@@ -1,52 +1,55 @@
-//! What members measure themselves, from `/metrics` of their admin listeners.
+//! Reads members' own metrics from `/metrics` on their admin listeners.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use shoal_node::admin::Trust;
-use shoal_node::admin::client::{self, Whom};
+use shoal_node::admin::client::{self, AdminTarget};
 
 /// The sample with the bytes that a node has received from its peers.
 pub const PEER_BYTES_IN: &str = "shoal_peer_bytes_total{direction=\"in\"}";
-/// For one answer.
+/// Timeout of one scrape.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// How long groups of entries took to be applied.
-const PAUSES: &str = "shoal_index_apply_pause_seconds_bucket{le=\"";
-/// The longest of them since the start.
-const LONGEST: &str = "shoal_index_apply_pause_max_seconds ";
+/// The histogram of how long batches of log entries took to apply.
+const PAUSE_BUCKET_PREFIX: &str = "shoal_index_apply_pause_seconds_bucket{le=\"";
+/// The longest apply pause since the process started.
+const PAUSE_MAX_PREFIX: &str = "shoal_index_apply_pause_max_seconds ";
 
-/// A super-node's own account of how long applying took.
+/// A super-node's own histogram of apply pauses.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ApplyPauses {
-    /// How many took at most so many microseconds; the last is without bound.
+    /// Cumulative counts by upper bound in microseconds; the last bucket is unbounded.
     at_most_us: BTreeMap<u64, u64>,
     longest_us: u64,
 }
 
 impl ApplyPauses {
-    /// What the super-node with its admin listener at `url` says; none when it does not.
-    pub async fn of(url: &str) -> Option<Self> {
-        Self::read(&page((url, &Trust::System)).await?)
+    /// Scrapes the super-node whose admin listener is at `url`; `None` if that fails.
+    pub async fn fetch(url: &str) -> Option<Self> {
+        Self::parse(&fetch_page((url, &Trust::System)).await?)
     }
 
-    fn read(page: &str) -> Option<Self> {
+    fn parse(page: &str) -> Option<Self> {
         let bucket = |line: &str| {
-            let (bound, count) = line.strip_prefix(PAUSES)?.split_once("\"} ")?;
-            let bound = if bound == "+Inf" { u64::MAX } else { us(bound)? };
+            let (bound, count) = line.strip_prefix(PAUSE_BUCKET_PREFIX)?.split_once("\"} ")?;
+            let bound = if bound == "+Inf" { u64::MAX } else { parse_seconds_as_us(bound)? };
             Some((bound, count.trim().parse().ok()?))
         };
         let at_most_us: BTreeMap<_, _> = page.lines().filter_map(bucket).collect();
-        let longest = page.lines().find_map(|line| line.strip_prefix(LONGEST)).and_then(us);
+        let longest = page
+            .lines()
+            .find_map(|line| line.strip_prefix(PAUSE_MAX_PREFIX))
+            .and_then(parse_seconds_as_us);
         (!at_most_us.is_empty())
             .then(|| Self { at_most_us, longest_us: longest.unwrap_or_default() })
     }
 
-    /// The longest since `before`, in microseconds: exactly when it is the longest of all, else the
-    /// upper bound of its bucket.
+    /// The longest pause since `before`, in microseconds. It is exact if it is a new overall
+    /// maximum; otherwise it is the upper bound of its bucket.
     pub fn longest_since_us(&self, before: &Self) -> u64 {
         if self.longest_us > before.longest_us {
             return self.longest_us;
         }
-        // A bucket also has what all before it have.
+        // Buckets are cumulative.
         let (mut longest, mut counted) = (0, 0);
         for (bound, count) in &self.at_most_us {
             let old = before.at_most_us.get(bound).copied().unwrap_or_default();
@@ -59,10 +62,9 @@ impl ApplyPauses {
     }
 }
 
-/// The value of the sample that begins with `name`, labels included, on the page of that admin
-/// listener; none when it does not say.
-pub async fn counter(admin: Whom<'_>, name: &str) -> Option<u64> {
-    read_counter(&page(admin).await?, name)
+/// Fetches the sample `name`, labels included, from an admin listener; `None` if it is unavailable.
+pub async fn fetch_counter(admin: AdminTarget<'_>, name: &str) -> Option<u64> {
+    read_counter(&fetch_page(admin).await?, name)
 }
 
 /// The value of the sample that begins with `name`, labels included; none when `page` lacks it.
@@ -71,12 +73,12 @@ pub fn read_counter(page: &str, name: &str) -> Option<u64> {
     sample.trim().parse::<f64>().ok().map(|value| value as u64)
 }
 
-fn us(seconds: &str) -> Option<u64> {
+fn parse_seconds_as_us(seconds: &str) -> Option<u64> {
     let seconds: f64 = seconds.trim().parse().ok()?;
     Some((seconds * 1e6).round() as u64)
 }
 
-async fn page(admin: Whom<'_>) -> Option<String> {
+async fn fetch_page(admin: AdminTarget<'_>) -> Option<String> {
     let (_, page) = client::get(admin, "/metrics", DEADLINE).await.ok()?;
     Some(String::from_utf8_lossy(&page).into_owned())
 }
@@ -95,17 +97,17 @@ mod tests {
              shoal_index_apply_pause_seconds_count {all}\n\
              shoal_index_apply_pause_max_seconds {longest}\n"
         );
-        ApplyPauses::read(&page).unwrap()
+        ApplyPauses::parse(&page).unwrap()
     }
 
     #[test]
-    fn a_new_longest_is_known_exactly() {
+    fn new_maximum_pause_is_exact() {
         let (before, after) = (pauses([5, 6, 6], "0.0101"), pauses([7, 8, 9], "0.1234"));
         assert_eq!(after.longest_since_us(&before), 123_400);
     }
 
     #[test]
-    fn else_its_bucket_is() {
+    fn shorter_pause_is_reported_as_its_bucket_bound() {
         let before = pauses([5, 6, 7], "0.5");
         assert_eq!(pauses([9, 10, 11], "0.5").longest_since_us(&before), 1_000);
         assert_eq!(pauses([9, 11, 12], "0.5").longest_since_us(&before), 25_000);
@@ -121,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_without_them_says_nothing() {
-        assert_eq!(ApplyPauses::read("shoal_up 1\n"), None);
+    fn page_without_pause_metrics_gives_none() {
+        assert_eq!(ApplyPauses::parse("shoal_up 1\n"), None);
     }
 }

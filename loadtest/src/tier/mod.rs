@@ -1,12 +1,12 @@
-//! A tier of super-nodes as real processes on loopback, and simulated members that speak to it as
-//! nodes do: mutual TLS, one session each, announcements under their own identity.
+//! A tier of real super-node processes on loopback, and simulated members that talk to it as nodes
+//! do: with mutual TLS, one session each, and announcements under their own identity.
 //!
-//! `shoal up` lays the tier out (certificates, configurations, first votes); from then on the
-//! super-nodes are this process's own children, so that one can be killed and started again.
+//! `shoal up` prepares the tier (certificates, configurations, initial votes). After that the
+//! super-nodes run as children of this process, so that they can be killed and restarted.
 //!
-//! `wire` is the only file that knows the messages of the index beside sessions.
+//! Apart from sessions, only `wire` knows the index's messages.
 
-pub mod crowd;
+pub mod fleet;
 pub mod hosts;
 pub mod lab;
 pub mod member;
@@ -17,81 +17,77 @@ pub mod wire;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use shoal_node::ca::Authority;
+use shoal_node::ca::CertificateAuthority;
 use shoal_node::rpc::{Channel, Channels};
 use shoal_node::tls::Security;
 
-use crate::process::{Process, usage};
-use setup::{MemberFacts, UpOptions};
+use crate::process::{ManagedProcess, usage};
+use setup::{UpOptions, UpOutputMember};
 
-/// Log level of super-nodes: what would be written a request does not belong to a measurement.
+/// Log level of the super-nodes. Per-request logging would distort measurements.
 const LOG_LEVEL: &str = "--log-level=warn";
 
 /// One super-node.
 #[derive(Debug)]
-pub struct SuperNode {
-    /// Its name and addresses.
-    pub facts: MemberFacts,
-    /// Everything that it keeps on disk.
+pub struct SuperNodeProcess {
+    /// The super-node's name and addresses.
+    pub facts: UpOutputMember,
+    /// The data directory.
     pub data: PathBuf,
-    /// It, or what is left of it.
-    pub process: Process,
+    /// The process, which may have exited.
+    pub process: ManagedProcess,
 }
 
-/// The tier.
+/// A running tier of super-nodes.
 #[derive(Debug)]
-pub struct Tier {
+pub struct LocalTier {
     /// The super-nodes, in the order of their numbers.
-    pub super_nodes: Vec<SuperNode>,
+    pub super_nodes: Vec<SuperNodeProcess>,
     /// The cluster's id.
     pub cluster_id: String,
     options: UpOptions,
 }
 
-impl Tier {
-    /// Lays a tier out and starts it.
+impl LocalTier {
+    /// Prepares and starts a tier.
     ///
-    /// # Errors
-    /// When it does not come up.
+    /// # Errors When the tier does not start.
     pub async fn start(options: UpOptions) -> Result<Self> {
-        let facts = setup::up(&options).await?;
+        let facts = setup::prepare_cluster(&options).await?;
         let super_nodes = facts.super_nodes.into_iter().map(|facts| {
             let data = options.member_folder(&facts.name).join("data");
-            Ok(SuperNode { process: run(&options, &facts.name)?, facts, data })
+            Ok(SuperNodeProcess { process: start_member(&options, &facts.name)?, facts, data })
         });
         let super_nodes = super_nodes.collect::<Result<_>>()?;
         let cluster_id = setup::cluster_id(&options.folder)?;
         Ok(Self { super_nodes, cluster_id, options })
     }
 
-    /// Ends super-node number `at`, unless that has happened, and starts it again.
+    /// Stops super-node number `at` if it is running, and starts it again.
     ///
-    /// # Errors
-    /// When it does not end, or cannot be started.
+    /// # Errors When it cannot be stopped or started.
     pub async fn restart(&mut self, at: usize) -> Result<()> {
         let one = &mut self.super_nodes[at];
         one.process.stop().await?;
-        one.process = run(&self.options, &one.facts.name)?;
+        one.process = start_member(&self.options, &one.facts.name)?;
         Ok(())
     }
 
-    /// Starts the node called `name`, which the layout must have.
+    /// Starts the node called `name`, which `shoal up` must have prepared.
     ///
-    /// # Errors
-    /// When it cannot be started.
-    pub fn start_node(&self, name: &str) -> Result<Process> {
-        run(&self.options, name)
+    /// # Errors When it cannot be started.
+    pub fn start_node(&self, name: &str) -> Result<ManagedProcess> {
+        start_member(&self.options, name)
     }
 
-    /// What the super-nodes have used, in their order.
-    pub fn usage(&self) -> Vec<usage::Usage> {
-        self.super_nodes.iter().map(|one| usage::of(one.process.pid())).collect()
+    /// Resource usage of each super-node, in order.
+    pub fn usage(&self) -> Vec<usage::ResourceUsage> {
+        self.super_nodes.iter().map(|one| usage::read_process(one.process.pid())).collect()
     }
 
-    /// Connections to all super-nodes as the member called `name`, made when first used.
+    /// Lazy connections to all super-nodes, authenticated as the member called `name`.
     ///
-    /// # Errors
-    /// When its certificate cannot be made.
+    /// # Errors When the member's certificate cannot be issued.
     pub fn channels(&self, name: &str) -> Result<Vec<Channel>> {
         let channels = Channels::new(match self.authority()? {
             Some(authority) => {
@@ -100,27 +96,27 @@ impl Tier {
             }
             None => Security::Insecure,
         });
-        let to = |one: &SuperNode| Ok(channels.to(&one.facts.cluster, &one.facts.name)?);
+        let to =
+            |one: &SuperNodeProcess| Ok(channels.channel_to(&one.facts.cluster, &one.facts.name)?);
         self.super_nodes.iter().map(to).collect()
     }
 
-    /// The authority that issues members' certificates; none if they speak plain text.
+    /// The CA that issues members' certificates; `None` without TLS.
     ///
-    /// # Errors
-    /// When its files cannot be read.
-    pub fn authority(&self) -> Result<Option<Authority>> {
+    /// # Errors When its files cannot be read.
+    pub fn authority(&self) -> Result<Option<CertificateAuthority>> {
         if self.options.insecure {
             return Ok(None);
         }
-        // As `shoal up` names it.
+        // The subject that `shoal up` uses.
         let subject = format!("Shoal throw-away CA of {}", self.cluster_id);
-        Ok(Some(Authority::open(&self.options.member_folder("ca"), &subject)?))
+        Ok(Some(CertificateAuthority::open(&self.options.member_folder("ca"), &subject)?))
     }
 }
 
-fn run(options: &UpOptions, name: &str) -> Result<Process> {
+fn start_member(options: &UpOptions, name: &str) -> Result<ManagedProcess> {
     let mut args = options.member_args(name);
     args.push(LOG_LEVEL.to_owned());
     let log = options.folder.join(format!("{name}.log"));
-    Process::start(name, &options.program, &args, &log, false)
+    ManagedProcess::start(name, &options.program, &args, &log, false)
 }

@@ -1,5 +1,5 @@
-//! Clusters as `shoal up` makes them. It runs a whole cluster, or lays one out and ends: certificates,
-//! configurations and first votes, with which members can be started one by one.
+//! Creates clusters with `shoal up`. It either keeps running a whole cluster, or only prepares one
+//! (certificates, configurations and initial votes) so that members can be started individually.
 
 use std::net::TcpListener;
 use std::ops::Range;
@@ -12,54 +12,54 @@ use anyhow::{Context, Result};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::process::Process;
+use crate::process::ManagedProcess;
 
-/// For `shoal up` to tell its facts.
+/// How long `shoal up` may take to print the cluster's description.
 const UP_DEADLINE: Duration = Duration::from_secs(90);
-/// Where ports are looked for: below those of `shoal up` by default, of the tests of clusters, and of
-/// clients' connections.
+/// The range searched for free ports. It lies below the default ports of `shoal up`, those of the
+/// cluster tests, and ephemeral ports.
 const PORTS: Range<u16> = 10_000..17_000;
 /// Ports that `shoal up` may use, from the first one on.
 const PORTS_PER_CLUSTER: u16 = 600;
 
-/// What `shoal up` is to lay out.
+/// The cluster that `shoal up` should create.
 #[derive(Clone, Debug)]
 pub struct UpOptions {
     /// The program `shoal`.
     pub program: PathBuf,
-    /// A folder, which is made; what is laid out is in `tier` below it.
+    /// The working folder, created if necessary. The cluster's files go into its `tier` subfolder.
     pub folder: PathBuf,
-    /// Super-nodes.
+    /// Number of super-nodes.
     pub super_nodes: u16,
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: u16,
-    /// Base URL of the nodes' origin; one of its own when left out.
+    /// Base URL of the nodes' origin; the demo origin by default.
     pub origin: Option<String>,
-    /// Plain text in place of mutual TLS.
+    /// Plain text instead of mutual TLS.
     pub insecure: bool,
-    /// More flags.
-    pub more: Vec<String>,
+    /// Extra flags for `shoal up`.
+    pub extra_args: Vec<String>,
 }
 
-/// What was laid out.
+/// The cluster as described by `shoal up --json`.
 #[derive(Debug, Deserialize)]
-pub struct Facts {
+pub struct UpOutput {
     /// Base URL of the origin.
     pub origin: String,
-    /// Its process, where it is the cluster's own.
+    /// The process ID of the demo origin, if one is used.
     pub demo_origin_pid: Option<u32>,
-    /// Its super-nodes.
-    pub super_nodes: Vec<MemberFacts>,
-    /// Its nodes.
-    pub nodes: Vec<MemberFacts>,
+    /// The super-nodes.
+    pub super_nodes: Vec<UpOutputMember>,
+    /// The nodes.
+    pub nodes: Vec<UpOutputMember>,
 }
 
-/// One member.
+/// One member as described by `shoal up --json`.
 #[derive(Debug, Deserialize)]
-pub struct MemberFacts {
-    /// Its name, and that of its folder.
+pub struct UpOutputMember {
+    /// The name of the member and of its folder.
     pub name: String,
-    /// Its process.
+    /// The process ID.
     pub pid: u32,
     /// Base URL of its edge, where it has one.
     pub edge: Option<String>,
@@ -69,9 +69,9 @@ pub struct MemberFacts {
     pub cluster: String,
 }
 
-impl Facts {
-    /// All of them, super-nodes first.
-    pub fn members(&self) -> impl Iterator<Item = &MemberFacts> {
+impl UpOutput {
+    /// All members, super-nodes first.
+    pub fn members(&self) -> impl Iterator<Item = &UpOutputMember> {
         self.super_nodes.iter().chain(&self.nodes)
     }
 }
@@ -90,22 +90,21 @@ impl UpOptions {
     }
 }
 
-/// Has `shoal up` make certificates and configurations, and end.
+/// Runs `shoal up` to create certificates and configurations, then stops it.
 ///
-/// # Errors
-/// When it does not come up.
-pub async fn up(options: &UpOptions) -> Result<Facts> {
-    let (mut up, facts) = stay_up(options).await?;
+/// # Errors When the cluster does not start.
+pub async fn prepare_cluster(options: &UpOptions) -> Result<UpOutput> {
+    let (mut up, facts) = start_cluster(options).await?;
     up.stop().await?;
     Ok(facts)
 }
 
-/// Has `shoal up` run a cluster, until the process is stopped.
+/// Starts a cluster with `shoal up`. It runs until the returned process is stopped.
 ///
-/// # Errors
-/// When it does not come up.
-pub async fn stay_up(options: &UpOptions) -> Result<(Process, Facts)> {
-    let UpOptions { program, folder, super_nodes, nodes, origin, insecure, more } = options;
+/// # Errors When the cluster does not start.
+pub async fn start_cluster(options: &UpOptions) -> Result<(ManagedProcess, UpOutput)> {
+    let UpOptions { program, folder, super_nodes, nodes, origin, insecure, extra_args: more } =
+        options;
     std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
     let mut args = vec![
         "up".to_owned(),
@@ -118,8 +117,8 @@ pub async fn stay_up(options: &UpOptions) -> Result<(Process, Facts)> {
     ];
     args.extend(insecure.then(|| "--insecure".to_owned()));
     args.extend_from_slice(more);
-    let mut up = Process::start("shoal up", program, &args, &folder.join("up.log"), true)?;
-    match up.says(UP_DEADLINE).await {
+    let mut up = ManagedProcess::start("shoal up", program, &args, &folder.join("up.log"), true)?;
+    match up.read_json_line(UP_DEADLINE).await {
         Ok(facts) => Ok((up, facts)),
         Err(error) => {
             up.stop().await?;
@@ -128,10 +127,9 @@ pub async fn stay_up(options: &UpOptions) -> Result<(Process, Facts)> {
     }
 }
 
-/// The id of the cluster that was laid out in `folder`.
+/// The ID of the cluster that was prepared in `folder`.
 ///
-/// # Errors
-/// When it cannot be read.
+/// # Errors When it cannot be read.
 pub fn cluster_id(folder: &Path) -> Result<String> {
     let path = folder.join("tier").join("cluster.json");
     let text = std::fs::read(&path).with_context(|| path.display().to_string())?;
@@ -139,12 +137,12 @@ pub fn cluster_id(folder: &Path) -> Result<String> {
     record["cluster_id"].as_str().map(str::to_owned).context("cluster.json has no cluster_id")
 }
 
-/// A first port from which on all are free. Processes and calls begin their search at different
-/// ports, since a cluster binds its ports only later.
+/// Finds the start of a range of free ports. Each process and call starts its search at a different
+/// range, because a cluster binds its ports only later.
 fn base_port() -> Result<u16> {
     static CALLS: AtomicU32 = AtomicU32::new(0);
     let mut bases: Vec<u16> = PORTS.step_by(PORTS_PER_CLUSTER.into()).collect();
-    // The last one may lack some.
+    // The last range may be incomplete.
     bases.pop();
     let turn = std::process::id().wrapping_add(CALLS.fetch_add(1, Relaxed)) as usize;
     let begin = turn % bases.len();
@@ -153,6 +151,6 @@ fn base_port() -> Result<u16> {
     let found = bases.into_iter().find(|base| (*base..base + PORTS_PER_CLUSTER).all(is_free));
     found.with_context(|| {
         let Range { start, end } = PORTS;
-        format!("no free ports for a tier between {start} and {end}; end what listens there")
+        format!("no free ports for a tier between {start} and {end}; stop what listens there")
     })
 }

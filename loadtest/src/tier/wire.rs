@@ -1,5 +1,5 @@
-//! What is asked of super-nodes, in the messages of the protocol: the only place that changes with
-//! them. Sessions are in `member`.
+//! The calls that benchmarks make to super-nodes. Only this file changes with the protocol's
+//! messages, apart from sessions, which are in `member`.
 
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use shoal_proto::{
     wire::v1::{self, acquire_reply::Answer, fence_matcher::Matcher, index_client::IndexClient},
 };
 
-/// Most changes that one announcement may carry.
+/// Maximum changes in one announcement.
 pub const CHANGES_MAX: usize = ANNOUNCE_CHANGES_MAX;
-/// For an answer.
-const ANSWERED: Duration = Duration::from_millis(RPC_DEADLINE_MS);
-/// For a change to be durable.
-const WRITTEN: Duration = Duration::from_millis(WRITE_DEADLINE_MS);
-/// The site of keys that leases are asked for.
+/// Deadline of a call.
+const RPC_DEADLINE: Duration = Duration::from_millis(RPC_DEADLINE_MS);
+/// Deadline of a call that must be durable.
+const WRITE_DEADLINE: Duration = Duration::from_millis(WRITE_DEADLINE_MS);
+/// The site of all keys that leases are requested for.
 const SITE: &str = "default";
 
 /// An object as the index knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Object {
+pub struct BenchObject {
     /// Hash of its key.
     pub key: [u8; HASH_BYTES],
     /// Hash of its version.
@@ -34,7 +34,7 @@ fn client(channel: &Channel) -> IndexClient<Channel> {
     IndexClient::new(channel.clone())
 }
 
-fn refs(objects: &[Object]) -> Bytes {
+fn refs(objects: &[BenchObject]) -> Bytes {
     let mut refs = BytesMut::with_capacity(objects.len() * OBJECT_REF_BYTES);
     for object in objects {
         refs.extend_from_slice(&ObjectRef::from(&ObjectId::new(object.id)).0);
@@ -42,36 +42,38 @@ fn refs(objects: &[Object]) -> Bytes {
     refs.freeze()
 }
 
-/// Who is there: its own id and, as it sees it, the leader's, which is 0 when it knows none.
+/// Returns a super-node's own ID and the ID of its leader, which is 0 if it knows no leader.
 ///
-/// # Errors
-/// When it does not answer in time.
+/// # Errors When it does not answer in time.
 pub async fn whois(channel: &Channel) -> Result<(u64, u64), RpcError> {
-    let reply = with_deadline(ANSWERED, client(channel).whois(v1::WhoisRequest::default())).await?;
+    let reply =
+        with_deadline(RPC_DEADLINE, client(channel).whois(v1::WhoisRequest::default())).await?;
     Ok((reply.node.map_or(0, |node| node.node_id), reply.leader_node_id))
 }
 
-/// Announces that `node_id` holds all of `objects`; returns once that is durable.
+/// Announces that `node_id` holds all of `objects`, and returns once that is durable.
 ///
-/// # Errors
-/// When it is not known to be durable in time.
-pub async fn announce(channel: &Channel, node_id: u64, objects: &[Object]) -> Result<(), RpcError> {
+/// # Errors When durability is not confirmed in time.
+pub async fn announce(
+    channel: &Channel,
+    node_id: u64,
+    objects: &[BenchObject],
+) -> Result<(), RpcError> {
     let request = v1::AnnounceRequest { node_id, complete: refs(objects), ..Default::default() };
-    with_deadline(WRITTEN, client(channel).announce(request)).await.map(drop)
+    with_deadline(WRITE_DEADLINE, client(channel).announce(request)).await.map(drop)
 }
 
-/// How many live holders of each object the super-node names: of one object as for a request of a
-/// client, of many as when a node looks through what it holds.
+/// Returns the number of live holders of each object. One object is looked up as for a client's
+/// request; several use the batch form with which a node checks its catalog.
 ///
-/// # Errors
-/// When it does not answer in time.
-pub async fn locate(channel: &Channel, objects: &[Object]) -> Result<Vec<usize>, RpcError> {
+/// # Errors When the super-node does not answer in time.
+pub async fn locate(channel: &Channel, objects: &[BenchObject]) -> Result<Vec<usize>, RpcError> {
     let mut request = v1::LocateRequest::default();
     match objects {
         [one] => request.object_id = Bytes::copy_from_slice(&one.id),
         many => request.object_refs = refs(many),
     }
-    let reply = with_deadline(ANSWERED, client(channel).locate(request)).await?;
+    let reply = with_deadline(RPC_DEADLINE, client(channel).locate(request)).await?;
     Ok(match objects {
         [_] => vec![reply.holders.len()],
         _ => reply.located.iter().map(|found| found.complete.len()).collect(),
@@ -80,45 +82,43 @@ pub async fn locate(channel: &Channel, objects: &[Object]) -> Result<Vec<usize>,
 
 /// A home's answer to a node that needs an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answered {
-    /// This many holders were named.
+pub enum AcquireAnswer {
+    /// The object has this many holders.
     Have(usize),
-    /// Another node fills it.
+    /// Another node is filling the object.
     Follow,
-    /// The node is to fill it, under this lease and from this position on.
+    /// The node must fill the object, with this lease ID and fence position.
     Fill(u64, u64),
-    /// The node is to ask the origin without waiting for others.
+    /// The node must go to the origin without waiting for other nodes.
     Pass,
 }
 
-/// Asks a home for an object, as a node does that has a request for it.
+/// Sends `Acquire` to a home, as a node does on a cache miss.
 ///
-/// # Errors
-/// When the home does not answer in time.
+/// # Errors When the home does not answer in time.
 pub async fn acquire(
     channel: &Channel,
     node_id: u64,
-    object: &Object,
-) -> Result<Answered, RpcError> {
+    object: &BenchObject,
+) -> Result<AcquireAnswer, RpcError> {
     let (key, site) = (Bytes::copy_from_slice(&object.key), SITE.to_owned());
     let request = v1::AcquireRequest { key, site, node_id, ..Default::default() };
-    let reply = with_deadline(WRITTEN, client(channel).acquire(request)).await?;
+    let reply = with_deadline(WRITE_DEADLINE, client(channel).acquire(request)).await?;
     Ok(match reply.answer {
-        Some(Answer::Have(have)) => Answered::Have(have.holders.len()),
-        Some(Answer::Follow(_)) => Answered::Follow,
-        Some(Answer::Fill(lease)) => Answered::Fill(lease.lease_id, lease.fence_position),
-        Some(Answer::Pass(_)) | None => Answered::Pass,
+        Some(Answer::Have(have)) => AcquireAnswer::Have(have.holders.len()),
+        Some(Answer::Follow(_)) => AcquireAnswer::Follow,
+        Some(Answer::Fill(lease)) => AcquireAnswer::Fill(lease.lease_id, lease.fence_position),
+        Some(Answer::Pass(_)) | None => AcquireAnswer::Pass,
     })
 }
 
-/// Ends a fill with an object of one chunk, which is fresh for good.
+/// Completes a fill by publishing a one-chunk object that never expires.
 ///
-/// # Errors
-/// When it is not known to be committed in time.
+/// # Errors When the commit is not confirmed in time.
 pub async fn publish(
     channel: &Channel,
     node_id: u64,
-    object: &Object,
+    object: &BenchObject,
     (lease_id, fence_position): (u64, u64),
 ) -> Result<(), RpcError> {
     let head = v1::IndexHead {
@@ -134,22 +134,25 @@ pub async fn publish(
         labels: None,
     };
     let request = v1::PublishRequest { node_id, lease_id, head: Some(head) };
-    with_deadline(WRITTEN, client(channel).publish(request)).await.map(drop)
+    with_deadline(WRITE_DEADLINE, client(channel).publish(request)).await.map(drop)
 }
 
-/// A fill lease from its first home to its end, as a node goes through it: acquired, told to the
-/// second home, released at both.
+/// Runs the whole life cycle of a fill lease as a node does: acquires it at the first home, shadows
+/// it at the second, and releases it at both.
 ///
-/// # Errors
-/// When a home does not answer in time, or gives no lease for a key that nobody has.
-pub async fn lease(homes: [&Channel; 2], node_id: u64, object: &Object) -> Result<(), RpcError> {
+/// # Errors When a home does not answer in time, or grants no lease for an uncached key.
+pub async fn cycle_lease(
+    homes: [&Channel; 2],
+    node_id: u64,
+    object: &BenchObject,
+) -> Result<(), RpcError> {
     let [mut first, mut second] = homes.map(client);
     let key = Bytes::copy_from_slice(&object.key);
     let site = SITE.to_owned();
     let request = v1::AcquireRequest { key: key.clone(), site, node_id, ..Default::default() };
-    let reply = with_deadline(ANSWERED, first.acquire(request)).await?;
+    let reply = with_deadline(RPC_DEADLINE, first.acquire(request)).await?;
     let Some(Answer::Fill(v1::FillLease { lease_id, fence_position, .. })) = reply.answer else {
-        let message = "a key that nobody has was answered without a lease";
+        let message = "the home granted no lease for an uncached key";
         return Err(RpcError::new(ErrorKind::Bug, message));
     };
     let shadow = v1::ShadowRequest {
@@ -160,20 +163,19 @@ pub async fn lease(homes: [&Channel; 2], node_id: u64, object: &Object) -> Resul
         ended: false,
         fence_position,
     };
-    with_deadline(ANSWERED, second.shadow(shadow.clone())).await?;
+    with_deadline(RPC_DEADLINE, second.shadow(shadow.clone())).await?;
     let release = v1::ReleaseRequest { key, node_id, lease_id, pass_ms: 0 };
-    with_deadline(ANSWERED, first.release(release)).await?;
+    with_deadline(RPC_DEADLINE, first.release(release)).await?;
     let ended = v1::ShadowRequest { ended: true, ..shadow };
-    with_deadline(ANSWERED, second.shadow(ended)).await.map(drop)
+    with_deadline(RPC_DEADLINE, second.shadow(ended)).await.map(drop)
 }
 
-/// Purges one key, as a member; how many members acknowledged it.
+/// Purges one key as a member, and returns how many members acknowledged it.
 ///
-/// # Errors
-/// When the fence was not committed in time.
-pub async fn purge(channel: &Channel, node_id: u64, object: &Object) -> Result<u32, RpcError> {
+/// # Errors When the fence was not committed in time.
+pub async fn purge(channel: &Channel, node_id: u64, object: &BenchObject) -> Result<u32, RpcError> {
     let matcher = Some(Matcher::Key(Bytes::copy_from_slice(&object.key)));
     let matcher = Some(v1::FenceMatcher { matcher, soft: false });
     let request = v1::PurgeRequest { matcher, node_id };
-    Ok(with_deadline(2 * WRITTEN, client(channel).purge(request)).await?.nodes_acknowledged)
+    Ok(with_deadline(2 * WRITE_DEADLINE, client(channel).purge(request)).await?.nodes_acknowledged)
 }

@@ -1,42 +1,45 @@
-//! When requests are due (PURE): an open loop, so replies have no say in it.
+//! Computes when requests are due (PURE). This is an open loop, so replies do not affect the
+//! schedule.
 //!
-//! Requests are counted along the rate's integral: at each whole number where they are even, and
-//! after exponential distances where they are independent of one another.
+//! Requests are placed along the integral of the rate: at each whole number for constant spacing,
+//! and at exponentially distributed distances for Poisson spacing.
 
 use std::{iter, time::Duration};
 
 use super::rate::RateCurve;
-use crate::rng::Rng;
+use crate::rng::Xoshiro256;
 use crate::scenario::load::Spacing;
 use crate::scenario::shape::Shape;
 
-/// A request that is due.
+/// The arrival of one request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Arrival {
-    /// When, from the run's start.
+pub(super) struct ScheduledArrival {
+    /// The time, relative to the start of the run.
     pub at: Duration,
-    /// Whether it is one of a flash crowd's.
+    /// Whether the request is part of a flash crowd.
     pub crowd: bool,
 }
 
-/// When requests are due after `shape` around `rate_per_s`, from the run's start, never at or after its end.
+/// The arrivals for `shape` with base rate `rate_per_s`, relative to the start of the run and all
+/// before `duration`.
 pub(super) fn arrivals(
     (shape, rate_per_s): (&Shape, f64),
     duration: Duration,
     spacing: Spacing,
-    mut rng: Rng,
-) -> impl Iterator<Item = Arrival> + Send + use<> {
+    mut rng: Xoshiro256,
+) -> impl Iterator<Item = ScheduledArrival> + Send + use<> {
     let curve = RateCurve::new(shape, rate_per_s, duration);
-    // Requests so far, along the integral.
+    // The current position on the integral, in requests.
     let mut reached = 0.0;
     let moments = (0_u64..).map_while(move |count| {
         reached = match spacing {
-            // From the count, not from the last one: rounding must not add up.
+            // Use the count instead of adding to the last value, so that rounding errors do not
+            // accumulate.
             Spacing::Constant => count as f64,
             // Exponential distances; 1 - unit() is never 0.
             Spacing::Poisson => reached - (1.0 - rng.unit()).ln(),
         };
-        curve.moment(reached).filter(|at| *at < duration)
+        curve.time_for_count(reached).filter(|at| *at < duration)
     });
     let (crowd_at, mut crowd) = match shape {
         Shape::Flash { at, requests } if *at < duration => (*at, *requests),
@@ -46,9 +49,9 @@ pub(super) fn arrivals(
     iter::from_fn(move || {
         if crowd > 0 && moments.peek().is_none_or(|next| crowd_at <= *next) {
             crowd -= 1;
-            return Some(Arrival { at: crowd_at, crowd: true });
+            return Some(ScheduledArrival { at: crowd_at, crowd: true });
         }
-        moments.next().map(|at| Arrival { at, crowd: false })
+        moments.next().map(|at| ScheduledArrival { at, crowd: false })
     })
 }
 
@@ -57,12 +60,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::rng::Rng;
+    use crate::rng::Xoshiro256;
 
-    fn shaped(shape: &str, spacing: Spacing, rate_per_s: f64, seconds: u64) -> Vec<Arrival> {
+    fn shaped(
+        shape: &str,
+        spacing: Spacing,
+        rate_per_s: f64,
+        seconds: u64,
+    ) -> Vec<ScheduledArrival> {
         let shape = shape.parse().unwrap();
         let duration = Duration::from_secs(seconds);
-        arrivals((&shape, rate_per_s), duration, spacing, Rng::new(1, 0)).collect()
+        arrivals((&shape, rate_per_s), duration, spacing, Xoshiro256::new(1, 0)).collect()
     }
 
     fn moments(spacing: Spacing, rate_per_s: f64, seconds: u64) -> Vec<f64> {
@@ -90,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_ramp_has_its_requests_where_its_rate_is_high() {
+    fn ramp_concentrates_requests_where_the_rate_is_high() {
         let all = shaped("ramp:0..100", Spacing::Constant, 1.0, 10);
         let first = all.iter().filter(|arrival| arrival.at < Duration::from_secs(5)).count();
         assert_eq!(
@@ -101,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_comes_at_one_moment_on_top_of_the_rate() {
+    fn flash_crowd_arrives_at_once_on_top_of_the_base_rate() {
         let all = shaped("flash:at=1s,requests=50", Spacing::Constant, 10.0, 3);
         let crowd: Vec<_> = all.iter().filter(|arrival| arrival.crowd).collect();
         assert_eq!((all.len(), crowd.len()), (80, 50));
@@ -120,13 +128,13 @@ mod tests {
             let duration = Duration::from_secs(16);
             let total = RateCurve::new(&shape, 1.0, duration).total();
             let all = |spacing| {
-                let arrivals = arrivals((&shape, 1.0), duration, spacing, Rng::new(seed, 3));
+                let arrivals = arrivals((&shape, 1.0), duration, spacing, Xoshiro256::new(seed, 3));
                 arrivals.map(|arrival| arrival.at).collect::<Vec<_>>()
             };
             let (even, random) = (all(Spacing::Constant), all(Spacing::Poisson));
             prop_assert!((even.len() as f64 - total).abs() <= 1.0, "{} for {total}", even.len());
-            let strays = (random.len() as f64 - total).abs();
-            prop_assert!(strays <= 6.0 * total.sqrt(), "{} for {total}", random.len());
+            let deviation = (random.len() as f64 - total).abs();
+            prop_assert!(deviation <= 6.0 * total.sqrt(), "{} for {total}", random.len());
             for moments in [even, random] {
                 prop_assert!(moments.windows(2).all(|pair| pair[0] <= pair[1]));
                 prop_assert!(moments.iter().all(|at| *at < duration));

@@ -1,17 +1,17 @@
-//! The objects of a run (PURE): number to path and size, and back.
+//! The objects of a run (PURE): maps numbers to paths and sizes, and paths back to numbers.
 
 use crate::content::OBJECT_PREFIX;
 
 /// The objects of a run. Number 0 is the most popular one.
 #[derive(Clone, Debug, Default)]
-pub struct Catalog {
+pub struct WorkloadCatalog {
     stem: String,
     sizes: Vec<u64>,
 }
 
-impl Catalog {
-    /// Objects of these sizes. Their names hold prefix, seed and number, so that runs with
-    /// another prefix or seed share none.
+impl WorkloadCatalog {
+    /// Creates objects of these sizes. Names contain prefix, seed and number, so runs with a
+    /// different prefix or seed share no objects.
     pub fn new(prefix: &str, workload_seed: u64, sizes: Vec<u64>) -> Self {
         Self { stem: format!("{prefix}-{workload_seed}-"), sizes }
     }
@@ -46,8 +46,8 @@ mod tests {
     use crate::content::ObjectName;
 
     #[test]
-    fn paths_name_objects_of_the_right_size_and_lead_back() {
-        let catalog = Catalog::new("load", 7, vec![10, 2000]);
+    fn paths_contain_the_size_and_map_back_to_numbers() {
+        let catalog = WorkloadCatalog::new("load", 7, vec![10, 2000]);
         assert_eq!(catalog.path(1), "/o/2000/load-7-1");
         assert_eq!(ObjectName::parse(&catalog.path(1)).unwrap().size_bytes(), 2000);
         assert_eq!(catalog.number("/o/2000/load-7-1"), Some(1));

@@ -1,47 +1,48 @@
-//! Popularity after Zipf (PURE): object `i` is asked for in proportion to `1 / (i + 1)^s`.
+//! Zipf popularity (PURE): object `i` is requested in proportion to `1 / (i + 1)^s`.
 //!
-//! The distribution is exact: cumulated weights and a binary search, eight bytes per object.
+//! The distribution is exact: it uses cumulative weights and a binary search, at eight bytes per
+//! object.
 
 /// The popularity of a fixed number of objects.
 #[derive(Clone, Debug)]
 pub(super) struct Zipf {
-    cumulated: Vec<f64>,
+    cumulative: Vec<f64>,
 }
 
 impl Zipf {
-    /// Popularity of `objects` objects with the given exponent; 0 makes all alike.
+    /// Popularity of `objects` objects with the given exponent; 0 is uniform.
     pub(super) fn new(objects: usize, exponent: f64) -> Self {
         let mut sum = 0.0;
         let cumulate = |rank: usize| {
             sum += (rank as f64).powf(-exponent);
             sum
         };
-        Self { cumulated: (1..=objects).map(cumulate).collect() }
+        Self { cumulative: (1..=objects).map(cumulate).collect() }
     }
 
-    /// The object at `position`, a number from 0 up to but without 1.
+    /// The object at `position`, which is in `0..1`.
     pub(super) fn pick(&self, position: f64) -> usize {
-        let target = position * self.cumulated.last().copied().unwrap_or(0.0);
-        let object = self.cumulated.partition_point(|&sum| sum <= target);
-        object.min(self.cumulated.len().saturating_sub(1))
+        let target = position * self.cumulative.last().copied().unwrap_or(0.0);
+        let object = self.cumulative.partition_point(|&sum| sum <= target);
+        object.min(self.cumulative.len().saturating_sub(1))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Rng;
+    use crate::rng::Xoshiro256;
 
     fn counts(objects: usize, exponent: f64, draws: usize) -> Vec<usize> {
         let zipf = Zipf::new(objects, exponent);
-        let mut rng = Rng::new(42, 0);
+        let mut rng = Xoshiro256::new(42, 0);
         let mut counts = vec![0; objects];
         (0..draws).for_each(|_| counts[zipf.pick(rng.unit())] += 1);
         counts
     }
 
     #[test]
-    fn shares_follow_the_law() {
+    fn frequencies_follow_zipfs_law() {
         let draws = 200_000;
         let counts = counts(100, 0.9, draws);
         let total: f64 = (1..=100).map(|rank| f64::from(rank).powf(-0.9)).sum();
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_are_inside() {
+    fn extreme_positions_pick_valid_objects() {
         let zipf = Zipf::new(3, 1.0);
         assert_eq!(zipf.pick(0.0), 0);
         assert_eq!(zipf.pick(1.0), 2);

@@ -1,4 +1,4 @@
-//! The benchmark of the edge beside real servers.
+//! Tests for the HTTP benchmark against real competitors.
 
 use std::{collections::BTreeSet, path::Path, time::Duration};
 
@@ -6,14 +6,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use crate::{
-    documented::keys,
-    report::Written,
+    documented::collect_keys,
+    report::ReportFiles,
     skip::skip,
-    support::{end, loadtest, start},
+    support::{loadtest, start, wait_for_exit},
 };
 
 /// Whether this machine can run the benchmark; if not, the test is skipped.
-fn is_here(programs: &[&str]) -> bool {
+fn can_run_with(programs: &[&str]) -> bool {
     let folders = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin";
     let found =
         |name: &&str| folders.split(':').any(|folder| Path::new(folder).join(name).is_file());
@@ -28,18 +28,18 @@ fn is_here(programs: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn everybody_is_measured_with_known_columns() {
-    if !is_here(&["nginx", "varnishd", "wrk", "h2load", "taskset"]) {
+async fn all_servers_are_measured_and_csv_columns_match_the_report() {
+    if !can_run_with(&["nginx", "varnishd", "wrk", "h2load", "taskset"]) {
         return;
     }
-    let written = Written::new();
+    let files = ReportFiles::new();
     let line = "http --tls --objects 1KiB,300KiB --duration 1s --rounds 1 --connections 4 --idle 50 \
                 --misses 20 --first-download";
-    let said = loadtest(&format!("{line} {} --json", written.flags())).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let output = loadtest(&format!("{line} {} --json", files.flags())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     let runs = report["results"]["medians"].as_array().unwrap();
-    // Varnish speaks no TLS.
+    // Varnish does not support TLS.
     assert_eq!(runs.len(), 2 * (4 + 4 + 2), "{report}");
     assert!(runs.iter().all(|run| run["requests_per_s"].as_f64().unwrap() > 10.0), "{report}");
     assert_eq!(report["results"]["misses"].as_array().unwrap().len(), 4, "{report}");
@@ -49,13 +49,13 @@ async fn everybody_is_measured_with_known_columns() {
     assert_eq!(copied, [false, true, false, false], "{report}");
 
     let mut found = BTreeSet::new();
-    keys(&report, "", &mut found);
-    assert_eq!(written.check(&found, &["results.runs[]"]), runs.len());
+    collect_keys(&report, "", &mut found);
+    assert_eq!(files.check(&found, &["results.runs[]"]), runs.len());
 
-    // To be looked at: ci/artefacts.sh gathers it.
+    // Saved for inspection: ci/artefacts.sh collects it.
     let reports = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("reports");
     std::fs::create_dir_all(&reports).unwrap();
-    std::fs::write(reports.join("http.html"), written.page()).unwrap();
+    std::fs::write(reports.join("http.html"), files.page()).unwrap();
 }
 
 /// Processes whose command line names the folder.
@@ -67,36 +67,40 @@ fn processes_in(folder: &str) -> usize {
 
 #[tokio::test]
 async fn ctrl_c_takes_down_all_processes() {
-    if !is_here(&["nginx", "wrk", "h2load", "taskset"]) {
+    if !can_run_with(&["nginx", "wrk", "h2load", "taskset"]) {
         return;
     }
     let line = "http --against nginx --objects 1KiB --duration 10m --idle 0 --misses 0 --json";
     let mut child = start(&line.split(' ').collect::<Vec<_>>());
     let pid = child.id().unwrap();
-    let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
-    let mut heard = String::new();
-    while !heard.contains("round 1") {
-        heard = said.next_line().await.unwrap().expect("it ended before it began");
+    let mut stderr_lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut last_line = String::new();
+    while !last_line.contains("round 1") {
+        last_line = stderr_lines
+            .next_line()
+            .await
+            .unwrap()
+            .expect("the benchmark exited before its first round");
     }
-    let own = format!("/shoal-http-{pid}-");
-    assert!(processes_in(&own) >= 4, "two nginx, a node, a super-node");
-    let of = Pid::from_raw(pid.try_into().unwrap()).unwrap();
-    kill_process(of, Signal::INT).unwrap();
-    let ended = tokio::time::timeout(Duration::from_secs(60), end(child)).await;
-    assert_eq!(ended.expect("it does not end").code, 1);
-    let mut looks = 0;
-    while processes_in(&own) > 0 {
-        looks += 1;
-        assert!(looks < 100, "processes are left behind");
+    let folder_prefix = format!("/shoal-http-{pid}-");
+    assert!(processes_in(&folder_prefix) >= 4, "two nginx, a node, a super-node");
+    let bench_pid = Pid::from_raw(pid.try_into().unwrap()).unwrap();
+    kill_process(bench_pid, Signal::INT).unwrap();
+    let ended = tokio::time::timeout(Duration::from_secs(60), wait_for_exit(child)).await;
+    assert_eq!(ended.expect("the benchmark did not exit").code, 1);
+    let mut polls = 0;
+    while processes_in(&folder_prefix) > 0 {
+        polls += 1;
+        assert!(polls < 100, "processes are left behind");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_measured_is_said() {
-    let said = loadtest("http --cores 4096").await;
-    assert_eq!(said.code, 64, "{said:?}");
-    let said = loadtest("http --cores 64 --objects 1KiB").await;
-    assert_eq!(said.code, 1, "{said:?}");
-    assert!(said.err.contains("--cores 64"), "{}", said.err);
+async fn too_many_cores_are_rejected() {
+    let output = loadtest("http --cores 4096").await;
+    assert_eq!(output.code, 64, "{output:?}");
+    let output = loadtest("http --cores 64 --objects 1KiB").await;
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.err.contains("--cores 64"), "{}", output.err);
 }

@@ -1,6 +1,6 @@
-//! The origin and the load test over real sockets.
+//! Integration tests for the origin and the load tester, over real sockets.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails where it stands")]
+#![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
 mod documented;
 mod edges;

@@ -1,9 +1,9 @@
-//! Scenarios on real clusters.
+//! Tests that play scenarios on real clusters.
 
 use serde_json::Value;
-use shoal_loadtest::{play::Stage, scenario::play::SHIPPED};
+use shoal_loadtest::{play::PlayCluster, scenario::play::BUILT_IN_SCENARIOS};
 
-use crate::support::{cluster, loadtest};
+use crate::support::{loadtest, start_cluster};
 
 const LOSSES: &str = "
 name = 'Two losses'
@@ -38,13 +38,14 @@ member = 'node-2'
 ";
 
 #[tokio::test]
-async fn what_breaks_is_marked_and_nobody_notices() {
+async fn kills_and_pauses_are_marked_and_no_request_fails() {
     let folder = tempfile::tempdir().unwrap();
     let (file, page) = (folder.path().join("losses.toml"), folder.path().join("report.html"));
     std::fs::write(&file, LOSSES).unwrap();
-    let said = loadtest(&format!("play {} --json --html {}", file.display(), page.display())).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let output =
+        loadtest(&format!("play {} --json --html {}", file.display(), page.display())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     let marks: Vec<_> = report["marks"].as_array().unwrap().iter().collect();
     assert!(marks.iter().all(|mark| mark["done"] == Value::Bool(true)), "{marks:?}");
     let what: Vec<_> = marks.iter().map(|mark| mark["what"].as_str().unwrap()).collect();
@@ -55,23 +56,23 @@ async fn what_breaks_is_marked_and_nobody_notices() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_played_is_said_before_anything_starts() {
+async fn invalid_scenario_is_rejected_before_anything_starts() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("wrong.toml");
     std::fs::write(&file, LOSSES.replace("node-2", "node-7")).unwrap();
-    let said = loadtest(&format!("play {}", file.display())).await;
-    assert_eq!(said.code, 64, "{said:?}");
-    assert!(said.err.contains("node-0 to node-2"), "{}", said.err);
-    let said = loadtest("play no-such-scenario").await;
-    assert_eq!(said.code, 64, "{said:?}");
-    assert!(said.err.contains("play --list"), "{}", said.err);
-    let said = loadtest("play quick-look --set rate=-1").await;
-    assert_eq!(said.code, 64, "{said:?}");
-    assert!(said.err.contains("--rate"), "{}", said.err);
-    let said = loadtest("play quick-look --shoal /nowhere/shoal").await;
-    assert_eq!(said.code, 1, "{said:?}");
-    let said = loadtest("play --list").await;
-    assert!(said.code == 0 && said.out.contains("cdn-offload"), "{said:?}");
+    let output = loadtest(&format!("play {}", file.display())).await;
+    assert_eq!(output.code, 64, "{output:?}");
+    assert!(output.err.contains("node-0 to node-2"), "{}", output.err);
+    let output = loadtest("play no-such-scenario").await;
+    assert_eq!(output.code, 64, "{output:?}");
+    assert!(output.err.contains("play --list"), "{}", output.err);
+    let output = loadtest("play quick-look --set rate=-1").await;
+    assert_eq!(output.code, 64, "{output:?}");
+    assert!(output.err.contains("--rate"), "{}", output.err);
+    let output = loadtest("play quick-look --shoal /nowhere/shoal").await;
+    assert_eq!(output.code, 1, "{output:?}");
+    let output = loadtest("play --list").await;
+    assert!(output.code == 0 && output.out.contains("cdn-offload"), "{output:?}");
 }
 
 const TROUBLES: &str = "
@@ -118,7 +119,7 @@ kind = 'origin-down'
 for = '500ms'
 ";
 
-/// The marks of a report: what, whether it was done, and how long it lasted.
+/// The marks of a report: description, whether the fault was injected, and its duration.
 fn marks(report: &Value) -> Vec<(&str, bool, Option<u64>)> {
     let marks = report["marks"].as_array().unwrap().iter();
     let lasted = |mark: &Value| Some(mark["until_ms"].as_u64()? - mark["at_ms"].as_u64().unwrap());
@@ -126,12 +127,12 @@ fn marks(report: &Value) -> Vec<(&str, bool, Option<u64>)> {
 }
 
 #[tokio::test]
-async fn members_are_restarted_and_the_origin_falls_ill() {
+async fn restarts_and_origin_faults_cause_no_failed_request() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("troubles.toml");
     std::fs::write(&file, TROUBLES).unwrap();
-    let said = loadtest(&format!("play {} --json", file.display())).await;
-    let report = said.json();
+    let output = loadtest(&format!("play {} --json", file.display())).await;
+    let report = output.json();
     let marks = marks(&report);
     assert!(marks.iter().all(|(_, done, _)| *done), "{marks:?}");
     let what: Vec<_> = marks.iter().map(|(what, ..)| *what).collect();
@@ -143,7 +144,7 @@ async fn members_are_restarted_and_the_origin_falls_ill() {
     assert_eq!(what.last(), Some(&"took the origin down"));
     assert!(marks.iter().all(|(_, _, lasted)| lasted.is_some_and(|ms| ms > 400)), "{marks:?}");
     assert_eq!(report["requests"]["failed"], 0, "{}", report["failure_examples"]);
-    assert_eq!((said.code, &report["played"]["name"]), (0, &"Troubles".into()));
+    assert_eq!((output.code, &report["played"]["name"]), (0, &"Troubles".into()));
 }
 
 const CUT: &str = "
@@ -175,17 +176,17 @@ for = '4s'
 ";
 
 #[tokio::test]
-async fn lines_are_cut_and_disks_fill_up_where_that_is_allowed() {
+async fn partition_and_full_disk_are_injected_when_run_as_root() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cut.toml");
     std::fs::write(&file, CUT).unwrap();
-    let said = loadtest(&format!("play {} --json", file.display())).await;
+    let output = loadtest(&format!("play {} --json", file.display())).await;
     if !rustix::process::geteuid().is_root() {
-        assert_eq!(said.code, 1, "{said:?}");
-        assert!(said.err.contains("run this as root"), "{}", said.err);
+        assert_eq!(output.code, 1, "{output:?}");
+        assert!(output.err.contains("run as root"), "{}", output.err);
         return crate::skip::skip("needs root for network namespaces and mounts");
     }
-    let report = said.json();
+    let report = output.json();
     let marks = marks(&report);
     assert!(marks.len() == 2 && marks.iter().all(|(_, done, _)| *done), "{marks:?}");
     let (cut, _, lasted) = marks[0];
@@ -193,16 +194,17 @@ async fn lines_are_cut_and_disks_fill_up_where_that_is_allowed() {
     assert!(lasted.is_some_and(|ms| (5_500..9_000).contains(&ms)), "{marks:?}");
     assert!(marks[1].0.starts_with("filled the disk of super-2"), "{marks:?}");
     assert_eq!(report["requests"]["failed"], 0, "{}", report["failure_examples"]);
-    assert_eq!(said.code, 0, "{}", said.err);
+    assert_eq!(output.code, 0, "{}", output.err);
     let left = std::fs::read_dir("/run/netns").map_or(0, |spaces| {
-        let ours = |name: String| name.starts_with("shoalswarm") && !runs(&name);
+        let ours = |name: String| name.starts_with("shoalswarm") && !owner_is_running(&name);
         spaces.flatten().filter(|it| ours(it.file_name().to_string_lossy().into_owned())).count()
     });
-    assert_eq!(left, 0, "no namespace of a process that runs no more is left");
+    assert_eq!(left, 0, "no namespace of an exited process is left");
 }
 
-/// Whether the process that made a namespace still runs: it then belongs to another test.
-fn runs(name: &str) -> bool {
+/// Whether the process that created a namespace is still running, in which case it belongs to
+/// another test.
+fn owner_is_running(name: &str) -> bool {
     let pid = name.trim_start_matches("shoalswarm").split('-').next().unwrap();
     std::path::Path::new("/proc").join(pid).exists()
 }
@@ -233,71 +235,72 @@ kind = 'origin-down'
 for = '500ms'
 ";
 
-/// A cluster's places as flags of `play`.
-fn places(stage: &Stage) -> String {
+/// The `--edge` and `--origin` flags of `play` for a running cluster.
+fn address_flags(stage: &PlayCluster) -> String {
     let edges = std::fs::read_to_string(&stage.edges_file).unwrap();
     let edges: String = edges.lines().map(|edge| format!("--edge {edge} ")).collect();
     format!("{edges}--origin {}", stage.origin())
 }
 
-/// And what purges need of it.
-fn control(stage: &Stage) -> String {
+/// The `--admin` and `--token-file` flags that purges need.
+fn admin_flags(stage: &PlayCluster) -> String {
     let admins: String = stage.admins().map(|admin| format!("--admin {admin} ")).collect();
     format!("{admins}--token-file {}", stage.token_file.display())
 }
 
 #[tokio::test]
-async fn the_load_of_the_quick_look_passes_on_a_small_cluster() {
+async fn quick_look_load_passes_on_a_small_cluster() {
     play_loads(|name| name == "quick-look").await;
 }
 
-/// Their faults, of which each kind is tested here, want a minute or more each.
+/// Runs only the loads. The scenarios' faults take a minute or more each, and every kind of fault
+/// has its own test here.
 #[tokio::test]
-async fn the_load_of_all_that_come_along_passes_on_a_small_cluster_at_length() {
+async fn all_built_in_loads_pass_on_a_small_cluster_at_length() {
     play_loads(|_| true).await;
 }
 
-/// Plays the load of each chosen shipped scenario for two seconds.
+/// Plays the load of each chosen built-in scenario for two seconds.
 async fn play_loads(is_chosen: impl Fn(&str) -> bool) {
     let folder = tempfile::tempdir().unwrap();
-    let stage = cluster(folder.path()).await;
+    let stage = start_cluster(folder.path()).await;
     let mut played = Vec::new();
-    for (name, text) in SHIPPED.iter().filter(|(name, _)| is_chosen(name)) {
-        let mut line = format!("play {name} {} --json --set duration=2s", places(&stage));
+    for (name, text) in BUILT_IN_SCENARIOS.iter().filter(|(name, _)| is_chosen(name)) {
+        let mut line = format!("play {name} {} --json --set duration=2s", address_flags(&stage));
         if text.contains("purge_every") {
-            line += &format!(" {}", control(&stage));
+            line += &format!(" {}", admin_flags(&stage));
         }
         if text.contains("min_offload") {
-            // That is what a minute saves.
+            // The scenario's offload threshold assumes a run of a minute.
             line += " --set min_offload=0";
         }
         played.push((name, loadtest(&line).await));
     }
-    stage.end().await.unwrap();
+    stage.shut_down().await.unwrap();
     assert!(!played.is_empty(), "no scenario was chosen");
-    for (name, said) in played {
-        assert_eq!(said.code, 0, "{name}: {said:?}");
-        assert!(said.json()["requests"]["verified"].as_u64().unwrap() > 0, "{name}: {said:?}");
+    for (name, output) in played {
+        assert_eq!(output.code, 0, "{name}: {output:?}");
+        assert!(output.json()["requests"]["verified"].as_u64().unwrap() > 0, "{name}: {output:?}");
     }
 }
 
 #[tokio::test]
-async fn purges_are_made_in_a_cluster_that_is_there_and_nothing_is_broken() {
+async fn running_cluster_gets_purges_but_no_faults() {
     let folder = tempfile::tempdir().unwrap();
     let (file, page) = (folder.path().join("storm.toml"), folder.path().join("report.html"));
     std::fs::write(&file, STORM).unwrap();
-    let stage = cluster(folder.path()).await;
+    let stage = start_cluster(folder.path()).await;
     let line = format!(
         "play {} {} {} --set duration=5s --json --html {}",
         file.display(),
-        places(&stage),
-        control(&stage),
+        address_flags(&stage),
+        admin_flags(&stage),
         page.display()
     );
-    let said = loadtest(&line).await;
-    stage.end().await.unwrap();
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let output = loadtest(&line).await;
+    stage.shut_down().await.unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     let purges = &report["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 0, "{purges}");
     assert_eq!((&purges["failed"], &purges["stale"]), (&0.into(), &0.into()), "{purges}");
@@ -308,35 +311,43 @@ async fn purges_are_made_in_a_cluster_that_is_there_and_nothing_is_broken() {
         (&report["marks"], &report["requests"]["failed"]),
         (&Value::Array(vec![]), &0.into())
     );
-    assert!(said.err.contains("not done, for this can be done only to a cluster that play starts"));
+    assert!(
+        output
+            .err
+            .contains("skipped, because faults are only injected into a cluster that play starts")
+    );
     let page = std::fs::read_to_string(page).unwrap();
     for fault in left_out {
-        assert!(said.err.contains(&format!("\n  {fault}\n")) && page.contains(fault), "{fault}");
+        assert!(output.err.contains(&format!("\n  {fault}\n")) && page.contains(fault), "{fault}");
     }
 }
 
 #[tokio::test]
-async fn what_a_cluster_that_is_there_needs_is_said_with_the_remedy() {
-    let there = "--edge http://127.0.0.1:1 --origin http://127.0.0.1:2";
+async fn missing_flags_for_a_running_cluster_are_reported_with_a_remedy() {
+    let cluster_flags = "--edge http://127.0.0.1:1 --origin http://127.0.0.1:2";
     for (line, code, wanted) in [
-        (format!("purge-storm {there}"), 64, "Purge storm: its purge_every needs"),
+        (format!("purge-storm {cluster_flags}"), 64, "Purge storm: its purge_every needs"),
         (
-            format!("purge-storm {there}"),
+            format!("purge-storm {cluster_flags}"),
             64,
             "add --admin URL, and --token-file FILE or SHOAL_TOKEN",
         ),
         (
-            format!("quick-look {there} --admin http://127.0.0.1:3 --token-file t"),
+            format!("quick-look {cluster_flags} --admin http://127.0.0.1:3 --token-file t"),
             64,
             "--token-file t: Quick look makes no purges",
         ),
-        (format!("purge-storm {there} --token-file t"), 64, "--admin <URL>"),
+        (format!("purge-storm {cluster_flags} --token-file t"), 64, "--admin <URL>"),
         ("purge-storm --admin http://127.0.0.1:3".to_owned(), 64, "--edge <URL>"),
-        (format!("purge-storm {there} --admin ftp://b:1"), 64, "does not start with http://"),
-        (format!("purge-storm {there} --admin http://b:1,b"), 64, "'--admin <URL>'"),
+        (
+            format!("purge-storm {cluster_flags} --admin ftp://b:1"),
+            64,
+            "does not start with http://",
+        ),
+        (format!("purge-storm {cluster_flags} --admin http://b:1,b"), 64, "'--admin <URL>'"),
     ] {
-        let said = loadtest(&format!("play {line}")).await;
-        assert!(said.code == code && said.err.contains(wanted), "{line}: {said:?}");
+        let output = loadtest(&format!("play {line}")).await;
+        assert!(output.code == code && output.err.contains(wanted), "{line}: {output:?}");
     }
     let help = loadtest("play --help").await.out;
     assert!(help.contains("--admin <URL>") && help.contains("--token-file <FILE>"), "{help}");

@@ -1,12 +1,12 @@
-//! Traces through the policy, on the command line.
+//! Tests that replay traces with the `policy` command.
 
 use std::{collections::BTreeSet, io::Write as _};
 
 use flate2::{Compression, write::GzEncoder};
 
-use crate::{documented::keys, report::Written, support::loadtest};
+use crate::{documented::collect_keys, report::ReportFiles, support::loadtest};
 
-/// A small hot set among objects asked for once.
+/// A small hot set mixed with objects that are requested once.
 fn trace() -> String {
     let requests = (0..4_000).map(|i| match i % 2 {
         0 => format!("hot-{},1000\n", i / 2 % 20),
@@ -16,34 +16,34 @@ fn trace() -> String {
 }
 
 #[tokio::test]
-async fn a_packed_trace_is_replayed_with_known_columns() {
+async fn gzipped_trace_is_replayed_and_csv_columns_match_the_report() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("trace.csv.gz");
     let mut packed = GzEncoder::new(std::fs::File::create(&path).unwrap(), Compression::fast());
     packed.write_all(trace().as_bytes()).unwrap();
     packed.finish().unwrap();
-    let written = Written::new();
-    let line = format!(
-        "policy --trace {} --capacity 40KB,100% {} --json",
-        path.display(),
-        written.flags()
-    );
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let files = ReportFiles::new();
+    let line =
+        format!("policy --trace {} --capacity 40KB,100% {} --json", path.display(), files.flags());
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     assert_eq!(report["shape"]["requests"], 4_000);
     assert_eq!(report["shape"]["objects"], 2_020);
     assert_eq!(report["shape"]["one_hit_objects"], 2_000);
     let [small, whole] = [0, 1].map(|i| &report["capacities"][i]);
     assert_eq!(small["capacity_bytes"], 40_000);
-    assert_eq!(whole["misses"], 2_020, "who never evicts misses each object once: {whole}");
-    // Of the hot set next to nothing may be pushed out by what is asked for once.
+    assert_eq!(
+        whole["misses"], 2_020,
+        "a cache that never evicts misses each object once: {whole}"
+    );
+    // Objects that are requested once must evict almost none of the hot set.
     let misses = small["misses"].as_u64().unwrap();
     assert!((2_020..2_100).contains(&misses), "{small}");
 
     let mut found = BTreeSet::new();
-    keys(&report, "", &mut found);
-    assert_eq!(written.check(&found, &["capacities[]"]), 2);
+    collect_keys(&report, "", &mut found);
+    assert_eq!(files.check(&found, &["capacities[]"]), 2);
 }
 
 #[tokio::test]
@@ -61,8 +61,8 @@ async fn bad_input_is_named_with_a_remedy() {
         (format!("--trace {} --capacity 0%", path.display()), 64, "above 0% and up to 100%"),
         (format!("--trace {}", path.display()), 64, "--capacity"),
     ] {
-        let said = loadtest(&format!("policy {flags}")).await;
-        assert_eq!(said.code, code, "{said:?}");
-        assert!(said.err.contains(wanted), "{flags}: {}", said.err);
+        let output = loadtest(&format!("policy {flags}")).await;
+        assert_eq!(output.code, code, "{output:?}");
+        assert!(output.err.contains(wanted), "{flags}: {}", output.err);
     }
 }

@@ -1,8 +1,9 @@
-//! Purges while the load goes on: real nodes serve nothing older, and one that does is found.
+//! Tests for purges under load: real nodes serve no purged version, and a cache that does is
+//! detected.
 
 use serde_json::Value;
 
-use crate::support::{FalseEdge, Lie, Running, SEED, cluster, loadtest};
+use crate::support::{EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, loadtest, start_cluster};
 
 const PURGED: &str = "
 name = 'Purges'
@@ -29,17 +30,17 @@ async fn nodes_serve_nothing_that_was_purged() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("purges.toml");
     std::fs::write(&file, PURGED).unwrap();
-    let said = loadtest(&format!("play {} --json", file.display())).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let purges = &said.json()["purges"];
+    let output = loadtest(&format!("play {} --json", file.display())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let purges = &output.json()["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 5, "{purges}");
     assert_eq!((&purges["failed"], &purges["stale"]), (&0.into(), &0.into()), "{purges}");
     assert!(purges["audited"].as_u64().unwrap() > 50, "{purges}");
     assert_eq!(purges["took"]["count"], purges["acknowledged"]);
 }
 
-/// A run of a second or two whose purges `admin` is asked for.
-fn line(edge: &str, origin: &str, admin: &str) -> String {
+/// The command line of a two-second run that sends its purges to `admin`.
+fn command_line(edge: &str, origin: &str, admin: &str) -> String {
     format!(
         "run --edge {edge} --origin {origin} --admins {admin} --purge-every 100ms --seed {SEED} \
          --duration 2s --rate 100 --objects 4 --sizes 1000:1 --max-origin-ratio 100 --json"
@@ -48,18 +49,19 @@ fn line(edge: &str, origin: &str, admin: &str) -> String {
 
 #[tokio::test]
 async fn a_cache_that_is_never_purged_is_stale() {
-    let (origin, admin) = (Running::plain().await, FalseEdge::start(Lie::Acknowledges).await);
-    let edge = FalseEdge::start(Lie::Unpurged).await;
-    let line = line(&edge.url(), &origin.url(), &admin.url());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2, "{said:?}");
-    let report = said.json();
+    let (origin, admin) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let edge = FaultyEdge::start(EdgeBehaviour::Unpurged).await;
+    let line = command_line(&edge.url(), &origin.url(), &admin.url());
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2, "{output:?}");
+    let report = output.json();
     let purges = &report["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 10, "{purges}");
     assert_eq!(purges["stale"], purges["audited"], "every reply after a purge was old");
     assert!(purges["stale"].as_u64().unwrap() > 50, "{purges}");
     assert_eq!(report["requests"]["failed"], purges["stale"]);
-    assert!(said.err.contains("missed  --max-stale: "), "{}", said.err);
+    assert!(output.err.contains("missed  --max-stale: "), "{}", output.err);
     let examples = report["failure_examples"].to_string();
     assert!(examples.contains("version 0; the purge for version "), "{examples}");
     let allowing = format!("{line} --max-stale 1000 --max-failures 1000");
@@ -68,52 +70,51 @@ async fn a_cache_that_is_never_purged_is_stale() {
 
 #[tokio::test]
 async fn the_origin_itself_is_never_stale_and_a_later_run_knows_its_versions() {
-    let (origin, admin) = (Running::plain().await, FalseEdge::start(Lie::Acknowledges).await);
+    let (origin, admin) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
     let url = origin.url();
-    let said = loadtest(&line(&url, &url, &admin.url())).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.json()["purges"]["audited"].as_u64().unwrap() > 50);
+    let output = loadtest(&command_line(&url, &url, &admin.url())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.json()["purges"]["audited"].as_u64().unwrap() > 50);
     assert!(!origin.stats().await.versions.is_empty());
-    let later = line(&url, &url, &admin.url()).replace("--purge-every 100ms", "");
-    let said = loadtest(&later).await;
-    assert_eq!((said.code, &said.json()["purges"]), (0, &Value::Null), "{said:?}");
+    let later = command_line(&url, &url, &admin.url()).replace("--purge-every 100ms", "");
+    let output = loadtest(&later).await;
+    assert_eq!((output.code, &output.json()["purges"]), (0, &Value::Null), "{output:?}");
 }
 
 #[tokio::test]
-async fn a_purge_that_nobody_acknowledges_proves_nothing() {
-    let (origin, refuses) = (Running::plain().await, FalseEdge::start(Lie::Closed).await);
+async fn unacknowledged_purges_leave_staleness_unmeasured() {
+    let (origin, refuses) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Closed).await);
     let url = origin.url();
-    let said = loadtest(&line(&url, &url, &refuses.url())).await;
-    assert_eq!(said.code, 2, "{said:?}");
-    let purges = &said.json()["purges"];
+    let output = loadtest(&command_line(&url, &url, &refuses.url())).await;
+    assert_eq!(output.code, 2, "{output:?}");
+    let purges = &output.json()["purges"];
     assert_eq!((&purges["acknowledged"], &purges["audited"]), (&0.into(), &0.into()));
     assert!(purges["reasons"].to_string().contains(&refuses.url()), "{purges}");
     let unknown = "missed  --max-stale: could not be measured";
-    assert!(said.err.contains(unknown), "{}", said.err);
+    assert!(output.err.contains(unknown), "{}", output.err);
 }
 
 #[tokio::test]
-async fn purges_need_all_that_they_work_with() {
+async fn purge_flags_are_validated() {
     for (line, wanted) in [
         ("--purge-every 1s --admins http://b:1", "--purge-every needs the origin"),
         ("--purge-every 1s --origin http://o:1", "add --admins URL,URL"),
         ("--purge-every 10ms", "between 100ms and 24h"),
         ("--token-file t", "--purge-every"),
-        (
-            "--purge-every 1s --origin http://o:1 --admins http://b:1 --share 1/2",
-            "take --workers N",
-        ),
+        ("--purge-every 1s --origin http://o:1 --admins http://b:1 --share 1/2", "use --workers N"),
         ("--admins https://b:1 --admin-ca /nope.pem", "--admin-ca (or SHOAL_ADMIN_CA): /nope.pem"),
     ] {
-        let said = loadtest(&format!("run --edge http://a:1 {line}")).await;
-        assert!(said.code == 64 && said.err.contains(wanted), "{line}: {said:?}");
+        let output = loadtest(&format!("run --edge http://a:1 {line}")).await;
+        assert!(output.code == 64 && output.err.contains(wanted), "{line}: {output:?}");
     }
 }
 
 #[tokio::test]
-async fn processes_that_share_a_run_purge_what_they_request() {
+async fn workers_purge_the_objects_that_they_request() {
     let folder = tempfile::tempdir().unwrap();
-    let stage = cluster(folder.path()).await;
+    let stage = start_cluster(folder.path()).await;
     let admins: Vec<&str> = stage.admins().collect();
     let line = format!(
         "run --edges-file {} --origin {} --admins {} --token-file {} --purge-every 150ms --workers 3 \
@@ -124,10 +125,10 @@ async fn processes_that_share_a_run_purge_what_they_request() {
         admins.join(","),
         stage.token_file.display()
     );
-    let said = loadtest(&line).await;
-    stage.end().await.unwrap();
-    assert_eq!(said.code, 0, "{said:?}");
-    let purges = &said.json()["purges"];
+    let output = loadtest(&line).await;
+    stage.shut_down().await.unwrap();
+    assert_eq!(output.code, 0, "{output:?}");
+    let purges = &output.json()["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 1, "{purges}");
     assert_eq!((&purges["failed"], &purges["stale"]), (&0.into(), &0.into()), "{purges}");
     assert!(purges["audited"].as_u64().unwrap() > 20, "{purges}");
@@ -135,39 +136,42 @@ async fn processes_that_share_a_run_purge_what_they_request() {
 }
 
 #[tokio::test]
-async fn processes_that_share_a_run_find_a_cache_that_is_never_purged() {
-    let (origin, admin) = (Running::plain().await, FalseEdge::start(Lie::Acknowledges).await);
-    let edge = FalseEdge::start(Lie::Unpurged).await;
-    let line = line(&edge.url(), &origin.url(), &admin.url());
-    let said = loadtest(&format!("{line} --workers 3")).await;
-    assert_eq!(said.code, 2, "{said:?}");
-    let report = said.json();
+async fn workers_detect_a_cache_that_is_never_purged() {
+    let (origin, admin) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
+    let edge = FaultyEdge::start(EdgeBehaviour::Unpurged).await;
+    let line = command_line(&edge.url(), &origin.url(), &admin.url());
+    let output = loadtest(&format!("{line} --workers 3")).await;
+    assert_eq!(output.code, 2, "{output:?}");
+    let report = output.json();
     let purges = &report["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 10, "{purges}");
     assert_eq!(purges["stale"], purges["audited"], "every reply after a purge was old");
     assert!(purges["stale"].as_u64().unwrap() > 50, "{purges}");
     assert_eq!(report["requests"]["failed"], purges["stale"]);
-    assert!(said.err.contains("missed  --max-stale: "), "{}", said.err);
+    assert!(output.err.contains("missed  --max-stale: "), "{}", output.err);
 }
 
 #[tokio::test]
-async fn no_process_that_shares_a_run_takes_the_origin_itself_for_stale_or_wrong() {
-    let (origin, admin) = (Running::plain().await, FalseEdge::start(Lie::Acknowledges).await);
+async fn workers_never_report_the_origin_as_stale_or_wrong() {
+    let (origin, admin) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
     let url = origin.url();
-    let line = line(&url, &url, &admin.url()).replace("--rate 100", "--rate 600");
-    let said = loadtest(&format!("{line} --workers 4 --conditionals 40")).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let line = command_line(&url, &url, &admin.url()).replace("--rate 100", "--rate 600");
+    let output = loadtest(&format!("{line} --workers 4 --conditionals 40")).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     assert_eq!(report["requests"]["failed"], 0);
     assert!(report["purges"]["audited"].as_u64().unwrap() > 100, "{}", report["purges"]);
 }
 
 #[tokio::test]
-async fn a_token_that_cannot_be_read_is_told_before_any_process_starts() {
-    let (origin, admin) = (Running::plain().await, FalseEdge::start(Lie::Acknowledges).await);
+async fn unreadable_token_is_reported_before_workers_start() {
+    let (origin, admin) =
+        (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Acknowledges).await);
     let url = origin.url();
-    let line = line(&url, &url, &admin.url());
-    let said = loadtest(&format!("{line} --workers 2 --token-file /nope/token")).await;
-    assert_eq!(said.code, 1, "{said:?}");
-    assert!(said.err.starts_with("error: --token-file: /nope/token "), "{}", said.err);
+    let line = command_line(&url, &url, &admin.url());
+    let output = loadtest(&format!("{line} --workers 2 --token-file /nope/token")).await;
+    assert_eq!(output.code, 1, "{output:?}");
+    assert!(output.err.starts_with("error: --token-file: /nope/token "), "{}", output.err);
 }

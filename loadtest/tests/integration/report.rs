@@ -1,39 +1,41 @@
-//! The HTML report: whole, offline, named for screen readers; and beside an earlier run.
+//! Tests for the HTML report: it is well-formed, self-contained and accessible, and can compare
+//! with a baseline.
 
 use std::{collections::BTreeSet, path::Path, process::Stdio};
 
 use tokio::process::Command;
 
-use crate::support::{FalseEdge, Lie, Running, SEED, loadtest};
+use crate::support::{EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, loadtest};
 
-/// Tags that have no end in HTML.
+/// HTML tags without an end tag.
 const VOID: [&str; 3] = ["meta", "br", "!doctype"];
 
-/// One tag: its name, and the rest of what is between its brackets.
-struct Tag<'a> {
+/// One HTML tag: its name and the rest of the text between its brackets.
+struct HtmlTag<'a> {
     name: &'a str,
     rest: &'a str,
 }
 
-fn tags(page: &str) -> Vec<Tag<'_>> {
+fn tags(page: &str) -> Vec<HtmlTag<'_>> {
     let starts = page.match_indices('<').map(|(at, _)| &page[at + 1..]);
     let inside = starts.map(|text| text.split_once('>').unwrap().0);
     inside
         .map(|text| {
             let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
-            Tag { name: name.trim_end_matches('/'), rest }
+            HtmlTag { name: name.trim_end_matches('/'), rest }
         })
         .collect()
 }
 
-fn attributes<'a>(tags: &[Tag<'a>], name: &str) -> Vec<&'a str> {
+fn attributes<'a>(tags: &[HtmlTag<'a>], name: &str) -> Vec<&'a str> {
     let wanted = format!("{name}=\"");
     let found = tags.iter().filter_map(|tag| tag.rest.split_once(&wanted));
     found.map(|(_, rest)| rest.split('"').next().unwrap()).collect()
 }
 
-/// Every tag ends where it should; every name that is referred to is there, once.
-pub(crate) fn check(page: &str) {
+/// Asserts that tags are balanced, IDs are unique, references resolve, and nothing external is
+/// loaded.
+pub(crate) fn assert_valid_page(page: &str) {
     let tags = tags(page);
     let mut open = Vec::new();
     for tag in &tags {
@@ -49,7 +51,7 @@ pub(crate) fn check(page: &str) {
     assert_eq!(unique.len(), ids.len(), "{ids:?}");
     for link in attributes(&tags, "href") {
         let target = link.strip_prefix('#').unwrap_or_else(|| panic!("{link} leaves the page"));
-        assert!(ids.contains(&target), "{target} is nowhere");
+        assert!(ids.contains(&target), "{target} has no matching ID");
     }
     for names in attributes(&tags, "aria-labelledby") {
         assert!(names.split(' ').all(|name| ids.contains(&name)), "{names}");
@@ -62,26 +64,26 @@ pub(crate) fn check(page: &str) {
     }
 }
 
-/// What a browser makes of the page, as HTML; none on a machine without one.
-async fn in_a_browser(page: &Path) -> Option<String> {
+/// The page's DOM as a browser parses it; `None` if no browser is installed.
+async fn browser_dom(page: &Path) -> Option<String> {
     let mut command = Command::new("chromium");
     let profile = page.with_file_name("profile");
     command
         .args(["--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage"])
-        // Whatever it wanted to load, it could not.
+        // Block all network access.
         .arg("--host-resolver-rules=MAP * ~NOTFOUND")
         .arg(format!("--user-data-dir={}", profile.display()))
         .args(["--dump-dom", &format!("file://{}", page.display())])
         .stderr(Stdio::null());
-    let said = command.output().await.ok()?;
-    assert!(said.status.success(), "{said:?}");
-    Some(String::from_utf8(said.stdout).unwrap())
+    let output = command.output().await.ok()?;
+    assert!(output.status.success(), "{output:?}");
+    Some(String::from_utf8(output.stdout).unwrap())
 }
 
 #[tokio::test]
-async fn the_page_is_whole_and_needs_nothing_else() {
-    let origin = Running::plain().await;
-    let edge = FalseEdge::start(Lie::None).await;
+async fn page_is_complete_and_self_contained() {
+    let origin = RunningTestOrigin::plain().await;
+    let edge = FaultyEdge::start(EdgeBehaviour::Correct).await;
     let folder = tempfile::tempdir().unwrap();
     let (before, page) = (folder.path().join("before.json"), folder.path().join("report.html"));
     let flags = format!("--seed {SEED} --rate 100 --sizes 1000:1 --max-origin-ratio 1000");
@@ -95,18 +97,18 @@ async fn the_page_is_whole_and_needs_nothing_else() {
     );
     let report = loadtest(&long).await.json();
     let text = std::fs::read_to_string(&page).unwrap();
-    check(&text);
+    assert_valid_page(&text);
     assert!(text.matches("role=\"img\"").count() > 6, "charts are missing");
     for part in [
         "Passed: all thresholds are met",
         "verified byte for byte, 0 failed, 0 with a wrong byte",
         "Verified requests per second, by where their bytes came from",
         "Latency, from when a request was due to its last byte",
-        "Offload: bytes that did not leave the origin",
-        "Bytes that left the origin per second",
+        "Offload: share of bytes not fetched from the origin",
+        "Bytes sent by the origin per second",
         "Latency by percentile",
         "Where the time went",
-        "Beside the baseline before.json",
+        "Compared with the baseline before.json",
         "objects: 10 before, 20 now",
         "about the same",
         "How to repeat it",
@@ -122,27 +124,27 @@ async fn the_page_is_whole_and_needs_nothing_else() {
     let stretch = &report["stretches"][1];
     assert!(stretch["origin_bytes"].as_f64().unwrap() > 0.0, "{stretch}");
     assert!(stretch["memory"]["requests"].as_u64().unwrap() > 10, "{stretch}");
-    let Some(seen) = in_a_browser(&page).await else {
+    let Some(dom) = browser_dom(&page).await else {
         return crate::skip::skip("chromium is missing, so the page is not opened");
     };
-    // A browser mends what is broken: it has nothing to mend.
+    // A browser repairs broken HTML, so equal tag counts show that nothing needed repair.
     let count = |text: &str, what: &str| text.matches(what).count();
     for what in ["<svg", "<polyline", "<path", "<table", "<tr", "<h2", "<h3", "<title", "<desc"] {
-        assert_eq!(count(&seen, what), count(&text, what), "{what}");
+        assert_eq!(count(&dom, what), count(&text, what), "{what}");
     }
 }
 
-/// The page and the CSV that a benchmark wrote: whole, and with the report's keys as columns.
-pub(crate) struct Written {
+/// The HTML and CSV files that a benchmark writes in a test.
+pub(crate) struct ReportFiles {
     folder: tempfile::TempDir,
 }
 
-impl Written {
+impl ReportFiles {
     pub(crate) fn new() -> Self {
         Self { folder: tempfile::tempdir().unwrap() }
     }
 
-    /// What makes a benchmark write them.
+    /// The flags that make a benchmark write these files.
     pub(crate) fn flags(&self) -> String {
         let file = |name: &str| self.folder.path().join(name).display().to_string();
         format!("--html {} --csv {}", file("page.html"), file("lines.csv"))
@@ -152,18 +154,19 @@ impl Written {
         std::fs::read_to_string(self.folder.path().join("page.html")).unwrap()
     }
 
-    /// `above` are the keys that columns may stand under; returns the number of lines.
-    pub(crate) fn check(&self, keys: &BTreeSet<String>, above: &[&str]) -> usize {
+    /// Asserts that the page is valid and that each CSV column is a report key under one of
+    /// `prefixes`. Returns the number of CSV rows.
+    pub(crate) fn check(&self, keys: &BTreeSet<String>, prefixes: &[&str]) -> usize {
         let lines = std::fs::read_to_string(self.folder.path().join("lines.csv")).unwrap();
         let page = self.page();
-        check(&page);
+        assert_valid_page(&page);
         for part in ["How to repeat it", "shoal-loadtest ", "class=\"bar own\"", "</html>"] {
             assert!(page.contains(part), "{part}: {page}");
         }
         let mut rows = lines.lines();
         for column in rows.next().unwrap().split(',') {
             let known = |above: &&str| keys.contains(&format!("{above}.{column}"));
-            assert!(above.iter().any(known), "{column} is no key of the report");
+            assert!(prefixes.iter().any(known), "{column} is not a key of the report");
         }
         rows.count()
     }
@@ -171,7 +174,7 @@ impl Written {
 
 #[tokio::test]
 async fn a_run_without_a_reply_has_a_page_too() {
-    let edge = FalseEdge::start(Lie::Unavailable).await;
+    let edge = FaultyEdge::start(EdgeBehaviour::Unavailable).await;
     let folder = tempfile::tempdir().unwrap();
     let page = folder.path().join("report.html");
     let line =
@@ -179,21 +182,26 @@ async fn a_run_without_a_reply_has_a_page_too() {
     assert_eq!(loadtest(&line).await.code, 2);
     let text = std::fs::read_to_string(&page).unwrap();
     assert!(text.contains("Failed: a threshold is missed"), "{text}");
-    assert!(text.contains("missed  --max-failures: "), "which of them: {text}");
+    assert!(text.contains("missed  --max-failures: "), "the missed threshold is named: {text}");
     assert!(text.contains("No request was verified") && text.contains("503"), "{text}");
 }
 
 #[tokio::test]
-async fn a_baseline_that_is_none_is_refused_before_the_run() {
+async fn invalid_baseline_is_rejected_before_the_run() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("none.json");
     std::fs::write(&file, "{}").unwrap();
-    for (path, word) in [(file.as_path(), "no report of a run"), (Path::new("/no/such"), "No such")]
+    for (path, expected) in
+        [(file.as_path(), "not a run report"), (Path::new("/no/such"), "No such")]
     {
         let line = format!("run --edge http://127.0.0.1:9 --baseline {}", path.display());
-        let said = loadtest(&line).await;
-        assert_eq!(said.code, 64, "{said:?}");
-        assert!(said.err.contains("--baseline") && said.err.contains(word), "{}", said.err);
+        let output = loadtest(&line).await;
+        assert_eq!(output.code, 64, "{output:?}");
+        assert!(
+            output.err.contains("--baseline") && output.err.contains(expected),
+            "{}",
+            output.err
+        );
     }
 }
 

@@ -1,13 +1,15 @@
-//! A run against an honest origin, and against edges that lie.
+//! Tests for `run` against a correct origin and against faulty edges.
 
 use std::time::Duration;
 
 use serde_json::Value;
-use shoal_loadtest::content::Content;
+use shoal_loadtest::content::ContentGenerator;
 
-use crate::support::{FalseEdge, Lie, Running, SEED, SLOW_MS, end, loadtest, start};
+use crate::support::{
+    EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, SLOW_MS, loadtest, start, wait_for_exit,
+};
 
-/// Small, short, and the same in every test.
+/// Flags for a small, short run that all tests share.
 fn flags() -> String {
     format!("--seed {SEED} --duration 600ms --rate 100 --objects 20 --sizes 1000:50,100000:50")
 }
@@ -19,13 +21,13 @@ fn count(report: &Value, kind: &str) -> u64 {
 
 #[tokio::test]
 async fn an_origin_as_its_own_edge_is_verified_and_offloads_nothing() {
-    let origin = Running::plain().await;
+    let origin = RunningTestOrigin::plain().await;
     let url = origin.url();
     let line =
         format!("run --edge {url} --origin {url} {} --max-origin-ratio 1000 --json", flags());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     let verified = report["requests"]["verified"].as_u64().unwrap();
     assert!((30..100).contains(&verified), "{verified}");
     assert_eq!(report["requests"]["due"], verified);
@@ -38,83 +40,84 @@ async fn an_origin_as_its_own_edge_is_verified_and_offloads_nothing() {
     let worst = &report["origin"]["worst_object"];
     let path = worst["path"].as_str().unwrap();
     assert_eq!(origin.stats().await.paths[path].body_bytes, worst["origin_bytes"]);
-    assert!(Content::new(SEED).etag(path).is_ok());
+    assert!(ContentGenerator::new(SEED).etag(path).is_ok());
 }
 
 #[tokio::test]
-async fn a_missed_threshold_is_said_with_value_and_limit() {
-    let origin = Running::plain().await;
+async fn missed_threshold_is_reported_with_value_and_limit() {
+    let origin = RunningTestOrigin::plain().await;
     let url = origin.url();
     let line = format!("run --edge {url} --origin {url} {} --min-offload 50", flags());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2, "{said:?}");
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2, "{output:?}");
     for wanted in [
         "met     --max-failures: 0, wanted at most 0",
         "missed  --max-origin-ratio: ",
         "wanted at most 1.05",
         "missed  --min-offload: 0 %, wanted at least 50 %",
     ] {
-        assert!(said.out.contains(wanted), "{wanted} in {}", said.out);
+        assert!(output.out.contains(wanted), "{wanted} in {}", output.out);
     }
-    let said = loadtest(&format!("{line} --json")).await;
-    assert_eq!((said.code, &said.json()["ok"]), (2, &Value::Bool(false)));
-    assert!(said.err.contains("missed  --min-offload"), "{}", said.err);
+    let output = loadtest(&format!("{line} --json")).await;
+    assert_eq!((output.code, &output.json()["ok"]), (2, &Value::Bool(false)));
+    assert!(output.err.contains("missed  --min-offload"), "{}", output.err);
 }
 
 #[tokio::test]
-async fn every_lie_is_found_and_called_by_its_name() {
-    for (lie, kind, word) in [
-        (Lie::FlippedByte, "wrong", "byte 50"),
-        (Lie::Truncated, "truncated", "of 100000 bytes"),
-        (Lie::ShortLength, "truncated", "the body ended"),
-        (Lie::Surplus, "wrong", "more bytes than the object's"),
-        (Lie::Unavailable, "status", "503 Service Unavailable"),
-        (Lie::Closed, "closed", ""),
-        (Lie::Silent, "timeout", "no reply after 150ms"),
+async fn every_edge_fault_is_detected_and_classified() {
+    for (behaviour, kind, expected) in [
+        (EdgeBehaviour::FlippedByte, "wrong", "byte 50"),
+        (EdgeBehaviour::Truncated, "truncated", "of 100000 bytes"),
+        (EdgeBehaviour::ShortLength, "truncated", "the body ended"),
+        (EdgeBehaviour::Surplus, "wrong", "more bytes than the object's"),
+        (EdgeBehaviour::Unavailable, "status", "503 Service Unavailable"),
+        (EdgeBehaviour::Closed, "closed", ""),
+        (EdgeBehaviour::Silent, "timeout", "no reply after 150ms"),
     ] {
-        let edge = FalseEdge::start(lie).await;
-        // Only where nothing comes is the timeout short: a busy machine must not cause others.
-        let timeout = if lie == Lie::Silent { "--timeout 150ms" } else { "" };
+        let edge = FaultyEdge::start(behaviour).await;
+        // Only the silent edge gets a short timeout, so that a busy machine cannot cause other
+        // timeouts.
+        let timeout = if behaviour == EdgeBehaviour::Silent { "--timeout 150ms" } else { "" };
         let line = format!("run --edge {} {} {timeout} --json", edge.url(), flags());
-        let said = loadtest(&line).await;
-        assert_eq!(said.code, 2, "{lie:?}: {said:?}");
-        let report = said.json();
+        let output = loadtest(&line).await;
+        assert_eq!(output.code, 2, "{behaviour:?}: {output:?}");
+        let report = output.json();
         let (failed, due) = (&report["requests"]["failed"], &report["requests"]["due"]);
-        assert_eq!(count(&report, kind), *failed, "{lie:?}: {}", report["failures"]);
-        assert_eq!(failed, due, "{lie:?}: none came through");
-        assert_eq!(edge.seen(), *due, "{lie:?}: every request was sent once");
+        assert_eq!(count(&report, kind), *failed, "{behaviour:?}: {}", report["failures"]);
+        assert_eq!(failed, due, "{behaviour:?}: every request must fail");
+        assert_eq!(edge.requests_received(), *due, "{behaviour:?}: every request was sent once");
         let examples = report["failure_examples"].to_string();
-        assert!(examples.contains(word), "{lie:?}: {examples}");
-        assert!(said.err.contains("missed  --max-failures"), "{lie:?}: {}", said.err);
+        assert!(examples.contains(expected), "{behaviour:?}: {examples}");
+        assert!(output.err.contains("missed  --max-failures"), "{behaviour:?}: {}", output.err);
     }
 }
 
 #[tokio::test]
 async fn wrong_bytes_have_a_threshold_of_their_own() {
-    let edge = FalseEdge::start(Lie::FlippedByte).await;
+    let edge = FaultyEdge::start(EdgeBehaviour::FlippedByte).await;
     let line = format!("run --edge {} {} --max-failures 1000", edge.url(), flags());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2);
-    assert!(said.out.contains("missed  --max-wrong"), "{}", said.out);
-    let said = loadtest(&format!("{line} --max-wrong 1000")).await;
-    assert_eq!(said.code, 0, "{said:?}");
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2);
+    assert!(output.out.contains("missed  --max-wrong"), "{}", output.out);
+    let output = loadtest(&format!("{line} --max-wrong 1000")).await;
+    assert_eq!(output.code, 0, "{output:?}");
 }
 
 #[tokio::test]
-async fn a_seed_that_is_not_the_origins_fits_no_byte() {
-    let origin = Running::plain().await;
+async fn wrong_seed_fails_every_request() {
+    let origin = RunningTestOrigin::plain().await;
     let line = format!("run --edge {} {} --seed 8 --json", origin.url(), flags());
-    let said = loadtest(&line.replace("--seed 7", "")).await;
-    let report = said.json();
+    let output = loadtest(&line.replace("--seed 7", "")).await;
+    let report = output.json();
     assert_eq!(
-        (said.code, count(&report, "wrong")),
+        (output.code, count(&report, "wrong")),
         (2, report["requests"]["due"].as_u64().unwrap())
     );
 }
 
 #[tokio::test]
-async fn a_stall_counts_from_when_requests_were_due() {
-    let edge = FalseEdge::start(Lie::Slow).await;
+async fn latency_includes_the_delay_from_a_stall() {
+    let edge = FaultyEdge::start(EdgeBehaviour::Slow).await;
     let line = format!(
         "run --edge {} --seed {SEED} --duration 1s --rate 20 --arrivals constant --objects 5 \
          --sizes 100:1 --max-in-flight 1 --json",
@@ -132,19 +135,19 @@ async fn a_stall_counts_from_when_requests_were_due() {
 
 #[tokio::test]
 async fn latency_and_rate_have_thresholds_of_their_own() {
-    let edge = FalseEdge::start(Lie::Slow).await;
+    let edge = FaultyEdge::start(EdgeBehaviour::Slow).await;
     let line = format!("run --edge {} {} --max-p50 1ms --min-rate 100000", edge.url(), flags());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2, "{said:?}");
-    assert!(said.out.contains(" ms, wanted at most 1 ms"), "{}", said.out);
-    assert!(said.out.contains(" a second, wanted at least 100000 a second"), "{}", said.out);
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2, "{output:?}");
+    assert!(output.out.contains(" ms, wanted at most 1 ms"), "{}", output.out);
+    assert!(output.out.contains(" a second, wanted at least 100000 a second"), "{}", output.out);
     let line = format!("run --edge {} {} --max-p99 30m --min-rate 0", edge.url(), flags());
     assert_eq!(loadtest(&line).await.code, 0);
 }
 
 #[tokio::test]
-async fn requests_without_room_until_the_end_are_failures() {
-    let edge = FalseEdge::start(Lie::Silent).await;
+async fn requests_blocked_by_max_in_flight_until_the_end_fail_as_unsent() {
+    let edge = FaultyEdge::start(EdgeBehaviour::Silent).await;
     let line = format!(
         "run --edge {} --seed {SEED} --duration 300ms --rate 50 --arrivals constant --objects 5 \
          --sizes 100:1 --max-in-flight 1 --timeout 500ms --json",
@@ -159,47 +162,48 @@ async fn requests_without_room_until_the_end_are_failures() {
 }
 
 #[tokio::test]
-async fn an_origin_that_ends_during_the_run_leaves_it_unjudged() {
-    let (edge, origin) = (FalseEdge::start(Lie::None).await, Running::plain().await);
+async fn origin_that_stops_during_the_run_leaves_its_thresholds_unmeasured() {
+    let (edge, origin) =
+        (FaultyEdge::start(EdgeBehaviour::Correct).await, RunningTestOrigin::plain().await);
     let line = format!("run --edge {} --origin {} {}", edge.url(), origin.url(), flags());
     let child = start(&line.split_whitespace().collect::<Vec<_>>());
-    while edge.seen() < 5 {
+    while edge.requests_received() < 5 {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     drop(origin);
-    let said = end(child).await;
-    assert_eq!(said.code, 2, "{said:?}");
+    let output = wait_for_exit(child).await;
+    assert_eq!(output.code, 2, "{output:?}");
     for wanted in ["Origin: unknown, --origin", "missed  --max-origin-ratio: could not be measured"]
     {
-        assert!(said.out.contains(wanted), "{wanted} in {}", said.out);
+        assert!(output.out.contains(wanted), "{wanted} in {}", output.out);
     }
 }
 
 #[tokio::test]
-async fn cache_statuses_are_told_apart() {
-    let edge = FalseEdge::start(Lie::None).await;
+async fn cache_status_and_source_are_reported() {
+    let edge = FaultyEdge::start(EdgeBehaviour::Correct).await;
     let line = format!("run --edge {} {}", edge.url(), flags());
     let report = loadtest(&format!("{line} --json")).await.json();
     let status = &report["cache_statuses"][0];
     assert_eq!((&status["cache_status"], &status["source"]), (&"hit".into(), &"memory".into()));
     assert_eq!(status["requests"], report["requests"]["verified"]);
-    let said = loadtest(&line).await;
-    assert!(said.out.contains("hit memory"), "{}", said.out);
+    let output = loadtest(&line).await;
+    assert!(output.out.contains("hit memory"), "{}", output.out);
 }
 
 #[tokio::test]
-async fn the_host_header_is_what_was_asked_for() {
-    let edge = FalseEdge::start(Lie::OneHost).await;
+async fn host_flag_sets_the_host_header() {
+    let edge = FaultyEdge::start(EdgeBehaviour::OneHost).await;
     let line = format!("run --edge {} {}", edge.url(), flags());
     assert_eq!(loadtest(&format!("{line} --host demo.local")).await.code, 0);
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2);
-    assert!(said.out.contains("421 Misdirected Request"), "{}", said.out);
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2);
+    assert!(output.out.contains("421 Misdirected Request"), "{}", output.out);
 }
 
 #[tokio::test]
-async fn reports_go_to_files_and_the_page_needs_nothing_else() {
-    let origin = Running::plain().await;
+async fn reports_are_written_to_files_and_the_page_is_self_contained() {
+    let origin = RunningTestOrigin::plain().await;
     let folder = tempfile::tempdir().unwrap();
     let (json, html) = (folder.path().join("r.json"), folder.path().join("r.html"));
     let line = format!(
@@ -209,9 +213,9 @@ async fn reports_go_to_files_and_the_page_needs_nothing_else() {
         json.display(),
         html.display()
     );
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    assert!(said.out.contains("Thresholds"), "the table is still printed: {}", said.out);
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    assert!(output.out.contains("Thresholds"), "the table is still printed: {}", output.out);
     let report: Value = serde_json::from_slice(&std::fs::read(json).unwrap()).unwrap();
     assert_eq!(report["ok"], true);
     let page = std::fs::read_to_string(html).unwrap();

@@ -1,5 +1,5 @@
-//! HTTP/2 and TLS, against a real node and against servers that do not speak them; and a node's admin
-//! listener by HTTPS.
+//! Tests for HTTP/2 and TLS against a real node and against servers that lack them, and for admin
+//! listeners over HTTPS.
 
 use std::{
     fs::OpenOptions,
@@ -10,18 +10,18 @@ use std::{
 };
 
 use shoal_loadtest::{
-    process::Process,
+    process::ManagedProcess,
     tier::setup::{self, UpOptions},
 };
 use shoal_node::admin::{Trust, client};
 use tokio::net::TcpStream;
 
-use crate::support::{Running, SEED, Said, loadtest};
+use crate::support::{LoadtestOutput, RunningTestOrigin, SEED, loadtest};
 
 const NAME: &str = "localhost";
 
-/// A node that speaks TLS as well, with its super-node and origin; ends when dropped.
-struct Secure {
+/// A node with TLS enabled, with its super-node and origin. All stop on drop.
+struct TlsNodeFixture {
     plain: String,
     tls: String,
     cert: PathBuf,
@@ -29,14 +29,14 @@ struct Secure {
     admin: String,
     /// Where `shoal up` keeps the cluster's files.
     tier: PathBuf,
-    origin: Running,
-    _members: Vec<Process>,
+    origin: RunningTestOrigin,
+    _members: Vec<ManagedProcess>,
 }
 
-impl Secure {
+impl TlsNodeFixture {
     async fn start(folder: &Path) -> Self {
         let program = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("shoal");
-        let origin = Running::plain().await;
+        let origin = RunningTestOrigin::plain().await;
         let options = UpOptions {
             program: program.clone(),
             folder: folder.to_owned(),
@@ -44,9 +44,9 @@ impl Secure {
             nodes: 1,
             origin: Some(origin.url()),
             insecure: false,
-            more: Vec::new(),
+            extra_args: Vec::new(),
         };
-        let facts = setup::up(&options).await.unwrap();
+        let facts = setup::prepare_cluster(&options).await.unwrap();
         let (cert, key) = certificate(folder);
         let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let config = |name: &str| folder.join("tier").join(name).join("config.toml");
@@ -55,12 +55,13 @@ impl Secure {
         writeln!(file, "[edge.tls]\nlisten = \"{free}\"\ncert = \"{cert_text}\"").unwrap();
         writeln!(file, "key = \"{key_text}\"").unwrap();
         let tier = folder.join("tier");
-        let own = tier.join("node-0/tls").display().to_string();
-        writeln!(file, "[admin.tls]\ncert = \"{own}/cert.pem\"\nkey = \"{own}/key.pem\"").unwrap();
+        let tls_dir = tier.join("node-0/tls").display().to_string();
+        writeln!(file, "[admin.tls]\ncert = \"{tls_dir}/cert.pem\"\nkey = \"{tls_dir}/key.pem\"")
+            .unwrap();
         let members = ["super-0", "node-0"].map(|name| {
             let config = config(name).display().to_string();
             let words = ["node", "--config", &config, "--exit-with-parent"];
-            Process::start(name, &program, &words, &folder.join("log"), false).unwrap()
+            ManagedProcess::start(name, &program, &words, &folder.join("log"), false).unwrap()
         });
         let plain = facts.nodes[0].edge.clone().unwrap();
         let secure = Self {
@@ -80,7 +81,7 @@ impl Secure {
         secure
     }
 
-    async fn run(&self, edge: &str, flags: &str) -> Said {
+    async fn run(&self, edge: &str, flags: &str) -> LoadtestOutput {
         let line = format!(
             "run --edge {edge} --seed {SEED} --duration 1s --rate 60 --objects 10 --sizes \
              1000:50,100000:50 --ranges 30 --conditionals 30 {flags} --json"
@@ -90,19 +91,19 @@ impl Secure {
 }
 
 fn certificate(folder: &Path) -> (PathBuf, PathBuf) {
-    let made = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
+    let certified = rcgen::generate_simple_self_signed([NAME.to_owned()]).unwrap();
     let (cert, key) = (folder.join("edge.pem"), folder.join("edge.key"));
-    std::fs::write(&cert, made.cert.pem()).unwrap();
-    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    std::fs::write(&cert, certified.cert.pem()).unwrap();
+    std::fs::write(&key, certified.signing_key.serialize_pem()).unwrap();
     (cert, key)
 }
 
 #[tokio::test]
 async fn a_node_is_loaded_over_tls_and_http2() {
     let folder = tempfile::tempdir().unwrap();
-    let secure = Secure::start(folder.path()).await;
+    let secure = TlsNodeFixture::start(folder.path()).await;
     let trusted = format!("--cacert {} --host {NAME}", secure.cert.display());
-    // The certificate is for a name, the edge an address: `--host` brings them together.
+    // The certificate is for a name but the edge is an IP address, so `--host` supplies the name.
     for (edge, flags) in [
         (&secure.tls, trusted.clone()),
         (&secure.tls, format!("{trusted} --http2")),
@@ -111,9 +112,9 @@ async fn a_node_is_loaded_over_tls_and_http2() {
         (&secure.plain, "--http2".to_owned()),
         (&secure.plain, "--http2 --closed 4".to_owned()),
     ] {
-        let said = secure.run(edge, &flags).await;
-        assert_eq!(said.code, 0, "{edge} {flags}: {said:?}");
-        let report = said.json();
+        let output = secure.run(edge, &flags).await;
+        assert_eq!(output.code, 0, "{edge} {flags}: {output:?}");
+        let report = output.json();
         assert!(report["requests"]["verified"].as_u64().unwrap() > 30, "{flags}: {report}");
         assert_eq!(report["edges"][0]["edge"], **edge, "{flags}");
     }
@@ -122,9 +123,9 @@ async fn a_node_is_loaded_over_tls_and_http2() {
         (format!("--cacert {}", secure.cert.display()), "certificate"),
         (format!("--cacert {} --host other.test", secure.cert.display()), "certificate"),
     ] {
-        let said = secure.run(&secure.tls, &flags).await;
-        assert_eq!(said.code, 2, "{flags}: {said:?}");
-        let report = said.json();
+        let output = secure.run(&secure.tls, &flags).await;
+        assert_eq!(output.code, 2, "{flags}: {output:?}");
+        let report = output.json();
         assert_eq!(report["requests"]["verified"], 0, "{flags}");
         assert_eq!(report["failures"][0]["count"], report["requests"]["due"], "{flags}");
         let examples = report["failure_examples"].to_string();
@@ -135,7 +136,7 @@ async fn a_node_is_loaded_over_tls_and_http2() {
 #[tokio::test]
 async fn purges_and_uploads_reach_admin_listeners_by_https() {
     let folder = tempfile::tempdir().unwrap();
-    let secure = Secure::start(folder.path()).await;
+    let secure = TlsNodeFixture::start(folder.path()).await;
     let ca = secure.tier.join("ca/ca.pem");
     let trust = Trust::Authority(ca.clone());
     let ready = || client::get((&secure.admin, &trust), "/readyz", Duration::from_secs(5));
@@ -149,14 +150,15 @@ async fn purges_and_uploads_reach_admin_listeners_by_https() {
         secure.admin,
         token.display()
     );
-    // The exit code is another matter: the first purge after a start takes longer than the run.
-    let said = secure.run(&secure.plain, &format!("{flags} --admin-ca {}", ca.display())).await;
-    let report = said.json();
+    // The exit code is not checked, because the first purge after a start takes longer than the
+    // run.
+    let output = secure.run(&secure.plain, &format!("{flags} --admin-ca {}", ca.display())).await;
+    let report = output.json();
     assert!(report["purges"]["acknowledged"].as_u64().unwrap() > 0, "{}", report["purges"]);
     assert_eq!(report["purges"]["failed"], 0, "{}", report["purges"]);
     assert_eq!(report["uploads"]["bytes"].as_array().map(Vec::len), Some(1), "{report}");
 
-    // The system's authorities have not issued its certificate.
+    // The system's CAs did not issue the admin listener's certificate.
     let report = secure.run(&secure.plain, &flags).await.json();
     assert_eq!(report["purges"]["acknowledged"], 0, "{}", report["purges"]);
     assert!(report["purges"]["reasons"].to_string().contains("--admin-ca"), "{report}");
@@ -164,23 +166,26 @@ async fn purges_and_uploads_reach_admin_listeners_by_https() {
 }
 
 #[tokio::test]
-async fn http2_is_not_taken_for_granted() {
-    let origin = Running::plain().await;
+async fn http2_run_fails_against_an_http1_server() {
+    let origin = RunningTestOrigin::plain().await;
     let line = format!("run --edge {} --seed {SEED} --duration 500ms --http2 --json", origin.url());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2, "a server of HTTP/1.1 passed for one of HTTP/2: {said:?}");
-    assert_eq!(said.json()["requests"]["verified"], 0);
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2, "an HTTP/1.1 server passed as HTTP/2: {output:?}");
+    assert_eq!(output.json()["requests"]["verified"], 0);
 }
 
 #[tokio::test]
-async fn certificates_that_are_none_are_said_before_the_run() {
+async fn invalid_cacert_is_reported_before_the_run() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("ca.pem");
-    let origin = Running::plain().await;
+    let origin = RunningTestOrigin::plain().await;
     let line = format!("run --edge {} --cacert {}", origin.url(), file.display());
-    let said = loadtest(&line).await;
-    assert!(said.code == 1 && said.err.contains("give a file of certificates"), "{said:?}");
+    let output = loadtest(&line).await;
+    assert!(
+        output.code == 1 && output.err.contains("give a PEM file of certificates"),
+        "{output:?}"
+    );
     std::fs::write(&file, "no certificate").unwrap();
-    let said = loadtest(&line).await;
-    assert!(said.code == 1 && said.err.contains("is not a PEM file"), "{said:?}");
+    let output = loadtest(&line).await;
+    assert!(output.code == 1 && output.err.contains("is not a PEM file"), "{output:?}");
 }

@@ -1,19 +1,19 @@
-//! When requests come, and for which objects: shapes, closed loops, scans and traces.
+//! Tests for request timing and object selection: shapes, closed loops, scans and traces.
 
 use serde_json::Value;
 
-use crate::support::{FalseEdge, Lie, Running, SEED, SLOW_MS, loadtest};
+use crate::support::{EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, SLOW_MS, loadtest};
 
 async fn report(edge: &str, flags: &str) -> Value {
     let line = format!("run --edge {edge} --seed {SEED} --sizes 100:1 {flags} --json");
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    said.json()
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    output.json()
 }
 
 #[tokio::test]
-async fn a_flash_crowd_wants_one_object_at_once() {
-    let origin = Running::plain().await;
+async fn flash_crowd_requests_one_object_at_once() {
+    let origin = RunningTestOrigin::plain().await;
     let flags = "--rate 20 --duration 1s --arrivals constant --objects 30 --zipf 5 \
                  --shape flash:at=500ms,requests=100";
     let report = report(&origin.url(), flags).await;
@@ -24,8 +24,8 @@ async fn a_flash_crowd_wants_one_object_at_once() {
 }
 
 #[tokio::test]
-async fn steps_and_ramps_have_rates_of_their_own() {
-    let origin = Running::plain().await;
+async fn steps_ramps_and_bursts_follow_their_rates() {
+    let origin = RunningTestOrigin::plain().await;
     let flags = "--rate 1 --duration 2s --arrivals constant --shape";
     let steps = report(&origin.url(), &format!("{flags} steps:10,60")).await;
     assert_eq!(steps["requests"]["due"], 70);
@@ -39,35 +39,38 @@ async fn steps_and_ramps_have_rates_of_their_own() {
 }
 
 #[tokio::test]
-async fn a_closed_loop_sends_as_fast_as_it_is_answered_and_says_so() {
-    let edge = FalseEdge::start(Lie::Slow).await;
+async fn closed_loop_is_paced_by_replies_and_noted_in_the_report() {
+    let edge = FaultyEdge::start(EdgeBehaviour::Slow).await;
     let flags = "--closed 3 --duration 1s --objects 5";
     let report = report(&edge.url(), flags).await;
     let verified = report["requests"]["verified"].as_u64().unwrap();
     // Three clients, each of which waits for its answer.
     assert!((3..=3 * 1000 / SLOW_MS + 3).contains(&verified), "{verified}");
-    assert_eq!((&report["scenario"]["closed_clients"], edge.seen()), (&3.into(), verified));
+    assert_eq!(
+        (&report["scenario"]["closed_clients"], edge.requests_received()),
+        (&3.into(), verified)
+    );
     assert!(report["latency"]["max_us"].as_u64().unwrap() >= SLOW_MS * 1000);
     let line = format!("run --edge {} --seed {SEED} --sizes 100:1 {flags}", edge.url());
-    let said = loadtest(&line).await;
-    assert!(said.out.contains("a closed loop of 3 clients: latency counts"), "{}", said.out);
+    let output = loadtest(&line).await;
+    assert!(output.out.contains("a closed loop of 3 clients: latency counts"), "{}", output.out);
 }
 
 #[tokio::test]
-async fn a_closed_loop_does_not_hammer_what_refuses() {
-    let edge = FalseEdge::start(Lie::Unavailable).await;
+async fn closed_loop_pauses_after_failures() {
+    let edge = FaultyEdge::start(EdgeBehaviour::Unavailable).await;
     let line = format!(
         "run --edge {} --seed {SEED} --sizes 100:1 --closed 2 --duration 1s --json",
         edge.url()
     );
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 2, "{said:?}");
-    assert!((2..=24).contains(&edge.seen()), "{}", edge.seen());
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 2, "{output:?}");
+    assert!((2..=24).contains(&edge.requests_received()), "{}", edge.requests_received());
 }
 
 #[tokio::test]
-async fn a_scan_asks_for_all_alike() {
-    let origin = Running::plain().await;
+async fn scan_requests_all_objects_equally() {
+    let origin = RunningTestOrigin::plain().await;
     let flags = "--rate 60 --arrivals constant --duration 1s --objects 20 --popularity scan";
     report(&origin.url(), flags).await;
     let counts: Vec<_> = origin.stats().await.paths.values().map(|path| path.requests).collect();
@@ -75,8 +78,8 @@ async fn a_scan_asks_for_all_alike() {
 }
 
 #[tokio::test]
-async fn a_trace_is_replayed_in_its_own_time_or_faster() {
-    let origin = Running::plain().await;
+async fn trace_is_replayed_at_the_requested_speed() {
+    let origin = RunningTestOrigin::plain().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("trace.csv");
     let lines = (0..40).map(|i| format!("{},{},{}\n", i % 4, 1000 + i % 4, i / 10));
@@ -93,11 +96,13 @@ async fn a_trace_is_replayed_in_its_own_time_or_faster() {
         "three seconds at three times the speed: {elapsed_ms}"
     );
     assert_eq!(origin.stats().await.paths["/o/1003/load-1-3"].requests, 10);
-    for (text, wanted) in [("a,5,1\nb,5,0\n", "line 2: \"0\" is no moment"), ("", "no request")] {
+    for (text, wanted) in
+        [("a,5,1\nb,5,0\n", "line 2: \"0\" is not a valid time"), ("", "no request")]
+    {
         std::fs::write(&file, text).unwrap();
-        let said =
+        let output =
             loadtest(&format!("run --edge {} --trace {}", origin.url(), file.display())).await;
-        assert!(said.code == 1 && said.err.contains(wanted), "{said:?}");
-        assert!(said.err.contains("--trace /"), "{}", said.err);
+        assert!(output.code == 1 && output.err.contains(wanted), "{output:?}");
+        assert!(output.err.contains("--trace /"), "{}", output.err);
     }
 }

@@ -1,4 +1,4 @@
-//! Runs that several processes share: their report is that of one.
+//! Tests that a run shared by several processes gives the same report as a single process.
 
 use std::{
     fs,
@@ -12,10 +12,12 @@ use tokio::{
     process::{Child, Command},
 };
 
-use crate::support::{FalseEdge, Lie, Running, SEED, end, loadtest, signal, start};
+use crate::support::{
+    EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, loadtest, signal, start, wait_for_exit,
+};
 
-/// For processes to end that are to end at once, on a busy machine.
-const ENDS_WITHIN: Duration = Duration::from_secs(60);
+/// How long processes may take to exit on a busy machine.
+const EXIT_DEADLINE: Duration = Duration::from_secs(60);
 
 fn flags(edge: &str) -> String {
     format!(
@@ -25,18 +27,18 @@ fn flags(edge: &str) -> String {
 }
 
 /// Runs share `number` of 3, and writes its sums.
-async fn share(edge: &str, number: usize, folder: &Path) -> Value {
+async fn run_share(edge: &str, number: usize, folder: &Path) -> Value {
     let line = format!(
         "run {} --share {number}/3 --sums {} --json",
         flags(edge),
         folder.join(format!("{number}.sums")).display()
     );
-    let said = end(start(&line.split_whitespace().collect::<Vec<_>>())).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    said.json()
+    let output = wait_for_exit(start(&line.split_whitespace().collect::<Vec<_>>())).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    output.json()
 }
 
-fn merged(folder: &Path, numbers: &[usize]) -> String {
+fn merge_command(folder: &Path, numbers: &[usize]) -> String {
     let files = numbers.iter().map(|number| folder.join(format!("{number}.sums")));
     let files: Vec<String> = files.map(|file| file.display().to_string()).collect();
     format!("merge {} --json", files.join(" "))
@@ -44,14 +46,17 @@ fn merged(folder: &Path, numbers: &[usize]) -> String {
 
 #[tokio::test]
 async fn three_processes_report_as_one() {
-    let (origin, folder) = (Running::plain().await, tempfile::tempdir().unwrap());
+    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
     let (edge, folder) = (origin.url(), folder.path());
     let alone = loadtest(&format!("run {} --json", flags(&edge))).await.json();
-    let (one, two, three) =
-        tokio::join!(share(&edge, 1, folder), share(&edge, 2, folder), share(&edge, 3, folder));
-    let said = loadtest(&merged(folder, &[3, 1, 2])).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let (one, two, three) = tokio::join!(
+        run_share(&edge, 1, folder),
+        run_share(&edge, 2, folder),
+        run_share(&edge, 3, folder)
+    );
+    let output = loadtest(&merge_command(folder, &[3, 1, 2])).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     for part in [&one, &two, &three] {
         assert!(part["requests"]["due"].as_u64().unwrap() > 40, "{}", part["requests"]);
         assert!(part["latency"]["max_us"].as_u64() <= report["latency"]["max_us"].as_u64());
@@ -59,8 +64,10 @@ async fn three_processes_report_as_one() {
     // The same requests as those of one process.
     for key in ["due", "sent", "verified", "failed"] {
         assert_eq!(report["requests"][key], alone["requests"][key], "{key}");
-        let sum: u64 =
-            [&one, &two, &three].map(|of| of["requests"][key].as_u64().unwrap()).iter().sum();
+        let sum: u64 = [&one, &two, &three]
+            .map(|share_report| share_report["requests"][key].as_u64().unwrap())
+            .iter()
+            .sum();
         assert_eq!(report["requests"][key], sum, "{key}");
     }
     assert_eq!(report["received"]["bytes"], alone["received"]["bytes"]);
@@ -78,56 +85,60 @@ async fn three_processes_report_as_one() {
     };
     assert_eq!(kinds(&report), kinds(&alone));
     let keys = |report: &Value| report.as_object().unwrap().keys().cloned().collect::<Vec<_>>();
-    assert_eq!(keys(&report), keys(&alone), "the form is that of one run");
+    assert_eq!(keys(&report), keys(&alone), "the keys are those of a single run");
 }
 
 #[tokio::test]
-async fn what_does_not_fit_together_is_named() {
-    let (origin, folder) = (Running::plain().await, tempfile::tempdir().unwrap());
+async fn merge_rejects_missing_repeated_and_foreign_shares() {
+    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
     let (edge, folder) = (origin.url(), folder.path());
-    tokio::join!(share(&edge, 1, folder), share(&edge, 2, folder));
+    tokio::join!(run_share(&edge, 1, folder), run_share(&edge, 2, folder));
     fs::copy(folder.join("1.sums"), folder.join("3.sums")).unwrap();
-    let said = loadtest(&merged(folder, &[1, 2])).await;
-    assert!(said.code == 1 && said.err.contains("share 3/3 is missing"), "{said:?}");
-    let said = loadtest(&merged(folder, &[1, 2, 3])).await;
-    assert!(said.code == 1 && said.err.contains("3.sums: share 1/3 is there already"), "{said:?}");
+    let output = loadtest(&merge_command(folder, &[1, 2])).await;
+    assert!(output.code == 1 && output.err.contains("share 3/3 is missing"), "{output:?}");
+    let output = loadtest(&merge_command(folder, &[1, 2, 3])).await;
+    assert!(
+        output.code == 1 && output.err.contains("3.sums: share 1/3 is given twice"),
+        "{output:?}"
+    );
     let other = fs::read_to_string(folder.join("2.sums")).unwrap();
     fs::write(folder.join("2.sums"), other.replacen("\"100\"", "\"90\"", 1)).unwrap();
-    let said = loadtest(&merged(folder, &[1, 2])).await;
-    assert!(said.code == 1 && said.err.contains("is of another run than"), "{said:?}");
+    let output = loadtest(&merge_command(folder, &[1, 2])).await;
+    assert!(output.code == 1 && output.err.contains("is from a different run than"), "{output:?}");
     fs::write(folder.join("2.sums"), "{}").unwrap();
-    let said = loadtest(&merged(folder, &[1, 2])).await;
-    assert!(said.code == 1 && said.err.contains("--sums FILE` wrote"), "{said:?}");
+    let output = loadtest(&merge_command(folder, &[1, 2])).await;
+    assert!(output.code == 1 && output.err.contains("--sums FILE` wrote"), "{output:?}");
 }
 
 #[tokio::test]
-async fn workers_are_started_and_put_together() {
-    let (origin, folder) = (Running::plain().await, tempfile::tempdir().unwrap());
+async fn workers_are_started_and_their_results_merged() {
+    let (origin, folder) = (RunningTestOrigin::plain().await, tempfile::tempdir().unwrap());
     let (edge, html) = (origin.url(), folder.path().join("r.html"));
     let line = format!("run {} --workers 3 --json --html {}", flags(&edge), html.display());
-    let said = loadtest(&line).await;
-    assert_eq!(said.code, 0, "{said:?}");
-    let report = said.json();
+    let output = loadtest(&line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
     let due = report["requests"]["due"].as_u64().unwrap();
     assert!((150..260).contains(&due), "{due}");
     assert_eq!(report["requests"]["verified"], due);
-    // What leaves the origin for the counts themselves is not counted.
+    // Requests that read the origin's counters are not counted.
     assert_eq!(origin.stats().await.totals.requests, due);
     assert!(fs::read_to_string(html).unwrap().contains("--workers 3"));
     let closed = format!("run {} --workers 2 --closed 5 --json", flags(&edge));
     let report = loadtest(&closed).await.json();
     assert_eq!((&report["scenario"]["closed_clients"], &report["ok"]), (&5.into(), &true.into()));
-    let said = loadtest(&format!("run {} --workers 2 --share 1/2", flags(&edge))).await;
-    assert!(said.code == 64 && said.err.contains("cannot be used with"), "{said:?}");
-    let said = loadtest("run --edge http://127.0.0.1:1 --workers 2").await;
-    assert_eq!(said.code, 1, "{said:?}");
-    for wanted in ["of 2 could not do its share", "no edge takes a connection"] {
-        assert!(said.err.contains(wanted), "{wanted}: {}", said.err);
+    let output = loadtest(&format!("run {} --workers 2 --share 1/2", flags(&edge))).await;
+    assert!(output.code == 64 && output.err.contains("cannot be used with"), "{output:?}");
+    let output = loadtest("run --edge http://127.0.0.1:1 --workers 2").await;
+    assert_eq!(output.code, 1, "{output:?}");
+    for wanted in ["of 2 failed, so there is no report", "no edge accepts connections"] {
+        assert!(output.err.contains(wanted), "{wanted}: {}", output.err);
     }
 }
 
-/// What a run of three processes tells on standard error until that is `enough`.
-async fn told(edge: &str, more: &[&str], enough: impl AsyncFn(&str) -> bool) {
+/// Starts a run with three workers, reads its standard error until a line satisfies `enough`, and
+/// stops it.
+async fn watch_progress(edge: &str, more: &[&str], enough: impl AsyncFn(&str) -> bool) {
     let seed = SEED.to_string();
     let words = ["run", "--edge", edge, "--seed", &seed, "--duration", "1h", "--sizes", "100:1"];
     let mut child = start(&[&words[..], &["--workers", "3"], more].concat());
@@ -138,28 +149,28 @@ async fn told(edge: &str, more: &[&str], enough: impl AsyncFn(&str) -> bool) {
             line = lines.next_line().await.unwrap().unwrap();
         }
     };
-    tokio::time::timeout(ENDS_WITHIN, read).await.unwrap();
+    tokio::time::timeout(EXIT_DEADLINE, read).await.unwrap();
     signal(&child, "INT").await;
-    tokio::time::timeout(ENDS_WITHIN, end(child)).await.unwrap();
+    tokio::time::timeout(EXIT_DEADLINE, wait_for_exit(child)).await.unwrap();
 }
 
-/// A line of `--follow`; null for what is none.
-fn sums(line: &str) -> Value {
+/// Parses a line of `--follow`; null if it is not JSON.
+fn parse_progress(line: &str) -> Value {
     serde_json::from_str(line).unwrap_or_default()
 }
 
 #[tokio::test]
-async fn workers_show_their_sums_as_one_process_does() {
-    let origin = Running::plain().await;
-    told(&origin.url(), &[], async |line| {
+async fn workers_show_combined_progress() {
+    let origin = RunningTestOrigin::plain().await;
+    watch_progress(&origin.url(), &[], async |line| {
         line.contains(" s  ") && line.contains(" requests/s  ") && line.ends_with("  0 failed")
     })
     .await;
     let before = origin.stats().await.totals.requests;
-    told(&origin.url(), &["--follow"], async |line| {
-        let verified = sums(line)["verified"].as_u64().unwrap_or(0);
+    watch_progress(&origin.url(), &["--follow"], async |line| {
+        let verified = parse_progress(line)["verified"].as_u64().unwrap_or(0);
         let sent = origin.stats().await.totals.requests - before;
-        // One share is a third of that.
+        // A single worker would report only a third of `sent`.
         assert!(verified <= sent, "{verified} of {sent}");
         verified > 100 && 2 * verified > sent
     })
@@ -167,10 +178,10 @@ async fn workers_show_their_sums_as_one_process_does() {
 }
 
 #[tokio::test]
-async fn workers_tell_their_failures_as_one_process_does() {
-    let liar = FalseEdge::start(Lie::Unavailable).await;
-    told(&liar.url(), &["--follow"], async |line| {
-        let sums = sums(line);
+async fn workers_report_their_failures_in_progress_lines() {
+    let faulty = FaultyEdge::start(EdgeBehaviour::Unavailable).await;
+    watch_progress(&faulty.url(), &["--follow"], async |line| {
+        let sums = parse_progress(line);
         let failures = sums["failures"].as_array().map_or(&[][..], Vec::as_slice);
         assert!(failures.iter().all(|failure| failure["kind"] == "status"), "{line}");
         sums["failed"].as_u64() >= Some(10) && !failures.is_empty()
@@ -178,7 +189,7 @@ async fn workers_tell_their_failures_as_one_process_does() {
     .await;
 }
 
-/// The processes that `child` has started, each with its words.
+/// The `/proc` folder and command line of each process that `child` has started.
 fn children(child: &Child) -> Vec<(PathBuf, String)> {
     let tasks = fs::read_dir(format!("/proc/{}/task", child.id().unwrap())).unwrap();
     let pids = tasks.flat_map(|task| {
@@ -186,15 +197,15 @@ fn children(child: &Child) -> Vec<(PathBuf, String)> {
         pids.split_whitespace().map(str::to_owned).collect::<Vec<_>>()
     });
     let words = |pid: String| {
-        let place = Path::new("/proc").join(pid);
-        let words = fs::read_to_string(place.join("cmdline")).unwrap_or_default();
-        (place, words)
+        let proc_dir = Path::new("/proc").join(pid);
+        let words = fs::read_to_string(proc_dir.join("cmdline")).unwrap_or_default();
+        (proc_dir, words)
     };
     pids.map(words).collect()
 }
 
-/// A run of three processes that are at work, and these.
-async fn three_at_work(origin: &Running) -> (Child, Vec<(PathBuf, String)>) {
+/// Starts a run with three workers, and returns it and the workers once they are sending requests.
+async fn start_three_workers(origin: &RunningTestOrigin) -> (Child, Vec<(PathBuf, String)>) {
     let (url, seed) = (origin.url(), SEED.to_string());
     let words = ["run", "--edge", &url, "--seed", &seed, "--duration", "1h", "--sizes", "100:1"];
     let child = start(&[&words[..], &["--workers", "3"]].concat());
@@ -206,46 +217,50 @@ async fn three_at_work(origin: &Running) -> (Child, Vec<(PathBuf, String)>) {
     (child, workers)
 }
 
-async fn all_gone(workers: &[(PathBuf, String)]) {
+async fn wait_until_exited(workers: &[(PathBuf, String)]) {
     let gone = async {
-        // One that has ended and is not waited for has no words any more.
-        let runs = |place: &Path| fs::read(place.join("cmdline")).is_ok_and(|of| !of.is_empty());
+        // A zombie process has an empty command line.
+        let runs = |proc_dir: &Path| {
+            fs::read(proc_dir.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty())
+        };
         while workers.iter().any(|(place, _)| runs(place)) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(ENDS_WITHIN, gone).await.unwrap();
+    tokio::time::timeout(EXIT_DEADLINE, gone).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_worker_that_dies_is_named_and_the_run_ends() {
-    let origin = Running::plain().await;
-    let (child, workers) = three_at_work(&origin).await;
+    let origin = RunningTestOrigin::plain().await;
+    let (child, workers) = start_three_workers(&origin).await;
     let second = workers.iter().find(|(_, words)| words.contains("--worker=2/3")).unwrap();
     let pid = second.0.file_name().unwrap();
     assert!(Command::new("kill").arg("-KILL").arg(pid).status().await.unwrap().success());
-    let said = tokio::time::timeout(ENDS_WITHIN, end(child)).await.unwrap();
-    assert_eq!((said.code, said.out.as_str()), (1, ""), "{said:?}");
-    for wanted in ["worker 2 of 3 could not do its share", "SIGKILL", "it said nothing; see"] {
-        assert!(said.err.contains(wanted), "{wanted}: {}", said.err);
+    let output = tokio::time::timeout(EXIT_DEADLINE, wait_for_exit(child)).await.unwrap();
+    assert_eq!((output.code, output.out.as_str()), (1, ""), "{output:?}");
+    for wanted in
+        ["worker 2 of 3 failed, so there is no report", "SIGKILL", "its log is empty; check"]
+    {
+        assert!(output.err.contains(wanted), "{wanted}: {}", output.err);
     }
-    all_gone(&workers).await;
+    wait_until_exited(&workers).await;
 }
 
 #[tokio::test]
-async fn workers_end_with_whoever_started_them() {
-    let origin = Running::plain().await;
-    let (mut child, workers) = three_at_work(&origin).await;
+async fn workers_exit_when_their_parent_is_killed() {
+    let origin = RunningTestOrigin::plain().await;
+    let (mut child, workers) = start_three_workers(&origin).await;
     signal(&child, "KILL").await;
     child.wait().await.unwrap();
-    all_gone(&workers).await;
+    wait_until_exited(&workers).await;
 }
 
 #[tokio::test]
-async fn workers_that_are_told_to_stop_report_what_they_have() {
-    let origin = Running::plain().await;
-    let (child, _) = three_at_work(&origin).await;
+async fn interrupted_workers_report_partial_results() {
+    let origin = RunningTestOrigin::plain().await;
+    let (child, _) = start_three_workers(&origin).await;
     signal(&child, "INT").await;
-    let said = tokio::time::timeout(ENDS_WITHIN, end(child)).await.unwrap();
-    assert!(said.code == 0 && said.out.contains("ended early"), "{said:?}");
+    let output = tokio::time::timeout(EXIT_DEADLINE, wait_for_exit(child)).await.unwrap();
+    assert!(output.code == 0 && output.out.contains("ended early"), "{output:?}");
 }

@@ -1,4 +1,5 @@
-//! A running origin, servers that lie, a client that shows the raw reply, and the binary itself.
+//! Test helpers: a running origin, faulty edges, a client that exposes the raw reply, and the
+//! binary itself.
 
 use std::{
     collections::BTreeMap,
@@ -13,11 +14,11 @@ use std::{
 };
 
 use shoal_loadtest::{
-    content::{Content, ObjectName},
-    origin::{Origin, stats::StatsDocument},
-    play::{Programs, Stage},
+    content::{ContentGenerator, ObjectName},
+    origin::{DemoOriginServer, stats::StatsDocument},
+    play::{PlayCluster, Programs},
     scenario::{OriginScenario, PlayScenario},
-    tasks::Group,
+    tasks::TaskGroup,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -29,20 +30,20 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const SEED: u64 = 7;
 
 /// An origin in this process; stops when dropped.
-pub(crate) struct Running {
+pub(crate) struct RunningTestOrigin {
     pub(crate) address: SocketAddr,
     pub(crate) stop: CancellationToken,
-    pub(crate) tasks: Group,
+    pub(crate) tasks: TaskGroup,
 }
 
-impl Running {
+impl RunningTestOrigin {
     pub(crate) async fn plain() -> Self {
         Self::start(OriginScenario::loopback(SEED)).await
     }
 
     pub(crate) async fn start(scenario: OriginScenario) -> Self {
-        let origin = Origin::bind(&scenario).await.unwrap();
-        let (stop, tasks) = (CancellationToken::new(), Group::new());
+        let origin = DemoOriginServer::bind(&scenario).await.unwrap();
+        let (stop, tasks) = (CancellationToken::new(), TaskGroup::new());
         let address = origin.address();
         tasks.spawn(origin.serve(stop.clone()));
         Self { address, stop, tasks }
@@ -52,11 +53,16 @@ impl Running {
         format!("http://{}", self.address)
     }
 
-    pub(crate) async fn get(&self, path: &str) -> Raw {
-        self.ask("GET", path, &[]).await
+    pub(crate) async fn get(&self, path: &str) -> RawHttpReply {
+        self.send("GET", path, &[]).await
     }
 
-    pub(crate) async fn ask(&self, method: &str, path: &str, fields: &[(&str, &str)]) -> Raw {
+    pub(crate) async fn send(
+        &self,
+        method: &str,
+        path: &str,
+        fields: &[(&str, &str)],
+    ) -> RawHttpReply {
         request(self.address, method, path, fields, b"").await
     }
 
@@ -65,7 +71,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningTestOrigin {
     fn drop(&mut self) {
         self.stop.cancel();
         self.tasks.abort();
@@ -74,15 +80,15 @@ impl Drop for Running {
 
 /// A reply as it came over the wire, with chunks joined.
 #[derive(Debug)]
-pub(crate) struct Raw {
+pub(crate) struct RawHttpReply {
     pub(crate) status: u16,
     pub(crate) fields: BTreeMap<String, String>,
     pub(crate) body: Vec<u8>,
     /// False when the connection ended before the body did.
-    pub(crate) whole: bool,
+    pub(crate) is_complete: bool,
 }
 
-impl Raw {
+impl RawHttpReply {
     pub(crate) fn field(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(String::as_str)
     }
@@ -99,7 +105,7 @@ pub(crate) async fn request(
     path: &str,
     fields: &[(&str, &str)],
     body: &[u8],
-) -> Raw {
+) -> RawHttpReply {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let mut head = format!("{method} {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n");
     for (name, value) in fields {
@@ -121,7 +127,7 @@ pub(crate) async fn request(
     parse(method, &bytes)
 }
 
-fn parse(method: &str, bytes: &[u8]) -> Raw {
+fn parse(method: &str, bytes: &[u8]) -> RawHttpReply {
     let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").unwrap();
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
     let mut lines = head.lines();
@@ -135,7 +141,7 @@ fn parse(method: &str, bytes: &[u8]) -> Raw {
     let (body, whole) = if chunked { join_chunks(rest) } else { (rest.to_vec(), true) };
     let declared = fields.get("content-length").map(|value| value.parse::<usize>().unwrap());
     let complete = method == "HEAD" || declared.is_none_or(|length| length == body.len());
-    Raw { status, fields, body, whole: whole && complete }
+    RawHttpReply { status, fields, body, is_complete: whole && complete }
 }
 
 fn join_chunks(mut rest: &[u8]) -> (Vec<u8>, bool) {
@@ -158,19 +164,19 @@ fn join_chunks(mut rest: &[u8]) -> (Vec<u8>, bool) {
 }
 
 /// What the origin should have sent for `path`.
-pub(crate) fn bytes_of(path: &str) -> Vec<u8> {
+pub(crate) fn expected_bytes(path: &str) -> Vec<u8> {
     let size = ObjectName::parse(path).unwrap().size_bytes();
     let mut bytes = vec![0; usize::try_from(size).unwrap()];
-    Content::new(SEED).read(path, 0, &mut bytes).unwrap();
+    ContentGenerator::new(SEED).read(path, 0, &mut bytes).unwrap();
     bytes
 }
 
-/// How a false edge answers.
+/// How a [`FaultyEdge`] answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lie {
+pub(crate) enum EdgeBehaviour {
     /// The right bytes, and a `Cache-Status`.
-    None,
-    /// One byte in the middle is another.
+    Correct,
+    /// One byte in the middle is changed.
     FlippedByte,
     /// Half of the declared body, then the end of the connection.
     Truncated,
@@ -182,23 +188,23 @@ pub(crate) enum Lie {
     Unavailable,
     /// The connection ends without a reply.
     Closed,
-    /// Nothing, for a long time.
+    /// No reply for a long time.
     Silent,
-    /// The right bytes, a little later, one request after the other.
+    /// The right bytes after [`SLOW_MS`].
     Slow,
     /// The right bytes for the host `demo.local`, 421 for others.
     OneHost,
-    /// The whole object, whatever part was asked for.
+    /// The whole object, even for a range request.
     NoRanges,
-    /// The part that was asked for by its head, and the bytes before it.
+    /// The requested `Content-Range`, but bytes that start one position earlier.
     ShiftedPart,
-    /// Another part than was asked for, and it says so.
+    /// A different range than requested, with a matching `Content-Range`.
     OtherPart,
-    /// 304 to whatever tag.
+    /// 304 for any tag.
     AlwaysUnchanged,
-    /// 200 to whatever tag.
+    /// 200 for any tag.
     NeverUnchanged,
-    /// The object's first version for ever, with its tag.
+    /// Always the object's first version, with its tag.
     Unpurged,
     /// An admin listener that acknowledges every purge.
     Acknowledges,
@@ -206,25 +212,25 @@ pub(crate) enum Lie {
 
 pub(crate) const SLOW_MS: u64 = 100;
 
-/// An edge that answers with `lie` until its tasks are dropped.
-pub(crate) struct FalseEdge {
+/// A fake edge with the given [`EdgeBehaviour`]; stops on drop.
+pub(crate) struct FaultyEdge {
     pub(crate) address: SocketAddr,
-    tasks: Group,
+    tasks: TaskGroup,
     seen: Arc<AtomicU64>,
 }
 
-impl FalseEdge {
-    pub(crate) async fn start(lie: Lie) -> Self {
+impl FaultyEdge {
+    pub(crate) async fn start(behaviour: EdgeBehaviour) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let tasks = Group::new();
+        let tasks = TaskGroup::new();
         let connections = tasks.clone();
         let seen = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&seen);
         tasks.spawn(async move {
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
-                connections.spawn(answer(stream, lie, Arc::clone(&counter)));
+                connections.spawn(respond(stream, behaviour, Arc::clone(&counter)));
             }
         });
         Self { address, tasks, seen }
@@ -234,19 +240,19 @@ impl FalseEdge {
         format!("http://{}", self.address)
     }
 
-    /// Requests whose heads it has read.
-    pub(crate) fn seen(&self) -> u64 {
+    /// The number of requests received.
+    pub(crate) fn requests_received(&self) -> u64 {
         self.seen.load(Relaxed)
     }
 }
 
-impl Drop for FalseEdge {
+impl Drop for FaultyEdge {
     fn drop(&mut self) {
         self.tasks.abort();
     }
 }
 
-async fn answer(mut stream: TcpStream, lie: Lie, seen: Arc<AtomicU64>) {
+async fn respond(mut stream: TcpStream, behaviour: EdgeBehaviour, seen: Arc<AtomicU64>) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         match stream.read_u8().await {
@@ -257,48 +263,52 @@ async fn answer(mut stream: TcpStream, lie: Lie, seen: Arc<AtomicU64>) {
     seen.fetch_add(1, Relaxed);
     let head = String::from_utf8(head).unwrap();
     let path = head.split(' ').nth(1).unwrap();
-    if lie == Lie::Acknowledges {
+    if behaviour == EdgeBehaviour::Acknowledges {
         return acknowledge(stream).await;
     }
-    let mut body = bytes_of(path);
-    let mut more = format!("ETag: {}\r\n", Content::new(SEED).etag(path).unwrap());
+    let mut body = expected_bytes(path);
+    let mut more = format!("ETag: {}\r\n", ContentGenerator::new(SEED).etag(path).unwrap());
     let (size, half) = (body.len(), body.len() / 2);
     let (mut status, mut length) = ("200 OK", size);
-    match lie {
-        Lie::None => {}
-        Lie::FlippedByte => body[half] ^= 1,
-        Lie::Truncated => body.truncate(half),
-        Lie::ShortLength => {
+    match behaviour {
+        EdgeBehaviour::Correct => {}
+        EdgeBehaviour::FlippedByte => body[half] ^= 1,
+        EdgeBehaviour::Truncated => body.truncate(half),
+        EdgeBehaviour::ShortLength => {
             body.truncate(half);
             length = half;
         }
-        Lie::Surplus => {
+        EdgeBehaviour::Surplus => {
             body.push(0);
             length = size + 1;
         }
-        Lie::Unavailable => status = "503 Service Unavailable",
-        Lie::Closed => return,
-        Lie::Silent => tokio::time::sleep(Duration::from_secs(3600)).await,
-        Lie::Slow => tokio::time::sleep(Duration::from_millis(SLOW_MS)).await,
-        Lie::OneHost if head.to_lowercase().contains("\r\nhost: demo.local\r\n") => {}
-        Lie::OneHost => status = "421 Misdirected Request",
-        Lie::NoRanges | Lie::NeverUnchanged | Lie::Unpurged => {}
-        Lie::ShiftedPart | Lie::OtherPart => {
+        EdgeBehaviour::Unavailable => status = "503 Service Unavailable",
+        EdgeBehaviour::Closed => return,
+        EdgeBehaviour::Silent => tokio::time::sleep(Duration::from_secs(3600)).await,
+        EdgeBehaviour::Slow => tokio::time::sleep(Duration::from_millis(SLOW_MS)).await,
+        EdgeBehaviour::OneHost if head.to_lowercase().contains("\r\nhost: demo.local\r\n") => {}
+        EdgeBehaviour::OneHost => status = "421 Misdirected Request",
+        EdgeBehaviour::NoRanges | EdgeBehaviour::NeverUnchanged | EdgeBehaviour::Unpurged => {}
+        EdgeBehaviour::ShiftedPart | EdgeBehaviour::OtherPart => {
             let (first, last) = range_in(&head);
             let moved = usize::from(first > 0);
-            let said = if lie == Lie::OtherPart { moved } else { 0 };
+            let declared_shift = if behaviour == EdgeBehaviour::OtherPart { moved } else { 0 };
             status = "206 Partial Content";
-            more += &format!("Content-Range: bytes {}-{}/{size}\r\n", first - said, last - said);
+            more += &format!(
+                "Content-Range: bytes {}-{}/{size}\r\n",
+                first - declared_shift,
+                last - declared_shift
+            );
             body = body[first - moved..=last - moved].to_vec();
             length = body.len();
         }
-        Lie::AlwaysUnchanged if head.to_lowercase().contains("\r\nif-none-match: ") => {
+        EdgeBehaviour::AlwaysUnchanged if head.to_lowercase().contains("\r\nif-none-match: ") => {
             let head = "HTTP/1.1 304 Not Modified\r\nConnection: close\r\n\r\n";
             let _gone = stream.write_all(head.as_bytes()).await;
             return;
         }
-        Lie::AlwaysUnchanged => {}
-        Lie::Acknowledges => {}
+        EdgeBehaviour::AlwaysUnchanged => {}
+        EdgeBehaviour::Acknowledges => {}
     }
     let head = format!(
         "HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n{more}\
@@ -323,36 +333,36 @@ async fn acknowledge(mut stream: TcpStream) {
     let _gone = stream.write_all(format!("{head}{body}").as_bytes()).await;
 }
 
-/// What the binary said and how it ended.
+/// The binary's exit code and output.
 #[derive(Debug)]
-pub(crate) struct Said {
+pub(crate) struct LoadtestOutput {
     pub(crate) code: i32,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Said {
+impl LoadtestOutput {
     pub(crate) fn json(&self) -> serde_json::Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 }
 
-/// A cluster of real members in `folder`, with an origin; its starter ends it.
-pub(crate) async fn cluster(folder: &Path) -> Stage {
-    let wanted = "name = 'There'\nabout = 'it is there'\n[cluster]\nsuper_nodes = 1\nnodes = 2\n";
-    let wanted = PlayScenario::read("there", wanted, &[]).unwrap();
+/// Starts a cluster of real members and an origin in `folder`. The caller must shut it down.
+pub(crate) async fn start_cluster(folder: &Path) -> PlayCluster {
+    let toml = "name = 'There'\nabout = 'it is there'\n[cluster]\nsuper_nodes = 1\nnodes = 2\n";
+    let wanted = PlayScenario::read("there", toml, &[]).unwrap();
     let shoal = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("shoal");
     let programs = Programs { shoal: Some(&shoal), next: None };
-    Stage::set(&wanted, programs, folder, None).await.unwrap()
+    PlayCluster::start(&wanted, programs, folder, None).await.unwrap()
 }
 
-/// Starts the binary with these words.
-pub(crate) fn start(words: &[&str]) -> Child {
-    start_reading(words, Stdio::null())
+/// Starts the binary with these arguments.
+pub(crate) fn start(args: &[&str]) -> Child {
+    start_with_stdin(args, Stdio::null())
 }
 
-/// Starts the binary with these words and this standard input.
-pub(crate) fn start_reading(words: &[&str], input: Stdio) -> Child {
+/// Starts the binary with these arguments and this standard input.
+pub(crate) fn start_with_stdin(words: &[&str], input: Stdio) -> Child {
     Command::new(env!("CARGO_BIN_EXE_shoal-loadtest"))
         .args(words)
         .stdin(input)
@@ -363,19 +373,19 @@ pub(crate) fn start_reading(words: &[&str], input: Stdio) -> Child {
         .unwrap()
 }
 
-/// Waits for the binary to end.
-pub(crate) async fn end(child: Child) -> Said {
+/// Waits for the binary to exit.
+pub(crate) async fn wait_for_exit(child: Child) -> LoadtestOutput {
     let output = child.wait_with_output().await.unwrap();
-    Said {
+    LoadtestOutput {
         code: output.status.code().unwrap(),
         out: String::from_utf8(output.stdout).unwrap(),
         err: String::from_utf8(output.stderr).unwrap(),
     }
 }
 
-/// Runs the binary with the words of `line` to its end.
-pub(crate) async fn loadtest(line: &str) -> Said {
-    end(start(&line.split_whitespace().collect::<Vec<_>>())).await
+/// Runs the binary to completion with the arguments in `line`.
+pub(crate) async fn loadtest(line: &str) -> LoadtestOutput {
+    wait_for_exit(start(&line.split_whitespace().collect::<Vec<_>>())).await
 }
 
 /// Sends a signal to a process that a test started.

@@ -7,7 +7,7 @@ use serde_json::Value;
 /// `GET /v1/members`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Members {
+pub struct MembersResponse {
     /// The id of the cluster.
     pub cluster_id: String,
     /// The identifier of the current membership.
@@ -20,7 +20,7 @@ pub struct Members {
     pub removed: Vec<String>,
 }
 
-/// A member in [`Members`].
+/// A member in [`MembersResponse`].
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct TierMember {
@@ -41,12 +41,12 @@ pub struct TierMember {
 /// `GET /status`, of which the operator needs only the versions.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Status {
+pub struct StatusResponse {
     /// The members.
     pub members: Vec<MemberVersion>,
 }
 
-/// A member in [`Status`].
+/// A member in [`StatusResponse`].
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct MemberVersion {
@@ -83,7 +83,7 @@ pub struct StopGate {
 /// `PUT /v1/sites/NAME`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Site {
+pub struct PutSiteResponse {
     /// Its revision, a position in the index.
     pub revision: String,
     /// Nodes that serve this revision.
@@ -112,9 +112,9 @@ pub struct StoredSites {
 /// `POST /v1/purge`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Purged {
+pub struct PurgeResponseBody {
     /// The result of each purge.
-    pub purges: Vec<PurgedOne>,
+    pub purges: Vec<PurgeItemResult>,
     /// How many failed.
     pub failed: u64,
 }
@@ -122,7 +122,7 @@ pub struct Purged {
 /// The result of a purge.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct PurgedOne {
+pub struct PurgeItemResult {
     /// The fence's position in the index.
     pub position: Option<u64>,
     /// Nodes that have applied the purge.
@@ -134,7 +134,7 @@ pub struct PurgedOne {
 /// `POST /v1/prefetch` and `GET /v1/prefetch/ID`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Prefetch {
+pub struct PrefetchRunResponse {
     /// The id of the run.
     pub id: String,
     /// Copies to fetch.

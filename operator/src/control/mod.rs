@@ -69,8 +69,8 @@ pub enum CallError {
         remedy: String,
     },
     /// The answer cannot be parsed.
-    #[error("{address} answered something strange: {reason}")]
-    Strange {
+    #[error("{address} sent an invalid response: {reason}")]
+    InvalidResponse {
         /// The member.
         address: String,
         /// What is wrong with the answer.
@@ -102,7 +102,7 @@ pub struct AdminListener {
 
 /// Calls members with the operator's token.
 #[derive(Clone)]
-pub struct Caller {
+pub struct ControlClient {
     token: Option<String>,
     /// Earlier tokens, the newest first, for members that were not restarted since they were replaced.
     former: Vec<String>,
@@ -111,7 +111,7 @@ pub struct Caller {
     tls: Result<TlsConnector, String>,
 }
 
-impl Caller {
+impl ControlClient {
     /// Calls members with `token`. Without one, calls that need it fail as if nobody answered.
     pub fn new(token: Option<String>, port: u16) -> Self {
         Self {
@@ -123,12 +123,12 @@ impl Caller {
     }
 
     /// Uses `former` for members that refuse the token.
-    pub fn formerly(self, former: impl IntoIterator<Item = String>) -> Self {
+    pub fn with_former_tokens(self, former: impl IntoIterator<Item = String>) -> Self {
         Self { former: former.into_iter().collect(), ..self }
     }
 
     /// Verifies members' certificates by the CA in `pem`.
-    pub fn trusting(self, pem: &[u8]) -> Self {
+    pub fn with_ca(self, pem: &[u8]) -> Self {
         Self { tls: connector(pem), ..self }
     }
 
@@ -188,8 +188,9 @@ impl Caller {
     }
 
     fn parse<T: DeserializeOwned>(&self, host: AdminListener, json: &[u8]) -> Result<T, CallError> {
-        let strange = |reason: String| CallError::Strange { address: self.address(host), reason };
-        serde_json::from_slice(json).map_err(|error| strange(error.to_string()))
+        let invalid =
+            |reason: String| CallError::InvalidResponse { address: self.address(host), reason };
+        serde_json::from_slice(json).map_err(|error| invalid(error.to_string()))
     }
 
     async fn call(
@@ -228,7 +229,7 @@ impl Caller {
         };
         let answer = tokio::time::timeout(deadline, answer).await;
         let answer =
-            answer.unwrap_or_else(|_| Err(format!("nothing came within {deadline:?}").into()));
+            answer.unwrap_or_else(|_| Err(format!("no response within {deadline:?}").into()));
         match answer {
             Ok((status, bytes)) if status.is_success() => Ok(bytes),
             Ok((status, bytes)) => Err(refused(address, status, &bytes)),
@@ -243,10 +244,11 @@ impl Caller {
     ) -> Result<(StatusCode, Bytes), Box<dyn Error + Send + Sync>> {
         let stream = TcpStream::connect((host.ip, self.port)).await?;
         let stream = if host.https {
-            // The addresses of pods are in no certificate, and this name in those of all members.
+            // No certificate contains a pod's address, but every member's certificate contains this
+            // name.
             let name = ServerName::try_from(MEMBER_NAME)?;
             let secured = self.tls.as_ref().map_err(String::as_str)?.connect(name, stream).await;
-            Either::Left(secured.map_err(|error| format!("no HTTPS with it: {error}"))?)
+            Either::Left(secured.map_err(|error| format!("TLS handshake failed: {error}"))?)
         } else {
             Either::Right(stream)
         };
@@ -266,9 +268,9 @@ impl Caller {
 
 fn refused(address: String, status: StatusCode, bytes: &[u8]) -> CallError {
     let body: Value = serde_json::from_slice(bytes).unwrap_or_default();
-    let word = |key: &str| body["error"][key].as_str().unwrap_or_default().to_owned();
-    let (status, code) = (status.as_u16(), word("code"));
-    CallError::Refused { address, status, code, message: word("message"), remedy: word("remedy") }
+    let field = |key: &str| body["error"][key].as_str().unwrap_or_default().to_owned();
+    let (status, code) = (status.as_u16(), field("code"));
+    CallError::Refused { address, status, code, message: field("message"), remedy: field("remedy") }
 }
 
 /// Creates TLS connections that accept only certificates of the CA in `pem`, which is the cluster's own.
@@ -280,7 +282,7 @@ fn connector(pem: &[u8]) -> Result<TlsConnector, String> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {
         // The library's own message may quote the secret.
-        let certificate = certificate.map_err(|_| invalid(&"it is no whole PEM file"))?;
+        let certificate = certificate.map_err(|_| invalid(&"it is not a complete PEM file"))?;
         roots.add(certificate).map_err(|error| invalid(&error))?;
     }
     if roots.is_empty() {

@@ -1,4 +1,5 @@
-//! The client against real listeners on the loopback, with certificates as members have them.
+//! Tests the control client against real loopback listeners, with certificates like those of
+//! members.
 
 use std::io;
 
@@ -9,11 +10,11 @@ use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::certs::{self, Authority, Terms};
-use crate::plan::pool::{Drain, DrainState};
+use crate::certs::{self, Authority, CertLifetime};
+use crate::plan::pool::{DrainReport, DrainState};
 
 const TOKEN: &str = "the-operators-token";
-const TERMS: Terms = Terms { valid_s: 3_600, renew_before_s: 60 };
+const TERMS: CertLifetime = CertLifetime { valid_s: 3_600, renew_before_s: 60 };
 /// Longest request head that a listener reads here.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
@@ -22,7 +23,7 @@ fn now_s() -> i64 {
 }
 
 fn authority() -> Authority {
-    certs::authority(now_s(), "web.demo").unwrap()
+    certs::create_authority(now_s(), "web.demo").unwrap()
 }
 
 /// A member's side of TLS, with a certificate of `authority`.
@@ -40,7 +41,7 @@ fn acceptor(authority: &Authority) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// Reads one request, or what comes in its place, and answers it; returns what was read.
+/// Reads one request head, or whatever else arrives, and responds. Returns what was read.
 async fn answer(stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<String> {
     answer_with("200 OK", stream).await
 }
@@ -71,10 +72,10 @@ async fn serve(listener: &TcpListener, tls: Option<&TlsAcceptor>) -> io::Result<
     }
 }
 
-async fn listen() -> (TcpListener, Caller) {
+async fn listen() -> (TcpListener, ControlClient) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    (listener, Caller::new(Some(TOKEN.to_owned()), port))
+    (listener, ControlClient::new(Some(TOKEN.to_owned()), port))
 }
 
 fn at(https: bool) -> AdminListener {
@@ -83,15 +84,16 @@ fn at(https: bool) -> AdminListener {
 
 /// A member is replaced by one that speaks HTTPS, and that by one that speaks plain HTTP again.
 #[tokio::test]
-async fn members_are_called_as_their_pods_were_made() {
+async fn scheme_follows_the_members_pod() {
     let authority = authority();
     let tls = acceptor(&authority);
     let (listener, caller) = listen().await;
-    let caller = caller.trusting(authority.cert.as_bytes());
+    let caller = caller.with_ca(authority.cert.as_bytes());
     for https in [false, true, false] {
         let member = serve(&listener, https.then_some(&tls));
-        let (read, said) = tokio::join!(member, caller.get::<Drain>(at(https), "/v1/drain"));
-        assert_eq!(said.unwrap().state, DrainState::Drained, "https: {https}");
+        let (read, response) =
+            tokio::join!(member, caller.get::<DrainReport>(at(https), "/v1/drain"));
+        assert_eq!(response.unwrap().state, DrainState::Drained, "https: {https}");
         let read = read.unwrap();
         assert!(read.starts_with("GET /v1/drain HTTP/1.1\r\n"), "{read}");
         assert!(read.contains(TOKEN), "{read}");
@@ -102,9 +104,9 @@ async fn members_are_called_as_their_pods_were_made() {
 #[tokio::test]
 async fn a_call_without_a_token_is_not_sent_and_may_be_retried() {
     let (listener, _) = listen().await;
-    let caller = Caller::new(None, listener.local_addr().unwrap().port());
+    let caller = ControlClient::new(None, listener.local_addr().unwrap().port());
     let calls = async {
-        let error = caller.get::<Drain>(at(false), "/v1/drain").await.unwrap_err();
+        let error = caller.get::<DrainReport>(at(false), "/v1/drain").await.unwrap_err();
         assert!(!error.is_final() && error.to_string().contains("has no token"), "{error}");
         caller.text(at(false), "/metrics").await
     };
@@ -113,12 +115,12 @@ async fn a_call_without_a_token_is_not_sent_and_may_be_retried() {
     assert!(read.unwrap().starts_with("GET /metrics "), "the first request that arrives");
 }
 
-/// Members read tokens at their start: until they are restarted, they know the one of before.
+/// Members read tokens at startup, so they know only the previous token until they restart.
 #[tokio::test]
-async fn members_with_the_former_token_are_called_by_it() {
+async fn former_token_is_tried_after_a_401() {
     for (refused, tokens) in [(true, vec![TOKEN, "the-former-token"]), (false, vec![TOKEN])] {
         let (listener, caller) = listen().await;
-        let caller = caller.formerly(Some("the-former-token".to_owned()));
+        let caller = caller.with_former_tokens(Some("the-former-token".to_owned()));
         let member = async {
             let mut read = Vec::new();
             for at in 0..tokens.len() {
@@ -128,8 +130,9 @@ async fn members_with_the_former_token_are_called_by_it() {
             }
             read
         };
-        let (read, said) = tokio::join!(member, caller.get::<Drain>(at(false), "/v1/drain"));
-        assert_eq!(said.unwrap().state, DrainState::Drained);
+        let (read, response) =
+            tokio::join!(member, caller.get::<DrainReport>(at(false), "/v1/drain"));
+        assert_eq!(response.unwrap().state, DrainState::Drained);
         for (read, token) in read.iter().zip(&tokens) {
             assert!(read.contains(&format!("Bearer {token}\r\n")), "{read}");
         }
@@ -141,35 +144,35 @@ async fn members_with_the_former_token_are_called_by_it() {
 async fn only_the_clusters_ca_is_trusted() {
     let tls = acceptor(&authority());
     let (listener, caller) = listen().await;
-    let caller = caller.trusting(authority().cert.as_bytes());
+    let caller = caller.with_ca(authority().cert.as_bytes());
     let member = serve(&listener, Some(&tls));
-    let (read, said) = tokio::join!(member, caller.get::<Drain>(at(true), "/v1/drain"));
+    let (read, response) = tokio::join!(member, caller.get::<DrainReport>(at(true), "/v1/drain"));
     read.expect_err("the handshake fails before there is a request");
-    let error = said.unwrap_err();
+    let error = response.unwrap_err();
     assert!(matches!(error, CallError::Unreachable { .. }), "{error}");
     assert!(error.to_string().contains("certificate"), "{error}");
 }
 
 #[tokio::test]
-async fn a_token_for_https_never_travels_openly() {
+async fn https_call_never_sends_the_token_in_plain_text() {
     let (listener, caller) = listen().await;
-    let caller = caller.trusting(authority().cert.as_bytes());
-    let (read, said) =
-        tokio::join!(serve(&listener, None), caller.get::<Drain>(at(true), "/v1/drain"));
+    let caller = caller.with_ca(authority().cert.as_bytes());
+    let (read, response) =
+        tokio::join!(serve(&listener, None), caller.get::<DrainReport>(at(true), "/v1/drain"));
     let read = read.unwrap();
     assert!(!read.contains(TOKEN) && !read.contains("/v1/drain"), "{read:?}");
-    assert!(matches!(said, Err(CallError::Unreachable { .. })), "{said:?}");
+    assert!(matches!(response, Err(CallError::Unreachable { .. })), "{response:?}");
 }
 
 #[tokio::test]
-async fn without_a_ca_nobody_is_called_by_https() {
+async fn https_call_fails_without_a_valid_ca() {
     for pem in [None, Some(""), Some("no PEM"), Some(authority().key.as_str())] {
         let (_listener, caller) = listen().await;
         let caller = match pem {
-            Some(pem) => caller.trusting(pem.as_bytes()),
+            Some(pem) => caller.with_ca(pem.as_bytes()),
             None => caller,
         };
-        let error = caller.get::<Drain>(at(true), "/v1/drain").await.unwrap_err().to_string();
+        let error = caller.get::<DrainReport>(at(true), "/v1/drain").await.unwrap_err().to_string();
         assert!(error.contains("the cluster's CA is"), "{pem:?}: {error}");
     }
 }

@@ -202,8 +202,8 @@ pub struct SuperNodes {
     /// How many: 1, 3, 5 or 7. Three survive the loss of one, five that of two.
     #[x_kube(validation = (
         "self in [1, 3, 5, 7]",
-        "superNodes.replicas must be 1, 3, 5 or 7: an even number adds one to lose and none to \
-         spare"
+        "superNodes.replicas must be 1, 3, 5 or 7: an even number tolerates no more failures \
+         than the odd number below it"
     ))]
     pub replicas: i32,
     /// The volume of each super-node.
@@ -249,7 +249,7 @@ pub struct SuperStorage {
     /// Its size. It can grow if the storage class allows that, and never shrink.
     #[schemars(schema_with = "super::common::size")]
     pub size: Quantity,
-    /// The storage class; the Kubernetes cluster's default by default. It cannot change.
+    /// The storage class; defaults to the Kubernetes cluster's default class. It cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
@@ -400,7 +400,7 @@ pub struct PlannedStep {
     /// The gate for which the step waits; empty if it does not wait.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub blocked_by: String,
-    /// Why the gate is shut.
+    /// Why the gate is closed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub detail: String,
 }

@@ -36,7 +36,7 @@ pub struct Image {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^sha256:[0-9a-f]{64}$"))]
     pub digest: Option<String>,
-    /// When the image is pulled; Kubernetes' default by default.
+    /// When the image is pulled; if unset, Kubernetes decides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_policy: Option<PullPolicy>,
     /// Secrets with credentials for the registry.
@@ -79,7 +79,7 @@ pub struct Resources {
     pub limits: BTreeMap<String, Quantity>,
 }
 
-/// A default.
+/// Supplies a constant as a serde default.
 pub(super) fn number<const NUMBER: i32>() -> i32 {
     NUMBER
 }

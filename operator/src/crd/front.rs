@@ -26,7 +26,7 @@ pub struct PoolService {
     /// Annotations, such as those for a cloud's load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub annotations: BTreeMap<String, String>,
-    /// The class of the load balancer; the Kubernetes cluster's default by default.
+    /// The class of the load balancer; defaults to the Kubernetes cluster's default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub load_balancer_class: Option<String>,
@@ -101,7 +101,7 @@ pub enum Family {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PoolIngress {
-    /// The Ingress class; the Kubernetes cluster's default by default.
+    /// The Ingress class; defaults to the Kubernetes cluster's default class.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub class_name: Option<String>,

@@ -37,11 +37,11 @@ use super::common::LocalRef;
 #[x_kube(
     validation = (
         "self.clusterRef.name == oldSelf.clusterRef.name",
-        "clusterRef cannot change; a super-node belongs to one cluster for ever"
+        "clusterRef cannot change; a super-node belongs to one cluster permanently"
     ),
     validation = (
         "self.leaving || !oldSelf.leaving",
-        "leaving cannot be taken back: a super-node that left has an id that is never taken back"
+        "leaving cannot be taken back: the id of a super-node that left can never rejoin"
     ),
 )]
 pub struct CacheMemberSpec {
@@ -65,7 +65,7 @@ pub struct MemberStatus {
     pub role: Option<MemberRole>,
     /// Whether it is the leader.
     pub leader: bool,
-    /// How many log entries it lacks, if these are many.
+    /// How many log entries it is behind; shown only if the lag is large.
     pub lag: Option<i64>,
     /// Its pod.
     pub pod_uid: Option<String>,
@@ -94,6 +94,6 @@ pub enum MemberRole {
     Voter,
     /// It is leaving.
     Leaving,
-    /// It was removed for ever.
+    /// It was removed permanently.
     Removed,
 }

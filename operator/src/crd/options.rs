@@ -11,10 +11,10 @@ use serde_json::{Map, Value, json};
 pub type Options = BTreeMap<String, Value>;
 
 /// A key, its variable, and the schema of its value.
-type Known = (&'static str, &'static str, fn() -> Value);
+type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const KNOWN: [Known; 15] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 15] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -38,10 +38,10 @@ pub const KNOWN: [Known; 15] = [
         text("^/[^ ]+$", "File for one line per response, such as /dev/stdout for the pod's log")
     }),
     ("edge.access_log_format", "SHOAL_ACCESS_LOG_FORMAT", || {
-        words(&["json", "common"], "Format of its lines")
+        one_of(&["json", "common"], "Format of its lines")
     }),
     ("edge.access_log_addresses", "SHOAL_ACCESS_LOG_ADDRESSES", || {
-        words(&["none", "truncated", "full"], "Client addresses in it")
+        one_of(&["none", "truncated", "full"], "Client addresses in it")
     }),
     ("egress.proxy", "SHOAL_EGRESS_PROXY", || {
         text("^[^@ ]+$", "Proxy for origins, as a URL without a login, environment, or off")
@@ -55,7 +55,7 @@ pub const KNOWN: [Known; 15] = [
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
         number((4_096, 67_108_864), "Maximum objects stored")
     }),
-    ("log.format", "SHOAL_LOG_FORMAT", || words(&["human", "json"], "Format of log lines")),
+    ("log.format", "SHOAL_LOG_FORMAT", || one_of(&["human", "json"], "Format of log lines")),
 ];
 
 fn text(pattern: &str, description: &str) -> Value {
@@ -72,25 +72,25 @@ fn number((least, most): (u64, u64), description: &str) -> Value {
     json!({ "type": "integer", "minimum": least, "maximum": most, "description": description })
 }
 
-fn words(words: &[&str], description: &str) -> Value {
+fn one_of(words: &[&str], description: &str) -> Value {
     json!({ "type": "string", "enum": words, "description": description })
 }
 
 /// The schema of [`Options`].
 pub(super) fn schema(_: &mut SchemaGenerator) -> Schema {
     let properties: Map<String, Value> =
-        KNOWN.iter().map(|(key, _, values)| ((*key).to_owned(), values())).collect();
+        SUPPORTED_OPTIONS.iter().map(|(key, _, values)| ((*key).to_owned(), values())).collect();
     schemars::json_schema!({ "type": "object", "properties": properties })
 }
 
-/// The variables for the cluster's options `all` and the pool's options `own`, which have
+/// The environment variables for the options of a cluster and of a pool. The pool's options take
 /// precedence.
 pub fn variables<'a>(
-    all: &'a Options,
-    own: &'a Options,
+    cluster: &'a Options,
+    pool: &'a Options,
 ) -> impl Iterator<Item = (&'static str, String)> + 'a {
-    KNOWN.iter().filter_map(|(key, variable, _)| {
-        let value = own.get(*key).or_else(|| all.get(*key))?;
+    SUPPORTED_OPTIONS.iter().filter_map(|(key, variable, _)| {
+        let value = pool.get(*key).or_else(|| cluster.get(*key))?;
         Some((*variable, value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
     })
 }

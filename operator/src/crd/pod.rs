@@ -31,7 +31,7 @@ pub struct PodOptions {
     pub affinity: Option<Affinity>,
     /// How the pods are spread, as in a Pod's spec. Without a labelSelector, the constraint applies
     /// to pods of the same kind. It replaces the operator's own constraint with the same
-    /// topologyKey, which never prevents a pod.
+    /// topologyKey, which never blocks scheduling.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "constraints")]
     pub topology_spread_constraints: Vec<TopologySpreadConstraint>,
@@ -58,7 +58,7 @@ pub struct PodOptions {
     /// Further volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 32))]
-    pub volumes: Vec<MoreVolume>,
+    pub volumes: Vec<ExtraVolume>,
     /// CA certificates that members trust in addition to those of the image, for origins and
     /// collectors.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,7 +130,7 @@ pub struct KeyRef {
          as /etc/origin"
     ),
 )]
-pub struct MoreVolume {
+pub struct ExtraVolume {
     /// The folder at which it is mounted, such as `/etc/origin`.
     #[schemars(length(min = 2, max = 256), regex(pattern = r"^(/[A-Za-z0-9_][-A-Za-z0-9_.]*)+$"))]
     pub mount_path: String,
@@ -178,15 +178,15 @@ fn ca_key() -> String {
 }
 
 fn affinity(generator: &mut SchemaGenerator) -> Schema {
-    brief(&generator.subschema_for::<Affinity>(), None)
+    shorten_descriptions(&generator.subschema_for::<Affinity>(), None)
 }
 
 fn constraints(generator: &mut SchemaGenerator) -> Schema {
-    brief(&generator.subschema_for::<Vec<TopologySpreadConstraint>>(), Some(16))
+    shorten_descriptions(&generator.subschema_for::<Vec<TopologySpreadConstraint>>(), Some(16))
 }
 
 /// Shortens the descriptions in a schema of Kubernetes, whose documentation contains the long ones.
-fn brief(schema: &Schema, items_max: Option<u64>) -> Schema {
+fn shorten_descriptions(schema: &Schema, items_max: Option<u64>) -> Schema {
     fn shorten(value: &mut Value) {
         match value {
             Value::Object(map) => {

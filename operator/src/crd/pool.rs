@@ -47,10 +47,10 @@ use super::pod::PodOptions;
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = (
     "self.clusterRef.name == oldSelf.clusterRef.name",
-    "clusterRef cannot change: what the nodes have belongs to their cluster; make a new pool"
+    "clusterRef cannot change: the nodes' data belongs to their cluster; make a new pool"
 ), validation = (
     "!self.perMachine || !has(self.autoscaling)",
-    "perMachine says how many nodes there are, and so does autoscaling: leave one of them out"
+    "perMachine and autoscaling both set the number of nodes: leave one of them out"
 ), validation = (
     "!has(self.registryMirror) || self.perMachine",
     "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
@@ -103,7 +103,7 @@ pub struct CachePoolSpec {
     /// An Ingress to this pool with the hosts of all sites.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ingress: Option<PoolIngress>,
-    /// The Gateways that lead to this pool, with the hosts of all sites.
+    /// The Gateways that route the hosts of all sites to this pool.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 8))]
     pub gateways: Vec<GatewayRef>,
@@ -180,7 +180,8 @@ pub struct PoolStorage {
     /// Its size. The store uses up to nine tenths of it.
     #[schemars(schema_with = "super::common::store_size")]
     pub size: Quantity,
-    /// The storage class of volumes; the Kubernetes cluster's default by default. It cannot change.
+    /// The storage class of volumes; defaults to the Kubernetes cluster's default class. It cannot
+    /// change.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,

@@ -14,12 +14,13 @@ use serde::{Deserialize, Serialize};
     ),
     validation = (
         "self.renewBeforeHours < self.validHours",
-        "tls.renewBeforeHours must be below tls.validHours, or certificates are never left alone"
+        "tls.renewBeforeHours must be below tls.validHours, or certificates are renewed \
+         constantly"
     ),
     validation = (
         "self.issuer == oldSelf.issuer",
-        "tls.issuer cannot change: members trust one authority, and would not know one another for a \
-         while; make a new cluster"
+        "tls.issuer cannot change: members trust one CA, and would reject each other during the \
+         change; make a new cluster"
     ),
     validation = (
         "self.issuer == 'Operator' || (!has(self.caSecretName) && !has(self.caRevision))",
@@ -44,7 +45,7 @@ pub struct Tls {
     /// How long a certificate is valid.
     #[schemars(range(min = 1, max = 87_600))]
     pub valid_hours: i32,
-    /// How long before its end a certificate is renewed.
+    /// How long before its expiry a certificate is renewed.
     #[schemars(range(min = 1, max = 43_800))]
     pub renew_before_hours: i32,
     /// Whether the members' admin listeners use these certificates and speak HTTPS instead of plain

@@ -11,14 +11,16 @@ use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
 
 use crate::clock::unix_s;
-use crate::context::{Context, Doing, Result};
-use crate::control::documents::{MayStop, Members, Status, TierMember};
-use crate::control::{AdminListener, CallError, Caller};
+use crate::context::{Context, KubeResultExt, Result};
+use crate::control::documents::{MayStop, MembersResponse, StatusResponse, TierMember};
+use crate::control::{AdminListener, CallError, ControlClient};
 use crate::crd::cluster::{Mode, Strategy};
 use crate::crd::common::LocalRef;
 use crate::crd::member::CacheMemberSpec;
 use crate::crd::{CacheCluster, CacheMember};
-use crate::plan::facts::{InTier, Member, Observed, Tier, Wanted, Word};
+use crate::plan::facts::{
+    DesiredTier, ObservedTier, StopConsent, SuperNodeFacts, TierMemberState, TierReport,
+};
 use crate::resources::config::{CA_KEY, FORMER_TOKEN_KEY, TOKEN_KEY};
 use crate::resources::{names, template};
 
@@ -28,7 +30,7 @@ pub type Pods = BTreeMap<String, Pod>;
 pub type Volumes = BTreeMap<String, PersistentVolumeClaim>;
 
 /// What was read about a cluster.
-pub struct Seen {
+pub struct ClusterSnapshot {
     /// When it was read, in Unix seconds.
     pub now_s: i64,
     /// The super-nodes. Those without a uid are [`orphans`].
@@ -38,28 +40,28 @@ pub struct Seen {
     /// Their volumes.
     pub volumes: Volumes,
     /// The tier's report, and the super-node that sent it.
-    pub tier: Option<(AdminListener, Tier)>,
+    pub tier: Option<(AdminListener, TierReport)>,
     /// The number of nodes in that report.
     pub nodes: usize,
     /// The versions of members, by name.
     pub versions: BTreeMap<String, String>,
     /// Whether the super-nodes that may be stopped next agree, by name.
-    pub words: BTreeMap<String, Word>,
+    pub stop_consents: BTreeMap<String, StopConsent>,
     /// Calls members.
-    pub caller: Caller,
+    pub caller: ControlClient,
 }
 
 /// Reads the state of a cluster.
 ///
 /// # Errors
 /// When the API server does not answer.
-pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Seen> {
+pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<ClusterSnapshot> {
     let name = cluster.name_any();
     let supers = [(names::CLUSTER, name.as_str()), (names::ROLE, names::SUPER)];
     let members = context.list::<CacheMember>(cluster, &supers[..1]).await;
-    let mut members = members.doing("list CacheMembers")?;
-    let mut pods = context.list::<Pod>(cluster, &supers).await.doing("list pods")?;
-    let volumes = context.list(cluster, &supers).await.doing("list volumes")?;
+    let mut members = members.during("list CacheMembers")?;
+    let mut pods = context.list::<Pod>(cluster, &supers).await.during("list pods")?;
+    let volumes = context.list(cluster, &supers).await.during("list volumes")?;
     // Pods of a deleted cluster with the same name would report that the tier is founded.
     members.retain(|member| is_owned(cluster, member));
     pods.retain(|pod| is_owned(cluster, pod));
@@ -67,35 +69,46 @@ pub async fn cluster(context: &Context, cluster: &CacheCluster) -> Result<Seen> 
     members.extend(orphans(cluster, now_s, &members, &pods, &volumes));
     let caller = caller(context, cluster).await?;
     let hosts = pods.values().filter_map(pods::address).map(|host| (host, host));
-    let reports = caller.get_all::<_, Members>(hosts, "/v1/members").await;
+    let reports = caller.get_all::<_, MembersResponse>(hosts, "/v1/members").await;
     let report = reports.into_iter().find_map(|(host, report)| Some((host, report.ok()?)));
     let all = report.iter().flat_map(|(_, report)| &report.members);
     let nodes = all.filter(|member| member.role == "node").count();
     let tier = report.map(|(host, report)| (host, tier(report)));
     let versions = match &tier {
-        Some((host, _)) => caller.get::<Status>(*host, "/status").await.unwrap_or_default(),
-        None => Status::default(),
+        Some((host, _)) => caller.get::<StatusResponse>(*host, "/status").await.unwrap_or_default(),
+        None => StatusResponse::default(),
     };
     let versions = versions.members.into_iter();
     let versions = versions.filter(|member| member.state == "up" && !member.version.is_empty());
     let template = template::super_template(cluster);
-    let asked = members.iter().filter_map(|member| {
+    let candidates = members.iter().filter_map(|member| {
         let name = member.name_any();
         let pod = pods.get(&name)?;
         let leaves = member.spec.leaving || member.metadata.deletion_timestamp.is_some();
         let next = leaves || !pods::facts(pod, &template).current;
-        // The tier must hear from the member, which has to ask it, and would otherwise answer late.
+        // Query only members that the tier reports as up. A member must consult the tier to answer,
+        // so any other would respond late.
         tier.as_ref()?.1.member(&name).filter(|it| it.up && next)?;
         Some((name, pods::address(pod)?))
     });
-    let words = caller.get_all(asked, "/v1/may-stop").await.into_iter();
-    let words = words.map(|(name, answer)| (name, word(answer))).collect();
+    let stop_consents = caller.get_all(candidates, "/v1/may-stop").await.into_iter();
+    let words = stop_consents.map(|(name, answer)| (name, parse_consent(answer))).collect();
     let versions = versions.map(|member| (member.name, member.version)).collect();
-    Ok(Seen { now_s, members, pods, volumes, tier, nodes, versions, words, caller })
+    Ok(ClusterSnapshot {
+        now_s,
+        members,
+        pods,
+        volumes,
+        tier,
+        nodes,
+        versions,
+        stop_consents: words,
+        caller,
+    })
 }
 
-/// What an answer means: PURE.
-fn word(answer: Result<MayStop, CallError>) -> Word {
+/// Interprets a response to `GET /v1/may-stop`: PURE.
+fn parse_consent(answer: Result<MayStop, CallError>) -> StopConsent {
     match answer {
         Ok(answer) => {
             let shut = answer.gates.into_iter().filter(|gate| !gate.open);
@@ -103,15 +116,15 @@ fn word(answer: Result<MayStop, CallError>) -> Word {
             if !answer.safe && shut.is_empty() {
                 shut.insert("safe".to_owned(), "it gives no reason".to_owned());
             }
-            Word::Said(shut)
+            StopConsent::Said(shut)
         }
-        Err(error) if error.is_not_found() => Word::Unknown,
-        Err(_) => Word::Silent,
+        Err(error) if error.is_not_found() => StopConsent::Unknown,
+        Err(_) => StopConsent::Silent,
     }
 }
 
-/// Super-nodes whose CacheMember somebody deleted, while their pod or volume still exists. The tier
-/// may need them, so they count as being deleted, and leave in order. PURE.
+/// Super-nodes whose CacheMember was deleted while their pod or volume still exists. The tier may
+/// need them, so they count as being deleted and leave gracefully. PURE.
 fn orphans(
     cluster: &CacheCluster,
     now_s: i64,
@@ -122,7 +135,7 @@ fn orphans(
     let owned = volumes.iter().filter(|(_, volume)| {
         volume.metadata.deletion_timestamp.is_none() && is_owned(cluster, *volume)
     });
-    let of_volumes = owned.filter_map(|(name, _)| names::of_volume(name));
+    let of_volumes = owned.filter_map(|(name, _)| names::volume_member(name));
     let all: BTreeSet<&str> = pods.keys().map(String::as_str).chain(of_volumes).collect();
     let orphans = all.into_iter().filter(|name| members.iter().all(|it| it.name_any() != *name));
     let orphans = orphans.map(|name| {
@@ -143,25 +156,25 @@ pub fn is_owned<O: Resource, K: Resource>(owner: &O, object: &K) -> bool {
     object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)
 }
 
-/// Calls members of a cluster with the operator's token.
+/// Creates a client that calls the cluster's members with the operator's token.
 ///
-/// # Errors
-/// When the API server does not answer.
-pub async fn caller(context: &Context, cluster: &CacheCluster) -> Result<Caller> {
+/// # Errors When the API server does not answer.
+pub async fn caller(context: &Context, cluster: &CacheCluster) -> Result<ControlClient> {
     let name = cluster.name_any();
     let shared = context.secret(cluster, &names::shared_secret(&name)).await;
-    let shared = shared.doing("read the shared secret")?.unwrap_or_default();
+    let shared = shared.during("read the shared secret")?.unwrap_or_default();
     let token = |key: &str| {
         let token = String::from_utf8(shared.get(key)?.0.clone()).ok()?;
         Some(token.trim().to_owned())
     };
-    let caller = Caller::new(token(TOKEN_KEY), context.admin_port)
-        .formerly(token(FORMER_TOKEN_KEY).iter().flat_map(|all| all.lines()).map(str::to_owned));
+    let caller = ControlClient::new(token(TOKEN_KEY), context.admin_port).with_former_tokens(
+        token(FORMER_TOKEN_KEY).iter().flat_map(|all| all.lines()).map(str::to_owned),
+    );
     // Some pods may still speak HTTPS, whatever the spec says now.
     let ca = context.secret(cluster, &names::authority_secret(&name)).await;
-    let ca = ca.doing("read the cluster's CA")?.and_then(|mut data| data.remove(CA_KEY));
+    let ca = ca.during("read the cluster's CA")?.and_then(|mut data| data.remove(CA_KEY));
     Ok(match ca {
-        Some(ca) => caller.trusting(&ca.0),
+        Some(ca) => caller.with_ca(&ca.0),
         None => caller,
     })
 }
@@ -177,9 +190,9 @@ pub fn may_act(cluster: &CacheCluster) -> bool {
 }
 
 /// The desired state of the super-nodes: PURE.
-pub fn wanted(cluster: &CacheCluster) -> Wanted {
+pub fn wanted(cluster: &CacheCluster) -> DesiredTier {
     let spec = &cluster.spec;
-    Wanted {
+    DesiredTier {
         size: usize::try_from(spec.super_nodes.replicas).unwrap_or_default(),
         cluster_id: names::cluster_id(cluster),
         paused: spec.paused,
@@ -191,17 +204,17 @@ pub fn wanted(cluster: &CacheCluster) -> Wanted {
     }
 }
 
-impl Seen {
-    /// The observed state of the super-nodes: PURE. What lasts is measured from its first
-    /// observation, which the status contains.
-    pub fn facts(&self, cluster: &CacheCluster) -> Observed {
+impl ClusterSnapshot {
+    /// The observed state of the super-nodes: PURE. Durations count from the first observation,
+    /// which is recorded in the status.
+    pub fn facts(&self, cluster: &CacheCluster) -> ObservedTier {
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
         let status = cluster.status.clone().unwrap_or_default();
-        let leader = tier.and_then(Tier::leader).map(|leader| &leader.name);
+        let leader = tier.and_then(TierReport::leader).map(|leader| &leader.name);
         let since_s = status.leader_since.filter(|_| status.leader.as_ref() == leader);
         let away = status.conditions.iter().find(|c| c.type_ == "Available" && c.status == "False");
         let away_since_s = away.map(|condition| condition.last_transition_time.0.as_second());
-        Observed {
+        ObservedTier {
             now_s: self.now_s,
             founded: status.founded || tier.is_some(),
             members: self.members.iter().map(|member| self.member(cluster, member)).collect(),
@@ -211,7 +224,7 @@ impl Seen {
         }
     }
 
-    fn member(&self, cluster: &CacheCluster, member: &CacheMember) -> Member {
+    fn member(&self, cluster: &CacheCluster, member: &CacheMember) -> SuperNodeFacts {
         let (name, status) = (member.name_any(), member.status.clone().unwrap_or_default());
         let tier = self.tier.as_ref().map(|(_, tier)| tier);
         let it = tier.and_then(|tier| tier.member(&name));
@@ -223,7 +236,7 @@ impl Seen {
             Some(_) => status.silent_since.or(Some(self.now_s)),
         };
         let template = template::super_template(cluster);
-        Member {
+        SuperNodeFacts {
             leaving: member.spec.leaving,
             deleting: member.metadata.deletion_timestamp.is_some(),
             id: it.map(|it| it.id.clone()).or(status.member_id),
@@ -232,15 +245,15 @@ impl Seen {
                 .then(|| status.volume_missing_since.unwrap_or(self.now_s)),
             silent_since_s,
             address: names::address(&cluster.name_any(), &names::namespace(cluster), &name),
-            word: self.words.get(&name).cloned().unwrap_or_default(),
+            word: self.stop_consents.get(&name).cloned().unwrap_or_default(),
             name,
         }
     }
 }
 
-fn tier(report: Members) -> Tier {
+fn tier(report: MembersResponse) -> TierReport {
     let supers = report.members.into_iter().filter(|member| member.role != "node");
-    let entry = |member: TierMember| InTier {
+    let entry = |member: TierMember| TierMemberState {
         name: member.name,
         id: member.node_id,
         voter: member.role == "voter",
@@ -248,7 +261,7 @@ fn tier(report: Members) -> Tier {
         up: member.state == "up",
         lag: member.lag,
     };
-    Tier {
+    TierReport {
         cluster_id: report.cluster_id,
         mark: report.membership,
         joint: report.joint,
@@ -263,13 +276,13 @@ mod tests {
     use crate::control::documents::StopGate;
 
     #[test]
-    fn an_answer_without_a_yes_is_a_no() {
+    fn member_consents_only_with_an_explicit_safe() {
         let gate = |name: &str, open| StopGate { name: name.to_owned(), open, why: "w".to_owned() };
-        let said = |safe, gates: Vec<StopGate>| word(Ok(MayStop { safe, gates }));
-        let against = |name: &str, why: &str| Word::Said([(name.into(), why.into())].into());
-        assert_eq!(said(true, vec![gate("quorum", true)]), Word::Said(BTreeMap::new()));
-        assert_eq!(said(false, vec![gate("quorum", false)]), against("quorum", "w"));
-        assert_eq!(said(false, vec![]), against("safe", "it gives no reason"));
+        let consent = |safe, gates: Vec<StopGate>| parse_consent(Ok(MayStop { safe, gates }));
+        let against = |name: &str, why: &str| StopConsent::Said([(name.into(), why.into())].into());
+        assert_eq!(consent(true, vec![gate("quorum", true)]), StopConsent::Said(BTreeMap::new()));
+        assert_eq!(consent(false, vec![gate("quorum", false)]), against("quorum", "w"));
+        assert_eq!(consent(false, vec![]), against("safe", "it gives no reason"));
         let refused = |status| CallError::Refused {
             address: "a".to_owned(),
             status,
@@ -277,7 +290,11 @@ mod tests {
             message: String::new(),
             remedy: String::new(),
         };
-        assert_eq!(word(Err(refused(404))), Word::Unknown, "a version that has no such call");
-        assert_eq!(word(Err(refused(503))), Word::Silent);
+        assert_eq!(
+            parse_consent(Err(refused(404))),
+            StopConsent::Unknown,
+            "a version that has no such call"
+        );
+        assert_eq!(parse_consent(Err(refused(503))), StopConsent::Silent);
     }
 }

@@ -1,4 +1,4 @@
-//! PURE. What the status of a pod means.
+//! PURE. Interprets the status of pods.
 
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -38,8 +38,8 @@ pub fn address(pod: &Pod) -> Option<AdminListener> {
 
 /// Whether a node belongs to a deleted cluster with the same name. It does not know this one's
 /// secrets.
-pub fn is_of_earlier(cluster: &CacheCluster, node: &Pod) -> bool {
-    let of = node.annotations().get(names::OF_CLUSTER);
+pub fn is_from_earlier_cluster(cluster: &CacheCluster, node: &Pod) -> bool {
+    let of = node.annotations().get(names::CLUSTER_UID);
     of.is_some_and(|uid| Some(uid) != cluster.uid().as_ref())
 }
 

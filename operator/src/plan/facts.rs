@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Allowed, Gate, shut};
+use super::{Gate, GateResult, shut};
 
 /// Most log entries that a learner may lack to become a voter, and a voter to be relied on.
 pub const CAUGHT_UP_POSITIONS: u64 = 1_024;
@@ -16,7 +16,7 @@ pub const JOIN_WAIT_S: i64 = 30;
 /// The desired state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Wanted {
+pub struct DesiredTier {
     /// The number of super-nodes.
     pub size: usize,
     /// The id of the cluster.
@@ -35,7 +35,7 @@ pub struct Wanted {
     pub pause_before_leader: bool,
 }
 
-impl Default for Wanted {
+impl Default for DesiredTier {
     fn default() -> Self {
         Self {
             size: 3,
@@ -53,15 +53,15 @@ impl Default for Wanted {
 /// The observed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Observed {
+pub struct ObservedTier {
     /// Unix seconds.
     pub now_s: i64,
     /// The tier was founded at some time.
     pub founded: bool,
     /// The cluster's super-nodes.
-    pub members: Vec<Member>,
+    pub members: Vec<SuperNodeFacts>,
     /// What the tier reports; `None` if it does not answer.
-    pub tier: Option<Tier>,
+    pub tier: Option<TierReport>,
     /// Since when the leader has been the same, in Unix seconds.
     pub leader_since_s: Option<i64>,
     /// Since when the tier has not answered, in Unix seconds.
@@ -71,60 +71,59 @@ pub struct Observed {
 /// A super-node of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Member {
+pub struct SuperNodeFacts {
     /// Its name.
     pub name: String,
-    /// It is recorded that it leaves.
+    /// It is marked as leaving.
     pub leaving: bool,
-    /// Somebody deletes its object.
+    /// Its CacheMember is being deleted.
     pub deleting: bool,
     /// Its id, once it has joined.
     pub id: Option<String>,
     /// Its pod.
     pub pod: Option<Pod>,
-    /// Since when its volume is missing or another one, in Unix seconds.
+    /// Since when its volume has been missing or replaced, in Unix seconds.
     pub volume_missing_since_s: Option<i64>,
     /// Since when the tier has not heard from it, in Unix seconds.
     pub silent_since_s: Option<i64>,
     /// Its cluster address.
     pub address: String,
     /// Whether it agrees to be stopped.
-    pub word: Word,
+    pub word: StopConsent,
 }
 
-/// A member's answer to the question whether it may be stopped now.
+/// A member's response to `GET /v1/may-stop`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Word {
+pub enum StopConsent {
     /// It was not asked, or did not answer.
     #[default]
     Silent,
-    /// Its version does not know this question.
+    /// Its version does not support the call.
     Unknown,
-    /// The reasons against it, by the names of the member's gates. Without reasons it may be
-    /// stopped.
+    /// Its objections, by gate name. Without objections it may be stopped.
     Said(BTreeMap<String, String>),
 }
 
-impl Word {
+impl StopConsent {
     /// The gate of a leader.
     pub(super) const LEAD: &str = "lead";
     /// The gate of a member that the others need for their quorum.
     pub(super) const QUORUM: &str = "quorum";
 
-    /// Whether the member agrees, apart from these gates.
-    pub(super) fn allows(&self, name: &str, apart_from: &[&str]) -> Allowed {
+    /// Whether the member agrees to be stopped, disregarding `ignored_gates`.
+    pub(super) fn allows(&self, name: &str, ignored_gates: &[&str]) -> GateResult {
         let reasons = match self {
             Self::Unknown => return Ok(()),
             Self::Silent => {
-                let detail = format!("{name} does not say whether it may be stopped now");
+                let detail = format!("{name} does not report whether it may be stopped now");
                 return shut(Gate::MemberAgrees, detail);
             }
             Self::Said(reasons) => reasons,
         };
-        match reasons.iter().find(|(gate, _)| !apart_from.contains(&gate.as_str())) {
+        match reasons.iter().find(|(gate, _)| !ignored_gates.contains(&gate.as_str())) {
             Some((gate, why)) => {
-                shut(Gate::MemberAgrees, format!("{name} itself says: {gate}: {why}"))
+                shut(Gate::MemberAgrees, format!("{name} refuses to stop: {gate}: {why}"))
             }
             None => Ok(()),
         }
@@ -162,7 +161,7 @@ impl Pod {
 /// What the tier reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Tier {
+pub struct TierReport {
     /// The id of its cluster.
     pub cluster_id: String,
     /// The identifier of the current membership.
@@ -170,7 +169,7 @@ pub struct Tier {
     /// A change of the voters is not complete.
     pub joint: bool,
     /// The super-nodes.
-    pub members: Vec<InTier>,
+    pub members: Vec<TierMemberState>,
     /// Ids that were removed for ever.
     pub removed: BTreeSet<String>,
 }
@@ -178,7 +177,7 @@ pub struct Tier {
 /// A super-node, as the tier knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct InTier {
+pub struct TierMemberState {
     /// Its name.
     pub name: String,
     /// Its id.
@@ -193,16 +192,16 @@ pub struct InTier {
     pub lag: Option<u64>,
 }
 
-impl InTier {
+impl TierMemberState {
     /// It is up and has caught up.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_healthy(&self) -> bool {
         self.up && (self.leader || self.lag.is_some_and(|lag| lag <= CAUGHT_UP_POSITIONS))
     }
 }
 
-impl Tier {
+impl TierReport {
     /// The super-nodes that can vote.
-    pub fn voters(&self) -> impl Iterator<Item = &InTier> {
+    pub fn voters(&self) -> impl Iterator<Item = &TierMemberState> {
         self.members.iter().filter(|member| member.voter)
     }
 
@@ -212,13 +211,13 @@ impl Tier {
     }
 
     /// The leader.
-    pub fn leader(&self) -> Option<&InTier> {
+    pub fn leader(&self) -> Option<&TierMemberState> {
         self.members.iter().find(|member| member.leader)
     }
 
     /// The super-node with this name. Names are never used twice; of two entries with one name, one
     /// is an earlier identity of a super-node that has lost its disk.
-    pub fn member(&self, name: &str) -> Option<&InTier> {
+    pub fn member(&self, name: &str) -> Option<&TierMemberState> {
         let named = self.members.iter().filter(|member| member.name == name);
         named.max_by_key(|member| (member.up, member.voter))
     }
@@ -242,25 +241,25 @@ impl Tier {
     }
 }
 
-impl Member {
-    /// It is leaving, or somebody deletes its object.
-    pub(super) fn goes(&self) -> bool {
+impl SuperNodeFacts {
+    /// It is leaving, or its CacheMember is being deleted.
+    pub(super) fn is_departing(&self) -> bool {
         self.leaving || self.deleting
     }
 
     /// What the tier reports about it.
-    pub(super) fn in_tier<'a>(&self, tier: &'a Tier) -> Option<&'a InTier> {
+    pub(super) fn in_tier<'a>(&self, tier: &'a TierReport) -> Option<&'a TierMemberState> {
         tier.member(&self.name)
     }
 
     /// The tier has removed it for ever.
-    pub(super) fn is_removed(&self, tier: &Tier) -> bool {
+    pub(super) fn is_removed(&self, tier: &TierReport) -> bool {
         let removed = self.id.as_ref().is_some_and(|id| tier.removed.contains(id));
         removed && self.in_tier(tier).is_none()
     }
 
-    /// Its container runs, as far as anybody knows.
-    pub(super) fn runs(&self) -> bool {
+    /// Its container is running, according to the last report.
+    pub(super) fn is_running(&self) -> bool {
         self.pod.as_ref().is_some_and(|pod| pod.running && !pod.terminating)
     }
 

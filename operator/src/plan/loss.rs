@@ -1,59 +1,60 @@
-//! The loss of most super-nodes: which ones survive, and what people can do. The operator does
-//! nothing of it by itself.
+//! Detects the loss of most super-nodes, lists the survivors, and suggests a remedy. The operator
+//! never recovers on its own.
 
 use super::Gate;
-use super::facts::{Member, Observed, Wanted};
+use super::facts::{DesiredTier, ObservedTier, SuperNodeFacts};
 
 /// Most super-nodes are lost or do not return.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Loss {
+pub struct MajorityLoss {
     /// Their volumes are gone, and their identities with them. Otherwise they do not run, and may
     /// return.
-    pub for_good: bool,
+    pub permanent: bool,
     /// One of the lost super-nodes that are still known.
     pub lost: Option<String>,
     /// The super-nodes from which the cluster could continue.
     pub survivors: Vec<String>,
     /// What was found.
-    pub found: String,
+    pub finding: String,
     /// What to do.
     pub remedy: String,
 }
 
-const FROM_ONE: &str = "set spec.paused, delete the survivors' pods, run `shoal recover` on the \
+const RECOVER_FROM_SURVIVOR: &str = "set spec.paused, delete the survivors' pods, run `shoal recover` on the \
                         volume of one of them, and unset spec.paused";
-const ANEW: &str = "delete the CacheCluster and make it anew: pools and CacheSites stay, and begin \
-                    again with it";
-const BACK: &str = "bring them back, and they go on as they were; only where that can never be,";
+const RECREATE_CLUSTER: &str = "delete the CacheCluster and re-create it: pools and CacheSites stay, and join the new \
+     cluster";
+const RESTORE_FIRST: &str = "bring them back, and they resume; only if that is impossible,";
 
-impl Loss {
+impl MajorityLoss {
     /// What was found and what to do.
     pub fn message(&self) -> String {
-        format!("{}: {}", self.found, self.remedy)
+        format!("{}: {}", self.finding, self.remedy)
     }
 
     /// What everything waits for meanwhile.
     pub(super) fn gate(&self) -> Gate {
-        if self.for_good { Gate::Recovery } else { Gate::TierUnknown }
+        if self.permanent { Gate::Recovery } else { Gate::TierUnknown }
     }
 }
 
-/// Finds out whether most super-nodes are lost. Not while the tier answers.
-pub fn loss(observed: &Observed, wanted: &Wanted) -> Option<Loss> {
+/// Detects whether most super-nodes are lost. Returns `None` while the tier responds.
+pub fn loss(observed: &ObservedTier, wanted: &DesiredTier) -> Option<MajorityLoss> {
     if observed.tier.is_some() || !observed.founded {
         return None;
     }
     let all = observed.members.len();
-    let divide = |lost: &dyn Fn(&Member) -> bool| -> (Vec<String>, Vec<String>) {
+    let divide = |lost: &dyn Fn(&SuperNodeFacts) -> bool| -> (Vec<String>, Vec<String>) {
         let (lost, rest): (Vec<_>, Vec<_>) = observed.members.iter().partition(|m| lost(m));
-        let names = |members: Vec<&Member>| members.iter().map(|m| m.name.clone()).collect();
+        let names =
+            |members: Vec<&SuperNodeFacts>| members.iter().map(|m| m.name.clone()).collect();
         (names(lost), names(rest))
     };
-    let gone = |member: &Member| member.volume_missing_since_s.is_some();
+    let gone = |member: &SuperNodeFacts| member.volume_missing_since_s.is_some();
     let (mut lost, mut survivors) = divide(&gone);
     let for_good = lost.len() * 2 >= all;
     if !for_good {
-        (lost, survivors) = divide(&|member| gone(member) || !member.runs());
+        (lost, survivors) = divide(&|member| gone(member) || !member.is_running());
         let for_s = observed.tier_away_since_s.map(|since| observed.now_s.saturating_sub(since));
         if lost.len() * 2 < all || for_s.is_none_or(|for_s| for_s < wanted.replace_after_s) {
             return None;
@@ -66,7 +67,13 @@ pub fn loss(observed: &Observed, wanted: &Wanted) -> Option<Loss> {
         true => format!("{} of {all} super-nodes' volumes are gone", lost.len()),
         false => format!("{} of {all} super-nodes do not run ({})", lost.len(), lost.join(", ")),
     };
-    let remedy = if survivors.is_empty() { ANEW } else { FROM_ONE };
-    let remedy = if for_good { remedy.to_owned() } else { format!("{BACK} {remedy}") };
-    Some(Loss { for_good, lost: lost.into_iter().next(), survivors, found, remedy })
+    let remedy = if survivors.is_empty() { RECREATE_CLUSTER } else { RECOVER_FROM_SURVIVOR };
+    let remedy = if for_good { remedy.to_owned() } else { format!("{RESTORE_FIRST} {remedy}") };
+    Some(MajorityLoss {
+        permanent: for_good,
+        lost: lost.into_iter().next(),
+        survivors,
+        finding: found,
+        remedy,
+    })
 }

@@ -1,23 +1,23 @@
-//! PURE. Decides what to do next: the observed and the desired state in, steps with gates out. The
-//! same facts give the same plan, so the operator may end between any two steps, and the next one
-//! continues.
+//! PURE. Decides what to do next: turns the observed and the desired state into steps with gates.
+//! The same facts give the same plan, so the operator may exit between any two steps and its
+//! successor continues.
 //!
 //! Invariants of every plan: it contains at most one change of the tier's membership, with the
 //! identifier of the membership that was observed. Nothing is stopped that the tier needs for its
-//! quorum, except a single super-node. No data is deleted before the tier has confirmed that its
-//! member is removed. A node that may have last copies is deleted only after it has handed them
+//! quorum, unless it is the only super-node. No data is deleted before the tier has confirmed that
+//! its member is removed. A node that may have last copies is deleted only after it has handed them
 //! over. A super-node that is up is restarted for a change, or removed, only if it agrees. A
 //! cluster or pool in the desired state gives no steps.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `authority` | the plan for another CA |
+//! | `authority` | the plan for rotating the CA |
 //! | `facts` | the observed and the desired state of a cluster's super-nodes |
 //! | `supers` | the plan for super-nodes: which concern comes first |
 //! | `joining` | adds super-nodes: learner, caught up, voter |
 //! | `leaving` | removes super-nodes, and replaces lost ones |
-//! | `loss` | the loss of most super-nodes, and what people can do |
-//! | `roll` | restarts one pod after the other for a change |
+//! | `loss` | detects the loss of most super-nodes, and suggests a remedy |
+//! | `roll` | restarts pods one at a time for a change |
 //! | `pool` | the plan for a pool's nodes |
 //!
 //! Must not know Kubernetes' types or HTTP.
@@ -34,7 +34,7 @@ pub mod supers;
 use serde::Serialize;
 use strum::{Display, IntoStaticStr, VariantNames};
 
-/// A thing to do. Status and events contain its name.
+/// An operation of a plan. Its name appears in the status and in events.
 #[derive(Clone, Debug, PartialEq, Eq, IntoStaticStr, Serialize, VariantNames)]
 #[serde(tag = "op", rename_all_fields = "camelCase")]
 pub enum Op {
@@ -211,11 +211,11 @@ pub enum Gate {
     Recovery,
     /// A voter has no CacheMember.
     UnknownVoter,
-    /// A finding must last for a while.
+    /// The problem has not been observed for long enough.
     SeenTwice,
     /// A node still has last copies.
     HandOff,
-    /// A node makes no progress with that.
+    /// A node's hand-off makes no progress.
     Stalled,
     /// Too few nodes would remain.
     Available,
@@ -225,7 +225,7 @@ pub enum Gate {
     CertificatesLoaded,
 }
 
-/// A thing to do, its reason, and why it waits.
+/// An operation, its reason, and what blocks it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
     /// What to do.
@@ -248,7 +248,7 @@ pub struct Blocked {
 }
 
 /// Whether a step can be done now, or why not.
-type Allowed = Result<(), Blocked>;
+type GateResult = Result<(), Blocked>;
 
 /// What to do next: steps that can be done now, in this order, and steps that wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -259,12 +259,12 @@ pub struct Plan {
 
 impl Plan {
     /// Adds a step that can be done now.
-    fn now(&mut self, op: Op, why: impl Into<String>) {
-        self.gated(op, why, Ok(()));
+    fn push_ready(&mut self, op: Op, why: impl Into<String>) {
+        self.push_gated(op, why, Ok(()));
     }
 
     /// Adds a step that waits if a gate is shut.
-    fn gated(&mut self, op: Op, why: impl Into<String>, gates: Allowed) {
+    fn push_gated(&mut self, op: Op, why: impl Into<String>, gates: GateResult) {
         self.steps.push(Step { op, why: why.into(), blocked: gates.err() });
     }
 
@@ -284,7 +284,7 @@ impl Plan {
     }
 
     /// Makes the steps that could be done now wait for `gate`.
-    fn held(mut self, gate: Gate, detail: &str) -> Self {
+    fn block_all(mut self, gate: Gate, detail: &str) -> Self {
         for step in &mut self.steps {
             step.blocked.get_or_insert_with(|| Blocked { by: gate, detail: detail.to_owned() });
         }
@@ -293,11 +293,11 @@ impl Plan {
 }
 
 /// Passes if `open`; otherwise the gate is shut for the reason `detail`.
-fn gate(by: Gate, open: bool, detail: impl FnOnce() -> String) -> Allowed {
+fn gate(by: Gate, open: bool, detail: impl FnOnce() -> String) -> GateResult {
     if open { Ok(()) } else { shut(by, detail()) }
 }
 
 /// A shut gate.
-fn shut(by: Gate, detail: impl Into<String>) -> Allowed {
+fn shut(by: Gate, detail: impl Into<String>) -> GateResult {
     Err(Blocked { by, detail: detail.into() })
 }

@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Allowed, Gate, Op, Plan, gate, shut};
+use super::{Gate, GateResult, Op, Plan, gate, shut};
 
 /// Most nodes that hand over at a time: two that leave together could hand over to each other.
 const DRAINING_MAX: usize = 1;
@@ -18,7 +18,7 @@ const CREATED_MAX: usize = 8;
 /// The desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Wanted {
+pub struct DesiredPool {
     /// The number of nodes.
     pub size: usize,
     /// Further nodes during a replacement.
@@ -40,20 +40,20 @@ pub struct Wanted {
 /// The observed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Observed {
+pub struct ObservedPool {
     /// Unix seconds.
     pub now_s: i64,
     /// The nodes.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<PoolNodeFacts>,
 }
 
 /// A node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Node {
+pub struct PoolNodeFacts {
     /// Its name.
     pub name: String,
-    /// It is recorded that it leaves.
+    /// It is marked as leaving.
     pub leaving: bool,
     /// It has a pod.
     pub pod: bool,
@@ -80,13 +80,13 @@ pub struct Node {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub away_since_s: Option<i64>,
     /// What it reports about its drain; `None` if it does not answer.
-    pub drain: Option<Drain>,
+    pub drain: Option<DrainReport>,
 }
 
 /// What a node reports about its drain: `GET /v1/drain`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Drain {
+pub struct DrainReport {
     /// The progress of the drain.
     pub state: DrainState,
     /// Objects of which the node has the last copies.
@@ -109,7 +109,7 @@ pub enum DrainState {
     Serving,
 }
 
-impl Node {
+impl PoolNodeFacts {
     /// It keeps its volume when its pod is replaced.
     fn keeps_volume(&self) -> bool {
         self.volume && !self.earlier && !self.leaving
@@ -123,39 +123,40 @@ impl Node {
     }
 
     /// It gets another pod on its volume, with the current settings.
-    fn returns(&self) -> bool {
+    fn will_restart(&self) -> bool {
         self.volume && (!self.pod || self.terminating || self.ended || self.is_stuck())
     }
 
     /// It need not be replaced by another node for a change.
     fn is_kept(&self) -> bool {
-        self.current || self.returns() || self.keeps_volume()
+        self.current || self.will_restart() || self.keeps_volume()
     }
 }
 
-impl Observed {
+impl ObservedPool {
     /// The nodes that are ready and not being deleted, including those that hand over.
-    pub fn ready(&self) -> impl Iterator<Item = &Node> {
-        let ready = |node: &&Node| node.pod && node.ready_since_s.is_some() && !node.terminating;
+    pub fn ready(&self) -> impl Iterator<Item = &PoolNodeFacts> {
+        let ready =
+            |node: &&PoolNodeFacts| node.pod && node.ready_since_s.is_some() && !node.terminating;
         self.nodes.iter().filter(ready)
     }
 
     /// The nodes that are not leaving. A node with a volume returns after its pod has stopped.
-    fn staying(&self) -> impl Iterator<Item = &Node> {
-        let gone = |node: &Node| {
+    fn staying(&self) -> impl Iterator<Item = &PoolNodeFacts> {
+        let gone = |node: &PoolNodeFacts| {
             (node.terminating && !node.keeps_volume()) || (node.ended && !node.volume)
         };
         self.nodes.iter().filter(move |node| !node.leaving && !gone(node))
     }
 
-    fn is_available(&self, wanted: &Wanted, node: &Node) -> bool {
+    fn is_available(&self, wanted: &DesiredPool, node: &PoolNodeFacts) -> bool {
         let since = node.ready_since_s.filter(|_| !node.terminating && !node.leaving);
         since.is_some_and(|since| self.now_s.saturating_sub(since) >= wanted.min_ready_s)
     }
 }
 
 /// Plans for a pool.
-pub fn plan(observed: &Observed, wanted: &Wanted) -> Plan {
+pub fn plan(observed: &ObservedPool, wanted: &DesiredPool) -> Plan {
     let mut plan = Plan::default();
     replace_ended(observed, wanted, &mut plan);
     remove_leaving(observed, wanted, &mut plan);
@@ -164,73 +165,78 @@ pub fn plan(observed: &Observed, wanted: &Wanted) -> Plan {
         restart_outdated(observed, wanted, &mut plan);
     }
     if wanted.paused {
-        return plan.held(Gate::Paused, "set the cluster's spec.paused to false to go on");
+        return plan.block_all(Gate::Paused, "set the cluster's spec.paused to false to go on");
     }
     if wanted.plan_only {
-        return plan.held(Gate::PlanMode, "set the cluster's spec.mode to Apply");
+        return plan.block_all(Gate::PlanMode, "set the cluster's spec.mode to Apply");
     }
     plan
 }
 
 /// Replaces pods that are missing or have ended. A node keeps its volume, unless no Kubernetes node
 /// can run it there for too long: a local disk is lost with its machine.
-fn replace_ended(o: &Observed, wanted: &Wanted, plan: &mut Plan) {
+fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     // A leaving node with a volume runs once more to hand over what is on it.
-    for node in o.nodes.iter().filter(|node| !node.leaving || node.volume) {
+    for node in observed.nodes.iter().filter(|node| !node.leaving || node.volume) {
         let name = node.name.clone();
         if let Some(since_s) = node.away_since_s.filter(|_| node.keeps_volume()) {
-            let (for_s, limit_s) = (o.now_s.saturating_sub(since_s), wanted.replace_after_s);
+            let (for_s, limit_s) = (observed.now_s.saturating_sub(since_s), wanted.replace_after_s);
             let lost = gate(Gate::MachineAway, for_s >= limit_s, || {
                 format!("{name} is replaced, with an empty volume, after {limit_s} s")
             });
             let why = "no Kubernetes node can run it on its volume";
-            plan.gated(Op::DeleteNode { node: name.clone() }, why, lost);
+            plan.push_gated(Op::DeleteNode { node: name.clone() }, why, lost);
         } else if node.ended && !node.terminating {
             let why = "its pod ended and will not run again";
             match node.volume {
-                true => plan.now(Op::DeletePod { member: name }, why),
-                false => plan.now(Op::DeleteNode { node: name }, why),
+                true => plan.push_ready(Op::DeletePod { member: name }, why),
+                false => plan.push_ready(Op::DeleteNode { node: name }, why),
             }
         } else if node.is_stuck() {
-            plan.now(Op::DeletePod { member: name }, super::roll::STUCK);
+            plan.push_ready(Op::DeletePod { member: name }, super::roll::STUCK);
         } else if !node.pod && node.volume {
-            plan.now(Op::RestoreNode { node: name }, "it has a volume and no pod");
+            plan.push_ready(Op::RestoreNode { node: name }, "it has a volume and no pod");
         }
     }
 }
 
 /// Continues with the nodes that are leaving, or keeps them.
-fn remove_leaving(o: &Observed, wanted: &Wanted, plan: &mut Plan) {
-    let mut missing = wanted.size.saturating_sub(o.staying().count());
-    let here = |node: &&Node| node.leaving && !node.terminating && !(node.ended && node.volume);
-    for node in o.nodes.iter().filter(here) {
+fn remove_leaving(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
+    let mut missing = wanted.size.saturating_sub(observed.staying().count());
+    let is_draining =
+        |node: &&PoolNodeFacts| node.leaving && !node.terminating && !(node.ended && node.volume);
+    for node in observed.nodes.iter().filter(is_draining) {
         let name = node.name.clone();
         let state = node.drain.map(|drain| drain.state);
         if missing > 0 && node.current && node.running && state != Some(DrainState::Drained) {
             missing -= 1;
-            plan.now(Op::KeepNode { node: name }, "more nodes are wanted again");
+            plan.push_ready(Op::KeepNode { node: name }, "more nodes are wanted again");
         } else if state == Some(DrainState::Serving) && node.running {
-            plan.now(Op::DrainNode { node: name }, "it was not asked to hand off yet");
+            plan.push_ready(Op::DrainNode { node: name }, "it was not asked to hand off yet");
         } else {
-            plan.gated(Op::DeleteNode { node: name }, "it leaves", may_delete(o, node, wanted));
+            plan.push_gated(
+                Op::DeleteNode { node: name },
+                "it is leaving",
+                may_delete(observed, node, wanted),
+            );
         }
     }
 }
 
-fn may_delete(o: &Observed, node: &Node, wanted: &Wanted) -> Allowed {
+fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPool) -> GateResult {
     let name = &node.name;
     if node.earlier {
         return Ok(());
     }
     if !node.running {
         // Nobody can reach its copies, but it may return in a moment.
-        let for_s = node.unready_since_s.map(|since| o.now_s.saturating_sub(since));
+        let for_s = node.unready_since_s.map(|since| observed.now_s.saturating_sub(since));
         return gate(Gate::HandOff, for_s.is_none_or(|for_s| for_s >= RESTART_WAIT_S), || {
             format!("{name} does not run, and may be back within {RESTART_WAIT_S} s")
         });
     }
-    let Some(Drain { state, objects_left, stalled }) = node.drain else {
-        return shut(Gate::HandOff, format!("{name} does not say how far its drain is"));
+    let Some(DrainReport { state, objects_left, stalled }) = node.drain else {
+        return shut(Gate::HandOff, format!("{name} does not report the progress of its drain"));
     };
     if stalled && state == DrainState::Draining {
         return gate(Gate::Stalled, wanted.force, || {
@@ -241,14 +247,14 @@ fn may_delete(o: &Observed, node: &Node, wanted: &Wanted) -> Allowed {
         });
     }
     gate(Gate::HandOff, state == DrainState::Drained, || {
-        format!("{name} has {objects_left} objects that only it has")
+        format!("{name} has {objects_left} objects with no other copy")
     })
 }
 
 /// Creates nodes, or makes one leave, for the number of nodes or for a replacement.
-fn resize(o: &Observed, wanted: &Wanted, plan: &mut Plan) {
-    let staying = o.staying().count();
-    let outdated = o.staying().filter(|node| !node.is_kept()).count();
+fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
+    let staying = observed.staying().count();
+    let outdated = observed.staying().filter(|node| !node.is_kept()).count();
     let kept = plan.steps.iter().filter(|step| matches!(step.op, Op::KeepNode { .. })).count();
     let number = format!("{staying} nodes, {} are wanted", wanted.size);
     // A replacement needs further nodes only while there are too few with the current settings.
@@ -259,57 +265,66 @@ fn resize(o: &Observed, wanted: &Wanted, plan: &mut Plan) {
     };
     let missing = (wanted.size + surge).saturating_sub(staying + kept);
     if missing > 0 {
-        (0..missing.min(CREATED_MAX)).for_each(|_| plan.now(Op::CreateNode, number.clone()));
+        (0..missing.min(CREATED_MAX)).for_each(|_| plan.push_ready(Op::CreateNode, number.clone()));
         return;
     }
-    let Some(node) = next_to_leave(o, wanted) else { return };
+    let Some(node) = next_to_leave(observed, wanted) else { return };
     let surplus = staying > wanted.size;
     // A node that gets another pod now can leave afterwards.
     let replaced = plan.ready().any(|step| step.op.target() == node.name);
-    if replaced || node.returns() || (!surplus && node.current) {
+    if replaced || node.will_restart() || (!surplus && node.current) {
         return;
     }
-    let why = if node.current { number } else { "it is not what is wanted now".to_owned() };
+    let why = if node.current { number } else { "its settings are outdated".to_owned() };
     // A node that does not run has nothing to hand over.
-    let draining = o.nodes.iter().filter(|node| node.leaving).count();
+    let draining = observed.nodes.iter().filter(|node| node.leaving).count();
     let one = gate(Gate::OneAtATime, !node.running || draining < DRAINING_MAX, || {
-        format!("{draining} nodes hand off already")
+        format!("{draining} nodes are already handing off")
     });
-    let gates = one.and_then(|()| enough_without(o, wanted, node, wanted.max_unavailable));
-    plan.gated(Op::DrainNode { node: node.name.clone() }, why, gates);
+    let gates = one.and_then(|()| enough_without(observed, wanted, node, wanted.max_unavailable));
+    plan.push_gated(Op::DrainNode { node: node.name.clone() }, why, gates);
 }
 
 /// Restarts the next node that has a volume and outdated settings. There may be no disk for a
 /// further node, so one node fewer serves meanwhile, whatever the surge.
-fn restart_outdated(o: &Observed, wanted: &Wanted, plan: &mut Plan) {
-    let outdated = |node: &&Node| node.keeps_volume() && !node.current && !node.returns();
-    let order = |node: &&Node| (node.ready_since_s.is_some(), node.name.clone());
-    let Some(node) = o.staying().filter(outdated).min_by_key(order) else { return };
-    let gates = enough_without(o, wanted, node, wanted.max_unavailable.max(1));
-    let why = "its pod is not what is wanted now; it keeps its volume";
-    plan.gated(Op::DeletePod { member: node.name.clone() }, why, gates);
+fn restart_outdated(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
+    let outdated =
+        |node: &&PoolNodeFacts| node.keeps_volume() && !node.current && !node.will_restart();
+    let order = |node: &&PoolNodeFacts| (node.ready_since_s.is_some(), node.name.clone());
+    let Some(node) = observed.staying().filter(outdated).min_by_key(order) else { return };
+    let gates = enough_without(observed, wanted, node, wanted.max_unavailable.max(1));
+    let why = "its pod is outdated; it keeps its volume";
+    plan.push_gated(Op::DeletePod { member: node.name.clone() }, why, gates);
 }
 
 /// Whether enough other nodes serve: all wanted ones except `unavailable`.
-fn enough_without(o: &Observed, wanted: &Wanted, node: &Node, unavailable: usize) -> Allowed {
-    let available = o.nodes.iter().filter(|other| o.is_available(wanted, other));
+fn enough_without(
+    observed: &ObservedPool,
+    wanted: &DesiredPool,
+    node: &PoolNodeFacts,
+    unavailable: usize,
+) -> GateResult {
+    let available = observed.nodes.iter().filter(|other| observed.is_available(wanted, other));
     let left = available.filter(|other| other.name != node.name).count();
     let least = wanted.size.saturating_sub(unavailable);
     // A node that is not ready serves nobody.
     gate(Gate::Available, node.ready_since_s.is_none() || left >= least, || {
-        format!("{left} other nodes are available, {least} have to be")
+        format!("{left} other nodes are available, {least} are required")
     })
 }
 
 /// The next node to leave: preferably one that is not ready; then one with outdated settings; then
 /// the last by name. If the number of nodes is right, only nodes with outdated settings leave.
-fn next_to_leave<'a>(o: &'a Observed, wanted: &Wanted) -> Option<&'a Node> {
-    let surplus = o.staying().count() > wanted.size;
-    let candidates = o.staying().filter(|node| surplus || !node.is_kept());
+fn next_to_leave<'a>(
+    observed: &'a ObservedPool,
+    wanted: &DesiredPool,
+) -> Option<&'a PoolNodeFacts> {
+    let surplus = observed.staying().count() > wanted.size;
+    let candidates = observed.staying().filter(|node| surplus || !node.is_kept());
     candidates.min_by_key(|node| {
         let ready = node.ready_since_s.is_some();
         // A new node that is still starting is about to replace another one.
-        let new = node.is_kept() && !ready && o.staying().any(|other| !other.is_kept());
+        let new = node.is_kept() && !ready && observed.staying().any(|other| !other.is_kept());
         (new, ready, node.current, Reverse(node.name.clone()))
     })
 }

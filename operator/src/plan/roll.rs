@@ -1,72 +1,89 @@
-//! Restarts one super-node after the other for a change: first those that do not serve anyway, at
-//! last the leader, after another one has taken its place.
+//! Restarts super-nodes one at a time for a change: first those that are not serving anyway, and
+//! the leader last, after a leadership transfer.
 
-use super::facts::{InTier, Member, Observed, Tier, Wanted, Word};
-use super::{Allowed, Gate, Op, Plan, gate, leaving, shut};
+use super::facts::{
+    DesiredTier, ObservedTier, StopConsent, SuperNodeFacts, TierMemberState, TierReport,
+};
+use super::{Gate, GateResult, Op, Plan, gate, leaving, shut};
 
 /// Why a pod is restarted.
-pub(super) const OUTDATED: &str = "its pod is not what is wanted now";
+pub(super) const OUTDATED: &str = "its pod is outdated";
 /// Why a pod that does not run is restarted: outdated settings may be the cause.
-pub(super) const STUCK: &str = "its pod does not run, and is not what is wanted now";
+pub(super) const STUCK: &str = "its pod is outdated and not running";
 
 /// The super-nodes whose pods have outdated settings.
-pub(super) fn outdated(o: &Observed) -> impl Iterator<Item = &Member> {
-    o.members.iter().filter(|member| member.pod.as_ref().is_some_and(|pod| pod.is_outdated()))
+pub(super) fn outdated(observed: &ObservedTier) -> impl Iterator<Item = &SuperNodeFacts> {
+    observed
+        .members
+        .iter()
+        .filter(|member| member.pod.as_ref().is_some_and(|pod| pod.is_outdated()))
 }
 
 /// Restarts the next super-node, once the previous one is back.
-pub(super) fn restart_outdated(o: &Observed, w: &Wanted, tier: &Tier, plan: &mut Plan) -> bool {
-    let order = |member: &&Member| {
+pub(super) fn restart_outdated(
+    observed: &ObservedTier,
+    wanted: &DesiredTier,
+    tier: &TierReport,
+    plan: &mut Plan,
+) -> bool {
+    let order = |member: &&SuperNodeFacts| {
         let it = member.in_tier(tier);
         let (leads, up) = it.map_or((false, false), |it| (it.leader, it.up));
-        (leads, up && member.runs(), member.name.clone())
+        (leads, up && member.is_running(), member.name.clone())
     };
-    let Some(member) = outdated(o).min_by_key(order) else { return false };
+    let Some(member) = outdated(observed).min_by_key(order) else { return false };
     let op = Op::DeletePod { member: member.name.clone() };
-    if w.on_delete {
+    if wanted.on_delete {
         let remedy = format!("delete the pod {} to have it restarted", member.name);
-        plan.gated(op, OUTDATED, shut(Gate::OnDelete, remedy));
+        plan.push_gated(op, OUTDATED, shut(Gate::OnDelete, remedy));
         return true;
     }
     let Some(it) = member.in_tier(tier) else { return false };
-    let mut gates = may_restart(o, w, tier, member, it);
+    let mut gates = may_restart(observed, wanted, tier, member, it);
     if it.leader && tier.voters().count() > 1 {
-        let pause = gate(Gate::BeforeLeader, !w.pause_before_leader, || {
+        let pause = gate(Gate::BeforeLeader, !wanted.pause_before_leader, || {
             "set spec.upgrade.pauseBeforeLeader to false to go on with the leader".to_owned()
         });
         gates = pause.and(gates);
         if gates.is_ok() {
-            leaving::transfer_leadership(o, tier, it, "who leads is restarted next", plan);
+            leaving::transfer_leadership(observed, tier, it, "the leader is restarted next", plan);
             return true;
         }
     }
-    plan.gated(op, OUTDATED, gates);
+    plan.push_gated(op, OUTDATED, gates);
     true
 }
 
-fn may_restart(o: &Observed, w: &Wanted, tier: &Tier, member: &Member, it: &InTier) -> Allowed {
+fn may_restart(
+    observed: &ObservedTier,
+    wanted: &DesiredTier,
+    tier: &TierReport,
+    member: &SuperNodeFacts,
+    it: &TierMemberState,
+) -> GateResult {
     // A member that serves nobody can be restarted at any time. So can the only voter: nodes can
     // work without the tier for a while.
-    if (!it.up && !member.runs()) || (it.voter && tier.voters().count() == 1) {
+    if (!it.up && !member.is_running()) || (it.voter && tier.voters().count() == 1) {
         return Ok(());
     }
-    if let Some(weak) = tier.voters().find(|other| other.id != it.id && !other.is_sound()) {
+    if let Some(weak) = tier.voters().find(|other| other.id != it.id && !other.is_healthy()) {
         let lag = weak.lag.unwrap_or_default();
         let detail = format!("{} is down or behind ({lag} positions)", weak.name);
         return shut(Gate::OthersUp, detail);
     }
     gate(Gate::Quorum, tier.survives_stop_of(&it.id), || {
-        format!("while {} restarts, the living would be no majority", it.name)
+        format!("while {} restarts, the remaining voters would have no quorum", it.name)
     })?;
-    let min_ready_s = w.min_ready_s;
-    let for_s = o.leader_since_s.map(|since| o.now_s.saturating_sub(since));
+    let min_ready_s = wanted.min_ready_s;
+    let for_s = observed.leader_since_s.map(|since| observed.now_s.saturating_sub(since));
     gate(Gate::LeaderStable, for_s.is_some_and(|for_s| for_s >= min_ready_s), || {
-        format!("the same one leads for {} s of {min_ready_s} s", for_s.unwrap_or_default())
+        format!("the leader has been stable for {} s of {min_ready_s} s", for_s.unwrap_or_default())
     })?;
-    let mut others = o.members.iter().filter(|m| m.name != member.name && !m.is_removed(tier));
+    let mut others =
+        observed.members.iter().filter(|m| m.name != member.name && !m.is_removed(tier));
     let unready = others.find(|m| {
         let since = m.pod.as_ref().filter(|pod| !pod.terminating).and_then(|pod| pod.ready_since_s);
-        since.is_none_or(|since| o.now_s.saturating_sub(since) < min_ready_s)
+        since.is_none_or(|since| observed.now_s.saturating_sub(since) < min_ready_s)
     });
     if let Some(unready) = unready {
         let detail = format!("{} has not been ready for {min_ready_s} s", unready.name);
@@ -77,5 +94,5 @@ fn may_restart(o: &Observed, w: &Wanted, tier: &Tier, member: &Member, it: &InTi
         return Ok(());
     }
     // The leader hands its role over first.
-    member.word.allows(&member.name, if it.leader { &[Word::LEAD] } else { &[] })
+    member.word.allows(&member.name, if it.leader { &[StopConsent::LEAD] } else { &[] })
 }

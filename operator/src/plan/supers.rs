@@ -1,14 +1,14 @@
 //! The plan for super-nodes: which concern comes first. Missing pods are created in any case; the
 //! tier is changed one thing at a time.
 
-use super::facts::{Member, Observed, Tier, Wanted};
+use super::facts::{DesiredTier, ObservedTier, SuperNodeFacts, TierReport};
 use super::loss::loss;
 use super::{Blocked, Gate, Op, Plan, joining, leaving, roll, shut};
 
 /// Plans for a cluster's super-nodes.
-pub fn plan(observed: &Observed, wanted: &Wanted) -> Plan {
+pub fn plan(observed: &ObservedTier, wanted: &DesiredTier) -> Plan {
     let mut plan = Plan::default();
-    if !found(observed, &mut plan) {
+    if !plan_founding(observed, &mut plan) {
         ensure_pods(observed, &mut plan);
         match usable_tier(observed, wanted) {
             Ok(tier) => change_tier(observed, wanted, tier, &mut plan),
@@ -17,7 +17,7 @@ pub fn plan(observed: &Observed, wanted: &Wanted) -> Plan {
                 let stuck = observed.members.iter().find(|member| member.is_stuck());
                 let restarts = !wanted.on_delete && observed.tier.is_none();
                 if let Some(member) = stuck.filter(|_| restarts) {
-                    plan.now(Op::DeletePod { member: member.name.clone() }, roll::STUCK);
+                    plan.push_ready(Op::DeletePod { member: member.name.clone() }, roll::STUCK);
                 }
                 wait_for_tier(observed, wanted, blocked, &mut plan);
             }
@@ -27,58 +27,63 @@ pub fn plan(observed: &Observed, wanted: &Wanted) -> Plan {
 }
 
 /// Makes the steps wait while the spec forbids them.
-pub(super) fn hold(plan: Plan, wanted: &Wanted) -> Plan {
+pub(super) fn hold(plan: Plan, wanted: &DesiredTier) -> Plan {
     if wanted.paused {
-        return plan.held(Gate::Paused, "set spec.paused to false to go on");
+        return plan.block_all(Gate::Paused, "set spec.paused to false to go on");
     }
     if wanted.plan_only {
-        return plan.held(Gate::PlanMode, "set spec.mode to Apply to let it be done");
+        return plan.block_all(Gate::PlanMode, "set spec.mode to Apply to carry it out");
     }
     plan
 }
 
 /// Plans the foundation of the tier; returns false if that is done or under way.
-fn found(observed: &Observed, plan: &mut Plan) -> bool {
+fn plan_founding(observed: &ObservedTier, plan: &mut Plan) -> bool {
     if observed.founded {
         return false;
     }
-    let lost = |member: &&Member| !member.goes() && member.volume_missing_since_s.is_some();
+    let lost = |member: &&SuperNodeFacts| {
+        !member.is_departing() && member.volume_missing_since_s.is_some()
+    };
     if let Some(member) = observed.members.iter().find(lost) {
         let why = "its volume is gone, and nothing was founded on it";
-        plan.now(Op::MarkLeaving { member: member.name.clone() }, why);
+        plan.push_ready(Op::MarkLeaving { member: member.name.clone() }, why);
         return true;
     }
-    if !observed.members.iter().all(Member::goes) {
+    if !observed.members.iter().all(SuperNodeFacts::is_departing) {
         return false;
     }
     // An earlier founder that leaves must not found a tier any more.
     let before = observed.members.iter().find_map(|member| Some((member, member.pod.as_ref()?)));
     match before {
-        None => plan.now(Op::CreateMember { founder: true }, "the tier is not founded yet"),
+        None => plan.push_ready(Op::CreateMember { founder: true }, "the tier is not founded yet"),
         Some((member, pod)) => {
             let op = Op::DeletePod { member: member.name.clone() };
-            plan.gated(op, "it was to found the tier, and is to leave", leaving::stopped(pod));
+            plan.push_gated(op, "it was the founder, but is leaving", leaving::stopped(pod));
         }
     }
     true
 }
 
 /// Replaces pods that are missing or have ended.
-fn ensure_pods(observed: &Observed, plan: &mut Plan) {
+fn ensure_pods(observed: &ObservedTier, plan: &mut Plan) {
     for member in &observed.members {
         let name = member.name.clone();
         let needless = match &observed.tier {
             // A voter that leaves runs until the tier has removed it, because others may need it.
-            Some(tier) if member.goes() => !member.in_tier(tier).is_some_and(|it| it.voter),
+            Some(tier) if member.is_departing() => !member.in_tier(tier).is_some_and(|it| it.voter),
             Some(tier) => member.is_removed(tier),
             // Without a record of its id, the tier may or may not need the member.
-            None => member.goes() && member.id.is_none() && !observed.founded,
+            None => member.is_departing() && member.id.is_none() && !observed.founded,
         };
         match &member.pod {
             None if needless || member.volume_missing_since_s.is_some() => {}
-            None => plan.now(Op::CreatePod { member: name }, "it has no pod"),
+            None => plan.push_ready(Op::CreatePod { member: name }, "it has no pod"),
             Some(pod) if pod.ended && !pod.terminating => {
-                plan.now(Op::DeletePod { member: name }, "its pod ended and will not run again");
+                plan.push_ready(
+                    Op::DeletePod { member: name },
+                    "its pod ended and will not run again",
+                );
             }
             Some(_) => {}
         }
@@ -86,10 +91,13 @@ fn ensure_pods(observed: &Observed, plan: &mut Plan) {
 }
 
 /// The tier, if it answers and can be changed.
-fn usable_tier<'a>(observed: &'a Observed, wanted: &Wanted) -> Result<&'a Tier, Blocked> {
+fn usable_tier<'a>(
+    observed: &'a ObservedTier,
+    wanted: &DesiredTier,
+) -> Result<&'a TierReport, Blocked> {
     let blocked = |by, detail: String| Err(Blocked { by, detail });
     let Some(tier) = &observed.tier else {
-        return blocked(Gate::TierUnknown, "no super-node says who is in the tier".to_owned());
+        return blocked(Gate::TierUnknown, "no super-node reports the tier's members".to_owned());
     };
     if tier.cluster_id != wanted.cluster_id {
         let (theirs, ours) = (&tier.cluster_id, &wanted.cluster_id);
@@ -97,7 +105,7 @@ fn usable_tier<'a>(observed: &'a Observed, wanted: &Wanted) -> Result<&'a Tier, 
         return blocked(Gate::ClusterId, detail);
     }
     if tier.joint {
-        let detail = format!("the membership {} is half-way to the next", tier.mark);
+        let detail = format!("the membership {} is in a joint change", tier.mark);
         return blocked(Gate::JointChange, detail);
     }
     Ok(tier)
@@ -105,18 +113,18 @@ fn usable_tier<'a>(observed: &'a Observed, wanted: &Wanted) -> Result<&'a Tier, 
 
 /// Adds the step that would come next with a usable tier, so that the status shows what everything
 /// waits for.
-fn wait_for_tier(observed: &Observed, wanted: &Wanted, blocked: Blocked, plan: &mut Plan) {
-    let staying = observed.members.iter().filter(|member| !member.goes()).count();
+fn wait_for_tier(observed: &ObservedTier, wanted: &DesiredTier, blocked: Blocked, plan: &mut Plan) {
+    let staying = observed.members.iter().filter(|member| !member.is_departing()).count();
     let number = format!("{staying} super-nodes, {} are wanted", wanted.size);
     let (op, why) = if let Some(loss) = loss(observed, wanted) {
         let (op, why) = match loss.lost.clone() {
             None => (Op::CreateMember { founder: false }, "there is no super-node"),
-            Some(member) if loss.for_good => (Op::MarkLeaving { member }, leaving::VOLUME_LOST),
+            Some(member) if loss.permanent => (Op::MarkLeaving { member }, leaving::VOLUME_LOST),
             Some(member) => (Op::MarkLeaving { member }, "it does not run"),
         };
-        return plan.gated(op, why, shut(loss.gate(), loss.message()));
-    } else if let Some(member) = observed.members.iter().find(|member| member.goes()) {
-        (Op::DeleteMember { member: member.name.clone() }, "it is to leave".to_owned())
+        return plan.push_gated(op, why, shut(loss.gate(), loss.message()));
+    } else if let Some(member) = observed.members.iter().find(|member| member.is_departing()) {
+        (Op::DeleteMember { member: member.name.clone() }, "it is leaving".to_owned())
     } else if staying < wanted.size {
         (Op::CreateMember { founder: false }, number)
     } else if staying > wanted.size {
@@ -127,15 +135,15 @@ fn wait_for_tier(observed: &Observed, wanted: &Wanted, blocked: Blocked, plan: &
     } else {
         return;
     };
-    plan.gated(op, why, Err(blocked));
+    plan.push_gated(op, why, Err(blocked));
 }
 
 /// Plans for one concern; returns false if there is nothing to do about it.
-type Concern = fn(&Observed, &Wanted, &Tier, &mut Plan) -> bool;
+type Concern = fn(&ObservedTier, &DesiredTier, &TierReport, &mut Plan) -> bool;
 
-fn change_tier(observed: &Observed, wanted: &Wanted, tier: &Tier, plan: &mut Plan) {
-    // Members that leave come first, because the tier is complete again the sooner. Restarts for a
-    // change wait for everything else.
+fn change_tier(observed: &ObservedTier, wanted: &DesiredTier, tier: &TierReport, plan: &mut Plan) {
+    // Leaving members come first, so that the tier is complete again sooner. Restarts for a change
+    // wait for everything else.
     let concerns: [Concern; 6] = [
         leaving::remove_leaving,
         joining::remove_surplus,

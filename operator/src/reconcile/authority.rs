@@ -11,13 +11,13 @@ use kube::ResourceExt;
 
 use crate::certs::{self, Authority, CLOCK_SKEW_S};
 use crate::clock::unix_s;
-use crate::context::{Context, Doing, Error, Result};
-use crate::control::Caller;
+use crate::context::{Context, Error, KubeResultExt, Result};
+use crate::control::ControlClient;
 use crate::crd::CacheCluster;
 use crate::crd::tls::Issuer;
 use crate::observe::{self, pods};
 use crate::own_ca::OwnCa;
-use crate::plan::authority::{Stage, plan};
+use crate::plan::authority::{CaRotationStage, plan};
 use crate::plan::{Op, Plan};
 use crate::resources::config::CA_KEY;
 use crate::resources::{names, shared};
@@ -46,7 +46,7 @@ pub(super) struct Ca {
     pub(super) signer: Authority,
     /// The next one with its key, or the certificates of previous ones.
     other: Authority,
-    stage: Stage,
+    stage: CaRotationStage,
     source: String,
     /// Certificates from before this time are replaced, in Unix seconds; 0 if the CA was never
     /// replaced.
@@ -68,9 +68,9 @@ impl Ca {
             signer: Authority { cert: format!("{}\n", first.trim()), key: text(SIGNING_KEY) },
             other: Authority { cert: others.trim_start().to_owned(), key: text(NEXT_KEY) },
             stage: match annotation(STAGE) {
-                Some("Trusting") => Stage::Trusting,
-                Some("Signing") => Stage::Signing,
-                _ => Stage::Settled,
+                Some("Trusting") => CaRotationStage::Trusting,
+                Some("Signing") => CaRotationStage::Signing,
+                _ => CaRotationStage::Settled,
             },
             source: annotation(SOURCE).map_or_else(|| revision(0), str::to_owned),
             since_s: annotation(SINCE).and_then(|text| text.parse().ok()).unwrap_or_default(),
@@ -86,18 +86,18 @@ impl Ca {
     fn after(&self, op: &Op, new: Option<(Authority, String)>, now_s: i64) -> Option<Self> {
         let mut next = Self { since_s: now_s + WRITE_S, ..self.clone() };
         match (self.stage, op, new) {
-            (Stage::Settled, Op::TrustNewCa, Some(new)) => {
+            (CaRotationStage::Settled, Op::TrustNewCa, Some(new)) => {
                 (next.other, next.source) = new;
-                next.stage = Stage::Trusting;
+                next.stage = CaRotationStage::Trusting;
             }
-            (Stage::Trusting, Op::UseNewCa, _) => {
+            (CaRotationStage::Trusting, Op::UseNewCa, _) => {
                 std::mem::swap(&mut next.signer, &mut next.other);
                 next.other.key.clear();
-                next.stage = Stage::Signing;
+                next.stage = CaRotationStage::Signing;
             }
-            (Stage::Signing, Op::RemoveOldCa, _) => {
+            (CaRotationStage::Signing, Op::RemoveOldCa, _) => {
                 next.other = Authority::default();
-                next.stage = Stage::Settled;
+                next.stage = CaRotationStage::Settled;
             }
             _ => return None,
         }
@@ -115,7 +115,7 @@ impl Ca {
         if self.since_s > 0 {
             annotations.insert(SINCE.to_owned(), self.since_s.to_string());
         }
-        if self.stage != Stage::Settled {
+        if self.stage != CaRotationStage::Settled {
             annotations.insert(STAGE.to_owned(), format!("{:?}", self.stage));
         }
         secret.metadata.annotations = Some(annotations);
@@ -130,23 +130,23 @@ fn revision(number: i32) -> String {
 /// Reads the cluster's CA; `None` if cert-manager issues its certificates.
 pub(super) async fn read(context: &Context, cluster: &CacheCluster) -> Result<Option<Ca>> {
     let name = names::authority_secret(&cluster.name_any());
-    let secret = context.api::<Secret>(cluster).get_opt(&name).await.doing("read the CA")?;
+    let secret = context.api::<Secret>(cluster).get_opt(&name).await.during("read the CA")?;
     let own = cluster.spec.tls.issuer == Issuer::Operator;
     Ok(secret.filter(|_| own).map(|secret| Ca::parse(&secret)))
 }
 
 /// Creates the cluster's first CA.
-pub(super) async fn found(context: &Context, cluster: &CacheCluster) -> Result {
+pub(super) async fn ensure_first_ca(context: &Context, cluster: &CacheCluster) -> Result {
     if cluster.spec.tls.issuer != Issuer::Operator {
         return Ok(());
     }
     let empty = Ca::default().secret(cluster);
-    if context.own(&empty).await.doing("read the CA")?.is_some() {
+    if context.get_owned(&empty).await.during("read the CA")?.is_some() {
         return Ok(());
     }
     let (signer, source) = create(context, cluster).await?;
     let secret = Ca { signer, source, ..Ca::default() }.secret(cluster);
-    context.create(&secret).await.doing("make the CA").map(drop)
+    context.create(&secret).await.during("create the CA").map(drop)
 }
 
 /// The source of the CA that the spec asks for, and the user's own CA that signs it.
@@ -156,8 +156,8 @@ async fn wanted(context: &Context, cluster: &CacheCluster) -> Result<(String, Op
         return Ok((revision(tls.ca_revision.unwrap_or_default()), None));
     };
     let wrong = |fault| Error::OwnCa { secret: name.clone(), fault };
-    let data = context.secret(cluster, name).await.doing("read your CA")?;
-    let mut data = data.ok_or_else(|| wrong("is not there: make it"))?;
+    let data = context.secret(cluster, name).await.during("read your CA")?;
+    let mut data = data.ok_or_else(|| wrong("does not exist: create it"))?;
     let mut part = |key: &str| data.remove(key).unwrap_or_default().0;
     let own = OwnCa::read(unix_s(), &part("tls.crt"), &part("tls.key")).map_err(wrong)?;
     Ok((format!("secret {}", own.id), Some(own)))
@@ -168,8 +168,8 @@ async fn create(context: &Context, cluster: &CacheCluster) -> Result<(Authority,
     let (source, own) = wanted(context, cluster).await?;
     let (now_s, id) = (unix_s(), names::cluster_id(cluster));
     let authority = match own {
-        Some(own) => certs::signed_authority(now_s, &id, &own)?,
-        None => certs::authority(now_s, &id)?,
+        Some(own) => certs::create_signed_authority(now_s, &id, &own)?,
+        None => certs::create_authority(now_s, &id)?,
     };
     Ok((authority, source))
 }
@@ -178,39 +178,40 @@ async fn create(context: &Context, cluster: &CacheCluster) -> Result<(Authority,
 pub(super) async fn next_step(
     context: &Context,
     cluster: &CacheCluster,
-    caller: &Caller,
+    caller: &ControlClient,
     ca: &Ca,
 ) -> Result<Plan> {
     // A change is completed, whatever happened to the secret with which it began.
     let (current, behind) = match ca.stage {
-        Stage::Settled => (wanted(context, cluster).await?.0 == ca.source, None),
-        _ => (false, behind(context, cluster, caller, ca.since_s).await?),
+        CaRotationStage::Settled => (wanted(context, cluster).await?.0 == ca.source, None),
+        _ => (false, find_outdated_member(context, cluster, caller, ca.since_s).await?),
     };
     Ok(plan(ca.stage, current, behind, &observe::wanted(cluster)))
 }
 
 /// Why some members do not use certificates from after `since_s`.
-async fn behind(
+async fn find_outdated_member(
     context: &Context,
     cluster: &CacheCluster,
-    caller: &Caller,
+    caller: &ControlClient,
     since_s: i64,
 ) -> Result<Option<String>> {
     let labels = [(names::CLUSTER, &*cluster.name_any())];
-    let mut pods = context.list::<Pod>(cluster, &labels).await.doing("list members")?;
+    let mut pods = context.list::<Pod>(cluster, &labels).await.during("list members")?;
     pods.retain(|pod| {
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
-        let member = pod.labels().contains_key(names::ROLE) && !pods::is_of_earlier(cluster, pod);
+        let member =
+            pod.labels().contains_key(names::ROLE) && !pods::is_from_earlier_cluster(cluster, pod);
         // The others read their files when they start.
         member && pod.metadata.deletion_timestamp.is_none() && phase == Some("Running")
     });
     for some in pods.chunks(ASKED_MAX) {
-        let asked = some.iter().map(|pod| async move {
+        let requests = some.iter().map(|pod| async move {
             not_before_s(&caller.text(pods::address(pod)?, "/metrics").await.ok()?)
         });
-        for (pod, answer) in some.iter().zip(join_all(asked).await) {
+        for (pod, answer) in some.iter().zip(join_all(requests).await) {
             let fault = match answer {
-                None => "does not tell which certificate it uses",
+                None => "does not report which certificate it uses",
                 Some(not_before_s) if is_current(not_before_s, since_s) => continue,
                 Some(_) => "has not read its new certificate yet",
             };
@@ -238,7 +239,7 @@ pub(super) async fn execute(context: &Context, cluster: &CacheCluster, op: &Op) 
         _ => None,
     };
     match ca.after(op, new, unix_s()) {
-        Some(next) => context.ensure(&next.secret(cluster)).await.doing("write the CA"),
+        Some(next) => context.ensure(&next.secret(cluster)).await.during("write the CA"),
         None => Ok(()),
     }
 }
@@ -259,9 +260,9 @@ mod tests {
         Authority { cert: pem(name), key: format!("{name}-key") }
     }
 
-    /// Written and read again after each step, as another operator would.
+    /// The secret is written and read back after each step, as if another operator took over.
     #[test]
-    fn the_secret_says_how_far_the_change_is() {
+    fn secret_records_the_rotation_stage() {
         let cluster: CacheCluster = serde_json::from_value(json!({
             "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheCluster",
             "metadata": { "name": "demo", "namespace": "web" },
@@ -280,7 +281,7 @@ mod tests {
         ] {
             let new = Some((authority("new"), "revision 1".to_owned()));
             let next = ca.after(&op, new, NOW_S).unwrap();
-            assert!(next.after(&op, None, NOW_S).is_none(), "twice is once");
+            assert!(next.after(&op, None, NOW_S).is_none(), "a step is idempotent");
             let secret = next.secret(&cluster);
             let written: Vec<_> =
                 secret.data.as_ref().unwrap().keys().map(String::as_str).collect();

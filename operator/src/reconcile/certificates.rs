@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::authority;
 use crate::apply::Writable;
-use crate::certs::{self, Terms};
+use crate::certs::{self, CertLifetime};
 use crate::clock::unix_s;
-use crate::context::{Context, Doing, Error, Result, Why};
+use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
 use crate::crd::tls::Issuer;
 use crate::crd::{CacheCluster, CacheMember};
 use crate::observe;
@@ -39,28 +39,30 @@ pub(super) async fn ensure<K: Writable>(
             false => Ok(()),
         };
     }
-    let (own, now_s) = (names::certificate(name), unix_s());
-    let there = context.api::<Secret>(cluster).get_opt(&own).await.doing("read a certificate")?;
-    let seconds = |key: &str| there.as_ref()?.annotations().get(key)?.parse::<i64>().ok();
+    let (secret_name, now_s) = (names::certificate(name), unix_s());
+    let existing =
+        context.api::<Secret>(cluster).get_opt(&secret_name).await.during("read a certificate")?;
+    let seconds = |key: &str| existing.as_ref()?.annotations().get(key)?.parse::<i64>().ok();
     let issued_at_s = seconds(names::ISSUED_AT).unwrap_or_default();
     if seconds(names::RENEW_AT).is_some_and(|at_s| !is_due(now_s, at_s, issued_at_s, since_s)) {
         return Ok(());
     }
-    // Read after the time: a certificate of the previous CA is then older than the change.
+    // Read the CA after the clock, so that a certificate from the previous CA always predates the
+    // change.
     let Some(ca) = authority::read(context, cluster).await? else { return Ok(()) };
-    let terms = Terms {
+    let terms = CertLifetime {
         valid_s: i64::from(tls.valid_hours) * HOUR_S,
         renew_before_s: i64::from(tls.renew_before_hours) * HOUR_S,
     };
     let id = names::cluster_id(cluster);
     let (trusted, issued) = (ca.trusted(), certs::issue(now_s, &ca.signer, (&id, name), terms)?);
     let data = [(CA_KEY, &*trusted), ("tls.crt", &*issued.cert), ("tls.key", &*issued.key)];
-    let mut secret = shared::secret(owner, &cluster.name_any(), own, &data);
+    let mut secret = shared::secret(owner, &cluster.name_any(), secret_name, &data);
     let (renew_at, issued_at) = (issued.renew_at_s.to_string(), now_s.to_string());
     let annotations = [(names::RENEW_AT, &*renew_at), (names::ISSUED_AT, &*issued_at)];
     secret.metadata.annotations = Some(names::map(annotations));
     context.metrics.certificates.inc();
-    context.ensure(&secret).await.doing("write a certificate")
+    context.ensure(&secret).await.during("write a certificate")
 }
 
 /// Whether a certificate is to be replaced: PURE.
@@ -73,20 +75,21 @@ fn is_due(now_s: i64, renew_at_s: i64, issued_at_s: i64, since_s: i64) -> bool {
 pub(super) async fn check_client_tls(
     context: &Context,
     cluster: &CacheCluster,
-) -> Result<Option<Why>> {
+) -> Result<Option<ConditionReason>> {
     let Some(tls) = &cluster.spec.client_tls else { return Ok(None) };
     let name = &tls.secret_name;
-    let data = context.secret(cluster, name).await.doing("read the clients' certificate")?;
+    let data = context.secret(cluster, name).await.during("read the clients' certificate")?;
     let fault = match data {
-        None => "is not there",
+        None => "does not exist",
         Some(data) if data.contains_key("tls.crt") && data.contains_key("tls.key") => {
             return Ok(None);
         }
         Some(_) => "lacks tls.crt or tls.key",
     };
     let message = format!(
-        "spec.clientTls of the CacheCluster {} names the secret {name}, which {fault}: make it, of \
-         the type kubernetes.io/tls; nodes that start wait for it, the others serve on",
+        "spec.clientTls of the CacheCluster {} names the secret {name}, which {fault}: create \
+         it with the type kubernetes.io/tls; nodes that start wait for it, the others keep \
+         serving",
         cluster.name_any()
     );
     Ok(Some(("ClientCertificate", message)))
@@ -107,7 +110,7 @@ pub(super) async fn copy_ca(
     let mut found = BTreeSet::new();
     for member in members {
         let data = context.secret(cluster, &names::certificate(&member.name_any())).await;
-        let ca = data.doing("read a certificate")?.and_then(|mut data| data.remove(CA_KEY));
+        let ca = data.during("read a certificate")?.and_then(|mut data| data.remove(CA_KEY));
         let ca = ca.and_then(|ca| String::from_utf8(ca.0).ok());
         found.extend(ca.map(|ca| ca.trim().to_owned() + "\n"));
     }
@@ -117,7 +120,7 @@ pub(super) async fn copy_ca(
     let (name, pem) = (cluster.name_any(), String::from_iter(found));
     let own = names::authority_secret(&name);
     let secret = shared::secret(cluster, &name, own, &[(CA_KEY, &pem)]);
-    context.ensure(&secret).await.doing("write the CA of cert-manager's certificates")
+    context.ensure(&secret).await.during("write the CA of cert-manager's certificates")
 }
 
 /// Requests a certificate from cert-manager.
@@ -133,9 +136,9 @@ async fn request<K: Writable>(
     let kind = ApiResource::from_gvk(&kind);
     let namespace = names::namespace(cluster);
     let api: Api<DynamicObject> = Api::namespaced_with(context.client.clone(), &namespace, &kind);
-    let own = names::certificate(name);
+    let certificate_name = names::certificate(name);
     let spec = json!({
-        "secretName": own,
+        "secretName": certificate_name,
         "dnsNames": certs::names(name),
         "duration": format!("{}h0m0s", tls.valid_hours),
         "renewBefore": format!("{}h0m0s", tls.renew_before_hours),
@@ -143,34 +146,37 @@ async fn request<K: Writable>(
         "privateKey": { "algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always" },
         "issuerRef": issuer,
     });
-    let there = match api.get_opt(&own).await {
+    let existing = match api.get_opt(&certificate_name).await {
         // The kind is missing. A missing Certificate is no error.
         Err(kube::Error::Api(status)) if status.code == 404 => return Err(Error::NoCertManager),
-        read => read.doing("read a cert-manager Certificate")?,
+        read => read.during("read a cert-manager Certificate")?,
     };
-    if there.is_some_and(|certificate| covers(&spec, &certificate.data["spec"])) {
-        return adopt(context, owner, &own).await;
+    if existing.is_some_and(|certificate| covers(&spec, &certificate.data["spec"])) {
+        return adopt(context, owner, &certificate_name).await;
     }
-    let whole = json!({
+    let manifest = json!({
         "apiVersion": "cert-manager.io/v1", "kind": "Certificate",
-        "metadata": names::meta(owner, &cluster.name_any(), None, own.clone()), "spec": spec,
+        "metadata": names::meta(owner, &cluster.name_any(), None, certificate_name.clone()), "spec": spec,
     });
     context.metrics.writes.inc();
     let by = PatchParams::apply(names::MANAGER).force();
-    api.patch(&own, &by, &Patch::Apply(&whole)).await.doing("ask for a certificate").map(drop)
+    api.patch(&certificate_name, &by, &Patch::Apply(&manifest))
+        .await
+        .during("request a certificate")
+        .map(drop)
 }
 
 /// Makes cert-manager's secret belong to the certificate's member. By default, cert-manager leaves
 /// secrets behind, and with them the members' keys.
 async fn adopt<K: Writable>(context: &Context, owner: &K, certificate: &str) -> Result {
     let secret = context.api::<Secret>(owner).get_opt(certificate).await;
-    let Some(secret) = secret.doing("read a certificate")? else { return Ok(()) };
+    let Some(secret) = secret.during("read a certificate")? else { return Ok(()) };
     let of = secret.annotations().get("cert-manager.io/certificate-name");
     if of.map(String::as_str) != Some(certificate) || !secret.owner_references().is_empty() {
         return Ok(());
     }
     let patch = json!({ "metadata": { "ownerReferences": names::owned_by(owner) } });
-    context.merge(&secret, patch).await.doing("have a certificate go with its member")
+    context.merge(&secret, patch).await.during("set the owner of a certificate")
 }
 
 #[cfg(test)]
@@ -178,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_replaced_for_its_end_or_another_ca() {
+    fn certificate_is_due_near_expiry_or_after_a_ca_change() {
         for (renew_at_s, issued_at_s, since_s, due) in [
             (200, 50, 0, false),
             (100, 50, 0, true),
@@ -189,8 +195,8 @@ mod tests {
             // The step is still being written.
             (200, 50, 100, false),
         ] {
-            let told = (renew_at_s, issued_at_s, since_s);
-            assert_eq!(is_due(100, renew_at_s, issued_at_s, since_s), due, "{told:?}");
+            let case = (renew_at_s, issued_at_s, since_s);
+            assert_eq!(is_due(100, renew_at_s, issued_at_s, since_s), due, "{case:?}");
         }
     }
 }

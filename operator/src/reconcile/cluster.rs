@@ -7,18 +7,18 @@ use std::time::Duration;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 
-use super::parts::Parts;
+use super::parts::ReconcileParts;
 use super::{authority, certificates, objects, site, starting, steps};
-use crate::context::{Context, Doing, Result, Why};
+use crate::context::{ConditionReason, Context, KubeResultExt, Result};
 use crate::crd::cluster::{ClusterStatus, RecoveryStatus};
 use crate::crd::member::{MemberRole, MemberStatus};
 use crate::crd::{CacheCluster, CacheMember};
-use crate::observe::{self, Seen};
-use crate::plan::facts::{Member, Observed, Tier};
-use crate::plan::loss::{self, Loss};
+use crate::observe::{self, ClusterSnapshot};
+use crate::plan::facts::{ObservedTier, SuperNodeFacts, TierReport};
+use crate::plan::loss::{self, MajorityLoss};
 use crate::plan::{Gate, Plan, supers};
 use crate::resources::{monitor, names};
-use crate::status::{self, Says, count, says};
+use crate::status::{self, ConditionUpdate, condition_update, count};
 use crate::versions::{self, VERSION, skew};
 
 /// Interval between two reconciliations while something changes, and otherwise.
@@ -29,8 +29,7 @@ const LAG_SHOWN_MIN: u64 = 1_024;
 
 /// Reconciles a cluster.
 ///
-/// # Errors
-/// When it is to be repeated.
+/// # Errors When the reconciliation failed and must be retried.
 pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Result<Action> {
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
@@ -41,16 +40,16 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     let mut plan = supers::plan(&facts, &observe::wanted(cluster));
     let tidy = site::remove_obsolete(context, cluster).await;
     let refused = certificates::check_client_tls(context, cluster).await?;
-    let mut parts = Parts::new(context, cluster);
+    let mut parts = ReconcileParts::new(context, cluster);
     if observe::may_act(cluster) {
         objects::ensure(&mut parts, &seen, &facts).await?;
-        let own = names::monitor(&name);
+        let monitor_name = names::monitor(&name);
         let monitored = async {
             let monitor = monitor::monitor(cluster);
-            let done = context.ensure_or_delete(cluster, &own, monitor).await;
-            done.doing("apply what leads to members")
+            let done = context.ensure_or_delete(cluster, &monitor_name, monitor).await;
+            done.during("apply the PodMonitor")
         };
-        parts.run(&own, monitored).await;
+        parts.run(&monitor_name, monitored).await;
     }
     let ca = authority::read(context, cluster).await?;
     if let Some(ca) = &ca {
@@ -64,25 +63,25 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     // Certificates are renewed even if everything else is paused.
     let since_s = ca.map_or(0, |ca| ca.since_s);
     for member in seen.members.iter().filter(|member| member.uid().is_some()) {
-        let own = member.name_any();
-        let work = certificates::ensure(context, cluster, member, &own, since_s);
-        parts.require(&names::certificate(&own), facts.founded, work).await?;
+        let member_name = member.name_any();
+        let work = certificates::ensure(context, cluster, member, &member_name, since_s);
+        parts.require(&names::certificate(&member_name), facts.founded, work).await?;
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
     parts.run(&names::authority_secret(&name), copied).await;
-    let trouble = refused.or(parts.refused).or_else(|| context.trouble(cluster, ""));
-    // The status records the foundation before anybody could found a second tier.
+    let trouble = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
+    // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() {
             let status = member_status(member, fact, &seen, &facts);
-            context.write_status(member, &status).await.doing("tell of a super-node")?;
+            context.write_status(member, &status).await.during("write a super-node's status")?;
         }
     }
     let status = cluster_status(cluster, &seen, &facts, &plan, trouble);
-    context.write_status(cluster, &status).await.doing("tell of the cluster")?;
+    context.write_status(cluster, &status).await.during("write the cluster's status")?;
     for step in plan.ready() {
         if steps::execute(context, cluster, &seen, step).await? {
-            context.done(cluster, step).await;
+            context.record_step(cluster, step).await;
         }
     }
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
@@ -93,10 +92,10 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
 /// The cluster's status: PURE.
 fn cluster_status(
     cluster: &CacheCluster,
-    seen: &Seen,
-    facts: &Observed,
+    seen: &ClusterSnapshot,
+    facts: &ObservedTier,
     plan: &Plan,
-    trouble: Option<Why>,
+    trouble: Option<ConditionReason>,
 ) -> ClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
@@ -113,7 +112,7 @@ fn cluster_status(
         voters: count(voters),
         learners: count(tier.map_or(0, |tier| tier.members.len() - voters)),
         nodes: count(seen.nodes),
-        leader: tier.and_then(Tier::leader).map(|leader| leader.name.clone()),
+        leader: tier.and_then(TierReport::leader).map(|leader| leader.name.clone()),
         leader_since: facts.leader_since_s,
         membership: tier.map(|tier| tier.mark.clone()),
         version: versions::lowest(seen.versions.values()).cloned(),
@@ -125,47 +124,74 @@ fn cluster_status(
 }
 
 /// Why the cluster is degraded; the most serious reason first.
-fn degraded(cluster: &CacheCluster, seen: &Seen, plan: &Plan, trouble: Option<Why>) -> Option<Why> {
+fn degraded(
+    cluster: &CacheCluster,
+    seen: &ClusterSnapshot,
+    plan: &Plan,
+    trouble: Option<ConditionReason>,
+) -> Option<ConditionReason> {
     let serious = |by: Gate| matches!(by, Gate::ClusterId | Gate::UnknownVoter | Gate::Recovery);
     let serious = plan.blocked().find(|blocked| serious(blocked.by));
     serious
         .map(|blocked| ("SeeMessage", blocked.detail.clone()))
-        .or_else(|| starting::first(seen.now_s, cluster, &seen.pods, &seen.volumes))
+        .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
         .or(trouble)
         .or_else(|| Some(("VersionSkew", skew(VERSION, &seen.versions)?)))
 }
 
 fn conditions(
     cluster: &CacheCluster,
-    facts: &Observed,
+    facts: &ObservedTier,
     plan: &Plan,
     up: usize,
     voters: usize,
-    loss: Option<&Loss>,
-    degraded: Option<Why>,
-) -> Vec<Says> {
+    loss: Option<&MajorityLoss>,
+    degraded: Option<ConditionReason>,
+) -> Vec<ConditionUpdate> {
     let wanted = usize::try_from(cluster.spec.super_nodes.replicas).unwrap_or_default();
     let quorum = voters > 0 && up > voters / 2;
-    let whole = plan.is_done() && quorum && up == wanted;
+    let is_ready = plan.is_done() && quorum && up == wanted;
     let at_risk = facts.tier.is_some() && voters > 1 && up <= voters / 2 + 1 && up < voters;
-    let figures = format!("{up} of {voters} voters are up, {wanted} are wanted");
+    let summary = format!("{up} of {voters} voters are up, {wanted} are wanted");
     vec![
-        says("Ready", whole, if whole { "AsWanted" } else { "NotYet" }, figures.clone()),
-        says("Available", quorum, if quorum { "Quorum" } else { "NoQuorum" }, figures.clone()),
+        condition_update(
+            "Ready",
+            is_ready,
+            if is_ready { "AsWanted" } else { "NotYet" },
+            summary.clone(),
+        ),
+        condition_update(
+            "Available",
+            quorum,
+            if quorum { "Quorum" } else { "NoQuorum" },
+            summary.clone(),
+        ),
         match facts.tier.is_none() && plan.is_done() {
-            true => says("Progressing", true, "Waiting", "no super-node says who is in the tier"),
+            true => condition_update(
+                "Progressing",
+                true,
+                "Waiting",
+                "no super-node reports the tier's members",
+            ),
             false => status::progress(plan),
         },
         status::degraded(degraded),
-        says("QuorumAtRisk", at_risk, "Voters", figures),
-        says("Paused", cluster.spec.paused, "Spec", "as spec.paused says"),
+        condition_update("QuorumAtRisk", at_risk, "Voters", summary),
+        condition_update("Paused", cluster.spec.paused, "Spec", "mirrors spec.paused"),
         match loss {
-            Some(loss) if loss.for_good => {
-                says("RecoveryRequired", true, "Volumes", loss.message())
+            Some(loss) if loss.permanent => {
+                condition_update("RecoveryRequired", true, "Volumes", loss.message())
             }
-            // Only people can know whether the super-nodes return.
-            Some(loss) => says("RecoveryRequired", None::<bool>, "NotRunning", loss.message()),
-            None => says("RecoveryRequired", false, "NoLoss", "no majority is known to be lost"),
+            // Only a human can know whether the super-nodes will return.
+            Some(loss) => {
+                condition_update("RecoveryRequired", None::<bool>, "NotRunning", loss.message())
+            }
+            None => condition_update(
+                "RecoveryRequired",
+                false,
+                "NoLoss",
+                "no majority is known to be lost",
+            ),
         },
     ]
 }
@@ -173,9 +199,9 @@ fn conditions(
 /// A super-node's status: PURE.
 fn member_status(
     member: &CacheMember,
-    fact: &Member,
-    seen: &Seen,
-    facts: &Observed,
+    fact: &SuperNodeFacts,
+    seen: &ClusterSnapshot,
+    facts: &ObservedTier,
 ) -> MemberStatus {
     let before = member.status.clone().unwrap_or_default();
     let (name, generation) = (&fact.name, member.metadata.generation);
@@ -193,9 +219,14 @@ fn member_status(
     let ready = fact.pod.as_ref().is_some_and(|pod| pod.ready_since_s.is_some());
     let current = fact.pod.as_ref().is_none_or(|pod| pod.current);
     let conditions = vec![
-        says("Joined", tier.map(|_| entry.is_some()), "Tier", "whether the tier has it"),
-        says("Ready", ready, "Pod", "whether its pod is ready"),
-        says("VersionDrifted", !current, "Template", "whether its pod is to be restarted"),
+        condition_update(
+            "Joined",
+            tier.map(|_| entry.is_some()),
+            "Tier",
+            "whether it is a member of the tier",
+        ),
+        condition_update("Ready", ready, "Pod", "whether its pod is ready"),
+        condition_update("VersionDrifted", !current, "Template", "whether its pod is outdated"),
     ];
     // In powers of two, because the lag changes all the time.
     let lag = entry.and_then(|it| it.lag).filter(|lag| *lag > LAG_SHOWN_MIN);
@@ -221,14 +252,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::control::Caller;
-    use crate::plan::facts::{Member, Pod};
+    use crate::control::ControlClient;
+    use crate::plan::facts::{Pod, SuperNodeFacts};
 
     /// Ten minutes after the tier was last heard of.
     const NOW_S: i64 = 1_767_226_200;
 
-    /// What is told of super-nodes that form no tier any more.
-    fn told(members: Vec<Member>) -> ClusterStatus {
+    /// The status of a cluster whose super-nodes no longer form a tier.
+    fn status_without_tier(members: Vec<SuperNodeFacts>) -> ClusterStatus {
         let cluster: CacheCluster = serde_json::from_value(json!({
             "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheCluster",
             "metadata": { "name": "demo", "namespace": "web" },
@@ -242,7 +273,7 @@ mod tests {
             }]},
         }))
         .unwrap();
-        let seen = Seen {
+        let seen = ClusterSnapshot {
             now_s: NOW_S,
             members: Vec::new(),
             pods: BTreeMap::new(),
@@ -250,29 +281,29 @@ mod tests {
             tier: None,
             nodes: 0,
             versions: BTreeMap::new(),
-            words: BTreeMap::new(),
-            caller: Caller::new(None, 0),
+            stop_consents: BTreeMap::new(),
+            caller: ControlClient::new(None, 0),
         };
-        let facts = Observed { members, ..seen.facts(&cluster) };
+        let facts = ObservedTier { members, ..seen.facts(&cluster) };
         let plan = supers::plan(&facts, &observe::wanted(&cluster));
         cluster_status(&cluster, &seen, &facts, &plan, None)
     }
 
     #[test]
-    fn the_loss_of_a_majority_is_told_with_what_can_be_done() {
-        let member = |name: &str, terminating: bool| Member {
+    fn majority_loss_is_reported_with_a_remedy() {
+        let member = |name: &str, terminating: bool| SuperNodeFacts {
             name: name.to_owned(),
             pod: Some(Pod { running: true, current: true, terminating, ..Pod::default() }),
-            ..Member::default()
+            ..SuperNodeFacts::default()
         };
         let runs = |name: &str| member(name, false);
         let dead = |name: &str| member(name, true);
-        let bare = |name: &str| Member {
+        let bare = |name: &str| SuperNodeFacts {
             name: name.to_owned(),
             volume_missing_since_s: Some(NOW_S),
-            ..Member::default()
+            ..SuperNodeFacts::default()
         };
-        for (members, status, says, survivors) in [
+        for (members, status, expected_message, survivors) in [
             (vec![runs("a"), runs("b"), dead("c")], "False", "no majority is known", vec![]),
             (
                 vec![runs("a"), dead("b"), dead("c")],
@@ -289,15 +320,16 @@ mod tests {
             (vec![runs("a"), bare("b"), bare("c")], "True", "gone: set spec.paused", vec!["a"]),
             (vec![bare("a")], "True", "gone: delete the CacheCluster", vec![]),
         ] {
-            let told = told(members);
-            let condition = |kind: &str| told.conditions.iter().find(|c| c.type_ == kind).unwrap();
+            let reported = status_without_tier(members);
+            let condition =
+                |kind: &str| reported.conditions.iter().find(|c| c.type_ == kind).unwrap();
             let required = condition("RecoveryRequired");
             assert_eq!(required.status, status, "{required:?}");
-            assert!(required.message.contains(says), "{required:?}");
-            let recovery = told.recovery.clone().unwrap_or_default();
+            assert!(required.message.contains(expected_message), "{required:?}");
+            let recovery = reported.recovery.clone().unwrap_or_default();
             assert_eq!(recovery.survivors, survivors, "{recovery:?}");
-            let goes_on = condition("Progressing");
-            assert_eq!(goes_on.status, "True", "nothing is as wanted: {goes_on:?}");
+            let progressing = condition("Progressing");
+            assert_eq!(progressing.status, "True", "nothing is as wanted: {progressing:?}");
         }
     }
 }

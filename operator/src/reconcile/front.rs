@@ -1,4 +1,5 @@
-//! Applies what leads clients to a pool's nodes, and deletes what its spec no longer asks for.
+//! Applies the Service, Ingress and HTTPRoute of a pool, and deletes those that its spec no longer
+//! asks for.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -7,28 +8,28 @@ use kube::ResourceExt;
 use kube::api::ListParams;
 
 use super::listed::{self, SiteList};
-use super::parts::Parts;
-use crate::context::{Context, Doing, Result};
+use super::parts::ReconcileParts;
+use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::{CacheCluster, CachePool, CacheSite};
 use crate::resources::{front, names};
 
-/// What the operator does when the API server refuses it.
-const DOING: &str = "apply what leads to members";
+/// Names the operation in error messages.
+const OPERATION: &str = "apply the pool's Service, Ingress or route";
 
 /// Applies a pool's service, Ingress and route.
-pub(super) async fn ensure(parts: &mut Parts<'_, CachePool>, cluster: &CacheCluster) {
+pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &CacheCluster) {
     let (context, pool) = (parts.context, parts.object);
     let name = names::front(&pool.name_any());
     let service = front::service(cluster, pool);
-    let service = async { context.ensure_or_delete(pool, &name, service).await.doing(DOING) };
+    let service = async { context.ensure_or_delete(pool, &name, service).await.during(OPERATION) };
     parts.run("service", service).await;
     let routes = async {
         let routed = pool.spec.ingress.is_some() || !pool.spec.gateways.is_empty();
         let hosts = if routed { hosts(context, cluster).await? } else { BTreeSet::new() };
         let ingress = front::ingress(pool, &hosts);
-        context.ensure_or_delete(pool, &name, ingress).await.doing(DOING)?;
+        context.ensure_or_delete(pool, &name, ingress).await.during(OPERATION)?;
         let route = front::route(pool, &hosts);
-        context.ensure_or_delete(pool, &name, route).await.doing(DOING)
+        context.ensure_or_delete(pool, &name, route).await.during(OPERATION)
     };
     parts.run("routes", routes).await;
 }
@@ -38,8 +39,8 @@ pub(super) async fn ensure(parts: &mut Parts<'_, CachePool>, cluster: &CacheClus
 async fn hosts(context: &Context, cluster: &CacheCluster) -> Result<BTreeSet<String>> {
     let namespace = names::namespace(cluster);
     let of = ListParams::default().fields(&format!("spec.clusterRef.name={}", cluster.name_any()));
-    let sites = context.api::<CacheSite>(cluster).list(&of).await.doing("list sites")?;
-    let own = sites.into_iter().filter(|site| listed::cluster_of(site).0 == namespace);
+    let sites = context.api::<CacheSite>(cluster).list(&of).await.during("list sites")?;
+    let own = sites.into_iter().filter(|site| listed::cluster_ref(site).0 == namespace);
     let own = own.filter_map(|site| site.spec.hosts).flatten();
     let listed =
         SiteList::read(context, cluster).await?.list.into_values().flat_map(|site| site.hosts);
@@ -57,7 +58,7 @@ fn is_name(host: &str) -> bool {
 mod tests {
     use super::*;
 
-    /// An Ingress with one other host is refused whole.
+    /// The API server refuses the whole Ingress if one host is not a DNS name.
     #[test]
     fn only_names_are_routed() {
         for host in ["a.test", "images", "*.a.test", "*"] {

@@ -15,7 +15,7 @@ use kube::{Api, ResourceExt};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::context::{Context, Doing, Result};
+use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::sites::NamespacesFrom;
 use crate::crd::{CacheCluster, CacheSite};
 use crate::resources::{names, shared};
@@ -23,7 +23,7 @@ use crate::resources::{names, shared};
 /// A listed site. Version 0.1.0 wrote only names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Listed {
+pub(super) struct ListedSite {
     /// Namespace and name of its CacheSite; empty for the cluster's namespace and the site's own
     /// name.
     pub(super) namespace: String,
@@ -35,26 +35,26 @@ pub(super) struct Listed {
 }
 
 /// Sites by their names in the cluster.
-pub(super) type List = BTreeMap<String, Listed>;
+pub(super) type SitesByName = BTreeMap<String, ListedSite>;
 
 /// The sites of a cluster.
 pub(super) struct SiteList<'a> {
     pub(super) context: &'a Context,
     pub(super) cluster: &'a CacheCluster,
     /// The list, as it was read. It is empty before the first site.
-    pub(super) list: List,
+    pub(super) list: SitesByName,
 }
 
 /// The namespace and name of a site's cluster.
-pub fn cluster_of(site: &CacheSite) -> (String, &str) {
+pub fn cluster_ref(site: &CacheSite) -> (String, &str) {
     let reference = &site.spec.cluster_ref;
     let namespace = reference.namespace.clone().unwrap_or_else(|| names::namespace(site));
     (namespace, &reference.name)
 }
 
 /// A site's name in its cluster.
-pub(super) fn name_of(site: &CacheSite) -> String {
-    name_from(&names::namespace(site), &site.name_any(), &cluster_of(site).0)
+pub(super) fn name_in_cluster(site: &CacheSite) -> String {
+    name_from(&names::namespace(site), &site.name_any(), &cluster_ref(site).0)
 }
 
 /// No name in Kubernetes contains a `_`, so names of different namespaces never collide.
@@ -62,10 +62,10 @@ fn name_from(namespace: &str, name: &str, of_cluster: &str) -> String {
     if namespace == of_cluster { name.to_owned() } else { format!("{namespace}_{name}") }
 }
 
-impl Listed {
+impl ListedSite {
     pub(super) fn new(site: &CacheSite, hosts: impl IntoIterator<Item = String>) -> Self {
         let own = names::namespace(site);
-        let (namespace, name) = match cluster_of(site).0 == own {
+        let (namespace, name) = match cluster_ref(site).0 == own {
             true => Default::default(),
             false => (own, site.name_any()),
         };
@@ -78,32 +78,34 @@ impl Listed {
     }
 
     /// The namespace of its CacheSite. `own` is that of the cluster.
-    fn space<'a>(&'a self, own: &'a str) -> &'a str {
+    fn effective_namespace<'a>(&'a self, own: &'a str) -> &'a str {
         if self.namespace.is_empty() { own } else { &self.namespace }
     }
 }
 
 impl<'a> SiteList<'a> {
     pub(super) async fn read(context: &'a Context, cluster: &'a CacheCluster) -> Result<Self> {
-        let map = context.own(&shared::sites(cluster)).await.doing("read the list of sites")?;
+        let map =
+            context.get_owned(&shared::sites(cluster)).await.during("read the list of sites")?;
         Ok(Self { context, cluster, list: map.map(|map| parse(&map)).unwrap_or_default() })
     }
 
     /// Writes an entry if it differs from the list; `None` removes it.
-    pub(super) async fn write(&self, name: &str, entry: Option<&Listed>) -> Result {
+    pub(super) async fn write(&self, name: &str, entry: Option<&ListedSite>) -> Result {
         if self.list.get(name) == entry {
             return Ok(());
         }
         let text = entry.map(|entry| json!(entry).to_string());
         let map = shared::sites(self.cluster);
-        self.context.create(&map).await.doing("make the list of sites")?;
-        self.context.merge(&map, json!({ "data": { name: text } })).await.doing("list sites")
+        self.context.create(&map).await.during("create the list of sites")?;
+        self.context.merge(&map, json!({ "data": { name: text } })).await.during("list sites")
     }
 
     /// The names of the listed sites that still have a CacheSite that the cluster accepts.
     pub(super) async fn existing(&self) -> Result<BTreeSet<String>> {
         let own = names::namespace(self.cluster);
-        let spaces: BTreeSet<&str> = self.list.values().map(|listed| listed.space(&own)).collect();
+        let spaces: BTreeSet<&str> =
+            self.list.values().map(|listed| listed.effective_namespace(&own)).collect();
         let ours = format!("spec.clusterRef.name={}", self.cluster.name_any());
         let ours = ListParams::default().fields(&ours);
         // An object that cannot be parsed as a CacheSite still exists.
@@ -115,7 +117,7 @@ impl<'a> SiteList<'a> {
             }
             let client = self.context.client.clone();
             let api: Api<DynamicObject> = Api::namespaced_with(client, space, &kind);
-            for site in api.list(&ours).await.doing("list CacheSites")? {
+            for site in api.list(&ours).await.during("list CacheSites")? {
                 let of = &site.data["spec"]["clusterRef"]["namespace"];
                 if of.as_str().unwrap_or(space) == own {
                     found.insert(name_from(space, &site.name_any(), &own));
@@ -126,25 +128,29 @@ impl<'a> SiteList<'a> {
     }
 
     /// The CacheSite of a listed site.
-    pub(super) async fn object(&self, name: &str, listed: &Listed) -> Result<Option<CacheSite>> {
+    pub(super) async fn object(
+        &self,
+        name: &str,
+        listed: &ListedSite,
+    ) -> Result<Option<CacheSite>> {
         let own = names::namespace(self.cluster);
-        let space = listed.space(&own);
+        let space = listed.effective_namespace(&own);
         let name = if listed.name.is_empty() { name } else { &listed.name };
         let api: Api<CacheSite> = Api::namespaced(self.context.client.clone(), space);
-        let site = api.get_opt(name).await.doing("read a CacheSite")?;
-        Ok(site.filter(|site| cluster_of(site) == (own.clone(), &*self.cluster.name_any())))
+        let site = api.get_opt(name).await.during("read a CacheSite")?;
+        Ok(site.filter(|site| cluster_ref(site) == (own.clone(), &*self.cluster.name_any())))
     }
 
     /// Whether the cluster accepts sites from a namespace.
-    async fn accepts(&self, space: &str) -> Result<bool> {
+    async fn accepts(&self, namespace: &str) -> Result<bool> {
         let rule = self.cluster.spec.allowed_sites.clone().unwrap_or_default().namespaces;
         Ok(match rule.from {
-            _ if names::namespace(self.cluster) == space => true,
+            _ if names::namespace(self.cluster) == namespace => true,
             NamespacesFrom::Same => false,
             NamespacesFrom::All => true,
             NamespacesFrom::Selector => {
                 let api = Api::<Namespace>::all(self.context.client.clone());
-                let found = api.get_opt(space).await.doing("read a site's namespace")?;
+                let found = api.get_opt(namespace).await.during("read a site's namespace")?;
                 let selector = rule.selector.and_then(|rule| Selector::try_from(rule).ok());
                 let both = selector.zip(found);
                 both.is_some_and(|(selector, found)| selector.matches(found.labels()))
@@ -158,8 +164,8 @@ impl<'a> SiteList<'a> {
         let space = names::namespace(self.cluster);
         if !self.accepts(&own).await? {
             return Ok(Some(format!(
-                "the CacheCluster {name} in {space} takes no sites of the namespace {own}: its \
-                 spec.allowedSites has to allow that"
+                "the CacheCluster {name} in {space} does not accept sites from the namespace \
+                 {own}: allow it in the cluster's spec.allowedSites"
             )));
         }
         // The site could send the cluster's credentials and client certificates to any origin.
@@ -172,8 +178,8 @@ impl<'a> SiteList<'a> {
     }
 }
 
-/// PURE.
-fn parse(map: &ConfigMap) -> List {
+/// Parses the ConfigMap: PURE.
+fn parse(map: &ConfigMap) -> SitesByName {
     let entry = |(name, text): (&String, &String)| {
         (name.clone(), serde_json::from_str(text).unwrap_or_default())
     };
@@ -183,7 +189,7 @@ fn parse(map: &ConfigMap) -> List {
 /// Whether a site may have its hosts. Of several sites of one namespace with one host, the oldest
 /// has it.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Claim<'a> {
+pub(super) enum HostClaim<'a> {
     /// No other site has one of them.
     Free,
     /// An older site, or a site of another namespace, has this host.
@@ -192,8 +198,8 @@ pub(super) enum Claim<'a> {
     Younger(Vec<&'a str>),
 }
 
-/// PURE.
-pub(super) fn claim<'a>(name: &str, own: &Listed, list: &'a List) -> Claim<'a> {
+/// Checks the hosts of `own` against the other listed sites: PURE.
+pub(super) fn claim<'a>(name: &str, own: &ListedSite, list: &'a SitesByName) -> HostClaim<'a> {
     let mut younger = Vec::new();
     for (other, listed) in list.iter().filter(|(other, _)| *other != name) {
         let Some(host) = listed.hosts.iter().find(|host| own.hosts.contains(*host)) else {
@@ -201,35 +207,36 @@ pub(super) fn claim<'a>(name: &str, own: &Listed, list: &'a List) -> Claim<'a> {
         };
         let is_older = (listed.created_s, &**other) < (own.created_s, name);
         if is_older || listed.namespace != own.namespace {
-            return Claim::Taken { by: other, host };
+            return HostClaim::Taken { by: other, host };
         }
         younger.push(&**other);
     }
-    if younger.is_empty() { Claim::Free } else { Claim::Younger(younger) }
+    if younger.is_empty() { HostClaim::Free } else { HostClaim::Younger(younger) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn listed(created_s: i64, hosts: &[&str]) -> Listed {
+    fn listed(created_s: i64, hosts: &[&str]) -> ListedSite {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        Listed { created_s, hosts, ..Listed::default() }
+        ListedSite { created_s, hosts, ..ListedSite::default() }
     }
 
     #[test]
     fn the_older_site_has_the_host() {
-        let list: List = [("a", 10, "a.test"), ("b", 30, "b.test"), ("c", 30, "*"), ("old", 0, "")]
-            .map(|(name, at, host)| (name.to_owned(), listed(at, &[host])))
-            .into();
+        let list: SitesByName =
+            [("a", 10, "a.test"), ("b", 30, "b.test"), ("c", 30, "*"), ("old", 0, "")]
+                .map(|(name, at, host)| (name.to_owned(), listed(at, &[host])))
+                .into();
         for (name, created_s, hosts, expected) in [
-            ("x", 20, vec!["x.test"], Claim::Free),
-            ("x", 20, vec!["x.test", "a.test"], Claim::Taken { by: "a", host: "a.test" }),
-            ("x", 20, vec!["b.test", "*"], Claim::Younger(vec!["b", "c"])),
-            ("x", 20, vec!["a.test", "b.test"], Claim::Taken { by: "a", host: "a.test" }),
+            ("x", 20, vec!["x.test"], HostClaim::Free),
+            ("x", 20, vec!["x.test", "a.test"], HostClaim::Taken { by: "a", host: "a.test" }),
+            ("x", 20, vec!["b.test", "*"], HostClaim::Younger(vec!["b", "c"])),
+            ("x", 20, vec!["a.test", "b.test"], HostClaim::Taken { by: "a", host: "a.test" }),
             // Of two that were created in one second, the name decides.
-            ("x", 30, vec!["b.test"], Claim::Taken { by: "b", host: "b.test" }),
-            ("b", 30, vec!["b.test"], Claim::Free),
+            ("x", 30, vec!["b.test"], HostClaim::Taken { by: "b", host: "b.test" }),
+            ("b", 30, vec!["b.test"], HostClaim::Free),
         ] {
             assert_eq!(
                 claim(name, &listed(created_s, &hosts), &list),
@@ -241,9 +248,12 @@ mod tests {
 
     #[test]
     fn age_displaces_no_site_of_another_namespace() {
-        let list = List::from([("young".to_owned(), listed(30, &["a.test"]))]);
-        let old = Listed { namespace: "team".to_owned(), ..listed(10, &["a.test"]) };
-        assert_eq!(claim("team_old", &old, &list), Claim::Taken { by: "young", host: "a.test" });
+        let list = SitesByName::from([("young".to_owned(), listed(30, &["a.test"]))]);
+        let old = ListedSite { namespace: "team".to_owned(), ..listed(10, &["a.test"]) };
+        assert_eq!(
+            claim("team_old", &old, &list),
+            HostClaim::Taken { by: "young", host: "a.test" }
+        );
     }
 
     #[test]
@@ -252,7 +262,7 @@ mod tests {
             data: Some([("docs".to_owned(), String::new())].into()),
             ..ConfigMap::default()
         };
-        assert_eq!(parse(&map), [("docs".to_owned(), Listed::default())].into());
+        assert_eq!(parse(&map), [("docs".to_owned(), ListedSite::default())].into());
     }
 
     #[test]
@@ -265,11 +275,14 @@ mod tests {
             }))
             .unwrap()
         };
-        assert_eq!([name_of(&site(None)), name_of(&site(Some("team")))], ["docs", "docs"]);
+        assert_eq!(
+            [name_in_cluster(&site(None)), name_in_cluster(&site(Some("team")))],
+            ["docs", "docs"]
+        );
         let foreign = site(Some("cdn"));
-        assert_eq!(name_of(&foreign), "team_docs");
-        assert_eq!(cluster_of(&foreign), ("cdn".to_owned(), "demo"));
-        let listed = Listed::new(&foreign, ["A.test".to_owned()]);
+        assert_eq!(name_in_cluster(&foreign), "team_docs");
+        assert_eq!(cluster_ref(&foreign), ("cdn".to_owned(), "demo"));
+        let listed = ListedSite::new(&foreign, ["A.test".to_owned()]);
         assert_eq!((&*listed.namespace, &*listed.name), ("team", "docs"));
         assert!(listed.hosts.contains("a.test"));
     }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use crate::context::{Context, Doing, Result};
+use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::CachePool;
 use crate::observe::Pods;
 
@@ -28,16 +28,16 @@ pub(super) async fn count(context: &Context, pool: &CachePool, pods: &Pods) -> R
     let mut machines = Vec::new();
     let mut page = ListParams::default().limit(PAGE_MAX);
     for _ in 0..PAGES_MAX {
-        let list = api.list(&page).await.doing("list machines for a pool of one a machine")?;
+        let list = api.list(&page).await.during("list Kubernetes nodes for a perMachine pool")?;
         machines.extend(list.items);
         let Some(next) = list.metadata.continue_.filter(|next| !next.is_empty()) else { break };
         page = page.continue_token(&next);
     }
-    Ok(of(&machines, pool, pods))
+    Ok(count_machines(&machines, pool, pods))
 }
 
-/// PURE.
-fn of(machines: &[Node], pool: &CachePool, pods: &Pods) -> usize {
+/// Counts the Kubernetes nodes that accept the pool's pods or already run one: PURE.
+fn count_machines(machines: &[Node], pool: &CachePool, pods: &Pods) -> usize {
     let allowed = machines.iter().filter(|machine| allows(machine, pool));
     let staying = pods.values().filter(|pod| pod.metadata.deletion_timestamp.is_none());
     let taken = staying.filter_map(|pod| pod.spec.as_ref()?.node_name.clone());
@@ -145,19 +145,19 @@ mod tests {
             machine("d", taint("NoSchedule")),
             machine("e", taint("PreferNoSchedule")),
         ];
-        let count = |options: Value| of(&all, &pool(options), &BTreeMap::new());
+        let count = |options: Value| count_machines(&all, &pool(options), &BTreeMap::new());
         assert_eq!(count(json!({})), 3, "a, c, e");
         assert_eq!(count(json!({ "nodeSelector": { "disk": "fast" } })), 2, "a, e");
-        let drawn = |operator: &str, values: &[&str]| {
+        let with_affinity = |operator: &str, values: &[&str]| {
             let term = json!([{ "key": "disk", "operator": operator, "values": values }]);
             let terms = json!([{ "matchExpressions": term }]);
             let required = json!({ "nodeSelectorTerms": terms });
             let key = "requiredDuringSchedulingIgnoredDuringExecution";
             count(json!({ "affinity": { "nodeAffinity": { key: required } } }))
         };
-        assert_eq!(drawn("In", &["slow"]), 1, "c");
-        assert_eq!(drawn("NotIn", &["slow"]), 2, "a, e");
-        assert_eq!((drawn("Exists", &[]), drawn("DoesNotExist", &[])), (3, 0));
+        assert_eq!(with_affinity("In", &["slow"]), 1, "c");
+        assert_eq!(with_affinity("NotIn", &["slow"]), 2, "a, e");
+        assert_eq!((with_affinity("Exists", &[]), with_affinity("DoesNotExist", &[])), (3, 0));
         let tolerations = |toleration: Value| json!({ "tolerations": [toleration] });
         assert_eq!(count(tolerations(json!({ "operator": "Exists" }))), 4, "and d");
         assert_eq!(count(tolerations(json!({ "key": "team", "value": "a" }))), 4, "and d");
@@ -167,13 +167,21 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_has_one_keeps_it_until_that_leaves() {
+    fn cordoned_machine_counts_until_its_pod_terminates() {
         let all = [machine("a", json!({})), machine("b", json!({ "unschedulable": true }))];
         let count = |pods: &[(String, Pod)]| {
-            of(&all, &pool(json!({})), &pods.iter().cloned().collect::<BTreeMap<_, _>>())
+            count_machines(
+                &all,
+                &pool(json!({})),
+                &pods.iter().cloned().collect::<BTreeMap<_, _>>(),
+            )
         };
         assert_eq!(count(&[pod("x", "a", false), pod("y", "b", false)]), 2, "a cordon alone");
         assert_eq!(count(&[pod("x", "a", false), pod("y", "b", true)]), 1, "a drain");
-        assert_eq!(count(&[pod("z", "gone", false)]), 2, "its pod goes with it in a while");
+        assert_eq!(
+            count(&[pod("z", "gone", false)]),
+            2,
+            "the pod of a deleted machine still counts"
+        );
     }
 }

@@ -45,29 +45,29 @@ use kube::{Api, ResourceExt};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::context::{Context, Doing, Result};
+use crate::context::{Context, KubeResultExt, Result};
 use crate::control::{AdminListener, CallError};
 use crate::crd::CacheCluster;
 use crate::observe::{self, pods};
 use crate::resources::names;
 
 /// The cluster to which another object refers; `None` if it does not exist or is being deleted.
-async fn cluster_of(
+async fn get_cluster(
     context: &Context,
     namespace: &str,
     name: &str,
 ) -> Result<Option<CacheCluster>> {
     let api: Api<CacheCluster> = Api::namespaced(context.client.clone(), namespace);
-    let found = api.get_opt(name).await.doing("read the CacheCluster")?;
+    let found = api.get_opt(name).await.during("read the CacheCluster")?;
     Ok(found.filter(|cluster| cluster.metadata.deletion_timestamp.is_none()))
 }
 
 /// The admin listeners of a cluster's nodes, ready ones first. Nodes of a deleted cluster with the
 /// same name are left out, because they would always refuse.
-async fn nodes_of(context: &Context, cluster: &CacheCluster) -> Result<Vec<AdminListener>> {
+async fn node_listeners(context: &Context, cluster: &CacheCluster) -> Result<Vec<AdminListener>> {
     let labels = [(names::CLUSTER, &*cluster.name_any()), (names::ROLE, names::NODE)];
-    let mut nodes = context.list::<Pod>(cluster, &labels).await.doing("list nodes")?;
-    nodes.retain(|node| !pods::is_of_earlier(cluster, node));
+    let mut nodes = context.list::<Pod>(cluster, &labels).await.during("list nodes")?;
+    nodes.retain(|node| !pods::is_from_earlier_cluster(cluster, node));
     nodes.sort_by_key(|node| (pods::unready_since(node).is_some(), node.name_any()));
     Ok(nodes.iter().filter_map(pods::address).collect())
 }
@@ -84,9 +84,9 @@ async fn call_nodes<T: DeserializeOwned>(
     let caller = observe::caller(context, cluster).await?;
     let mut last = CallError::Unreachable {
         address: cluster.name_any(),
-        reason: "the cluster has no node that runs; make a CachePool".to_owned(),
+        reason: "the cluster has no running node; create a CachePool".to_owned(),
     };
-    for host in nodes_of(context, cluster).await? {
+    for host in node_listeners(context, cluster).await? {
         match caller.send(host, &method, path, &body).await {
             Ok(answer) => return Ok((host, answer)),
             Err(error) if error.is_final() => return Err(error.into()),

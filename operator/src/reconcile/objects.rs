@@ -7,13 +7,13 @@ use kube::ResourceExt;
 use serde_json::json;
 
 use super::authority;
-use super::parts::Parts;
+use super::parts::ReconcileParts;
 use crate::apply::Writable;
 use crate::clock::random_secret;
-use crate::context::{Context, Doing, Error, Result};
+use crate::context::{Context, Error, KubeResultExt, Result};
 use crate::crd::CacheCluster;
-use crate::observe::Seen;
-use crate::plan::facts::{Observed, Tier};
+use crate::observe::ClusterSnapshot;
+use crate::plan::facts::{ObservedTier, TierReport};
 use crate::resources::config::{self, FORMER_TOKEN_KEY, SECRET_KEY, TOKEN_KEY};
 use crate::resources::{names, shared};
 
@@ -24,9 +24,9 @@ const FORMER_TOKENS_MAX: usize = 8;
 /// the refusal of one object does not prevent the others. Pods need the first ones, so the order
 /// matters.
 pub(super) async fn ensure(
-    parts: &mut Parts<'_, CacheCluster>,
-    seen: &Seen,
-    facts: &Observed,
+    parts: &mut ReconcileParts<'_, CacheCluster>,
+    seen: &ClusterSnapshot,
+    facts: &ObservedTier,
 ) -> Result {
     let (context, cluster) = (parts.context, parts.object);
     let (founded, tier) = (facts.founded, facts.tier.as_ref());
@@ -46,7 +46,7 @@ pub(super) async fn ensure(
     let budget = async {
         let wanted = shared::tier_budget(cluster, tier.map_or(0, |tier| tier.voters().count()));
         let name = names::tier_service(&cluster.name_any());
-        context.ensure_or_delete(cluster, &name, wanted).await.doing("apply the tier's budget")
+        context.ensure_or_delete(cluster, &name, wanted).await.during("apply the tier's budget")
     };
     parts.require("Budget", founded, budget).await?;
     parts.require("Labels", founded, label_voters(context, seen, tier)).await?;
@@ -64,7 +64,7 @@ pub(super) async fn ensure(
 }
 
 async fn apply<K: Writable>(context: &Context, wanted: K, doing: &'static str) -> Result {
-    context.ensure(&wanted).await.doing(doing)
+    context.ensure(&wanted).await.during(doing)
 }
 
 /// Creates the cluster's secret, which never changes, and the operator's token, which is replaced
@@ -73,26 +73,26 @@ async fn secrets(context: &Context, cluster: &CacheCluster) -> Result {
     let name = &cluster.name_any();
     let revision = cluster.spec.token_revision.unwrap_or_default().to_string();
     let new = |data: &[_]| shared::secret(cluster, name, names::shared_secret(name), data);
-    if let Some(there) = context.own(&new(&[])).await.doing("read the shared secret")? {
-        let known = there.annotations().get(names::TOKEN_REVISION).map_or("0", String::as_str);
+    if let Some(existing) = context.get_owned(&new(&[])).await.during("read the shared secret")? {
+        let known = existing.annotations().get(names::TOKEN_REVISION).map_or("0", String::as_str);
         if known != revision {
             let patch = json!({
                 "metadata": { "annotations": { names::TOKEN_REVISION: revision } },
-                "data": { FORMER_TOKEN_KEY: there.data.as_ref().map(former_tokens) },
+                "data": { FORMER_TOKEN_KEY: existing.data.as_ref().map(former_tokens) },
                 "stringData": { TOKEN_KEY: random_secret()? },
             });
-            context.merge(&there, patch).await.doing("replace the operator's token")?;
+            context.merge(&existing, patch).await.during("replace the operator's token")?;
         }
     } else {
         let (secret, token) = (format!("{}\n", random_secret()?), random_secret()?);
         let mut secret = new(&[(SECRET_KEY, &secret), (TOKEN_KEY, &token)]);
         secret.metadata.annotations = Some(names::map([(names::TOKEN_REVISION, &revision)]));
-        context.create(&secret).await.doing("make the shared secret")?;
+        context.create(&secret).await.during("create the shared secret")?;
     }
-    authority::found(context, cluster).await
+    authority::ensure_first_ca(context, cluster).await
 }
 
-/// The tokens so far, one a line, the newest first: PURE.
+/// The current and earlier tokens, one per line, newest first: PURE.
 fn former_tokens(data: &BTreeMap<String, ByteString>) -> ByteString {
     let known = [TOKEN_KEY, FORMER_TOKEN_KEY].into_iter().filter_map(|key| data.get(key));
     let tokens = known.flat_map(|known| known.0.split(|byte| *byte == b'\n'));
@@ -101,7 +101,11 @@ fn former_tokens(data: &BTreeMap<String, ByteString>) -> ByteString {
 }
 
 /// Labels the pods of voters, which the disruption budget counts.
-async fn label_voters(context: &Context, seen: &Seen, tier: Option<&Tier>) -> Result {
+async fn label_voters(
+    context: &Context,
+    seen: &ClusterSnapshot,
+    tier: Option<&TierReport>,
+) -> Result {
     let Some(tier) = tier else { return Ok(()) };
     for (name, pod) in &seen.pods {
         let votes = tier.member(name).is_some_and(|it| it.voter);
@@ -109,7 +113,7 @@ async fn label_voters(context: &Context, seen: &Seen, tier: Option<&Tier>) -> Re
         if outdated && pod.metadata.deletion_timestamp.is_none() {
             let patch =
                 json!({ "metadata": { "labels": { names::VOTER: votes.then_some("true") } } });
-            context.merge(pod, patch).await.doing("label a voter")?;
+            context.merge(pod, patch).await.during("label a voter")?;
         }
     }
     Ok(())
@@ -120,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_tokens_are_kept_until_nobody_can_have_them() {
+    fn only_the_newest_former_tokens_are_kept() {
         let mut data = BTreeMap::new();
         for number in 0..12 {
             let former = former_tokens(&data);

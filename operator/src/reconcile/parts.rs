@@ -1,24 +1,24 @@
-//! The parts of a reconciliation that may fail alone: if a rule of the namespace refuses one
-//! object, certificates and pods are still created. Each part is tried again less and less often.
+//! Runs the parts of a reconciliation that may fail independently: if a namespace policy refuses
+//! one object, certificates and pods are still created. Each part is retried with its own backoff.
 
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
 use super::trouble;
 use crate::apply::Writable;
-use crate::context::{Context, Result, Why};
+use crate::context::{ConditionReason, Context, Result};
 
 /// The parts of one reconciliation.
-pub(super) struct Parts<'a, K> {
+pub(super) struct ReconcileParts<'a, K> {
     pub(super) context: &'a Context,
     pub(super) object: &'a K,
-    /// The reason of the first failure that people should know.
-    pub(super) refused: Option<Why>,
+    /// The reason of the first failure that should be reported to users.
+    pub(super) refused: Option<ConditionReason>,
     /// A part has failed.
     pub(super) failed: bool,
 }
 
-impl<'a, K: Writable> Parts<'a, K> {
+impl<'a, K: Writable> ReconcileParts<'a, K> {
     pub(super) fn new(context: &'a Context, object: &'a K) -> Self {
         Self { context, object, refused: None, failed: false }
     }
@@ -40,19 +40,19 @@ impl<'a, K: Writable> Parts<'a, K> {
     /// Runs the part `name`, unless it failed a moment ago.
     pub(super) async fn run(&mut self, name: &str, work: impl Future<Output = Result>) {
         let (context, object) = (self.context, self.object);
-        let why = if context.waits(object, name).is_some() {
-            context.trouble(object, name)
+        let why = if context.remaining_backoff(object, name).is_some() {
+            context.last_failure(object, name)
         } else {
             let Err(error) = work.await else {
-                context.succeeded(object, name);
+                context.record_success(object, name);
                 return;
             };
             let kind = K::kind(&());
             context.metrics.failures.with_label_values(&[&*kind]).inc();
-            let why = trouble::of(&error);
-            let wait = context.failed(object, name, why.clone());
+            let why = trouble::condition_reason(&error);
+            let wait = context.record_failure(object, name, why.clone());
             tracing::warn!(%kind, object = object.name_any(), part = name, %error, ?wait,
-                "all else goes on");
+                "part of a reconciliation failed; continuing with the rest");
             let reason = why.as_ref().map_or("Failed", |(reason, _)| *reason);
             context.event(object, EventType::Warning, reason, &error.to_string()).await;
             why

@@ -12,71 +12,70 @@ use kube::runtime::controller::Action;
 use kube::runtime::events::EventType;
 use serde_json::{Value, json};
 
-use super::parts::Parts;
-use super::scaling::{self, Wish};
-use super::{authority, certificates, cluster_of, front, machines, starting, zones};
+use super::parts::ReconcileParts;
+use super::scaling::{self, DesiredSize};
+use super::{authority, certificates, front, get_cluster, machines, starting, zones};
 use crate::clock::{random_suffix, unix_s};
-use crate::context::{Context, Doing, Error, Result, Why};
-use crate::control::{CallError, Caller};
+use crate::context::{ConditionReason, Context, Error, KubeResultExt, Result};
+use crate::control::{CallError, ControlClient};
 use crate::crd::cluster::{Mode, OnStall};
 use crate::crd::pool::PoolStatus;
 use crate::crd::{CacheCluster, CachePool};
 use crate::observe::{self, Pods, Volumes, pods};
-use crate::plan::pool::{self, Drain, Node, Observed, Wanted};
+use crate::plan::pool::{self, DesiredPool, DrainReport, ObservedPool, PoolNodeFacts};
 use crate::plan::{Gate, Op, Plan, Step};
 use crate::resources::{mirror, names, pods as templates, shared, sizes, template};
-use crate::status::{self, count, says};
+use crate::status::{self, condition_update, count};
 
 /// Interval between two reconciliations while something changes, and otherwise.
 const BUSY_WAIT: Duration = Duration::from_secs(5);
 const IDLE_WAIT: Duration = Duration::from_secs(30);
 
 /// What was read about a pool.
-pub(super) struct Seen {
+pub(super) struct PoolSnapshot {
     pub(super) now_s: i64,
     pub(super) pods: Pods,
     volumes: Volumes,
-    drains: BTreeMap<String, Drain>,
-    pub(super) caller: Caller,
+    drains: BTreeMap<String, DrainReport>,
+    pub(super) caller: ControlClient,
 }
 
 /// Reconciles a pool.
 ///
-/// # Errors
-/// When it is to be repeated.
+/// # Errors When the reconciliation failed and must be retried.
 pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Action> {
     if pool.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
     let (context, pool, namespace) = (&*context, &*pool, names::namespace(&*pool));
     let name = &pool.spec.cluster_ref.name;
-    let Some(cluster) = cluster_of(context, &namespace, name).await? else {
-        let remedy = format!("make the CacheCluster {name}, or name another in a new pool");
+    let Some(cluster) = get_cluster(context, &namespace, name).await? else {
+        let remedy = format!("create the CacheCluster {name}, or name another in a new pool");
         return wait_for_cluster(context, pool, "ClusterMissing", remedy).await;
     };
     let cluster = &cluster;
     if !cluster.status.as_ref().is_some_and(|status| status.founded) {
-        let remedy = format!("the CacheCluster {name} has no tier yet; it is waited for");
+        let remedy = format!("the CacheCluster {name} has no tier yet; waiting for it");
         return wait_for_cluster(context, pool, "ClusterNotFounded", remedy).await;
     }
-    let seen = see(context, pool, cluster).await?;
-    let wish = match pool.spec.per_machine {
-        true => Wish::plain(machines::count(context, pool, &seen.pods).await?),
-        false => scaling::wish(context, pool, &seen).await,
+    let seen = observe_pool(context, pool, cluster).await?;
+    let desired = match pool.spec.per_machine {
+        true => DesiredSize::fixed(machines::count(context, pool, &seen.pods).await?),
+        false => scaling::desired_size(context, pool, &seen).await,
     };
     let facts = seen.facts(cluster, pool);
-    let plan = pool::plan(&facts, &wanted(cluster, pool, wish.size));
-    let mut parts = Parts::new(context, pool);
+    let plan = pool::plan(&facts, &wanted(cluster, pool, desired.size));
+    let mut parts = ReconcileParts::new(context, pool);
     if observe::may_act(cluster) {
-        let budget = shared::pool_budget(pool, wish.size, facts.ready().count());
-        let work = async { context.ensure(&budget).await.doing("apply the pool's budget") };
+        let budget = shared::pool_budget(pool, desired.size, facts.ready().count());
+        let work = async { context.ensure(&budget).await.during("apply the pool's budget") };
         parts.run("budget", work).await;
         front::ensure(&mut parts, cluster).await;
     }
     // Certificates are renewed even if everything else is paused.
     let since_s = authority::read(context, cluster).await?.map_or(0, |ca| ca.since_s);
     let renewed = |pod: &&Pod| {
-        pod.metadata.deletion_timestamp.is_none() && !pods::is_of_earlier(cluster, pod)
+        pod.metadata.deletion_timestamp.is_none() && !pods::is_from_earlier_cluster(cluster, pod)
     };
     for pod in seen.pods.values().filter(renewed) {
         let name = pod.name_any();
@@ -86,15 +85,15 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     parts.run("zones", zones::write(context, pool, &seen.pods)).await;
     let trouble = certificates::check_client_tls(context, cluster).await?;
     let trouble = trouble
-        .or_else(|| starting::first(seen.now_s, cluster, &seen.pods, &seen.volumes))
+        .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
         .or_else(|| Some(("RegistryMirror", mirror::report(seen.pods.values())?)))
         .or(parts.refused)
-        .or_else(|| context.trouble(pool, ""));
-    let status = pool_status(pool, &facts, &plan, wish, trouble);
-    context.write_status(pool, &status).await.doing("tell of the pool")?;
+        .or_else(|| context.last_failure(pool, ""));
+    let status = pool_status(pool, &facts, &plan, desired, trouble);
+    context.write_status(pool, &status).await.during("write the pool's status")?;
     for step in plan.ready() {
         execute(context, cluster, pool, &seen, step).await?;
-        context.done(pool, step).await;
+        context.record_step(pool, step).await;
     }
     let gates = plan.blocked().map(|blocked| blocked.by.to_string()).collect();
     context.metrics.set_waiting("CachePool", (&namespace, &pool.name_any()), gates);
@@ -112,9 +111,9 @@ async fn wait_for_cluster(
     let before = pool.status.clone().unwrap_or_default();
     let generation = pool.metadata.generation;
     let all = vec![
-        says("Ready", false, reason, remedy.clone()),
-        says("Progressing", false, reason, remedy.clone()),
-        says("Degraded", true, reason, remedy),
+        condition_update("Ready", false, reason, remedy.clone()),
+        condition_update("Progressing", false, reason, remedy.clone()),
+        condition_update("Degraded", true, reason, remedy),
     ];
     let status = PoolStatus {
         observed_generation: generation,
@@ -122,36 +121,41 @@ async fn wait_for_cluster(
         conditions: status::conditions(&before.conditions, unix_s(), generation, all),
         ..before
     };
-    context.write_status(pool, &status).await.doing("tell of the pool")?;
+    context.write_status(pool, &status).await.during("write the pool's status")?;
     Ok(Action::requeue(BUSY_WAIT))
 }
 
-async fn see(context: &Context, pool: &CachePool, cluster: &CacheCluster) -> Result<Seen> {
+async fn observe_pool(
+    context: &Context,
+    pool: &CachePool,
+    cluster: &CacheCluster,
+) -> Result<PoolSnapshot> {
     let labels = [(names::POOL, &*pool.name_any()), (names::CLUSTER, &*cluster.name_any())];
-    let pods = observe::by_name(context.list::<Pod>(pool, &labels).await.doing("list nodes")?);
+    let pods = observe::by_name(context.list::<Pod>(pool, &labels).await.during("list nodes")?);
     let volumes = context.list::<PersistentVolumeClaim>(pool, &labels).await;
-    let mut volumes = volumes.doing("list volumes")?;
+    let mut volumes = volumes.during("list volumes")?;
     // No node can start on a volume that is being deleted.
     volumes.retain(|volume| volume.metadata.deletion_timestamp.is_none());
     let caller = observe::caller(context, cluster).await?;
     let leaving = pods.iter().filter(|(_, pod)| {
-        pod.annotations().contains_key(names::LEAVING) && !pods::is_of_earlier(cluster, pod)
+        pod.annotations().contains_key(names::LEAVING)
+            && !pods::is_from_earlier_cluster(cluster, pod)
     });
     let leaving = leaving.filter_map(|(name, pod)| Some((name.clone(), pods::address(pod)?)));
     let drains = caller.get_all(leaving, "/v1/drain").await.into_iter();
     let drains = drains.filter_map(|(name, drain)| Some((name, drain.ok()?))).collect();
-    Ok(Seen { now_s: unix_s(), pods, volumes: observe::by_name(volumes), drains, caller })
+    Ok(PoolSnapshot { now_s: unix_s(), pods, volumes: observe::by_name(volumes), drains, caller })
 }
 
-fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> Wanted {
-    let whole = |number: i32| usize::try_from(number).unwrap_or_default();
+fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> DesiredPool {
+    let to_usize = |number: i32| usize::try_from(number).unwrap_or_default();
     let update = &pool.spec.update_strategy;
     // A Kubernetes node has no room for a second node of the pool.
     let (max_surge, max_unavailable) = match pool.spec.per_machine {
-        true => (0, whole(update.max_unavailable).max(1)),
-        false => (whole(update.max_surge), whole(update.max_unavailable)),
+        true => (0, to_usize(update.max_unavailable).max(1)),
+        false => (to_usize(update.max_surge), to_usize(update.max_unavailable)),
     };
-    Wanted {
+    DesiredPool {
         size,
         max_surge,
         max_unavailable,
@@ -163,15 +167,15 @@ fn wanted(cluster: &CacheCluster, pool: &CachePool, size: usize) -> Wanted {
     }
 }
 
-impl Seen {
+impl PoolSnapshot {
     /// The observed state: PURE.
-    fn facts(&self, cluster: &CacheCluster, pool: &CachePool) -> Observed {
+    fn facts(&self, cluster: &CacheCluster, pool: &CachePool) -> ObservedPool {
         let template = template::node_template(cluster, pool);
         let with_pod = self.pods.iter().map(|(name, pod)| {
             let facts = pods::facts(pod, &template);
-            let earlier = pods::is_of_earlier(cluster, pod);
+            let earlier = pods::is_from_earlier_cluster(cluster, pod);
             let volume = self.volumes.get(&names::volume(name));
-            Node {
+            PoolNodeFacts {
                 name: name.clone(),
                 leaving: pod.annotations().contains_key(names::LEAVING),
                 pod: true,
@@ -187,13 +191,13 @@ impl Seen {
                 drain: self.drains.get(name).copied(),
             }
         });
-        let alone = self.volumes.keys().filter_map(|name| names::of_volume(name));
-        let alone = alone.filter(|name| !self.pods.contains_key(*name)).map(|name| Node {
+        let alone = self.volumes.keys().filter_map(|name| names::volume_member(name));
+        let alone = alone.filter(|name| !self.pods.contains_key(*name)).map(|name| PoolNodeFacts {
             name: name.to_owned(),
             volume: true,
-            ..Node::default()
+            ..PoolNodeFacts::default()
         });
-        Observed { now_s: self.now_s, nodes: with_pod.chain(alone).collect() }
+        ObservedPool { now_s: self.now_s, nodes: with_pod.chain(alone).collect() }
     }
 }
 
@@ -202,7 +206,7 @@ async fn execute(
     context: &Context,
     cluster: &CacheCluster,
     pool: &CachePool,
-    seen: &Seen,
+    seen: &PoolSnapshot,
     step: &Step,
 ) -> Result {
     let (name, target) = (pool.name_any(), step.op.target());
@@ -215,9 +219,9 @@ async fn execute(
         (Op::DrainNode { .. }, Some(pod)) => {
             if !pod.annotations().contains_key(names::LEAVING) {
                 let patch = json!({ "metadata": { "annotations": { names::LEAVING: "true" } } });
-                context.merge(pod, patch).await.doing("mark a node as leaving")?;
+                context.merge(pod, patch).await.during("mark a node as leaving")?;
             }
-            match pods::is_of_earlier(cluster, pod) {
+            match pods::is_from_earlier_cluster(cluster, pod) {
                 true => Ok(()),
                 false => drain(&seen.caller, pod, Method::POST).await,
             }
@@ -225,15 +229,17 @@ async fn execute(
         (Op::KeepNode { .. }, Some(pod)) => {
             drain(&seen.caller, pod, Method::DELETE).await?;
             let patch = json!({ "metadata": { "annotations": { names::LEAVING: null } } });
-            context.merge(pod, patch).await.doing("keep a node")
+            context.merge(pod, patch).await.during("keep a node")
         }
-        (Op::DeletePod { .. }, Some(pod)) => context.delete(pod).await.doing("delete a node's pod"),
+        (Op::DeletePod { .. }, Some(pod)) => {
+            context.delete(pod).await.during("delete a node's pod")
+        }
         (Op::DeleteNode { .. }, pod) => {
             if let Some(volume) = seen.volumes.get(&names::volume(target)) {
-                context.delete(volume).await.doing("delete a node's volume")?;
+                context.delete(volume).await.during("delete a node's volume")?;
             }
             match pod {
-                Some(pod) => context.delete(pod).await.doing("delete a node"),
+                Some(pod) => context.delete(pod).await.during("delete a node"),
                 None => Ok(()),
             }
         }
@@ -247,12 +253,12 @@ async fn start(
     context: &Context,
     cluster: &CacheCluster,
     pool: &CachePool,
-    seen: &Seen,
+    seen: &PoolSnapshot,
     name: &str,
 ) -> Result {
     if !cluster.spec.service_account.is_empty() {
         // A pod that is created before the annotations never receives its cloud identity.
-        context.ensure(&shared::account(cluster)).await.doing("apply the account")?;
+        context.ensure(&shared::account(cluster)).await.during("apply the account")?;
     }
     let mut pod = templates::node(cluster, pool, name);
     context.platform.adapt(&mut pod);
@@ -263,20 +269,20 @@ async fn start(
                 // An existing volume that cannot grow can still be used, with its own size.
                 let refused = Error::volume(name.to_owned(), error).to_string();
                 context.event(pool, EventType::Warning, "VolumeRefused", &refused).await;
-                sizes::fit(&mut pod, there);
+                sizes::fit_store_to_volume(&mut pod, there);
             }
-            _ => ensured.doing("make a node's volume")?,
+            _ => ensured.during("create a node's volume")?,
         }
     }
-    let pod = context.create(&pod).await.doing("make a node's pod")?;
+    let pod = context.create(&pod).await.during("create a node's pod")?;
     certificates::ensure(context, cluster, &pod, name, 0).await
 }
 
 /// Starts or cancels a drain. A node that does not run cannot be asked.
-async fn drain(caller: &Caller, pod: &Pod, method: Method) -> Result {
+async fn drain(caller: &ControlClient, pod: &Pod, method: Method) -> Result {
     let Some(host) = pods::address(pod) else { return Ok(()) };
     match caller.send::<Value>(host, &method, "/v1/drain", &Value::Null).await {
-        Ok(_) | Err(CallError::Strange { .. }) => Ok(()),
+        Ok(_) | Err(CallError::InvalidResponse { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -284,31 +290,36 @@ async fn drain(caller: &Caller, pod: &Pod, method: Method) -> Result {
 /// The pool's status: PURE.
 fn pool_status(
     pool: &CachePool,
-    facts: &Observed,
+    facts: &ObservedPool,
     plan: &Plan,
-    wish: Wish,
-    trouble: Option<Why>,
+    desired_size: DesiredSize,
+    trouble: Option<ConditionReason>,
 ) -> PoolStatus {
     let before = pool.status.as_ref().map(|status| &*status.conditions).unwrap_or_default();
     let generation = pool.metadata.generation;
-    let number = |which: &dyn Fn(&Node) -> bool| {
+    let number = |which: &dyn Fn(&PoolNodeFacts) -> bool| {
         let pods = facts.nodes.iter().filter(|node| node.pod && !node.terminating);
         count(pods.filter(|node| which(node)).count())
     };
-    let (ready, desired) = (count(facts.ready().count()), count(wish.size));
+    let (ready, desired) = (count(facts.ready().count()), count(desired_size.size));
     let stalled = plan.blocked().find(|blocked| blocked.by == Gate::Stalled);
     let stalled = stalled.map(|blocked| ("Stalled", blocked.detail.clone()));
-    let whole = ready >= desired;
-    let figures = format!("{ready} nodes are ready, {desired} are wanted");
+    let is_ready = ready >= desired;
+    let summary = format!("{ready} nodes are ready, {desired} are wanted");
     let mut conditions = vec![
-        says("Ready", whole, if whole { "AsWanted" } else { "NotYet" }, figures.clone()),
-        match plan.is_done() && !whole {
-            true => says("Progressing", true, "Waiting", figures),
+        condition_update(
+            "Ready",
+            is_ready,
+            if is_ready { "AsWanted" } else { "NotYet" },
+            summary.clone(),
+        ),
+        match plan.is_done() && !is_ready {
+            true => condition_update("Progressing", true, "Waiting", summary),
             false => status::progress(plan),
         },
         status::degraded(stalled.or(trouble)),
     ];
-    conditions.extend(wish.says(pool));
+    conditions.extend(desired_size.conditions(pool));
     let (cluster, name) = (&pool.spec.cluster_ref.name, pool.name_any());
     PoolStatus {
         observed_generation: generation,
@@ -318,7 +329,7 @@ fn pool_status(
         updated_replicas: number(&|node| node.current),
         draining_replicas: number(&|node| node.leaving),
         selector: format!("{}={cluster},{}={name}", names::CLUSTER, names::POOL),
-        autoscaling: wish.status,
+        autoscaling: desired_size.status,
         plan: status::planned(plan),
         conditions: status::conditions(before, facts.now_s, generation, conditions),
     }

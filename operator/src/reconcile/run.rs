@@ -9,30 +9,29 @@ use kube::runtime::controller::Action;
 use kube::{Resource, ResourceExt};
 use serde_json::{Value, json};
 
-use super::{call_nodes, cluster_of, nodes_of};
+use super::{call_nodes, get_cluster, node_listeners};
 use crate::apply::Writable;
 use crate::clock::unix_s;
-use crate::context::{Context, Doing, Error, Result};
-use crate::control::documents::{Prefetch, Purged};
+use crate::context::{Context, Error, KubeResultExt, Result};
+use crate::control::documents::{PrefetchRunResponse, PurgeResponseBody};
 use crate::crd::run::{PrefetchStatus, PurgeStatus};
 use crate::crd::{CacheCluster, CachePrefetch, CachePurge};
 use crate::observe;
 use crate::resources::names;
-use crate::status::{self, Says, says};
+use crate::status::{self, ConditionUpdate, condition_update};
 
 /// Wait before the next try while no node can be called, and while a prefetch runs.
 const AWAY_WAIT: Duration = Duration::from_secs(10);
 const RUN_WAIT: Duration = Duration::from_secs(3);
 /// A refused run is tried again until its object has this age, in seconds: its site may have been
 /// created at the same time, and not be known yet.
-const PATIENCE_S: i64 = 300;
+const RETRY_REFUSED_S: i64 = 300;
 /// Most failures in a status.
 const FAILURES_MAX: usize = 10;
 
 /// Reconciles a purge.
 ///
-/// # Errors
-/// When it is to be repeated.
+/// # Errors When the reconciliation failed and must be retried.
 pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Action> {
     let (context, purge, spec) = (&*context, &*purge, &purge.spec);
     let mut status = purge.status.clone().unwrap_or_default();
@@ -47,17 +46,21 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     let outcome: Result<_> = outcome.await;
     let now_s = unix_s();
     let condition = match outcome {
-        Ok((_, purged)) => purged_says(&mut status, &purged, now_s),
-        Err(failure) => failure_says(purge, &mut status.finished_at, failure, now_s)?,
+        Ok((_, purged)) => record_purge_result(&mut status, &purged, now_s),
+        Err(failure) => failure_condition(purge, &mut status.finished_at, failure, now_s)?,
     };
     let generation = purge.metadata.generation;
     status.observed_generation = generation;
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
-    context.write_status(purge, &status).await.doing("tell of a purge")?;
+    context.write_status(purge, &status).await.during("write a purge's status")?;
     Ok(Action::requeue(if status.finished_at.is_some() { RUN_WAIT } else { AWAY_WAIT }))
 }
 
-fn purged_says(status: &mut PurgeStatus, purged: &Purged, now_s: i64) -> Says {
+fn record_purge_result(
+    status: &mut PurgeStatus,
+    purged: &PurgeResponseBody,
+    now_s: i64,
+) -> ConditionUpdate {
     let position = purged.purges.iter().filter_map(|one| one.position).max();
     status.position = position.and_then(|position| i64::try_from(position).ok());
     let fewest = purged.purges.iter().filter_map(|one| one.nodes_acknowledged).min();
@@ -66,42 +69,42 @@ fn purged_says(status: &mut PurgeStatus, purged: &Purged, now_s: i64) -> Says {
     status.done = status::count(purged.purges.len()) - status.failed;
     if purged.failed == 0 {
         status.finished_at = Some(now_s);
-        return says("Complete", true, "Purged", "no node serves what was purged");
+        return condition_update("Complete", true, "Purged", "no node serves what was purged");
     }
     let why = purged.purges.iter().find_map(|one| one.error.as_ref()).map(|error| {
         let text = |key: &str| error[key].as_str().unwrap_or_default();
         format!("{}; {}", text("message"), text("remedy"))
     });
     let message = format!("{} purges failed: {}", purged.failed, why.unwrap_or_default());
-    says("Complete", false, "Retrying", message)
+    condition_update("Complete", false, "Retrying", message)
 }
 
-/// Reports a failure. If no other try can help, the run ends after a while.
-fn failure_says<K: Resource>(
+/// Builds the condition for a failure. A run that is refused permanently ends after
+/// `RETRY_REFUSED_S`.
+fn failure_condition<K: Resource>(
     object: &K,
     finished_at: &mut Option<i64>,
     failure: Error,
     now_s: i64,
-) -> Result<Says> {
+) -> Result<ConditionUpdate> {
     let (reason, message) = match failure {
         Error::Report(why) => why,
         Error::Call(error) if error.is_final() => {
             let created_s = object.creation_timestamp().map_or(0, |at| at.0.as_second());
-            *finished_at = (now_s - created_s >= PATIENCE_S).then_some(now_s);
+            *finished_at = (now_s - created_s >= RETRY_REFUSED_S).then_some(now_s);
             ("Refused", error.to_string())
         }
         Error::Call(error) => ("Retrying", error.to_string()),
         error => return Err(error),
     };
-    Ok(says("Complete", false, reason, message))
+    Ok(condition_update("Complete", false, reason, message))
 }
 
 /// Reconciles a prefetch.
 ///
-/// # Errors
-/// When it is to be repeated.
-pub async fn prefetch(of: Arc<CachePrefetch>, context: Arc<Context>) -> Result<Action> {
-    let (context, of) = (&*context, &*of);
+/// # Errors When the reconciliation failed and must be retried.
+pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Result<Action> {
+    let (context, of) = (&*context, &*object);
     let mut status = of.status.clone().unwrap_or_default();
     if let Some(at_s) = status.finished_at {
         return delete_later(context, of, at_s, of.spec.ttl_seconds_after_finished).await;
@@ -109,31 +112,33 @@ pub async fn prefetch(of: Arc<CachePrefetch>, context: Arc<Context>) -> Result<A
     let outcome = fetch(context, of, &mut status).await;
     let now_s = unix_s();
     let (condition, wait) = match outcome {
-        Ok(run) => (prefetched_says(&mut status, run, now_s), RUN_WAIT),
-        Err(failure) => (failure_says(of, &mut status.finished_at, failure, now_s)?, AWAY_WAIT),
+        Ok(run) => (record_prefetch_progress(&mut status, run, now_s), RUN_WAIT),
+        Err(failure) => {
+            (failure_condition(of, &mut status.finished_at, failure, now_s)?, AWAY_WAIT)
+        }
     };
     let generation = of.metadata.generation;
     status.observed_generation = generation;
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
-    context.write_status(of, &status).await.doing("tell of a prefetch")?;
+    context.write_status(of, &status).await.during("write a prefetch's status")?;
     Ok(Action::requeue(wait))
 }
 
 /// Starts the run, or reads its progress from the node that runs it.
 async fn fetch(
     context: &Context,
-    of: &CachePrefetch,
+    object: &CachePrefetch,
     status: &mut PrefetchStatus,
-) -> Result<Prefetch> {
-    let cluster = find_cluster(context, of, &of.spec.cluster_ref.name).await?;
+) -> Result<PrefetchRunResponse> {
+    let cluster = find_cluster(context, object, &object.spec.cluster_ref.name).await?;
     let (Some(id), Some(asked)) = (&status.run_id, &status.asked) else {
-        let body = json!({ "urls": of.spec.urls });
+        let body = json!({ "urls": object.spec.urls });
         let call = call_nodes(context, &cluster, Method::POST, "/v1/prefetch", body);
         let (host, run) = call.await?;
         status.asked = Some(host.ip.to_string());
         return Ok(run);
     };
-    let mut nodes = nodes_of(context, &cluster).await?.into_iter();
+    let mut nodes = node_listeners(context, &cluster).await?.into_iter();
     if let Some(node) = nodes.find(|node| node.ip.to_string() == *asked) {
         let caller = observe::caller(context, &cluster).await?;
         match caller.get(node, &format!("/v1/prefetch/{id}")).await {
@@ -142,39 +147,47 @@ async fn fetch(
         }
     }
     status.run_id = None;
-    let why = "the node that ran it is gone, or began anew";
+    let why = "the node that ran it is gone or has restarted";
     Err(Error::Report(("Retrying", why.to_owned())))
 }
 
-fn prefetched_says(status: &mut PrefetchStatus, run: Prefetch, now_s: i64) -> Says {
+fn record_prefetch_progress(
+    status: &mut PrefetchStatus,
+    run: PrefetchRunResponse,
+    now_s: i64,
+) -> ConditionUpdate {
     let whole = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     status.run_id = status.run_id.take().or(Some(run.id).filter(|id| !id.is_empty()));
     (status.total, status.done) = (whole(run.total), whole(run.done));
     (status.failed, status.bytes) = (whole(run.failed), whole(run.bytes));
     let text = |failure: &Value| {
-        let word = |key: &str| failure[key].as_str().unwrap_or_default();
-        format!("{} at {}: {}", word("url"), word("node"), word("message"))
+        let field = |key: &str| failure[key].as_str().unwrap_or_default();
+        format!("{} at {}: {}", field("url"), field("node"), field("message"))
     };
     status.failures = run.failures.iter().take(FAILURES_MAX).map(text).collect();
     if !run.finished {
-        return says("Complete", false, "Running", "URLs are being fetched");
+        return condition_update("Complete", false, "Running", "URLs are being fetched");
     }
     status.finished_at = Some(now_s);
     let (whole, message) =
-        (run.failed == 0, format!("{} of {} objects were had", run.done, run.total));
-    says("Complete", whole, if whole { "Fetched" } else { "Failed" }, message)
+        (run.failed == 0, format!("{} of {} objects were fetched", run.done, run.total));
+    condition_update("Complete", whole, if whole { "Fetched" } else { "Failed" }, message)
 }
 
-async fn find_cluster<K: Writable>(context: &Context, of: &K, name: &str) -> Result<CacheCluster> {
-    let remedy = || format!("make the CacheCluster {name}, or name another in a new object");
-    let cluster = cluster_of(context, &names::namespace(of), name).await?;
+async fn find_cluster<K: Writable>(
+    context: &Context,
+    object: &K,
+    name: &str,
+) -> Result<CacheCluster> {
+    let remedy = || format!("create the CacheCluster {name}, or name another in a new object");
+    let cluster = get_cluster(context, &names::namespace(object), name).await?;
     cluster.ok_or_else(|| Error::Report(("ClusterMissing", remedy())))
 }
 
-/// Deletes a finished object when its time has come.
+/// Deletes a finished object once its TTL has expired.
 async fn delete_later<K: Writable>(
     context: &Context,
-    of: &K,
+    object: &K,
     finished_s: i64,
     ttl_s: Option<i32>,
 ) -> Result<Action> {
@@ -183,6 +196,6 @@ async fn delete_later<K: Writable>(
     if let Ok(left_s @ 1..) = u64::try_from(left_s) {
         return Ok(Action::requeue(Duration::from_secs(left_s)));
     }
-    context.delete(of).await.doing("delete what is over")?;
+    context.delete(object).await.during("delete a finished run")?;
     Ok(Action::await_change())
 }

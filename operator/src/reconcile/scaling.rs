@@ -1,6 +1,6 @@
-//! Autoscaling: reads the nodes' counters at `/metrics`, lets `autoscale` decide by their increase since
-//! the last sample, and reports the decision in status and events. Figures that change all the time are
-//! not reported.
+//! Autoscaling: reads the nodes' counters at `/metrics`, lets `autoscale` decide by their increase
+//! since the last sample, and reports the decision in status and events. Values that change all the
+//! time are not reported.
 
 use std::collections::HashMap;
 
@@ -8,22 +8,22 @@ use futures::future::join_all;
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
-use super::pool::Seen;
-use crate::autoscale::{self, Bound, Load, Targets};
-use crate::context::{Context, Sample, Why};
-use crate::control::{AdminListener, Caller};
+use super::pool::PoolSnapshot;
+use crate::autoscale::{self, Load, ScaleBound, Targets};
+use crate::context::{ConditionReason, Context, PoolSample};
+use crate::control::{AdminListener, ControlClient};
 use crate::crd::CachePool;
 use crate::crd::pool::{Autoscaling, AutoscalingStatus};
 use crate::observe::pods;
-use crate::status::{Says, count, says};
+use crate::status::{ConditionUpdate, condition_update, count};
 
 /// Shortest interval between two samples, in seconds.
 const SAMPLE_EVERY_S: i64 = 15;
-/// Missing figures are reported after this many samples, because a new node has none.
-const BLIND_SAMPLES_TOLD: u32 = 4;
+/// Missing metrics are reported only after this many samples, because a new node has none.
+const INCOMPLETE_SAMPLES_REPORTED: u32 = 4;
 const MEBIBYTE: f64 = 1_048_576.0;
-/// Requests, bytes to clients, processor seconds, bytes from origins, bytes of ghost hits. Nodes
-/// export each counter from their start. A missing one was renamed, and is not 0.
+/// Requests, bytes to clients, CPU seconds, bytes from origins, bytes of ghost hits. Nodes export
+/// each counter from startup, so a missing counter was renamed and must not be read as 0.
 const COUNTERS: [&str; 5] = [
     "shoal_edge_requests_total",
     "shoal_edge_response_bytes_total",
@@ -33,59 +33,70 @@ const COUNTERS: [&str; 5] = [
 ];
 
 /// The wanted number of nodes, and what autoscaling reports about it.
-pub(super) struct Wish {
+pub(super) struct DesiredSize {
     /// The number of nodes.
     pub(super) size: usize,
     /// The last decision; `None` without autoscaling.
     pub(super) status: Option<AutoscalingStatus>,
-    limited: Option<Bound>,
-    blind: Option<Why>,
+    limited: Option<ScaleBound>,
+    missing_metrics: Option<ConditionReason>,
 }
 
-impl Wish {
+impl DesiredSize {
     /// Without autoscaling.
-    pub(super) fn plain(size: usize) -> Self {
-        Self { size, status: None, limited: None, blind: None }
+    pub(super) fn fixed(size: usize) -> Self {
+        Self { size, status: None, limited: None, missing_metrics: None }
     }
 
     /// The last decision, with what its sample shows.
-    fn decided(size: usize, status: AutoscalingStatus, sample: &Sample) -> Self {
-        let blind = (sample.blind >= BLIND_SAMPLES_TOLD).then(|| {
-            let why = sample.silent.as_deref().unwrap_or("no node is ready for long enough");
+    fn decided(size: usize, status: AutoscalingStatus, sample: &PoolSample) -> Self {
+        let blind = (sample.incomplete_count >= INCOMPLETE_SAMPLES_REPORTED).then(|| {
+            let why = sample.scrape_error.as_deref().unwrap_or("no node is ready for long enough");
             ("NoFigures", format!("{why}; the number of nodes stays as it is meanwhile"))
         });
-        Self { size, status: Some(status), limited: sample.limited, blind }
+        Self { size, status: Some(status), limited: sample.limited, missing_metrics: blind }
     }
 
     /// The conditions about autoscaling.
-    pub(super) fn says(&self, pool: &CachePool) -> [Says; 2] {
-        let active = match (&self.status, self.blind.clone()) {
-            (None, _) => says("ScalingActive", false, "Off", "spec.autoscaling is not set"),
-            (_, Some((reason, why))) => says("ScalingActive", false, reason, why),
-            _ => says("ScalingActive", true, "Figures", "the nodes' figures are looked at"),
+    pub(super) fn conditions(&self, pool: &CachePool) -> [ConditionUpdate; 2] {
+        let active = match (&self.status, self.missing_metrics.clone()) {
+            (None, _) => {
+                condition_update("ScalingActive", false, "Off", "spec.autoscaling is not set")
+            }
+            (_, Some((reason, why))) => condition_update("ScalingActive", false, reason, why),
+            _ => condition_update(
+                "ScalingActive",
+                true,
+                "Figures",
+                "the nodes' metrics are being read",
+            ),
         };
         let bounds = pool.spec.autoscaling.as_ref().map(|it| (it.min_replicas, it.max_replicas));
         let (least, most) = bounds.unwrap_or_default();
         let (limited, reason, message) = match self.limited {
-            Some(Bound::Most) => {
-                let ask = format!("the figures ask for more than maxReplicas, {most}: raise it");
+            Some(ScaleBound::Max) => {
+                let ask = format!("the load needs more nodes than maxReplicas, {most}: raise it");
                 (true, "MaxReplicas", ask)
             }
-            Some(Bound::Least) => {
-                let ask = format!("the figures ask for fewer than minReplicas, {least}");
+            Some(ScaleBound::Min) => {
+                let ask = format!("the load needs fewer nodes than minReplicas, {least}");
                 (true, "MinReplicas", ask)
             }
-            None => (false, "WithinBounds", "no bound stands against it".to_owned()),
+            None => (false, "WithinBounds", "the desired size is within the bounds".to_owned()),
         };
-        [active, says("ScalingLimited", limited, reason, message)]
+        [active, condition_update("ScalingLimited", limited, reason, message)]
     }
 }
 
 /// Decides how many nodes `pool` should have.
-pub(super) async fn wish(context: &Context, pool: &CachePool, seen: &Seen) -> Wish {
+pub(super) async fn desired_size(
+    context: &Context,
+    pool: &CachePool,
+    seen: &PoolSnapshot,
+) -> DesiredSize {
     let now_s = seen.now_s;
     let plain = usize::try_from(pool.spec.replicas).unwrap_or_default();
-    let Some(spec) = &pool.spec.autoscaling else { return Wish::plain(plain) };
+    let Some(spec) = &pool.spec.autoscaling else { return DesiredSize::fixed(plain) };
     let before = pool.status.as_ref().and_then(|status| status.autoscaling.clone());
     let now = before.as_ref().and_then(|it| usize::try_from(it.desired_replicas).ok());
     let now = now.unwrap_or(plain);
@@ -93,25 +104,28 @@ pub(super) async fn wish(context: &Context, pool: &CachePool, seen: &Seen) -> Wi
     let old = context.sample(&key);
     let recent = old.as_ref().filter(|old| now_s.saturating_sub(old.at_s) < SAMPLE_EVERY_S);
     if let (Some(old), Some(before)) = (recent, &before) {
-        return Wish::decided(now, before.clone(), old);
+        return DesiredSize::decided(now, before.clone(), old);
     }
     let ready = seen.pods.iter().filter(|(_, pod)| pods::unready_since(pod).is_none());
     let nodes: Vec<(String, AdminListener)> =
         ready.filter_map(|(name, pod)| Some((name.clone(), pods::address(pod)?))).collect();
     let (counters, silent) = read_counters(&seen.caller, &nodes).await;
-    let mut sample = Sample { at_s: now_s, counters, silent, ..Sample::default() };
+    let mut sample =
+        PoolSample { at_s: now_s, counters, scrape_error: silent, ..PoolSample::default() };
     let figures = old.as_ref().and_then(|old| load_between(old, &sample, &nodes));
     let figures = figures.filter(|figures| figures.nodes > 0);
     let old = old.unwrap_or_default();
-    let decision = autoscale::decide(now_s, now, figures.as_ref(), &targets(spec), &old.memory);
-    sample.memory = decision.memory;
+    let decision =
+        autoscale::decide_size(now_s, now, figures.as_ref(), &targets(spec), &old.pending);
+    sample.pending = decision.pending;
     sample.limited = decision.limited;
-    sample.blind = if figures.is_some() { 0 } else { old.blind.saturating_add(1) };
+    sample.incomplete_count =
+        if figures.is_some() { 0 } else { old.incomplete_count.saturating_add(1) };
     let unchanged = decision.nodes == now;
     let status = before.filter(|_| unchanged).unwrap_or_else(|| AutoscalingStatus {
         desired_replicas: count(decision.nodes),
         reason: match unchanged {
-            true => "as spec.replicas says, until the figures ask for more or fewer".to_owned(),
+            true => "set by spec.replicas until the load needs more or fewer nodes".to_owned(),
             false => decision.reason,
         },
         changed_at: now_s,
@@ -120,16 +134,16 @@ pub(super) async fn wish(context: &Context, pool: &CachePool, seen: &Seen) -> Wi
         let note = format!("from {now} to {} nodes: {}", decision.nodes, status.reason);
         context.event(pool, EventType::Normal, "Scaled", &note).await;
     }
-    let wish = Wish::decided(decision.nodes, status, &sample);
+    let desired = DesiredSize::decided(decision.nodes, status, &sample);
     context.store_sample(&key, sample);
-    wish
+    desired
 }
 
 fn targets(spec: &Autoscaling) -> Targets {
-    let whole = |number: i32| usize::try_from(number).unwrap_or_default();
+    let to_usize = |number: i32| usize::try_from(number).unwrap_or_default();
     Targets {
-        min: whole(spec.min_replicas),
-        max: whole(spec.max_replicas),
+        min: to_usize(spec.min_replicas),
+        max: to_usize(spec.max_replicas),
         requests_s: spec.requests_per_second.map(f64::from),
         egress_bytes_s: spec.egress_mebibytes_per_second.map(|it| f64::from(it) * MEBIBYTE),
         cpu_percent: spec.cpu_percent.map(f64::from),
@@ -141,16 +155,16 @@ fn targets(spec: &Autoscaling) -> Targets {
 
 /// Reads the counters of all nodes. Also returns why one of them provided none.
 async fn read_counters(
-    caller: &Caller,
+    caller: &ControlClient,
     nodes: &[(String, AdminListener)],
 ) -> (HashMap<String, [f64; 5]>, Option<String>) {
-    let asked = nodes.iter().map(|(name, host)| async move {
+    let requests = nodes.iter().map(|(name, host)| async move {
         let text = caller.text(*host, "/metrics").await;
         let read = text.map_err(|_| "does not answer at /metrics of its admin listener".to_owned());
         (name, read.and_then(|text| parse_counters(&text)))
     });
     let (mut counters, mut silent) = (HashMap::new(), None);
-    for (name, read) in join_all(asked).await {
+    for (name, read) in join_all(requests).await {
         match read {
             Ok(own) => {
                 counters.insert(name.clone(), own);
@@ -166,7 +180,7 @@ fn parse_counters(text: &str) -> Result<[f64; 5], String> {
     let mut sums = [0.0; 5];
     for (own, counter) in sums.iter_mut().zip(COUNTERS) {
         *own = sum(text, counter).ok_or_else(|| {
-            format!("tells no {counter} at /metrics: bring it and the operator to one version")
+            format!("exports no {counter} at /metrics: run the same version as the operator")
         })?;
     }
     Ok(sums)
@@ -179,18 +193,23 @@ fn sum(text: &str, counter: &str) -> Option<f64> {
     own.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|sum, one| sum + one)
 }
 
-/// The load of all nodes between two samples; `None` if one of `nodes` has no figures in both.
-fn load_between(before: &Sample, now: &Sample, nodes: &[(String, AdminListener)]) -> Option<Load> {
+/// The load of all nodes between two samples; `None` if one of `nodes` is missing from either
+/// sample.
+fn load_between(
+    before: &PoolSample,
+    now: &PoolSample,
+    nodes: &[(String, AdminListener)],
+) -> Option<Load> {
     let seconds = u32::try_from(now.at_s.saturating_sub(before.at_s)).ok().filter(|s| *s > 0)?;
-    let mut rose = [0.0; 5];
+    let mut increases = [0.0; 5];
     for (name, _) in nodes {
         let (then, now) = (before.counters.get(name)?, now.counters.get(name)?);
-        for (sum, (then, now)) in rose.iter_mut().zip(then.iter().zip(now)) {
+        for (sum, (then, now)) in increases.iter_mut().zip(then.iter().zip(now)) {
             // The counters of a restarted process start at zero.
             *sum += if now >= then { now - then } else { *now };
         }
     }
-    let [requests, egress, cpu, origin, ghost] = rose.map(|sum| sum / f64::from(seconds));
+    let [requests, egress, cpu, origin, ghost] = increases.map(|sum| sum / f64::from(seconds));
     Some(Load {
         nodes: nodes.len(),
         requests_s: requests,
@@ -216,7 +235,7 @@ mod tests {
         assert!(is("process_cpu_seconds_total", 1.5));
     }
 
-    /// A counter of another name by now is no idle node.
+    /// A renamed counter must not look like an idle node.
     #[test]
     fn a_counter_that_is_missing_is_not_0() {
         let whole: String = COUNTERS.iter().map(|counter| format!("{counter} 0\n")).collect();
@@ -228,17 +247,17 @@ mod tests {
     }
 
     #[test]
-    fn rates_need_all_nodes_twice() {
+    fn rates_need_two_samples_of_every_node() {
         let nodes = [("a".to_owned(), AdminListener { ip: [127, 0, 0, 1].into(), https: false })];
-        let at = |at_s, requests| Sample {
+        let at = |at_s, requests| PoolSample {
             at_s,
             counters: [("a".to_owned(), [requests, 0.0, 0.0, 0.0, 0.0])].into(),
-            ..Sample::default()
+            ..PoolSample::default()
         };
         let load = load_between(&at(100, 50.0), &at(110, 150.0), &nodes).unwrap();
         assert!((load.requests_s - 10.0).abs() < 1e-9, "{load:?}");
-        let anew = load_between(&at(100, 50.0), &at(110, 20.0), &nodes).unwrap();
-        assert!((anew.requests_s - 2.0).abs() < 1e-9, "{anew:?}");
-        assert_eq!(load_between(&Sample::default(), &at(110, 1.0), &nodes), None);
+        let restarted = load_between(&at(100, 50.0), &at(110, 20.0), &nodes).unwrap();
+        assert!((restarted.requests_s - 2.0).abs() < 1e-9, "{restarted:?}");
+        assert_eq!(load_between(&PoolSample::default(), &at(110, 1.0), &nodes), None);
     }
 }

@@ -12,14 +12,14 @@ use kube::runtime::events::EventType;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::listed::{self, Claim, Listed, SiteList};
-use super::{call_nodes, cluster_of, takeover};
+use super::listed::{self, HostClaim, ListedSite, SiteList};
+use super::{call_nodes, get_cluster, takeover};
 use crate::clock::unix_s;
-use crate::context::{Context, Doing, Error, Result};
-use crate::control::documents::{Site, StoredSite};
+use crate::context::{Context, Error, KubeResultExt, Result};
+use crate::control::documents::{PutSiteResponse, StoredSite};
 use crate::crd::site::SiteStatus;
 use crate::crd::{CacheCluster, CacheSite};
-use crate::status::{self, Says, count, says};
+use crate::status::{self, ConditionUpdate, condition_update, count};
 
 /// Interval between two reconciliations: while nodes apply the site or cannot be called, and
 /// otherwise.
@@ -32,14 +32,13 @@ const REMOVAL_WAIT: Duration = Duration::from_secs(15);
 
 /// Reconciles a site.
 ///
-/// # Errors
-/// When it is to be repeated.
+/// # Errors When the reconciliation failed and must be retried.
 pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Action> {
     if site.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());
     }
     let (context, site) = (&*context, &*site);
-    let outcome = match bring(context, site).await {
+    let outcome = match apply_site(context, site).await {
         Ok(None) => return Ok(Action::await_change()),
         Ok(Some(answer)) => Ok(answer),
         Err(Error::Report(why)) => Err(why),
@@ -64,34 +63,40 @@ pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Ac
                 conditions: Vec::new(),
             };
             match waiting == 0 {
-                true => (status, says("Ready", true, "Served", message), IDLE_WAIT),
-                false => (status, says("Ready", false, "Spreading", message), BUSY_WAIT),
+                true => (status, condition_update("Ready", true, "Served", message), IDLE_WAIT),
+                false => {
+                    (status, condition_update("Ready", false, "Spreading", message), BUSY_WAIT)
+                }
             }
         }
         // The previous revision is still served.
-        Err((reason, remedy)) => (before.clone(), says("Ready", false, reason, remedy), BUSY_WAIT),
+        Err((reason, remedy)) => {
+            (before.clone(), condition_update("Ready", false, reason, remedy), BUSY_WAIT)
+        }
     };
-    let all = vec![ready, resolves(site).await];
+    let all = vec![ready, check_origin_dns(site).await];
     status.conditions = status::conditions(&before.conditions, unix_s(), generation, all);
-    context.write_status(site, &status).await.doing("tell of a site")?;
+    context.write_status(site, &status).await.during("write a site's status")?;
     Ok(Action::requeue(wait))
 }
 
 /// Lists the site, and creates or updates it in the cluster unless another one has its hosts. Returns
 /// the nodes' answer; `None` if the CacheSite was deleted meanwhile.
-async fn bring(context: &Context, site: &CacheSite) -> Result<Option<Site>> {
-    let (namespace, cluster) = listed::cluster_of(site);
-    let remedy = || format!("make the CacheCluster {cluster}, or name another in a new CacheSite");
-    let found = cluster_of(context, &namespace, cluster).await?;
+async fn apply_site(context: &Context, site: &CacheSite) -> Result<Option<PutSiteResponse>> {
+    let (namespace, cluster) = listed::cluster_ref(site);
+    let remedy =
+        || format!("create the CacheCluster {cluster}, or name another in a new CacheSite");
+    let found = get_cluster(context, &namespace, cluster).await?;
     let cluster = &found.ok_or_else(|| Error::Report(("ClusterMissing", remedy())))?;
     let mut sites = SiteList::read(context, cluster).await?;
     if let Some(why) = sites.refusal(site).await? {
         return Err(Error::Report(("NotAllowed", why)));
     }
-    let name = &listed::name_of(site);
-    let own = Listed::new(site, site.spec.hosts.clone().unwrap_or_default());
-    let without_hosts = Listed::new(site, []);
-    // A site that somebody made by hand is this CacheSite's only once nodes have accepted that.
+    let name = &listed::name_in_cluster(site);
+    let own = ListedSite::new(site, site.spec.hosts.clone().unwrap_or_default());
+    let without_hosts = ListedSite::new(site, []);
+    // A manually created site is listed for this CacheSite only after nodes have accepted the
+    // CacheSite.
     if !sites.list.contains_key(name) && !exists(&sites, name).await {
         sites.write(name, Some(&without_hosts)).await?;
     }
@@ -103,12 +108,12 @@ async fn bring(context: &Context, site: &CacheSite) -> Result<Option<Site>> {
         takeover::check_hosts(&sites, site).await?;
     }
     match listed::claim(name, &own, &sites.list) {
-        Claim::Free => {}
-        Claim::Taken { by, host } => {
+        HostClaim::Free => {}
+        HostClaim::Taken { by, host } => {
             let remedy = format!("the site {by} has the host {host}: remove it from one of them");
             return Err(Error::Report(("HostTaken", remedy)));
         }
-        Claim::Younger(others) => displace(&sites, site, &own, &others).await?,
+        HostClaim::Younger(others) => displace(&sites, site, &own, &others).await?,
     }
     let answer = call(&sites, Method::PUT, name, document(site)).await?;
     let hosts = match &site.spec.hosts {
@@ -118,10 +123,11 @@ async fn bring(context: &Context, site: &CacheSite) -> Result<Option<Site>> {
             stored.hosts.into_iter().collect()
         }
     };
-    sites.write(name, Some(&Listed::new(site, hosts))).await?;
-    let there = context.api::<CacheSite>(site).get_opt(&site.name_any()).await;
-    if there.doing("read a CacheSite")?.is_none() {
-        // Its site may have been removed before it was created here. Listed, it is removed again.
+    sites.write(name, Some(&ListedSite::new(site, hosts))).await?;
+    let current = context.api::<CacheSite>(site).get_opt(&site.name_any()).await;
+    if current.during("read a CacheSite")?.is_none() {
+        // The site may have been removed before this call created it. List it, so that it is
+        // removed again.
         SiteList::read(context, cluster).await?.write(name, Some(&without_hosts)).await?;
         return Ok(None);
     }
@@ -133,8 +139,13 @@ async fn exists(sites: &SiteList<'_>, name: &str) -> bool {
 }
 
 /// Removes younger sites that have hosts of `site`. They return if they ask for other hosts.
-async fn displace(sites: &SiteList<'_>, site: &CacheSite, own: &Listed, others: &[&str]) -> Result {
-    let name = listed::name_of(site);
+async fn displace(
+    sites: &SiteList<'_>,
+    site: &CacheSite,
+    own: &ListedSite,
+    others: &[&str],
+) -> Result {
+    let name = listed::name_in_cluster(site);
     // If nodes refuse the site for another reason, the others keep their hosts.
     let mut trial = document(site);
     let taken = |host: &&String| others.iter().any(|it| sites.list[*it].hosts.contains(*host));
@@ -143,13 +154,13 @@ async fn displace(sites: &SiteList<'_>, site: &CacheSite, own: &Listed, others: 
         free.push(format!("{}.invalid", name.replace('_', "-")));
     }
     trial["hosts"] = json!(free);
-    call::<Site>(sites, Method::PUT, &name, trial).await?;
+    call::<PutSiteResponse>(sites, Method::PUT, &name, trial).await?;
     for other in others {
         match call::<Value>(sites, Method::DELETE, other, Value::Null).await {
             Err(Error::Call(error)) if error.is_not_found() => {}
             deleted => drop(deleted?),
         }
-        let entry = Listed { hosts: BTreeSet::new(), ..sites.list[*other].clone() };
+        let entry = ListedSite { hosts: BTreeSet::new(), ..sites.list[*other].clone() };
         sites.write(other, Some(&entry)).await?;
         let note = format!("{other}: the older site {name} has one of its hosts");
         sites.context.event(sites.cluster, EventType::Warning, "SiteDisplaced", &note).await;
@@ -171,16 +182,16 @@ async fn call<T: DeserializeOwned>(
 /// The site as members read it: PURE.
 fn document(site: &CacheSite) -> Value {
     let mut all = site.spec.site_keys();
-    all.insert("name".to_owned(), listed::name_of(site).into());
+    all.insert("name".to_owned(), listed::name_in_cluster(site).into());
     Value::Object(all)
 }
 
 /// Whether the host names of the site's origins have addresses. Members may see more names than the
 /// operator, so nothing depends on it.
-async fn resolves(site: &CacheSite) -> Says {
-    let namespace = listed::cluster_of(site).0;
+async fn check_origin_dns(site: &CacheSite) -> ConditionUpdate {
+    let namespace = listed::cluster_ref(site).0;
     for origin in site.spec.origin.iter().chain(site.spec.more_origins.iter().flatten()) {
-        let Some((host, port)) = host_of(origin) else { continue };
+        let Some((host, port)) = parse_host_port(origin) else { continue };
         // A name without dots may belong to a service beside the members.
         let mut names = vec![host.to_owned()];
         names.extend((!host.contains('.')).then(|| format!("{host}.{namespace}.svc")));
@@ -196,17 +207,17 @@ async fn resolves(site: &CacheSite) -> Says {
         }
         if let Err(error) = found {
             let message = format!(
-                "no address for {host:?} of {origin} ({error}): correct spec.origin, or make that \
-                 name; what is cached is served meanwhile"
+                "no address for {host:?} of {origin} ({error}): correct spec.origin, or create \
+                 that DNS name; cached objects are still served"
             );
-            return says("OriginResolves", false, "NoAddress", message);
+            return condition_update("OriginResolves", false, "NoAddress", message);
         }
     }
-    says("OriginResolves", true, "Addresses", "all origins' names have addresses")
+    condition_update("OriginResolves", true, "Addresses", "all origins' names have addresses")
 }
 
 /// Host and port of an origin in the form that the CRD allows: PURE.
-fn host_of(origin: &str) -> Option<(&str, u16)> {
+fn parse_host_port(origin: &str) -> Option<(&str, u16)> {
     let (scheme, rest) = origin.split_once("://")?;
     let authority = rest.trim_end_matches('/');
     let default = if scheme == "https" { 443 } else { 80 };
@@ -231,9 +242,9 @@ async fn remove(context: &Context, cluster: &CacheCluster) -> Result<bool> {
     if sites.list.is_empty() {
         return Ok(true);
     }
-    let there = sites.existing().await?;
+    let existing = sites.existing().await?;
     let mut complete = true;
-    for (name, entry) in sites.list.iter().filter(|(name, _)| !there.contains(*name)) {
+    for (name, entry) in sites.list.iter().filter(|(name, _)| !existing.contains(*name)) {
         match call::<Value>(&sites, Method::DELETE, name, Value::Null).await {
             Err(Error::Call(error)) if !error.is_not_found() => {
                 tracing::info!(%error, site = name, "not removed yet");
@@ -248,8 +259,8 @@ async fn remove(context: &Context, cluster: &CacheCluster) -> Result<bool> {
         {
             // It was created again meanwhile, perhaps before this removal. It is checked like any
             // new site.
-            sites.write(name, Some(&Listed::new(&site, []))).await?;
-            complete &= Box::pin(bring(context, &site)).await.is_ok();
+            sites.write(name, Some(&ListedSite::new(&site, []))).await?;
+            complete &= Box::pin(apply_site(context, &site)).await.is_ok();
             continue;
         }
         sites.write(name, None).await?;
@@ -272,13 +283,13 @@ mod tests {
             ("http://[fe80::1]", ("fe80::1", 80)),
             ("http://origin", ("origin", 80)),
         ] {
-            assert_eq!(host_of(origin), Some(wanted), "{origin}");
+            assert_eq!(parse_host_port(origin), Some(wanted), "{origin}");
         }
     }
 
     /// A default here would override what the preset fills in.
     #[test]
-    fn a_preset_is_handed_on_alone() {
+    fn preset_is_sent_without_defaults() {
         let site: CacheSite = serde_json::from_value(json!({
             "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheSite",
             "metadata": { "name": "bucket", "namespace": "web" },

@@ -1,33 +1,33 @@
-//! PURE. Why a pod does not start, and what would help: what its Kubernetes node and the scheduler
-//! report.
+//! PURE. Explains why a pod does not start and suggests a remedy, from what the kubelet and the
+//! scheduler report.
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
 
-use crate::context::Why;
+use crate::context::ConditionReason;
 use crate::crd::CacheCluster;
 use crate::observe::{Pods, Volumes, pods};
 use crate::resources::names;
 use crate::resources::pods::CONTAINER;
 
 /// Time for the scheduler and the provisioners of volumes before anything is reported.
-const PLACE_WAIT_S: i64 = 30;
+const SCHEDULING_WAIT_S: i64 = 30;
 
 /// The first pod of a cluster or pool that does not start, and why.
-pub(super) fn first(
+pub(super) fn first_problem(
     now_s: i64,
     cluster: &CacheCluster,
     pods: &Pods,
     volumes: &Volumes,
-) -> Option<Why> {
+) -> Option<ConditionReason> {
     let deadline_s = i64::from(cluster.spec.upgrade.progress_deadline_seconds);
     let mut known = pods.iter().map(|(name, pod)| (pod, volumes.get(&names::volume(name))));
-    let why = known.find_map(|(pod, volume)| why(now_s, pod, volume));
-    why.or_else(|| pods.values().find_map(|pod| late(now_s, pod, deadline_s)))
+    let why = known.find_map(|(pod, volume)| startup_problem(now_s, pod, volume));
+    why.or_else(|| pods.values().find_map(|pod| deadline_problem(now_s, pod, deadline_s)))
 }
 
 /// A pod that is not ready after the progress deadline, whatever the reason.
-fn late(now_s: i64, pod: &Pod, deadline_s: i64) -> Option<Why> {
+fn deadline_problem(now_s: i64, pod: &Pod, deadline_s: i64) -> Option<ConditionReason> {
     let since_s = pods::unready_since(pod)?;
     if pod.metadata.deletion_timestamp.is_some() || now_s - since_s <= deadline_s {
         return None;
@@ -41,15 +41,19 @@ fn late(now_s: i64, pod: &Pod, deadline_s: i64) -> Option<Why> {
 }
 
 /// Why `pod` does not start. `volume` is its own, if it has one.
-fn why(now_s: i64, pod: &Pod, volume: Option<&PersistentVolumeClaim>) -> Option<Why> {
+fn startup_problem(
+    now_s: i64,
+    pod: &Pod,
+    volume: Option<&PersistentVolumeClaim>,
+) -> Option<ConditionReason> {
     if pod.metadata.deletion_timestamp.is_some() {
         return None;
     }
-    container(pod).or_else(|| place(now_s, pod, volume))
+    container_problem(pod).or_else(|| scheduling_problem(now_s, pod, volume))
 }
 
 /// The container has no image, or does not start.
-fn container(pod: &Pod) -> Option<Why> {
+fn container_problem(pod: &Pod) -> Option<ConditionReason> {
     let name = pod.name_any();
     let waiting = pods::container(pod)?.state.as_ref()?.waiting.as_ref()?;
     let reason = waiting.reason.as_deref().unwrap_or_default();
@@ -60,15 +64,15 @@ fn container(pod: &Pod) -> Option<Why> {
         "ErrImagePull" | "ImagePullBackOff" | "InvalidImageName" | "ErrImageNeverPull" => (
             "Image",
             format!(
-                "{name} has no image {image:?} ({reason}: {report}): correct spec.image, or name the \
-                 registry's credentials in spec.image.pullSecrets"
+                "{name} cannot pull the image {image:?} ({reason}: {report}): correct \
+                 spec.image, or name the registry's credentials in spec.image.pullSecrets"
             ),
         ),
         "CrashLoopBackOff" => (
             "Crashing",
             format!(
-                "{name} ends as soon as it starts: see `kubectl logs {name} --previous`; another \
-                 spec.image replaces it"
+                "{name} exits as soon as it starts: see `kubectl logs {name} --previous`; \
+                 another spec.image replaces it"
             ),
         ),
         "CreateContainerConfigError" | "CreateContainerError" | "RunContainerError" => {
@@ -79,10 +83,14 @@ fn container(pod: &Pod) -> Option<Why> {
 }
 
 /// The pod has no Kubernetes node, or no volume.
-fn place(now_s: i64, pod: &Pod, volume: Option<&PersistentVolumeClaim>) -> Option<Why> {
+fn scheduling_problem(
+    now_s: i64,
+    pod: &Pod,
+    volume: Option<&PersistentVolumeClaim>,
+) -> Option<ConditionReason> {
     let created_s = pod.metadata.creation_timestamp.as_ref()?.0.as_second();
     let pending = pod.status.as_ref()?.phase.as_deref() == Some("Pending");
-    if !pending || now_s - created_s < PLACE_WAIT_S {
+    if !pending || now_s - created_s < SCHEDULING_WAIT_S {
         return None;
     }
     let name = pod.name_any();
@@ -96,12 +104,15 @@ fn place(now_s: i64, pod: &Pod, volume: Option<&PersistentVolumeClaim>) -> Optio
         let claim = volume.name_any();
         let message = format!(
             "{name} waits for its volume {claim} of {class} ({report}): see `kubectl describe \
-             persistentvolumeclaim {claim}`; where there is no such class, make it, or make the object \
-             anew with another storageClassName"
+             persistentvolumeclaim {claim}`; if there is no such class, create it, or re-create \
+             the object with another storageClassName"
         );
         return Some(("Volume", message));
     }
-    let message = format!("no machine for {name}: {report}; add machines, or ask for less in spec");
+    let message = format!(
+        "no Kubernetes node can run {name}: {report}; add Kubernetes nodes, or request fewer \
+         resources in the spec"
+    );
     unplaced.map(|_| ("Unschedulable", message))
 }
 
@@ -138,12 +149,18 @@ mod tests {
     }
 
     #[test]
-    fn what_a_machine_says_is_told_with_the_remedy() {
-        let (reason, said) = why(NOW_S, &waiting("ImagePullBackOff"), None).unwrap();
+    fn kubelet_errors_are_reported_with_a_remedy() {
+        let (reason, message) = startup_problem(NOW_S, &waiting("ImagePullBackOff"), None).unwrap();
         assert_eq!(reason, "Image");
-        assert!(said.contains("\"shoal:9\"") && said.contains("correct spec.image"), "{said}");
-        assert_eq!(why(NOW_S, &waiting("CrashLoopBackOff"), None).unwrap().0, "Crashing");
-        assert_eq!(why(NOW_S, &waiting("ContainerCreating"), None), None);
+        assert!(
+            message.contains("\"shoal:9\"") && message.contains("correct spec.image"),
+            "{message}"
+        );
+        assert_eq!(
+            startup_problem(NOW_S, &waiting("CrashLoopBackOff"), None).unwrap().0,
+            "Crashing"
+        );
+        assert_eq!(startup_problem(NOW_S, &waiting("ContainerCreating"), None), None);
     }
 
     /// A service mesh puts its proxy before or behind the member.
@@ -160,39 +177,50 @@ mod tests {
                 status("a-proxy", proxy.clone()), status("shoal", own.clone()),
             ]}))
         };
-        assert_eq!(why(NOW_S, &both(&runs, &fails), None).unwrap().0, "Image");
-        assert_eq!(why(NOW_S, &both(&fails, &runs), None), None, "the proxy's own trouble");
+        assert_eq!(startup_problem(NOW_S, &both(&runs, &fails), None).unwrap().0, "Image");
+        assert_eq!(
+            startup_problem(NOW_S, &both(&fails, &runs), None),
+            None,
+            "a problem of the proxy is ignored"
+        );
         assert!(pods::facts(&both(&fails, &runs), "").running);
         assert!(!pods::facts(&both(&runs, &fails), "").running);
-        assert_eq!(pods::address(&both(&runs, &fails)), None, "nobody answers there yet");
+        assert_eq!(pods::address(&both(&runs, &fails)), None, "the member is not listening yet");
     }
 
     #[test]
-    fn one_that_runs_and_is_never_ready_is_told_in_time() {
+    fn unready_pod_is_reported_after_the_progress_deadline() {
         let ready = |status: &str| {
             pod(json!({ "phase": "Running", "conditions": [{
                 "type": "Ready", "status": status, "lastTransitionTime": "2026-01-01T00:00:00Z",
             }]}))
         };
-        let (reason, said) = late(NOW_S, &ready("False"), 60).unwrap();
+        let (reason, message) = deadline_problem(NOW_S, &ready("False"), 60).unwrap();
         assert_eq!(reason, "NotReady");
-        assert!(said.contains("(60 s)") && said.contains("kubectl logs a"), "{said}");
-        assert_eq!(late(NOW_S, &ready("False"), 600), None);
-        assert_eq!(late(NOW_S, &ready("True"), 60), None);
+        assert!(message.contains("(60 s)") && message.contains("kubectl logs a"), "{message}");
+        assert_eq!(deadline_problem(NOW_S, &ready("False"), 600), None);
+        assert_eq!(deadline_problem(NOW_S, &ready("True"), 60), None);
     }
 
     #[test]
-    fn a_missing_place_is_told_after_a_while() {
+    fn unscheduled_pod_is_reported_after_a_delay() {
         let unplaced = pod(json!({ "phase": "Pending", "conditions": [{
             "type": "PodScheduled", "status": "False", "message": "no room",
         }]}));
-        let (reason, said) = why(NOW_S, &unplaced, Some(&volume("Pending"))).unwrap();
+        let (reason, message) =
+            startup_problem(NOW_S, &unplaced, Some(&volume("Pending"))).unwrap();
         assert_eq!(reason, "Volume");
-        assert!(said.contains("storage class \"nope\""), "{said}");
-        assert_eq!(why(NOW_S, &unplaced, Some(&volume("Bound"))).unwrap().0, "Unschedulable");
-        assert_eq!(why(NOW_S, &unplaced, None).unwrap().0, "Unschedulable");
+        assert!(message.contains("storage class \"nope\""), "{message}");
+        assert_eq!(
+            startup_problem(NOW_S, &unplaced, Some(&volume("Bound"))).unwrap().0,
+            "Unschedulable"
+        );
+        assert_eq!(startup_problem(NOW_S, &unplaced, None).unwrap().0, "Unschedulable");
         let early = NOW_S - 95;
-        assert_eq!(why(early, &unplaced, None), None, "the scheduler has its time");
-        assert_eq!(why(NOW_S, &pod(json!({ "phase": "Running" })), Some(&volume("Pending"))), None);
+        assert_eq!(startup_problem(early, &unplaced, None), None, "too early to report");
+        assert_eq!(
+            startup_problem(NOW_S, &pod(json!({ "phase": "Running" })), Some(&volume("Pending"))),
+            None
+        );
     }
 }

@@ -8,12 +8,12 @@ use serde_json::{Value, json};
 
 use super::{authority, certificates};
 use crate::clock::random_suffix;
-use crate::context::{Context, Doing, Result};
+use crate::context::{Context, KubeResultExt, Result};
 use crate::control::CallError;
 use crate::crd::common::LocalRef;
 use crate::crd::member::CacheMemberSpec;
 use crate::crd::{CacheCluster, CacheMember};
-use crate::observe::{Seen, is_owned};
+use crate::observe::{ClusterSnapshot, is_owned};
 use crate::plan::{Op, Step};
 use crate::resources::{names, pods, shared};
 
@@ -21,7 +21,7 @@ use crate::resources::{names, pods, shared};
 pub(super) async fn execute(
     context: &Context,
     cluster: &CacheCluster,
-    seen: &Seen,
+    seen: &ClusterSnapshot,
     step: &Step,
 ) -> Result<bool> {
     let (name, target) = (cluster.name_any(), step.op.target());
@@ -30,14 +30,14 @@ pub(super) async fn execute(
     let done = match (&step.op, member) {
         (Op::CreateMember { founder }, _) => {
             let member = object(cluster, &format!("{name}-super-{}", random_suffix()?), *founder);
-            let member = context.create(&member).await.doing("make a CacheMember")?;
+            let member = context.create(&member).await.during("create a CacheMember")?;
             start(context, cluster, seen, &member).await
         }
-        // Somebody deleted its object. It is created again, to leave in order.
+        // Its CacheMember was deleted. Re-create it, so that the member leaves gracefully.
         (Op::CreatePod { .. } | Op::MarkLeaving { .. }, Some(member)) if member.uid().is_none() => {
             let mut again = object(cluster, target, false);
             again.spec.leaving = true;
-            let again = context.create(&again).await.doing("make a CacheMember")?;
+            let again = context.create(&again).await.during("create a CacheMember")?;
             match step.op {
                 Op::CreatePod { .. } => start(context, cluster, seen, &again).await,
                 _ => Ok(()),
@@ -46,26 +46,26 @@ pub(super) async fn execute(
         (Op::CreatePod { .. }, Some(member)) => start(context, cluster, seen, member).await,
         (Op::MarkLeaving { .. }, Some(member)) => {
             let patch = json!({ "spec": { "leaving": true } });
-            context.merge(member, patch).await.doing("mark a super-node as leaving")
+            context.merge(member, patch).await.during("mark a super-node as leaving")
         }
         (Op::DeletePod { .. }, _) => match seen.pods.get(target) {
-            Some(pod) => context.delete(pod).await.doing("delete a pod"),
+            Some(pod) => context.delete(pod).await.during("delete a pod"),
             None => Ok(()),
         },
         (Op::DeleteMember { .. }, Some(member)) => {
             // A retained volume has no owner.
             let volume = seen.volumes.get(&names::volume(target));
             if let Some(volume) = volume.filter(|volume| is_owned(cluster, *volume)) {
-                context.delete(volume).await.doing("delete a super-node's volume")?;
+                context.delete(volume).await.during("delete a super-node's volume")?;
             }
-            context.delete(member).await.doing("delete a CacheMember")
+            context.delete(member).await.during("delete a CacheMember")
         }
         (op @ (Op::TrustNewCa | Op::UseNewCa | Op::RemoveOldCa), _) => {
             authority::execute(context, cluster, op).await
         }
-        (op, _) => match change_of(op) {
+        (op, _) => match membership_change(op) {
             Some((expect, change)) => {
-                return ask_tier(context, cluster, seen, expect, change).await;
+                return request_membership_change(context, cluster, seen, expect, change).await;
             }
             None => Ok(()),
         },
@@ -74,7 +74,7 @@ pub(super) async fn execute(
 }
 
 /// The membership to which a change applies, and the change.
-fn change_of(op: &Op) -> Option<(&str, Value)> {
+fn membership_change(op: &Op) -> Option<(&str, Value)> {
     Some(match op {
         Op::Add { address, expect, .. } => (expect, json!({ "add": address })),
         Op::Promote { id, expect, .. } => (expect, json!({ "promote": id })),
@@ -100,28 +100,28 @@ fn object(cluster: &CacheCluster, name: &str, founder: bool) -> CacheMember {
 async fn start(
     context: &Context,
     cluster: &CacheCluster,
-    seen: &Seen,
+    seen: &ClusterSnapshot,
     member: &CacheMember,
 ) -> Result {
     let name = member.name_any();
     // An existing volume that cannot grow can still be used.
     if !seen.volumes.contains_key(&names::volume(&name)) {
         let volume = shared::super_volume(cluster, member);
-        context.ensure(&volume).await.doing("make a volume")?;
+        context.ensure(&volume).await.during("create a volume")?;
     }
     certificates::ensure(context, cluster, member, &name, 0).await?;
     let founded = seen.tier.is_some() || cluster.status.as_ref().is_some_and(|it| it.founded);
     let mut pod = pods::super_node(cluster, member, member.spec.founder && !founded);
     context.platform.adapt(&mut pod);
-    context.create(&pod).await.doing("make a super-node's pod").map(drop)
+    context.create(&pod).await.during("create a super-node's pod").map(drop)
 }
 
 /// Asks the tier for a change of the membership `expect`. If it refuses, the next plan decides
 /// anew.
-async fn ask_tier(
+async fn request_membership_change(
     context: &Context,
     cluster: &CacheCluster,
-    seen: &Seen,
+    seen: &ClusterSnapshot,
     expect: &str,
     change: Value,
 ) -> Result<bool> {
@@ -129,7 +129,7 @@ async fn ask_tier(
     let body = json!({ "expect": expect, "change": change });
     match seen.caller.send::<Value>(*host, &Method::POST, "/v1/members", &body).await {
         Err(refusal @ CallError::Refused { status: 404 | 409 | 503, .. }) => {
-            tracing::info!(%refusal, "the tier does not change now");
+            tracing::info!(%refusal, "the tier refused a membership change");
             context.event(cluster, EventType::Warning, "Refused", &refusal.to_string()).await;
             Ok(false)
         }

@@ -8,10 +8,10 @@ use http::Method;
 use kube::ResourceExt;
 use serde_json::Value;
 use shoal_http::ownership::find_owner;
-use shoal_http::presets::{Preset, usual_hosts};
+use shoal_http::presets::{SitePreset, default_hosts};
 
 use super::call_nodes;
-use super::listed::{self, List, Listed, SiteList};
+use super::listed::{self, ListedSite, SiteList, SitesByName};
 use crate::context::{Error, Result};
 use crate::control::documents::{StoredSite, StoredSites};
 use crate::crd::CacheSite;
@@ -30,9 +30,9 @@ pub(super) fn wanted_hosts(site: &CacheSite) -> Vec<String> {
     if let Some(hosts) = &site.spec.hosts {
         return hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
     }
-    let preset = site.spec.preset.as_deref().and_then(|name| Preset::find(name).ok());
-    let origin = site.spec.origin.clone().or(preset.and_then(Preset::origin));
-    usual_hosts(&listed::name_of(site), &origin.unwrap_or_default())
+    let preset = site.spec.preset.as_deref().and_then(|name| SitePreset::find(name).ok());
+    let origin = site.spec.origin.clone().or(preset.and_then(SitePreset::origin));
+    default_hosts(&listed::name_in_cluster(site), &origin.unwrap_or_default())
 }
 
 /// Checks the hosts that a site adds.
@@ -42,7 +42,7 @@ pub(super) fn wanted_hosts(site: &CacheSite) -> Vec<String> {
 pub(super) async fn check_hosts(sites: &SiteList<'_>, site: &CacheSite) -> Result {
     let called = call_nodes(sites.context, sites.cluster, Method::GET, "/v1/sites", Value::Null);
     let (_, StoredSites { sites: stored }) = called.await?;
-    let (name, own) = (listed::name_of(site), Listed::new(site, wanted_hosts(site)));
+    let (name, own) = (listed::name_in_cluster(site), ListedSite::new(site, wanted_hosts(site)));
     let waiting = find_older_waiting(sites, (&name, &own), &stored).await?;
     let namespace = names::namespace(site);
     for Overlap { host, owner, pattern } in
@@ -74,7 +74,7 @@ fn shares_hosts(owner: &CacheSite, namespace: &str) -> bool {
 /// a new cluster, a site must not get their hosts by being reconciled first.
 async fn find_older_waiting(
     sites: &SiteList<'_>,
-    (name, own): (&str, &Listed),
+    (name, own): (&str, &ListedSite),
     stored: &[StoredSite],
 ) -> Result<Vec<StoredSite>> {
     let mut waiting = Vec::new();
@@ -97,11 +97,11 @@ async fn find_older_waiting(
     Ok(waiting)
 }
 
-/// The hosts of `own` whose clients belong to another namespace: PURE. The list counts beside the
-/// sites that nodes have, since a tier that replaces a lost one has none.
+/// The hosts of `own` whose clients belong to another namespace: PURE. Checks the list as well as
+/// the nodes' sites, because a tier that replaces a lost one has no sites yet.
 fn find_overlaps<'a>(
-    (name, own): (&str, &'a Listed),
-    list: &'a List,
+    (name, own): (&str, &'a ListedSite),
+    list: &'a SitesByName,
     stored: &'a [StoredSite],
     waiting: &'a [StoredSite],
 ) -> Vec<Overlap<'a>> {
@@ -127,9 +127,9 @@ mod tests {
 
     use super::*;
 
-    fn listed(namespace: &str, hosts: &[&str]) -> Listed {
+    fn listed(namespace: &str, hosts: &[&str]) -> ListedSite {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
-        Listed { namespace: namespace.to_owned(), hosts, ..Listed::default() }
+        ListedSite { namespace: namespace.to_owned(), hosts, ..ListedSite::default() }
     }
 
     fn stored(name: &str, host: &str) -> StoredSite {
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_namespace_takes_no_clients_of_another() {
-        let list = List::from([
+        let list = SitesByName::from([
             ("shop_web".to_owned(), listed("shop", &["*.shop.test"])),
             ("team_old".to_owned(), listed("team", &["old.shop.test"])),
             ("late_web".to_owned(), listed("late", &[])),

@@ -8,12 +8,12 @@ use serde_json::json;
 
 use crate::apply::{NAME_TAKEN, Writable};
 use crate::clock::unix_s;
-use crate::context::{Context, Error, Why};
+use crate::context::{ConditionReason, Context, Error};
 use crate::resources::names::MANAGER;
-use crate::status::{self, says};
+use crate::status::{self, condition_update};
 
-/// What to report of an error: PURE. `None` for errors that pass by themselves.
-pub fn of(error: &Error) -> Option<Why> {
+/// The condition reason and message for an error: PURE. `None` for transient errors.
+pub fn condition_reason(error: &Error) -> Option<ConditionReason> {
     let (doing, status) = match error {
         Error::NoCertManager => return Some(("CertManagerMissing", error.to_string())),
         Error::OwnCa { .. } => return Some(("CaSecret", error.to_string())),
@@ -33,7 +33,7 @@ pub fn of(error: &Error) -> Option<Why> {
         403 if forbidden => {
             ("Forbidden", "upgrade Shoal's chart, or give the operator the roles of its chart")
         }
-        403 => ("Refused", "change that rule of the namespace, or ask for less in the spec"),
+        403 => ("Refused", "change that rule of the namespace, or request less in the spec"),
         400 | 422 => ("Refused", "change the spec"),
         _ => return None,
     };
@@ -41,8 +41,12 @@ pub fn of(error: &Error) -> Option<Why> {
 }
 
 /// Reports an error in the conditions of an object, if they do not contain it already.
-pub async fn tell<K: Writable>(context: &Context, object: &K, (reason, message): Why) {
-    // The condition of the kind that shows trouble, and its status then.
+pub async fn report<K: Writable>(
+    context: &Context,
+    object: &K,
+    (reason, message): ConditionReason,
+) {
+    // The condition in which this kind reports failures, and the status that it then has.
     let (kind, holds) = match &*K::kind(&()) {
         "CacheSite" => ("Ready", false),
         "CachePurge" | "CachePrefetch" => ("Complete", false),
@@ -50,16 +54,16 @@ pub async fn tell<K: Writable>(context: &Context, object: &K, (reason, message):
     };
     // The failed reconciliation may have written the status already.
     let api = context.api::<K>(object);
-    let Ok(Some(there)) = api.get_opt(&object.name_any()).await else { return };
-    let mut whole = json!(there);
-    let before = serde_json::from_value(whole["status"]["conditions"].take());
+    let Ok(Some(current)) = api.get_opt(&object.name_any()).await else { return };
+    let mut document = json!(current);
+    let before = serde_json::from_value(document["status"]["conditions"].take());
     let before: Vec<Condition> = before.unwrap_or_default();
-    let mut all = vec![says(kind, holds, reason, message.clone())];
+    let mut all = vec![condition_update(kind, holds, reason, message.clone())];
     if kind == "Degraded" && !before.iter().any(|condition| condition.type_ == "Ready") {
         // `kubectl get` and `kubectl wait` need these conditions, and no reconciliation has
         // succeeded yet.
-        all.push(says("Ready", false, reason, message.clone()));
-        all.push(says("Progressing", false, reason, message));
+        all.push(condition_update("Ready", false, reason, message.clone()));
+        all.push(condition_update("Progressing", false, reason, message));
     }
     let new = status::conditions(&before, unix_s(), object.meta().generation, all);
     if new.iter().all(|new| before.contains(new)) {
@@ -83,22 +87,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_is_no_missing_right() {
-        let told = |code: u16, message: &str| {
+    fn quota_refusal_is_not_reported_as_a_missing_permission() {
+        let reason_for = |code: u16, message: &str| {
             let status = Status::failure(message, "Forbidden").with_code(code).boxed();
             let source = Box::new(kube::Error::Api(status));
-            of(&Error::Kube { doing: "make a pod", source })
+            condition_reason(&Error::Kube { doing: "make a pod", source })
         };
         let right = "pods is forbidden: User \"a\" cannot create resource \"pods\" in API group";
-        let (reason, said) = told(403, right).unwrap();
-        assert!(reason == "Forbidden" && said.contains("roles of its chart"), "{said}");
+        let (reason, explanation) = reason_for(403, right).unwrap();
+        assert!(
+            reason == "Forbidden" && explanation.contains("roles of its chart"),
+            "{explanation}"
+        );
         for rule in [
             "pods \"x\" is forbidden: exceeded quota: all, requested: pods=1",
             "pods \"x\" is forbidden: violates PodSecurity \"restricted:latest\": hostPath",
         ] {
-            let (reason, said) = told(403, rule).unwrap();
+            let (reason, said) = reason_for(403, rule).unwrap();
             assert!(reason == "Refused" && said.contains("rule of the namespace"), "{said}");
         }
-        assert_eq!(told(500, "etcd is away"), None, "it passes by itself");
+        assert_eq!(reason_for(500, "etcd is away"), None, "a transient error");
     }
 }

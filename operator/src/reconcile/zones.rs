@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use kube::{Api, ResourceExt};
 use serde_json::{Map, Value, json};
 
-use crate::context::{Context, Doing, Result};
+use crate::context::{Context, KubeResultExt, Result};
 use crate::crd::CachePool;
 use crate::observe::Pods;
 use crate::resources::shared;
@@ -20,13 +20,13 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 /// pod: the next pod may be scheduled elsewhere.
 pub(super) async fn write(context: &Context, pool: &CachePool, pods: &Pods) -> Result {
     let map = shared::zones(pool);
-    let there = context.own(&map).await.doing("read the nodes' zones")?;
-    let known = there.as_ref().and_then(|map| map.data.clone()).unwrap_or_default();
+    let existing = context.get_owned(&map).await.during("read the nodes' zones")?;
+    let known = existing.as_ref().and_then(|map| map.data.clone()).unwrap_or_default();
     let mut changes = Map::new();
     for (name, machine, pod) in placed(&known, pods) {
         let zone = match pod.labels().get(ZONE) {
             Some(zone) => zone.clone(),
-            None => of_machine(context, machine).await?,
+            None => machine_zone(context, machine).await?,
         };
         changes.insert(name.to_owned(), zone.into());
     }
@@ -34,10 +34,10 @@ pub(super) async fn write(context: &Context, pool: &CachePool, pods: &Pods) -> R
     if changes.is_empty() {
         return Ok(());
     }
-    if there.is_none() {
-        context.create(&map).await.doing("create the list of zones")?;
+    if existing.is_none() {
+        context.create(&map).await.during("create the list of zones")?;
     }
-    context.merge(&map, json!({ "data": changes })).await.doing("write the nodes' zones")
+    context.merge(&map, json!({ "data": changes })).await.during("write the nodes' zones")
 }
 
 /// Pods that are scheduled and whose zones are unknown, with their Kubernetes nodes: PURE.
@@ -58,10 +58,10 @@ fn obsolete<'a>(
 }
 
 /// The zone of a Kubernetes node; empty if it has none, or the operator may not read it.
-async fn of_machine(context: &Context, machine: &str) -> Result<String> {
+async fn machine_zone(context: &Context, machine: &str) -> Result<String> {
     let node = match Api::<Node>::all(context.client.clone()).get_opt(machine).await {
         Err(kube::Error::Api(status)) if status.code == 403 => None,
-        read => read.doing("read the zone of a Kubernetes node")?,
+        read => read.during("read the zone of a Kubernetes node")?,
     };
     Ok(node.and_then(|node| node.labels().get(ZONE).cloned()).unwrap_or_default())
 }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_zone_is_written_once_and_goes_with_the_pod() {
+    fn zone_is_written_once_and_removed_with_the_pod() {
         let pod = |machine: Option<&str>| -> Pod {
             serde_json::from_value(json!({ "spec": { "nodeName": machine, "containers": [] } }))
                 .unwrap()

@@ -1,5 +1,5 @@
-//! The service, Ingress and HTTPRoute that lead clients to a pool's nodes, if its spec asks for
-//! them.
+//! Builds the Service, Ingress and HTTPRoute through which clients reach a pool's nodes, if its
+//! spec asks for them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,8 +67,8 @@ pub fn ingress(pool: &CachePool, hosts: &BTreeSet<String>) -> Option<Ingress> {
     })))
 }
 
-/// The pool's route of Gateway API, for the hosts of all sites. If these are more than a route may
-/// have, or include `*`, it has those of its listeners.
+/// The pool's HTTPRoute, for the hosts of all sites. If there are more hosts than a route allows,
+/// or one is `*`, the route inherits the host names of its listeners.
 pub fn route(pool: &CachePool, hosts: &BTreeSet<String>) -> Option<HTTPRoute> {
     if pool.spec.gateways.is_empty() {
         return None;

@@ -17,10 +17,10 @@ pub(super) fn unless_empty<T: Default + PartialEq + Serialize>(value: &T) -> Opt
     Some(value).filter(|value| **value != T::default())
 }
 
-/// Whether `there` contains everything in `wanted`. Maps may have further keys; lists must have the
-/// same length and order. What is null or an empty list may be missing.
-pub(crate) fn covers(wanted: &Value, there: &Value) -> bool {
-    match (wanted, there) {
+/// Whether `actual` contains everything in `wanted`. Maps may have further keys; lists must have
+/// the same length and order. Nulls and empty lists may be missing.
+pub(crate) fn covers(wanted: &Value, actual: &Value) -> bool {
+    match (wanted, actual) {
         (Value::Object(wanted), Value::Object(there)) => wanted.iter().all(|(key, value)| {
             let empty = value.is_null() || value.as_array().is_some_and(Vec::is_empty);
             there.get(key).map_or(empty, |there| covers(value, there))
@@ -28,7 +28,7 @@ pub(crate) fn covers(wanted: &Value, there: &Value) -> bool {
         (Value::Array(wanted), Value::Array(there)) => {
             wanted.len() == there.len() && wanted.iter().zip(there).all(|(w, t)| covers(w, t))
         }
-        _ => wanted == there,
+        _ => wanted == actual,
     }
 }
 
@@ -37,10 +37,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_server_adds_is_no_difference() {
+    fn fields_added_by_the_server_are_ignored() {
         let wanted = json!({ "spec": { "ports": [{ "port": 80 }] } });
-        let there = json!({ "spec": { "ports": [{ "port": 80, "protocol": "TCP" }], "ip": "x" } });
-        assert!(covers(&wanted, &there));
+        let actual = json!({ "spec": { "ports": [{ "port": 80, "protocol": "TCP" }], "ip": "x" } });
+        assert!(covers(&wanted, &actual));
         for other in [
             json!({ "spec": { "ports": [{ "port": 81 }] } }),
             json!({ "spec": { "ports": [{ "port": 80 }, { "port": 81 }] } }),

@@ -86,9 +86,9 @@ pub(super) fn add(
     }
 }
 
-/// Lets containerd use the Kubernetes node's own address: pods have no ports at the loopback
-/// address of IPv6.
-pub(super) fn leave_loopback(pod: &mut Pod) {
+/// Lets containerd use the Kubernetes node's own address, because host ports do not work on the
+/// IPv6 loopback address.
+pub(super) fn use_host_address(pod: &mut Pod) {
     let containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);
     for container in containers {
         container.ports.iter_mut().flatten().for_each(|port| port.host_ip = None);

@@ -16,7 +16,7 @@ pub const CLUSTER: &str = "shoal.dev/cluster";
 /// Label: the pool.
 pub const POOL: &str = "shoal.dev/pool";
 /// Label of pods of a pool that runs at most one node per Kubernetes node.
-pub const APART: &str = "shoal.dev/per-machine";
+pub const PER_MACHINE: &str = "shoal.dev/per-machine";
 /// Label: the role of a member, [`SUPER`] or [`NODE`].
 pub const ROLE: &str = "shoal.dev/role";
 /// Label of super-nodes that can vote.
@@ -30,7 +30,7 @@ pub const TEMPLATE: &str = "shoal.dev/template";
 /// Annotation of the pod of a node that is leaving.
 pub const LEAVING: &str = "shoal.dev/leaving";
 /// Annotation of a node's pod: the uid of its cluster, which distinguishes clusters of one name.
-pub const OF_CLUSTER: &str = "shoal.dev/cluster-uid";
+pub const CLUSTER_UID: &str = "shoal.dev/cluster-uid";
 /// Annotation of pods whose admin listener speaks HTTPS: `https`. Prometheus uses it.
 pub const ADMIN_SCHEME: &str = "shoal.dev/admin-scheme";
 /// Annotation of a certificate: when to replace it, in Unix seconds.
@@ -129,7 +129,7 @@ pub fn volume(member: &str) -> String {
 }
 
 /// The member to which a volume belongs.
-pub fn of_volume(volume: &str) -> Option<&str> {
+pub fn volume_member(volume: &str) -> Option<&str> {
     volume.strip_prefix("data-")
 }
 

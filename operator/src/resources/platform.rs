@@ -25,7 +25,7 @@ impl Platform {
     /// Adapts a member's pod.
     pub fn adapt(self, pod: &mut Pod) {
         if self.ipv6 {
-            mirror::leave_loopback(pod);
+            mirror::use_host_address(pod);
         }
         let Some(spec) = &mut pod.spec else { return };
         if let Some(security) = spec.security_context.as_mut().filter(|_| self.assigns_users) {

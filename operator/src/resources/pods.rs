@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::config::{CLIENT_TLS_DIR, CONFIG_DIR, CONFIG_FILE, DATA_DIR, SHARED_DIR, TLS_DIR};
 use super::manifest::{object, unless_empty};
-use super::sizes::{MemoryNeed, STORE_BUDGET, memory, nine_tenths};
+use super::sizes::{MemoryNeed, STORE_BUDGET, memory, store_budget};
 use super::template::{node_template, super_template};
 use super::{mirror, names};
 use crate::crd::common::{Image, Resources};
@@ -33,12 +33,12 @@ const USER: i64 = 65_532;
 const STOP_WAIT_S: i32 = 10;
 /// After its last request, a member finishes its work for others, hands leadership over, and
 /// flushes its store.
-const END_S: i32 = 30;
+const SHUTDOWN_S: i32 = 30;
 /// A store may take this many periods of 5 s to open.
 const STARTUP_TRIES: i32 = 120;
-/// Allows the cluster autoscaler to remove a Kubernetes node with members, which lose nothing on
-/// these volumes that is not stored elsewhere.
-const LEFT_BEHIND: (&str, &str) =
+/// Allows the cluster autoscaler to remove a Kubernetes node with members: these volumes hold
+/// nothing that is not also stored elsewhere.
+const SAFE_TO_EVICT: (&str, &str) =
     ("cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes", "data,tmp");
 /// The folder with the image's CA certificates.
 const IMAGE_CAS: &str = "/etc/ssl/certs";
@@ -51,9 +51,9 @@ const PROBE_HTTPS: &str = "HTTPS";
 
 /// A super-node's pod. `founds` is true only before the tier was founded.
 pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) -> Pod {
-    let (spec, own) = (&cluster.spec, &cluster.spec.super_nodes);
+    let (spec, super_spec) = (&cluster.spec, &cluster.spec.super_nodes);
     let (name, cluster_name) = (member.name_any(), cluster.name_any());
-    let mut parts = Parts::new(cluster, &name, volume_claim(&name));
+    let mut parts = PodParts::new(cluster, &name, volume_claim(&name));
     // Only shown in status. Newer versions of Kubernetes copy the label to pods.
     parts.env.push(from_field("SHOAL_ZONE", "metadata.labels['topology.kubernetes.io/zone']"));
     parts.set("SHOAL_ROLE", "super");
@@ -62,21 +62,27 @@ pub fn super_node(cluster: &CacheCluster, member: &CacheMember, founds: bool) ->
     parts.set_options(&spec.config, &Options::new());
     if founds {
         parts.set("SHOAL_BOOTSTRAP", "true");
-        // Pools outlive their CacheCluster, and their nodes are to join its successor. The status
-        // tells whether the tier was founded, so this never replaces a living one.
+        // Pools outlive their CacheCluster, and their nodes must join its successor. The status
+        // records whether the tier was founded, so this never replaces a live tier.
         parts.set("SHOAL_REPLACE_LOST_TIER", "true");
-        // The predecessor was itself founded as a replacement. The greatest id covers every tier.
+        // The predecessor may itself have been founded as a replacement. The greatest id covers
+        // every tier.
         parts.set("SHOAL_LOST_TIER", &u64::MAX.to_string());
     }
     let selector = names::selector(&cluster_name, names::SUPER);
-    let mut pod =
-        parts.spec(cluster, &spec.image, &own.pod, &own.resources, MemoryNeed::SUPER_NODE);
-    pod["topologySpreadConstraints"] = json!(spread(&own.pod, &selector));
+    let mut pod = parts.spec(
+        cluster,
+        &spec.image,
+        &super_spec.pod,
+        &super_spec.resources,
+        MemoryNeed::SUPER_NODE,
+    );
+    pod["topologySpreadConstraints"] = json!(spread(&super_spec.pod, &selector));
     pod["hostname"] = json!(name);
     pod["subdomain"] = json!(names::tier_service(&cluster_name));
     // It belongs to the cluster and not to the CacheMember, whose deletion must not stop a voter.
     let mut metadata = names::meta(cluster, &cluster_name, Some(names::SUPER), name);
-    decorate(&mut metadata, cluster, &own.pod, super_template(cluster));
+    decorate(&mut metadata, cluster, &super_spec.pod, super_template(cluster));
     object(json!({ "metadata": metadata, "spec": pod }))
 }
 
@@ -87,7 +93,7 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         StorageType::Ephemeral => json!({ "emptyDir": { "sizeLimit": spec.storage.size } }),
         StorageType::Volume => volume_claim(name),
     };
-    let mut parts = Parts::new(cluster, name, data);
+    let mut parts = PodParts::new(cluster, name, data);
     // The operator writes the zone when the pod is scheduled. The container waits for it.
     let zone = json!({ "configMapKeyRef": { "name": names::zones(&pool_name), "key": name } });
     parts.env.push(json!({ "name": "SHOAL_ZONE", "valueFrom": zone }));
@@ -95,7 +101,7 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
     parts.env.push(from_field("SHOAL_ADVERTISE", "status.podIP"));
     parts.set("SHOAL_STOP_WAIT", &format!("{STOP_WAIT_S}s"));
     parts.set("SHOAL_FINISH_WITHIN", &format!("{}s", cluster.spec.drain.grace_seconds));
-    parts.set(STORE_BUDGET, &nine_tenths(&spec.storage.size).to_string());
+    parts.set(STORE_BUDGET, &store_budget(&spec.storage.size).to_string());
     parts.set("SHOAL_STORE_MEMORY", &memory(pool).to_string());
     parts.set_options(&cluster.spec.config, &spec.config);
     let mut http = port("http", 8080);
@@ -112,20 +118,23 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
         parts.set("SHOAL_EDGE_TLS_KEY", &format!("{CLIENT_TLS_DIR}/tls.key"));
     }
     let image = spec.image.as_ref().unwrap_or(&cluster.spec.image);
-    let memory = MemoryNeed::of_node(cluster, pool);
+    let memory = MemoryNeed::for_node(cluster, pool);
     let mut pod = parts.spec(cluster, image, &spec.pod, &spec.resources, memory);
     let selector = names::pool_selector(pool);
     pod["topologySpreadConstraints"] = json!(spread(&spec.pod, &selector));
     let mut metadata = names::pool_meta(pool, name.to_owned());
     if spec.per_machine {
-        metadata.labels.get_or_insert_default().insert(names::APART.to_owned(), "true".to_owned());
-        pod["affinity"] = json!(apart(spec.pod.affinity.clone(), &selector));
+        metadata
+            .labels
+            .get_or_insert_default()
+            .insert(names::PER_MACHINE.to_owned(), "true".to_owned());
+        pod["affinity"] = json!(with_anti_affinity(spec.pod.affinity.clone(), &selector));
     }
     decorate(&mut metadata, cluster, &spec.pod, node_template(cluster, pool));
     let annotations = metadata.annotations.get_or_insert_default();
-    annotations.insert(names::OF_CLUSTER.to_owned(), cluster.uid().unwrap_or_default());
+    annotations.insert(names::CLUSTER_UID.to_owned(), cluster.uid().unwrap_or_default());
     if let Some(options) = &spec.registry_mirror {
-        let volumes = annotations.entry(LEFT_BEHIND.0.to_owned()).or_default();
+        let volumes = annotations.entry(SAFE_TO_EVICT.0.to_owned()).or_default();
         *volumes = format!("{volumes},{}", mirror::HOSTS);
         mirror::add(cluster, pool, options, name, &mut pod);
     }
@@ -133,14 +142,14 @@ pub fn node(cluster: &CacheCluster, pool: &CachePool, name: &str) -> Pod {
 }
 
 /// The parts of a pod that depend on its member.
-struct Parts {
+struct PodParts {
     env: Vec<Value>,
     ports: Vec<Value>,
     volumes: Vec<Value>,
     mounts: Vec<Value>,
 }
 
-impl Parts {
+impl PodParts {
     /// What all members have. `data` is the source of the volume with the member's data.
     fn new(cluster: &CacheCluster, name: &str, data: Value) -> Self {
         let cluster_name = cluster.name_any();
@@ -168,8 +177,8 @@ impl Parts {
         self.env.push(json!({ "name": name, "value": value }));
     }
 
-    fn set_options(&mut self, cluster: &Options, own: &Options) {
-        options::variables(cluster, own).for_each(|(name, value)| self.set(name, &value));
+    fn set_options(&mut self, cluster: &Options, pool_options: &Options) {
+        options::variables(cluster, pool_options).for_each(|(name, value)| self.set(name, &value));
     }
 
     /// Adds a volume to the member's container.
@@ -231,7 +240,7 @@ impl Parts {
             "runtimeClassName": options.runtime_class_name,
             "schedulerName": options.scheduler_name,
             "imagePullSecrets": unless_empty(&image.pull_secrets),
-            "terminationGracePeriodSeconds": cluster.spec.drain.grace_seconds + STOP_WAIT_S + END_S,
+            "terminationGracePeriodSeconds": cluster.spec.drain.grace_seconds + STOP_WAIT_S + SHUTDOWN_S,
             "securityContext": {
                 "runAsNonRoot": true,
                 "runAsUser": USER,
@@ -248,7 +257,7 @@ impl Parts {
 
 /// Adds the variables, volumes and CA certificates of the options to a pod that is otherwise complete.
 /// The operator's own settings have precedence.
-fn add_options(options: &PodOptions, parts: &mut Parts) {
+fn add_options(options: &PodOptions, parts: &mut PodParts) {
     for (at, volume) in options.volumes.iter().enumerate() {
         let mut source = source(&volume.secret, &volume.config_map, Value::Null);
         let claim = volume.persistent_volume_claim.as_ref();
@@ -294,16 +303,16 @@ fn resources_of(given: &Resources, memory: MemoryNeed) -> Value {
     }
     json!({
         "requests": { "cpu": "100m", "memory": memory.start_bytes.to_string() },
-        "limits": { "memory": memory.most_bytes.to_string() },
+        "limits": { "memory": memory.peak_bytes.to_string() },
     })
 }
 
-/// Adds to `affinity` that a Kubernetes node runs at most one of these pods. Pods without the label
-/// [`names::APART`] do not count: they are of a time when the pool did not ask for this, and would
-/// keep their successors away.
-fn apart(affinity: Option<Affinity>, selector: &BTreeMap<String, String>) -> Affinity {
+/// Adds an anti-affinity so that a Kubernetes node runs at most one of these pods. Pods without the
+/// label [`names::PER_MACHINE`] do not count: they predate `perMachine`, and would block their
+/// replacements.
+fn with_anti_affinity(affinity: Option<Affinity>, selector: &BTreeMap<String, String>) -> Affinity {
     let mut selector = selector.clone();
-    selector.insert(names::APART.to_owned(), "true".to_owned());
+    selector.insert(names::PER_MACHINE.to_owned(), "true".to_owned());
     let term = PodAffinityTerm {
         label_selector: Some(matching(&selector)),
         topology_key: KUBERNETES_NODE.to_owned(),
@@ -351,7 +360,7 @@ fn decorate(
 ) {
     let own = metadata.labels.take().unwrap_or_default();
     metadata.labels = Some(options.labels.clone().into_iter().chain(own).collect());
-    let mut annotations: BTreeMap<String, String> = names::map([LEFT_BEHIND]);
+    let mut annotations: BTreeMap<String, String> = names::map([SAFE_TO_EVICT]);
     annotations.extend(options.annotations.clone());
     annotations.insert(names::TEMPLATE.to_owned(), template);
     if cluster.spec.tls.admin_https {

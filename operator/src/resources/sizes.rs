@@ -22,7 +22,7 @@ const OBJECT_BYTES: u64 = 640;
 const MEAN_OBJECT_BYTES: u64 = 32 << 10;
 const OBJECTS_MIN: u64 = 1 << 20;
 /// More objects than that may use at most this part of a node's memory: 1 / 4.
-const OBJECTS_PART: u64 = 4;
+const OBJECTS_MEMORY_DIVISOR: u64 = 4;
 /// A response to a slow client, and the default limit of connections.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const CONNECTIONS: u64 = 8_192;
@@ -37,63 +37,63 @@ pub struct MemoryNeed {
     /// After its start.
     pub start_bytes: u64,
     /// With everything that its limits allow.
-    pub most_bytes: u64,
+    pub peak_bytes: u64,
 }
 
 impl MemoryNeed {
     /// A super-node, whose index is on disk.
-    pub const SUPER_NODE: Self = Self { start_bytes: START_BYTES, most_bytes: 2_048 * MIB };
+    pub const SUPER_NODE: Self = Self { start_bytes: START_BYTES, peak_bytes: 2_048 * MIB };
 
     /// A node.
-    pub fn of_node(cluster: &CacheCluster, pool: &CachePool) -> Self {
+    pub fn for_node(cluster: &CacheCluster, pool: &CachePool) -> Self {
         let bodies = memory(pool);
         let option = |variable: &str| {
             let mut all = options::variables(&cluster.spec.config, &pool.spec.config);
             Some(all.find(|(name, _)| *name == variable)?.1)
         };
         let configured = |variable: &str| option(variable)?.parse::<u64>().ok();
-        let by_size = nine_tenths(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
+        let by_size = store_budget(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
         let objects = match configured("SHOAL_STORE_OBJECTS") {
             Some(objects) => objects * OBJECT_BYTES,
             // With less memory, the node would store fewer.
-            None if by_size > OBJECTS_MIN => by_size * OBJECT_BYTES * OBJECTS_PART,
+            None if by_size > OBJECTS_MIN => by_size * OBJECT_BYTES * OBJECTS_MEMORY_DIVISOR,
             None => OBJECTS_MIN * OBJECT_BYTES,
         };
         let connections = configured("SHOAL_CONNECTIONS_MAX").unwrap_or(CONNECTIONS);
         let slow = bodies.max(64 * MIB) + connections * CONNECTION_BYTES;
         // Members write `64MiB` for the quantity `64Mi`.
         let buffers = option("SHOAL_BUFFER_MEMORY")
-            .map_or(BUFFER_BYTES, |size| bytes(size.trim_end_matches('B')));
+            .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
         let most_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
-        Self { start_bytes: bodies + START_BYTES, most_bytes }
+        Self { start_bytes: bodies + START_BYTES, peak_bytes: most_bytes }
     }
 }
 
 /// Limits a node's store to its volume, which is smaller than the pool's spec says.
-pub fn fit(pod: &mut Pod, volume: &PersistentVolumeClaim) {
+pub fn fit_store_to_volume(pod: &mut Pod, volume: &PersistentVolumeClaim) {
     let spec = volume.spec.as_ref().and_then(|spec| spec.resources.as_ref());
     let size = spec.and_then(|resources| resources.requests.as_ref()?.get("storage"));
     let Some(size) = size else { return };
     let containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);
     let variables = containers.flat_map(|container| container.env.iter_mut().flatten());
     for variable in variables.filter(|variable| variable.name == STORE_BUDGET) {
-        variable.value = Some(nine_tenths(size).to_string());
+        variable.value = Some(store_budget(size).to_string());
     }
 }
 
 /// Bytes of bodies in a node's memory. Members refuse more than their store has.
 pub(super) fn memory(pool: &CachePool) -> u64 {
-    bytes(&pool.spec.memory.0).min(nine_tenths(&pool.spec.storage.size))
+    parse_bytes(&pool.spec.memory.0).min(store_budget(&pool.spec.storage.size))
 }
 
 /// The budget of a store on a volume of this size, in bytes. RocksDB's log and compactions need the
 /// rest.
-pub(super) fn nine_tenths(size: &Quantity) -> u64 {
-    bytes(&size.0) / 10 * 9
+pub(super) fn store_budget(size: &Quantity) -> u64 {
+    parse_bytes(&size.0) / 10 * 9
 }
 
 /// A quantity in bytes; 0 for one that the CRDs do not allow.
-pub fn bytes(quantity: &str) -> u64 {
+pub fn parse_bytes(quantity: &str) -> u64 {
     let split = quantity.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(quantity.len());
     let (number, unit) = quantity.split_at(split);
     let factor = UNITS.iter().find_map(|(base, units)| {
@@ -111,7 +111,7 @@ pub fn bytes(quantity: &str) -> u64 {
 /// otherwise, it would always seem to differ.
 pub(super) fn canonical(size: &Quantity) -> Quantity {
     let (base, units) = UNITS[usize::from(size.0.ends_with('i'))];
-    let (mut number, mut power) = (bytes(&size.0), 0);
+    let (mut number, mut power) = (parse_bytes(&size.0), 0);
     while number > 0 && number % base == 0 && power + 1 < units.len() {
         (number, power) = (number / base, power + 1);
     }

@@ -1,5 +1,6 @@
-//! Certificates from cert-manager. Its kind Certificate is defined here as far as the operator uses
-//! it, with one default of its own; the test plays the issuer, with a chain that members would take.
+//! Tests certificates from cert-manager. The test defines the parts of the Certificate kind that
+//! the operator uses, with a server-side default, and acts as the issuer of chains that members
+//! would accept.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +12,15 @@ use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 use shoal_base::tasks::Tasks;
-use shoal_operator::certs::{self, Authority, Terms};
+use shoal_operator::certs::{self, Authority, CertLifetime};
 use shoal_operator::clock;
 use shoal_operator::crd::{CacheCluster, CachePool};
 use shoal_operator::resources::pods::speaks_https;
 
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{Plane, eventually, grant};
-use crate::stage::{Stage, object, of_demo};
+use crate::plane::{ControlPlane, eventually, grant};
 
 const SPACE: &str = "cert-manager";
 
@@ -28,7 +29,7 @@ fn certificates(client: &Client) -> Api<DynamicObject> {
     Api::namespaced_with(client.clone(), SPACE, &ApiResource::from_gvk(&kind))
 }
 
-/// The kind, as cert-manager has it where the operator looks.
+/// Installs the Certificate CRD, with the fields that the operator uses.
 async fn install(client: &Client) {
     let spec = json!({
         "type": "object",
@@ -70,24 +71,24 @@ async fn install(client: &Client) {
     eventually("the kind Certificate", wanted).await;
 }
 
-/// Issues what is asked for and not there, as cert-manager does.
+/// Issues the missing certificates, as cert-manager does. With `again`, reissues all.
 async fn issue(client: &Client, authority: &Authority, again: bool) {
-    let Ok(asked) = certificates(client).list(&ListParams::default()).await else { return };
+    let Ok(requested) = certificates(client).list(&ListParams::default()).await else { return };
     let secrets: Api<Secret> = Api::namespaced(client.clone(), SPACE);
-    for certificate in asked {
+    for certificate in requested {
         let spec = &certificate.data["spec"];
         let secret = spec["secretName"].as_str().unwrap().to_owned();
         if !again && secrets.get_opt(&secret).await.unwrap().is_some() {
             continue;
         }
         let member = secret.strip_suffix("-tls").unwrap();
-        let terms = Terms { valid_s: 86_400, renew_before_s: 3_600 };
+        let terms = CertLifetime { valid_s: 86_400, renew_before_s: 3_600 };
         let id = format!("{SPACE}.demo");
         let issued = certs::issue(clock::unix_s(), authority, (&id, member), terms).unwrap();
         let data = json!({
             "ca.crt": authority.cert, "tls.crt": issued.cert, "tls.key": issued.key,
         });
-        let whole = json!({
+        let manifest = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
             "metadata": { "name": secret, "annotations": {
                 "cert-manager.io/certificate-name": certificate.name_any(),
@@ -95,7 +96,7 @@ async fn issue(client: &Client, authority: &Authority, again: bool) {
             "stringData": data,
         });
         let by = PatchParams::apply("cert-manager").force();
-        secrets.patch(&secret, &by, &Patch::Apply(&whole)).await.unwrap();
+        secrets.patch(&secret, &by, &Patch::Apply(&manifest)).await.unwrap();
     }
 }
 
@@ -108,17 +109,18 @@ async fn issued(client: &Client) -> BTreeMap<String, Vec<u8>> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn certificates_come_from_cert_manager() {
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (stage, own) = Stage::set(&plane, &tasks, (SPACE, "cert-manager")).await;
-    let client = stage.client.clone();
+    let (fixture, operator_env) =
+        OperatorFixture::new(&plane, &tasks, (SPACE, "cert-manager")).await;
+    let client = fixture.client.clone();
     // What the chart adds with operator.certManager.
     let more = json!({
         "apiGroups": ["cert-manager.io"], "resources": ["certificates"],
         "verbs": ["get", "create", "patch"],
     });
     grant(&client, SPACE, more).await;
-    let operator = Operator::start(&plane, "cert-manager", &own);
+    let operator = Operator::start(&plane, "cert-manager", &operator_env);
     let tls = json!({ "issuer": "CertManager", "issuerRef": {
         "name": "ca", "kind": "StepIssuer", "group": "certmanager.step.sm",
     }});
@@ -126,19 +128,19 @@ async fn certificates_come_from_cert_manager() {
         "image": { "repository": "registry.example.com/shoal", "tag": "1" }, "tls": tls,
         "superNodes": { "replicas": 3 }, "upgrade": { "minReadySeconds": 0 },
     });
-    stage.make::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
-    let pool = of_demo(json!({ "replicas": 2 }));
-    stage.make::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
-    let told = stage.comes::<CacheCluster>("demo", "Degraded", "True").await;
-    assert_eq!(told["reason"], "CertManagerMissing", "{told}");
-    assert!(told["message"].as_str().unwrap().contains("install cert-manager"), "{told}");
+    fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
+    let pool = with_cluster_ref(json!({ "replicas": 2 }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
+    let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
+    assert_eq!(reported["reason"], "CertManagerMissing", "{reported}");
+    assert!(reported["message"].as_str().unwrap().contains("install cert-manager"), "{reported}");
 
     install(&client).await;
-    let authority = certs::authority(clock::unix_s(), &format!("{SPACE}.demo")).unwrap();
+    let authority = certs::create_authority(clock::unix_s(), &format!("{SPACE}.demo")).unwrap();
     eventually("a cluster with these certificates", || async {
         issue(&client, &authority, false).await;
-        stage.touch().await;
-        let cluster = stage.api::<CacheCluster>().get("demo").await.unwrap().status?;
+        fixture.touch().await;
+        let cluster = fixture.api::<CacheCluster>().get("demo").await.unwrap().status?;
         let is = |kind: &str, status: &str| {
             cluster.conditions.iter().any(|c| c.type_ == kind && c.status == status)
         };
@@ -147,24 +149,24 @@ async fn certificates_come_from_cert_manager() {
     .await;
     eventually("all nodes' certificates", || async {
         issue(&client, &authority, false).await;
-        stage.touch().await;
+        fixture.touch().await;
         (issued(&client).await.len() == 5).then_some(())
     })
     .await;
-    what_is_asked_for(&stage).await;
-    what_members_get(&stage).await;
-    rotates(&stage, &operator, &authority).await;
-    speaks_https_to_admin_listeners(&stage, &authority).await;
-    leaves_no_keys(&stage, &authority).await;
-    stage.sound();
+    every_member_has_a_certificate(&fixture).await;
+    pods_mount_the_whole_secret(&fixture).await;
+    rotates(&fixture, &operator, &authority).await;
+    speaks_https_to_admin_listeners(&fixture, &authority).await;
+    leaves_no_keys(&fixture, &authority).await;
+    fixture.assert_no_faults();
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;
 }
 
-/// A Certificate for every member, with its own names, of the issuer that the spec names.
-async fn what_is_asked_for(stage: &Stage) {
-    let all = certificates(&stage.client).list(&ListParams::default()).await.unwrap();
-    let pods = [stage.pods("super").await, stage.pods("node").await].concat();
+/// Every member has a Certificate with its own names, from the issuer that the spec names.
+async fn every_member_has_a_certificate(fixture: &OperatorFixture) {
+    let all = certificates(&fixture.client).list(&ListParams::default()).await.unwrap();
+    let pods = [fixture.pods("super").await, fixture.pods("node").await].concat();
     assert_eq!(all.items.len(), pods.len());
     for certificate in all {
         let spec = &certificate.data["spec"];
@@ -174,17 +176,21 @@ async fn what_is_asked_for(stage: &Stage) {
         assert_eq!(spec["issuerRef"]["kind"], "StepIssuer", "{spec}");
         assert_eq!(spec["issuerRef"]["group"], "certmanager.step.sm", "{spec}");
         assert_eq!(spec["dnsNames"], json!(certs::names(&member)), "{spec}");
-        assert_eq!(spec["revisionHistoryLimit"], 1, "filled in, and left alone");
-        assert!(!certificate.owner_references().is_empty(), "it goes with its member");
+        assert_eq!(spec["revisionHistoryLimit"], 1, "the server's default is kept");
+        assert!(
+            !certificate.owner_references().is_empty(),
+            "the Certificate is owned by its member"
+        );
     }
-    let secrets: Api<Secret> = stage.api();
+    let secrets: Api<Secret> = fixture.api();
     let authority = secrets.get_opt("demo-ca").await.unwrap();
-    assert!(authority.is_none(), "no authority of the operator's own");
+    assert!(authority.is_none(), "the operator creates no CA");
 }
 
-/// Pods bear what the issuer wrote, whole, so that machines bring them what it writes later.
-async fn what_members_get(stage: &Stage) {
-    for pod in stage.api::<Pod>().list(&ListParams::default()).await.unwrap() {
+/// Pods mount the issuer's whole Secret, without `subPath`, so that the kubelet delivers later
+/// updates.
+async fn pods_mount_the_whole_secret(fixture: &OperatorFixture) {
+    for pod in fixture.api::<Pod>().list(&ListParams::default()).await.unwrap() {
         let name = pod.name_any();
         let spec = serde_json::to_value(pod.spec.unwrap()).unwrap();
         let named = |key: &str, name: &str| {
@@ -197,77 +203,78 @@ async fn what_members_get(stage: &Stage) {
     }
 }
 
-/// cert-manager replaces what it issued: nobody writes over it, and nobody is restarted for it. What
-/// the spec says of their time reaches it.
-async fn rotates(stage: &Stage, operator: &Operator, authority: &Authority) {
-    stage.comes::<CacheCluster>("demo", "Progressing", "False").await;
-    stage.comes::<CachePool>("edge", "Progressing", "False").await;
-    locked(&stage.tier).story.clear();
-    let before = issued(&stage.client).await;
-    issue(&stage.client, authority, true).await;
-    let new = issued(&stage.client).await;
-    assert!(before.iter().all(|(name, old)| new[name] != *old), "another chain each");
+/// When cert-manager reissues certificates, the operator neither overwrites them nor restarts pods.
+/// Changes of the validity in the spec reach cert-manager.
+async fn rotates(fixture: &OperatorFixture, operator: &Operator, authority: &Authority) {
+    fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "False").await;
+    fixture.wait_for_condition::<CachePool>("edge", "Progressing", "False").await;
+    locked(&fixture.tier).history.clear();
+    let before = issued(&fixture.client).await;
+    issue(&fixture.client, authority, true).await;
+    let new = issued(&fixture.client).await;
+    assert!(before.iter().all(|(name, old)| new[name] != *old), "every certificate was reissued");
     eventually("no more writes", || async {
-        let writes = operator.figure("shoal_operator_writes_total");
-        stage.touch().await;
+        let writes = operator.metric("shoal_operator_writes_total");
+        fixture.touch().await;
         tokio::time::sleep(Duration::from_secs(3)).await;
-        (operator.figure("shoal_operator_writes_total") <= writes).then_some(())
+        (operator.metric("shoal_operator_writes_total") <= writes).then_some(())
     })
     .await;
-    assert_eq!(issued(&stage.client).await, new, "nobody wrote over them");
-    stage.change(json!({ "tls": { "validHours": 48, "renewBeforeHours": 12 } })).await;
+    assert_eq!(issued(&fixture.client).await, new, "the operator did not overwrite them");
+    fixture.patch_cluster(json!({ "tls": { "validHours": 48, "renewBeforeHours": 12 } })).await;
     eventually("another duration", || async {
-        stage.touch().await;
-        let all = certificates(&stage.client).list(&ListParams::default()).await.unwrap();
+        fixture.touch().await;
+        let all = certificates(&fixture.client).list(&ListParams::default()).await.unwrap();
         let spec = |it: &DynamicObject| it.data["spec"]["duration"] == "48h0m0s";
         all.iter().all(spec).then_some(())
     })
     .await;
-    let story = locked(&stage.tier).story.clone();
+    let story = locked(&fixture.tier).history.clone();
     assert!(story.iter().all(|line| !line.starts_with("end ")), "{story:?}");
 }
 
-/// cert-manager itself deletes no secret: that of a member goes with the member all the same.
-async fn leaves_no_keys(stage: &Stage, authority: &Authority) {
-    let nodes = stage.pods("node").await;
-    let secrets = stage.api::<Secret>();
-    let of = |node: &String| format!("{node}-tls");
+/// cert-manager deletes no Secrets, but a member's Secret is still deleted with the member.
+async fn leaves_no_keys(fixture: &OperatorFixture, authority: &Authority) {
+    let nodes = fixture.pods("node").await;
+    let secrets = fixture.api::<Secret>();
+    let secret_name = |node: &String| format!("{node}-tls");
     eventually("owners of the secrets", || async {
-        issue(&stage.client, authority, false).await;
-        stage.touch().await;
+        issue(&fixture.client, authority, false).await;
+        fixture.touch().await;
         for node in &nodes {
-            secrets.get_opt(&of(node)).await.unwrap()?.owner_references().first()?;
+            secrets.get_opt(&secret_name(node)).await.unwrap()?.owner_references().first()?;
         }
         Some(())
     })
     .await;
-    stage.scale(1).await;
-    stage.comes::<CachePool>("edge", "Progressing", "False").await;
-    let left = stage.pods("node").await;
+    fixture.scale(1).await;
+    fixture.wait_for_condition::<CachePool>("edge", "Progressing", "False").await;
+    let left = fixture.pods("node").await;
     let gone = nodes.iter().find(|node| !left.contains(node)).unwrap();
-    eventually("the end of the secret", || async {
-        secrets.get_opt(&of(gone)).await.unwrap().is_none().then_some(())
+    eventually("deletion of the secret", || async {
+        secrets.get_opt(&secret_name(gone)).await.unwrap().is_none().then_some(())
     })
     .await;
-    assert!(secrets.get_opt(&of(&left[0])).await.unwrap().is_some());
+    assert!(secrets.get_opt(&secret_name(&left[0])).await.unwrap().is_some());
 }
 
-/// The operator verifies admin listeners by the CA that came with the certificates, and leaves it where
-/// others find it too. Without it no member would answer, and no second pod would be replaced.
-async fn speaks_https_to_admin_listeners(stage: &Stage, authority: &Authority) {
-    stage.change(json!({ "tls": { "adminHttps": true } })).await;
+/// The operator verifies admin listeners with the CA that came with the certificates, and publishes
+/// that CA in the usual Secret. Without it no member could be called, and the rollout would stop
+/// after the first pod.
+async fn speaks_https_to_admin_listeners(fixture: &OperatorFixture, authority: &Authority) {
+    fixture.patch_cluster(json!({ "tls": { "adminHttps": true } })).await;
     eventually("all members' new pods", || async {
-        issue(&stage.client, authority, false).await;
-        stage.touch().await;
-        let pods = stage.api::<Pod>().list(&ListParams::default()).await.unwrap().items;
+        issue(&fixture.client, authority, false).await;
+        fixture.touch().await;
+        let pods = fixture.api::<Pod>().list(&ListParams::default()).await.unwrap().items;
         (pods.len() == 5 && pods.iter().all(speaks_https)).then_some(())
     })
     .await;
-    stage.comes::<CacheCluster>("demo", "Progressing", "False").await;
-    stage.comes::<CacheCluster>("demo", "Ready", "True").await;
-    stage.comes::<CachePool>("edge", "Ready", "True").await;
-    let secret = stage.api::<Secret>().get("demo-ca").await.unwrap();
-    assert!(!secret.owner_references().is_empty(), "it goes with its cluster");
+    fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "False").await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+    fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
+    let secret = fixture.api::<Secret>().get("demo-ca").await.unwrap();
+    assert!(!secret.owner_references().is_empty(), "the Secret is owned by its cluster");
     let data = secret.data.unwrap();
     assert_eq!(data.keys().collect::<Vec<_>>(), ["ca.crt"]);
     assert_eq!(data["ca.crt"].0, authority.cert.as_bytes());

@@ -1,5 +1,5 @@
-//! Manifests and examples as people apply them: an API server that has the definitions, and holds
-//! objects to all that these say in CEL, has to take every one.
+//! Applies the manifests and examples as users do. An API server with the CRDs and their CEL rules
+//! must accept every one.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,19 +7,19 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::chart::tools;
-use crate::plane::{Plane, define, eventually, programs};
+use crate::plane::{ControlPlane, eventually, install_crds, programs};
 
-/// Runs `kubectl` as somebody who may do everything; what it said, as an error where it failed.
-pub(crate) fn kubectl(plane: &Plane, args: &[&str]) -> Result<String, String> {
+/// Runs `kubectl` as an administrator. Returns its output, as an error if it failed.
+pub(crate) fn kubectl(plane: &ControlPlane, args: &[&str]) -> Result<String, String> {
     let mut command = Command::new(programs().join("kubectl"));
     command.arg("--cache-dir").arg(plane.file("kubectl")).args(args);
     let output = command.env("KUBECONFIG", plane.file("kubeconfig")).output().unwrap();
-    let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(said) } else { Err(said) }
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() { Ok(text) } else { Err(text) }
 }
 
-/// Brings the kinds of Prometheus' operator to the server, and waits until it tells of them.
-pub(crate) async fn define_monitors(plane: &Plane) {
+/// Installs the CRDs of the Prometheus operator, and waits until the API server serves them.
+pub(crate) async fn define_monitors(plane: &ControlPlane) {
     let folder = tools().join("definitions").display().to_string();
     kubectl(plane, &["apply", "--server-side", "--filename", &folder]).unwrap();
     eventually("the kinds of Prometheus' operator", || async {
@@ -28,11 +28,11 @@ pub(crate) async fn define_monitors(plane: &Plane) {
     .await;
 }
 
-/// The manual's command for new CRDs works where another program created them, and the end of the operator is
-/// not the end of every cluster.
+/// The manual's command updates CRDs that another program created, and uninstalling the operator
+/// does not delete the clusters.
 #[tokio::test]
 async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
-    let plane = Plane::start();
+    let plane = ControlPlane::start();
     let client = plane.client().await;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let at = |path: &str| root.join(path).display().to_string();
@@ -63,7 +63,7 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
     })
     .await;
     for folder in ["manifests/cluster", "examples/web-origin", "examples/object-store"] {
-        nothing_differs(&plane, &at(&format!("deploy/{folder}")));
+        assert_no_drift(&plane, &at(&format!("deploy/{folder}")));
     }
     let delete = ["delete", "--wait=false", "--kustomize", &operator];
     eventually("the policy", || async {
@@ -71,15 +71,15 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
         kubectl(&plane, &dry).err().filter(|why| why.contains("Shoal's CRDs stay"))
     })
     .await;
-    let said = kubectl(&plane, &delete).unwrap_err();
-    assert!(said.contains("Shoal's CRDs stay"), "{said}");
+    let error = kubectl(&plane, &delete).unwrap_err();
+    assert!(error.contains("Shoal's CRDs stay"), "{error}");
     let left = kubectl(&plane, &["get", "cacheclusters,cachepools", "--all-namespaces"]).unwrap();
     assert_eq!(left.lines().filter(|line| line.starts_with("shoal ")).count(), 2, "{left}");
     let gone =
         kubectl(&plane, &["get", "deployments", "--all-namespaces", "--output=name"]).unwrap();
     assert_eq!(gone, "");
     drop(client);
-    eventually("the end of the policy", || async {
+    eventually("removal of the policy", || async {
         kubectl(&plane, &["delete", "--filename", &own]).ok()
     })
     .await;
@@ -87,7 +87,7 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
 
 /// Applies a folder as Argo CD does, and looks for what it would report as a difference: a field that the API
 /// server keeps in another way than it was written.
-fn nothing_differs(plane: &Plane, folder: &str) {
+fn assert_no_drift(plane: &ControlPlane, folder: &str) {
     let by = ["--server-side", "--force-conflicts", "--field-manager=argocd-controller"];
     kubectl(plane, &[&["apply"][..], &by[..], &["--kustomize", folder]].concat()).unwrap();
     let text = kubectl(plane, &["kustomize", folder]).unwrap();
@@ -97,28 +97,28 @@ fn nothing_differs(plane: &Plane, folder: &str) {
             [&wanted["kind"], &wanted["metadata"]["name"]].map(|it| it.as_str().unwrap());
         let space = wanted["metadata"]["namespace"].as_str().unwrap_or("default");
         let get = ["get", kind, name, "--namespace", space, "--output=json"];
-        let there: Value = serde_json::from_str(&kubectl(plane, &get).unwrap()).unwrap();
-        assert_eq!(difference(&wanted, &there), None, "{folder}: {kind} {name}");
+        let actual: Value = serde_json::from_str(&kubectl(plane, &get).unwrap()).unwrap();
+        assert_eq!(difference(&wanted, &actual), None, "{folder}: {kind} {name}");
     }
 }
 
-/// The first field of `wanted` that is another one in `there`.
-fn difference(wanted: &Value, there: &Value) -> Option<String> {
-    match (wanted, there) {
+/// The first field of `wanted` that has a different value in `actual`.
+fn difference(wanted: &Value, actual: &Value) -> Option<String> {
+    match (wanted, actual) {
         (Value::Object(wanted), Value::Object(_)) => wanted.iter().find_map(|(key, value)| {
-            difference(value, &there[key]).map(|found| format!("{key}.{found}"))
+            difference(value, &actual[key]).map(|found| format!("{key}.{found}"))
         }),
         (Value::Array(all), Value::Array(now)) if all.len() == now.len() => {
             all.iter().zip(now).find_map(|(value, there)| difference(value, there))
         }
-        _ => (wanted != there).then(|| format!("{wanted} is {there}")),
+        _ => (wanted != actual).then(|| format!("{wanted} is {actual}")),
     }
 }
 
 #[tokio::test]
-async fn what_lies_there_to_be_applied_is_taken() {
-    let plane = Plane::shared();
-    define(&plane.client().await).await;
+async fn all_manifests_and_examples_are_accepted() {
+    let plane = ControlPlane::shared();
+    install_crds(&plane.client().await).await;
     define_monitors(&plane).await;
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     // A dry run makes no namespace, and needs one for all that is in it.

@@ -1,4 +1,4 @@
-//! Admin listeners that change from plain HTTP to HTTPS and back, while the operator works on.
+//! Switches admin listeners from plain HTTP to HTTPS and back while the operator keeps working.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,15 +16,15 @@ use shoal_operator::crd::{CacheCluster, CachePool, CacheSite};
 use shoal_operator::resources::pods::speaks_https;
 use tokio_rustls::TlsAcceptor;
 
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
 use crate::members::locked;
 use crate::operator::Operator;
-use crate::plane::{Plane, eventually};
-use crate::stage::{Stage, object, of_demo};
+use crate::plane::{ControlPlane, eventually};
 
 const SPACE: &str = "https";
 
-/// How a stand-in's admin listener takes connections, as its pod has it: without an acceptor by plain
-/// HTTP. Nothing while the pod's certificate is not there, which a machine waits for.
+/// The TLS acceptor for a fake member's admin listener; `Some(None)` for plain HTTP. `None` while
+/// the pod's certificate is missing, which a kubelet would wait for.
 pub(crate) async fn acceptor(client: Client, pod: &Pod) -> Option<Option<TlsAcceptor>> {
     let spec = serde_json::to_string(&pod.spec).unwrap();
     if !spec.contains("SHOAL_ADMIN_TLS_CERT") {
@@ -46,38 +46,38 @@ pub(crate) async fn acceptor(client: Client, pod: &Pod) -> Option<Option<TlsAcce
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_change_to_https_and_back_one_by_one() {
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let tasks = Tasks::new();
-    let (stage, own) = Stage::set(&plane, &tasks, (SPACE, "https")).await;
-    let operator = Operator::start(&plane, "https", &own);
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "https")).await;
+    let operator = Operator::start(&plane, "https", &operator_env);
     let cluster = json!({
         "image": { "repository": "registry.example.com/shoal", "tag": "1" },
         "superNodes": { "replicas": 3 }, "upgrade": { "minReadySeconds": 0 },
     });
-    stage.make::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
-    let pool = of_demo(json!({ "replicas": 2 }));
-    stage.make::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
-    stage.comes::<CacheCluster>("demo", "Ready", "True").await;
-    stage.comes::<CachePool>("edge", "Ready", "True").await;
+    fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster)).await;
+    let pool = with_cluster_ref(json!({ "replicas": 2 }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+    fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
     for (https, site) in [(true, "by-https"), (false, "by-http")] {
-        locked(&stage.tier).story.clear();
-        stage.change(json!({ "tls": { "adminHttps": https } })).await;
+        locked(&fixture.tier).history.clear();
+        fixture.patch_cluster(json!({ "tls": { "adminHttps": https } })).await;
         eventually("all members' new pods", || async {
-            let pods = stage.api::<Pod>().list(&ListParams::default()).await.unwrap().items;
+            let pods = fixture.api::<Pod>().list(&ListParams::default()).await.unwrap().items;
             (pods.len() == 5 && pods.iter().all(|pod| speaks_https(pod) == https)).then_some(())
         })
         .await;
-        stage.comes::<CacheCluster>("demo", "Progressing", "False").await;
-        stage.comes::<CacheCluster>("demo", "Ready", "True").await;
-        stage.comes::<CachePool>("edge", "Ready", "True").await;
-        let story = locked(&stage.tier).story.clone();
+        fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "False").await;
+        fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+        fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
+        let story = locked(&fixture.tier).history.clone();
         let ends = story.iter().filter(|line| line.starts_with("end demo-super")).count();
-        assert_eq!(ends, 3, "each once: {story:#?}");
+        assert_eq!(ends, 3, "each super-node restarts once: {story:#?}");
         let hosts = [format!("{site}.example.com")];
-        let spec = of_demo(json!({ "hosts": hosts, "origin": "http://127.0.0.1:81" }));
-        stage.make::<CacheSite>(object(SPACE, "CacheSite", site, spec)).await;
-        stage.comes::<CacheSite>(site, "Ready", "True").await;
-        stage.sound();
+        let spec = with_cluster_ref(json!({ "hosts": hosts, "origin": "http://127.0.0.1:81" }));
+        fixture.create::<CacheSite>(object(SPACE, "CacheSite", site, spec)).await;
+        fixture.wait_for_condition::<CacheSite>(site, "Ready", "True").await;
+        fixture.assert_no_faults();
     }
     drop(operator);
     tasks.shutdown(Duration::from_secs(5)).await;

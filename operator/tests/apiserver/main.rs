@@ -1,25 +1,26 @@
-//! The operator against a real API server: what it accepts and refuses, and what it makes.
+//! Tests the operator against a real API server: what is accepted and refused, and what the
+//! operator creates.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-mod acts;
-mod alone;
-mod anew;
 mod authority;
-mod bad;
 mod cert_manager;
 mod chart;
+mod deletion;
 mod examples;
+mod fixture;
 mod https;
+mod lifecycle;
 mod members;
 mod mirrors;
+mod misconfiguration;
+mod namespaces;
 mod operator;
 mod plane;
 mod plugin;
 mod pools;
 mod refused;
+mod resilience;
 mod rules;
 mod runs;
 mod site_schema;
-mod spaces;
-mod stage;

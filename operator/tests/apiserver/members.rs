@@ -1,5 +1,5 @@
-//! Stand-ins for members: pods that the operator makes "run" on loopback addresses of their own, and
-//! answer control calls as `docs/api.md` says. What they do with one another is a table.
+//! Fake members: the operator's pods "run" on loopback addresses of their own, and answer control
+//! calls as `docs/api.md` describes. One shared table replaces their communication with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -23,9 +23,9 @@ use tokio_util::either::Either;
 
 use crate::https;
 
-/// What the members agree on.
+/// The state that the fake members share.
 #[derive(Debug, Default)]
-pub(crate) struct Tier {
+pub(crate) struct FakeTier {
     position: u64,
     voters: BTreeSet<String>,
     learners: BTreeSet<String>,
@@ -35,29 +35,29 @@ pub(crate) struct Tier {
     nodes: BTreeSet<String>,
     pub(crate) draining: BTreeMap<String, u64>,
     pub(crate) sites: BTreeMap<String, Value>,
-    /// Since when the certificates hold that members say they use, in Unix seconds.
+    /// The start of validity of the certificate that each member reports, in Unix seconds.
     pub(crate) certificates: BTreeMap<String, i64>,
-    /// The cluster that they say they are.
+    /// The cluster id that members report.
     pub(crate) cluster_id: String,
-    /// Pods whose names begin so never run.
-    pub(crate) idle: Option<String>,
+    /// Pods whose names have this prefix never run.
+    pub(crate) never_run_prefix: Option<String>,
     pub(crate) purged: Vec<Value>,
-    /// The next founder may begin anew: those before it, and their data, are gone for good.
-    pub(crate) anew: bool,
-    /// Nodes that nobody has to hand anything to.
-    pub(crate) bereft: BTreeSet<String>,
-    /// Drains go on for ever.
-    pub(crate) slow: bool,
-    /// Much comes from origins that a larger store would have had.
+    /// The next founder may start a new tier: the previous members and their data are gone.
+    pub(crate) may_refound: bool,
+    /// Nodes that may stop without a hand-off.
+    pub(crate) handoff_exempt: BTreeSet<String>,
+    /// Drains never finish.
+    pub(crate) drains_hang: bool,
+    /// Members report much origin traffic that a larger store would have avoided.
     pub(crate) thrashes: bool,
-    /// The number of a prefetch that goes on for ever.
+    /// The number of the prefetch that never finishes.
     pub(crate) endless_run: Option<u64>,
     /// Prefetches that were asked for.
     pub(crate) runs: u64,
-    /// Why nobody may be stopped now.
+    /// The objection that every member raises against being stopped.
     pub(crate) refuses: Option<String>,
     /// What happened, in order.
-    pub(crate) story: Vec<String>,
+    pub(crate) history: Vec<String>,
     /// Rules that were broken.
     pub(crate) faults: Vec<String>,
     pub(crate) unauthorised: u64,
@@ -65,9 +65,9 @@ pub(crate) struct Tier {
     requests: u64,
 }
 
-pub(crate) type Shared = Arc<Mutex<Tier>>;
+pub(crate) type SharedFakeTier = Arc<Mutex<FakeTier>>;
 
-pub(crate) fn locked(tier: &Shared) -> std::sync::MutexGuard<'_, Tier> {
+pub(crate) fn locked(tier: &SharedFakeTier) -> std::sync::MutexGuard<'_, FakeTier> {
     tier.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -78,7 +78,7 @@ fn id(name: &str) -> String {
     format!("{sum:016x}")
 }
 
-impl Tier {
+impl FakeTier {
     fn mark(&self) -> String {
         format!("{}/{:08x}", self.position, self.voters.len())
     }
@@ -92,7 +92,7 @@ impl Tier {
     }
 
     fn joins(&mut self, name: &str, founds: bool) {
-        if founds && std::mem::take(&mut self.anew) {
+        if founds && std::mem::take(&mut self.may_refound) {
             self.voters.clear();
             self.learners.clear();
             self.sites.clear();
@@ -150,7 +150,7 @@ impl Tier {
             let mut all = tier.voters.iter().chain(&tier.learners);
             all.find(|name| id(name) == wanted).cloned()
         };
-        self.story.push(change.to_string());
+        self.history.push(change.to_string());
         if let Some(name) = named("promote", self) {
             self.learners.remove(&name);
             self.voters.insert(name);
@@ -213,11 +213,11 @@ impl Tier {
     fn drain(&mut self, method: &Method, name: &str) -> (u16, Value) {
         if *method == Method::POST {
             self.draining.insert(name.to_owned(), 3);
-            self.story.push(format!("drain {name}"));
+            self.history.push(format!("drain {name}"));
         } else if *method == Method::DELETE {
             self.draining.remove(name);
         }
-        let step = u64::from(!self.slow);
+        let step = u64::from(!self.drains_hang);
         let left = self.draining.get_mut(name).map(|left| {
             *left = left.saturating_sub(step);
             *left
@@ -309,7 +309,7 @@ fn refusal(status: u16, message: &str) -> (u16, Value) {
 }
 
 async fn serve(
-    tier: Shared,
+    tier: SharedFakeTier,
     name: String,
     request: Request<Incoming>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
@@ -330,45 +330,50 @@ async fn serve(
     Ok(response)
 }
 
-/// Runs the pods of a namespace, as a machine would.
-pub(crate) struct Machine {
+/// A fake kubelet that runs the pods of a namespace.
+pub(crate) struct FakeKubelet {
     api: Api<Pod>,
-    tier: Shared,
+    tier: SharedFakeTier,
     port: u16,
     running: BTreeMap<String, (String, Tasks)>,
-    drawn: u8,
+    addresses_used: u8,
 }
 
-impl Machine {
-    /// Every 100 ms, until the tasks stop.
-    pub(crate) fn start(tasks: &Tasks, client: Client, namespace: &str, port: u16) -> Shared {
-        let tier = Shared::default();
+impl FakeKubelet {
+    /// Syncs the pods every 100 ms until the tasks stop.
+    pub(crate) fn start(
+        tasks: &Tasks,
+        client: Client,
+        namespace: &str,
+        port: u16,
+    ) -> SharedFakeTier {
+        let tier = SharedFakeTier::default();
         locked(&tier).cluster_id = format!("{namespace}.demo");
         let api = Api::namespaced(client, namespace);
         let mut machine =
-            Self { api, tier: tier.clone(), port, running: BTreeMap::new(), drawn: 0 };
+            Self { api, tier: tier.clone(), port, running: BTreeMap::new(), addresses_used: 0 };
         tasks.spawn_until_stopped("machine", async move {
             loop {
-                machine.look().await;
+                machine.sync_pods().await;
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         });
         tier
     }
 
-    async fn look(&mut self) {
+    async fn sync_pods(&mut self) {
         let Ok(pods) = self.api.list(&ListParams::default()).await else { return };
-        let there: BTreeMap<String, String> =
+        let current: BTreeMap<String, String> =
             pods.iter().map(|pod| (pod.name_any(), pod.uid().unwrap())).collect();
-        let gone = |(name, (uid, _)): &(&String, &(String, Tasks))| there.get(*name) != Some(uid);
+        let gone = |(name, (uid, _)): &(&String, &(String, Tasks))| current.get(*name) != Some(uid);
         let gone: Vec<String> =
             self.running.iter().filter(gone).map(|(name, _)| name.clone()).collect();
         for name in gone {
-            self.end(&name);
+            self.stop_member(&name);
         }
         for pod in pods.items.iter().filter(|pod| pod.metadata.deletion_timestamp.is_none()) {
             if !self.running.contains_key(&pod.name_any()) && self.can_run(pod).await {
-                self.begin(pod).await;
+                self.start_member(pod).await;
             }
         }
     }
@@ -376,7 +381,7 @@ impl Machine {
     /// An image with the tag `never` is in no registry.
     async fn can_run(&self, pod: &Pod) -> bool {
         let name = pod.name_any();
-        let idle = locked(&self.tier).idle.clone();
+        let idle = locked(&self.tier).never_run_prefix.clone();
         if idle.is_some_and(|prefix| name.starts_with(&prefix)) {
             return false;
         }
@@ -396,29 +401,29 @@ impl Machine {
         true
     }
 
-    fn end(&mut self, name: &str) {
+    fn stop_member(&mut self, name: &str) {
         let Some((_, tasks)) = self.running.remove(name) else { return };
         tasks.stop();
         let mut tier = locked(&self.tier);
         let had = tier.has_quorum();
         let (drained, serving) = (tier.draining.remove(name) == Some(0), tier.nodes.remove(name));
         tier.up.remove(name);
-        tier.story.push(format!("end {name}"));
+        tier.history.push(format!("end {name}"));
         if had && tier.voters.len() > 1 && !tier.has_quorum() {
             tier.faults.push(format!("the end of {name} left no majority"));
         }
-        if serving && !drained && !tier.bereft.contains(name) {
-            tier.faults.push(format!("{name} ended with objects that only it had"));
+        if serving && !drained && !tier.handoff_exempt.contains(name) {
+            tier.faults.push(format!("{name} stopped while it held last copies"));
         }
         tier.elect();
     }
 
-    async fn begin(&mut self, pod: &Pod) {
+    async fn start_member(&mut self, pod: &Pod) {
         let name = pod.name_any();
         let client = self.api.clone().into_client();
         let Some(tls) = https::acceptor(client, pod).await else { return };
-        self.drawn += 1;
-        let host = IpAddr::V4(Ipv4Addr::new(127, 77, 0, self.drawn));
+        self.addresses_used += 1;
+        let host = IpAddr::V4(Ipv4Addr::new(127, 77, 0, self.addresses_used));
         let Ok(listener) = TcpListener::bind(SocketAddr::new(host, self.port)).await else {
             return;
         };
@@ -451,8 +456,8 @@ impl Machine {
             } else {
                 tier.nodes.insert(name.clone());
                 if text.contains("persistentVolumeClaim") {
-                    // What it has outlives its pod.
-                    tier.bereft.insert(name.clone());
+                    // Its data outlives its pod.
+                    tier.handoff_exempt.insert(name.clone());
                 }
             }
             tier.elect();

@@ -1,9 +1,9 @@
-//! The operator's own binary, as a process.
+//! Runs the operator's binary as a child process.
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::plane::{Plane, free_port};
+use crate::plane::{ControlPlane, free_port};
 
 /// The operator's process.
 pub(crate) struct Operator {
@@ -11,8 +11,8 @@ pub(crate) struct Operator {
     port: u16,
 }
 
-/// Where an operator works.
-pub(crate) struct Place {
+/// The cluster, namespace and admin port that an operator uses.
+pub(crate) struct OperatorEnv {
     pub(crate) kubeconfig: PathBuf,
     pub(crate) namespace: &'static str,
     pub(crate) admin_port: u16,
@@ -26,29 +26,34 @@ impl Drop for Operator {
 }
 
 impl Operator {
-    pub(crate) fn start(plane: &Plane, name: &str, place: &Place) -> Self {
-        Self::start_with(plane, name, place, &[])
+    pub(crate) fn start(plane: &ControlPlane, name: &str, operator_env: &OperatorEnv) -> Self {
+        Self::start_with(plane, name, operator_env, &[])
     }
 
-    /// One with further arguments.
-    pub(crate) fn start_with(plane: &Plane, name: &str, place: &Place, more: &[&str]) -> Self {
+    /// Starts an operator with extra arguments.
+    pub(crate) fn start_with(
+        plane: &ControlPlane,
+        name: &str,
+        operator_env: &OperatorEnv,
+        more: &[&str],
+    ) -> Self {
         let port = free_port();
         let log = plane.file(&format!("{name}.log"));
         let child = Command::new(env!("CARGO_BIN_EXE_shoal-operator"))
             .args([
                 "run",
                 "--namespaces",
-                place.namespace,
+                operator_env.namespace,
                 "--lease-namespace",
-                place.namespace,
+                operator_env.namespace,
                 "--identity",
                 name,
             ])
             .args(["--listen", &format!("127.0.0.1:{port}")])
-            .args(["--admin-port", &place.admin_port.to_string()])
+            .args(["--admin-port", &operator_env.admin_port.to_string()])
             .args(["--log-level", "info,shoal_operator=debug"])
             .args(more)
-            .env("KUBECONFIG", &place.kubeconfig)
+            .env("KUBECONFIG", &operator_env.kubeconfig)
             .stdin(Stdio::null())
             .stderr(std::fs::File::create(&log).unwrap())
             .spawn();
@@ -67,14 +72,14 @@ impl Operator {
         (status.parse().unwrap_or(0), body.to_owned())
     }
 
-    pub(crate) fn figure(&self, name: &str) -> f64 {
+    pub(crate) fn metric(&self, name: &str) -> f64 {
         let (_, text) = self.page("/metrics");
         let own = text.lines().filter(|line| line.starts_with(name));
         own.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
-    /// Asks it to end, and waits.
-    pub(crate) fn end(mut self) -> bool {
+    /// Sends SIGTERM and waits; returns whether the operator exited successfully.
+    pub(crate) fn terminate(mut self) -> bool {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
         self.child.wait().unwrap().success()

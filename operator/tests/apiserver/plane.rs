@@ -1,6 +1,6 @@
-//! A real control plane on loopback: etcd, API server, controller manager and scheduler, as
-//! `tests/control-plane/build.sh` provides them. Tests that run at a time share one; the last that lets
-//! go ends it.
+//! A real control plane on loopback: etcd, API server, controller manager and scheduler, built by
+//! `tests/control-plane/build.sh`. Concurrent tests share one; it stops when the last test drops
+//! it.
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,21 +18,21 @@ use kube::config::{AuthInfo, KubeConfigOptions, Kubeconfig};
 use kube::{Api, Client, Config};
 use shoal_operator::crd;
 
-/// The token of the tests themselves, who may do everything.
+/// The tests' own administrator token.
 const ADMIN: &str = "tests-may-do-everything";
-/// For a program to come up, and for anything else that is waited for.
+/// Timeout for a program to start, and for every other wait.
 const START_DEADLINE: Duration = Duration::from_secs(180);
 
-static SHARED: Mutex<Weak<Plane>> = Mutex::new(Weak::new());
+static SHARED: Mutex<Weak<ControlPlane>> = Mutex::new(Weak::new());
 
 /// The control plane.
-pub(crate) struct Plane {
+pub(crate) struct ControlPlane {
     children: Vec<Child>,
     folder: tempfile::TempDir,
     port: u16,
 }
 
-impl Drop for Plane {
+impl Drop for ControlPlane {
     fn drop(&mut self) {
         for child in self.children.iter_mut().rev() {
             let _ = child.kill();
@@ -53,7 +53,7 @@ pub(crate) fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-impl Plane {
+impl ControlPlane {
     /// The control plane that the tests which run now share.
     pub(crate) fn shared() -> Arc<Self> {
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
@@ -65,7 +65,7 @@ impl Plane {
         plane
     }
 
-    /// One of a test's own.
+    /// Starts a control plane for one test.
     pub(crate) fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut plane = Self { children: Vec::new(), folder, port: free_port() };
@@ -103,7 +103,8 @@ impl Plane {
                 "--authorization-mode=RBAC",
                 &format!("--token-auth-file={}", plane.file("tokens.csv").display()),
                 "--allow-privileged=true",
-                // As the oldest version that is supported: pods do not learn their zone from it.
+                // Behave like the oldest supported version, which does not copy zone labels to
+                // pods.
                 "--disable-admission-plugins=PodTopologyLabels",
                 "--service-account-issuer=https://kubernetes.default.svc",
                 &format!("--service-account-key-file={key}"),
@@ -147,17 +148,17 @@ impl Plane {
             .arg("2048")
             .stderr(Stdio::null())
             .status();
-        assert!(made.unwrap().success(), "openssl made no key");
+        assert!(made.unwrap().success(), "openssl failed to generate a key");
     }
 
-    /// A file with [`Plane::kubeconfig`].
+    /// Writes [`ControlPlane::kubeconfig`] to a file.
     pub(crate) fn kubeconfig_file(&self, name: &str, token: &str) -> PathBuf {
         let path = self.file(name);
         fs::write(&path, self.kubeconfig(token)).unwrap();
         path
     }
 
-    /// A file of the control plane's.
+    /// The path of a file in the control plane's folder.
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -177,7 +178,7 @@ impl Plane {
         self.children.push(child.unwrap());
     }
 
-    /// A kubeconfig for whoever has `token`.
+    /// A kubeconfig that authenticates with `token`.
     pub(crate) fn kubeconfig(&self, token: &str) -> String {
         serde_json::json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "test",
@@ -211,21 +212,21 @@ impl Plane {
         }
     }
 
-    /// A client for whoever has `token`.
-    pub(crate) async fn client_of(&self, token: &str) -> Client {
+    /// A client that authenticates with `token`.
+    pub(crate) async fn client_with_token(&self, token: &str) -> Client {
         let mut kubeconfig = Kubeconfig::from_yaml(&self.kubeconfig(token)).unwrap();
         let auth = AuthInfo { token: Some(token.to_owned().into()), ..AuthInfo::default() };
         kubeconfig.auth_infos[0].auth_info = Some(auth);
         let options = KubeConfigOptions::default();
         let mut config = Config::from_custom_kubeconfig(kubeconfig, &options).await.unwrap();
-        // A refusal is what a test wants to see.
+        // Tests must see refusals instead of retrying them.
         config.default_retry = false;
         Client::try_from(config).unwrap()
     }
 
     /// A client that may do everything.
     pub(crate) async fn client(&self) -> Client {
-        self.client_of(ADMIN).await
+        self.client_with_token(ADMIN).await
     }
 }
 
@@ -234,7 +235,7 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// Waits until `found` gives something.
+/// Polls until `found` returns a value.
 pub(crate) async fn eventually<T, F>(what: &str, mut found: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
@@ -249,8 +250,8 @@ where
     }
 }
 
-/// Brings Shoal's definitions to the server, and waits until it serves them.
-pub(crate) async fn define(client: &Client) {
+/// Installs Shoal's CRDs, and waits until the API server serves them.
+pub(crate) async fn install_crds(client: &Client) {
     let api: Api<CustomResourceDefinition> = Api::all(client.clone());
     let by = PatchParams::apply("tests").force();
     for definition in crd::all() {
@@ -269,7 +270,7 @@ pub(crate) async fn define(client: &Client) {
     }
 }
 
-/// A namespace of the test's own, with its account there.
+/// Creates a namespace for a test.
 pub(crate) async fn namespace(client: &Client, name: &str) {
     let api: Api<Namespace> = Api::all(client.clone());
     let namespace: Namespace =
@@ -277,8 +278,8 @@ pub(crate) async fn namespace(client: &Client, name: &str) {
     api.create(&PostParams::default(), &namespace).await.unwrap();
 }
 
-/// Gives an account in the namespace exactly the rights of the rendered manifests, but for those that
-/// `without` names, and returns its token.
+/// Creates an account in the namespace with exactly the permissions of the rendered manifests,
+/// except the rules that mention `without`, and returns its token.
 pub(crate) async fn operators_token(client: &Client, namespace: &str, without: &str) -> String {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../deploy/manifests/operator-namespaced/operator.yaml");
@@ -310,7 +311,7 @@ pub(crate) async fn operators_token(client: &Client, namespace: &str, without: &
     answer.status.unwrap().token
 }
 
-/// Lets the operator's account of a namespace do one thing more, everywhere.
+/// Grants the operator's account of a namespace one more cluster-wide permission.
 pub(crate) async fn grant(client: &Client, namespace: &str, rule: serde_json::Value) {
     let name = format!("{namespace}-{}", rule["resources"][0].as_str().unwrap_or_default());
     let group = "rbac.authorization.k8s.io";

@@ -1,11 +1,12 @@
-//! The API server takes the definitions, and says in its refusals what would be right.
+//! Tests the CRDs' validation rules: the API server accepts the CRDs, and its refusals name the
+//! remedy.
 
 use kube::api::{DynamicObject, Patch, PatchParams, PostParams};
 use kube::discovery::ApiResource;
 use kube::{Api, Client, ResourceExt};
 use serde_json::{Value, json};
 
-use crate::plane::{Plane, define, namespace};
+use crate::plane::{ControlPlane, install_crds, namespace};
 
 fn api(client: &Client, kind: &str, namespace: &str) -> Api<DynamicObject> {
     let plural = match kind {
@@ -47,30 +48,30 @@ fn otlp(otlp: Value) -> Value {
     cluster(json!({ "telemetry": { "otlp": otlp } }))
 }
 
-fn merged(mut whole: Value, more: Value) -> Value {
+fn merged(mut base: Value, more: Value) -> Value {
     for (key, value) in more.as_object().cloned().unwrap_or_default() {
-        whole[key] = value;
+        base[key] = value;
     }
-    whole
+    base
 }
 
 async fn refusal(api: &Api<DynamicObject>, kind: &str, name: &str, spec: Value) -> String {
     match api.create(&PostParams::default(), &object(kind, name, &spec)).await {
-        Ok(_) => panic!("{kind} {spec} was taken"),
+        Ok(_) => panic!("{kind} {spec} was accepted"),
         Err(error) => error.to_string(),
     }
 }
 
 const SPACE: &str = "rules";
 
-fn bad_additions() -> Vec<Bad> {
+fn bad_additions() -> Vec<InvalidObject> {
     let one = |options: Value, part: &'static str| {
         ("CachePool", "a".to_owned(), pool(json!({ "pod": options })), part)
     };
     let key = json!({ "name": "a", "key": "b" });
     let both = json!({ "name": "A", "value": "1", "valueFrom": { "secretKeyRef": key } });
     let volume = |path: &str| json!({ "volumes": [{ "mountPath": path, "secret": "a" }] });
-    let own = "a folder that members use themselves";
+    let reserved_folder = "a folder that members use themselves";
     vec![
         one(json!({ "env": [both] }), "leave one of them out"),
         one(
@@ -78,17 +79,17 @@ fn bad_additions() -> Vec<Bad> {
             "needs exactly one of secretKeyRef",
         ),
         one(json!({ "volumes": [{ "mountPath": "/a" }] }), "exactly one of secret, configMap"),
-        one(volume("/etc/shoal/tls"), own),
-        one(volume("/etc"), own),
+        one(volume("/etc/shoal/tls"), reserved_folder),
+        one(volume("/etc"), reserved_folder),
         one(json!({ "caBundles": [{}] }), "exactly one of secret and configMap"),
         one(json!({ "affinity": { "nodeAffinity": [] } }), "must be of type object"),
     ]
 }
 
 /// Kind, name, spec, and a part of the refusal.
-type Bad = (&'static str, String, Value, &'static str);
+type InvalidObject = (&'static str, String, Value, &'static str);
 
-fn bad_clusters() -> Vec<Bad> {
+fn bad_clusters() -> Vec<InvalidObject> {
     let image = |image: Value| cluster(json!({ "image": image }));
     let supers = |more: Value| cluster(json!({ "superNodes": more }));
     let digest = format!("sha256:{}", "0".repeat(64));
@@ -122,7 +123,7 @@ fn bad_clusters() -> Vec<Bad> {
     ]
 }
 
-fn bad_pools() -> Vec<Bad> {
+fn bad_pools() -> Vec<InvalidObject> {
     let scaled = |more: Value| pool(json!({ "autoscaling": more }));
     let update = json!({ "updateStrategy": { "maxSurge": 0, "maxUnavailable": 0 } });
     let crossed = json!({ "minReplicas": 3, "maxReplicas": 2, "cpuPercent": 50 });
@@ -154,7 +155,7 @@ fn bad_pools() -> Vec<Bad> {
     ]
 }
 
-fn bad_sites_and_runs() -> Vec<Bad> {
+fn bad_sites_and_runs() -> Vec<InvalidObject> {
     let one = |spec: Value, part: &'static str| ("CacheSite", "a".to_owned(), spec, part);
     let purge = |item: Value| pool(json!({ "purges": [item] }));
     let run = |item: Value, part: &'static str| ("CachePurge", "a".to_owned(), purge(item), part);
@@ -181,29 +182,30 @@ fn bad_sites_and_runs() -> Vec<Bad> {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_refused_with_the_remedy() {
-    let plane = Plane::shared();
+async fn invalid_objects_are_refused_with_a_remedy() {
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
-    define(&client).await;
+    install_crds(&client).await;
     namespace(&client, SPACE).await;
     let all = [bad_clusters(), bad_pools(), bad_additions(), bad_sites_and_runs()].concat();
     for (kind, name, spec, part) in all {
-        let said = refusal(&api(&client, kind, SPACE), kind, &name, spec.clone()).await;
-        assert!(said.contains(part), "{kind} {spec}: {said:?} lacks {part:?}");
+        let error = refusal(&api(&client, kind, SPACE), kind, &name, spec.clone()).await;
+        assert!(error.contains(part), "{kind} {spec}: {error:?} lacks {part:?}");
     }
 }
 
-/// A test of the node's holds its configuration to the same values: what is taken here, members take.
+/// A node test checks its configuration against the same values, so members accept whatever the API
+/// server accepts.
 #[tokio::test]
-async fn receivers_of_traces_are_those_that_members_take() {
+async fn otlp_validation_matches_the_members() {
     let values = include_str!("../../../cache-node/tests/otlp-values.json");
     let values: Value = serde_json::from_str(values).unwrap();
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
-    define(&client).await;
+    install_crds(&client).await;
     namespace(&client, "traces").await;
     let clusters = api(&client, "CacheCluster", "traces");
-    let whole = |key: &str, value: &Value| {
+    let spec_with = |key: &str, value: &Value| {
         let mut all = json!({ "endpoint": "http://otel:4317" });
         all[key] = value.clone();
         otlp(all)
@@ -211,22 +213,22 @@ async fn receivers_of_traces_are_those_that_members_take() {
     let dry = PostParams { dry_run: true, ..PostParams::default() };
     for key in ["endpoint", "ratio"] {
         for value in values[key]["right"].as_array().unwrap() {
-            let right = object("CacheCluster", "a", &whole(key, value));
+            let right = object("CacheCluster", "a", &spec_with(key, value));
             let taken = clusters.create(&dry, &right).await.unwrap();
             assert_eq!(&taken.data["spec"]["telemetry"]["otlp"][key], value);
         }
         for value in values[key]["wrong"].as_array().unwrap() {
-            let said = refusal(&clusters, "CacheCluster", "a", whole(key, value)).await;
-            assert!(said.contains(&format!("telemetry.otlp.{key} is ")), "{value}: {said}");
+            let error = refusal(&clusters, "CacheCluster", "a", spec_with(key, value)).await;
+            assert!(error.contains(&format!("telemetry.otlp.{key} is ")), "{value}: {error}");
         }
     }
 }
 
 #[tokio::test]
-async fn what_cannot_change_does_not() {
-    let plane = Plane::shared();
+async fn immutable_fields_cannot_be_changed() {
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
-    define(&client).await;
+    install_crds(&client).await;
     namespace(&client, "changes").await;
     let storage = |size: &str| json!({ "superNodes": { "storage": { "size": size } } });
     let member = |leaving: bool| pool(json!({ "leaving": leaving }));
@@ -283,19 +285,19 @@ async fn what_cannot_change_does_not() {
         let name = format!("case-{at}");
         api.create(&PostParams::default(), &object(kind, &name, &spec)).await.unwrap();
         let patch = Patch::Merge(json!({ "spec": change }));
-        let said = match api.patch(&name, &PatchParams::default(), &patch).await {
-            Ok(_) => panic!("{kind} {spec} took {change}"),
+        let refusal_text = match api.patch(&name, &PatchParams::default(), &patch).await {
+            Ok(_) => panic!("{kind} {spec} accepted {change}"),
             Err(error) => error.to_string(),
         };
-        assert!(said.contains(part), "{kind}: {said:?} lacks {part:?}");
+        assert!(refusal_text.contains(part), "{kind}: {refusal_text:?} lacks {part:?}");
     }
 }
 
 #[tokio::test]
 async fn defaults_are_filled_in_and_growth_is_allowed() {
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
-    define(&client).await;
+    install_crds(&client).await;
     namespace(&client, "defaults").await;
     let clusters = api(&client, "CacheCluster", "defaults");
     let plain = object("CacheCluster", "demo", &cluster(json!({})));

@@ -12,7 +12,7 @@ use shoal_operator::crd::CacheSite;
 use shoal_operator::crd::site::{CacheSiteSpec, camel_case};
 
 use crate::examples::kubectl;
-use crate::plane::{Plane, define, eventually, namespace};
+use crate::plane::{ControlPlane, eventually, install_crds, namespace};
 
 fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -161,7 +161,7 @@ fn as_stored(spec: &Value) -> Value {
 
 #[tokio::test]
 async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
     let specs =
         [example_specs(), released_specs(), spelling_specs(), vec![spec_with_every_key()]].concat();
@@ -218,9 +218,9 @@ async fn assert_specs_are_accepted(kind: &RenamedKind, specs: &[Value]) {
 #[tokio::test]
 async fn misspelt_keys_and_wrong_types_in_tables_are_reported() {
     const SPACE: &str = "site-schema";
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let client = plane.client().await;
-    define(&client).await;
+    install_crds(&client).await;
     namespace(&client, SPACE).await;
     let file = plane.file("site-schema.json").display().to_string();
     let create = |fields: Value, validate: &str| {

@@ -1,10 +1,10 @@
-//! What people add to members' pods.
+//! Tests what users add to members' pods.
 
 use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 use shoal_operator::resources::{pods, sizes};
 
-use crate::{cluster, member, pool, restricted, variable};
+use crate::{assert_restricted, cluster, member, pool, variable};
 
 fn with_options(options: &serde_json::Value) -> [Pod; 2] {
     let cluster = cluster(json!({ "superNodes": { "pod": options } }));
@@ -13,9 +13,10 @@ fn with_options(options: &serde_json::Value) -> [Pod; 2] {
     [pods::super_node(&cluster, &member(), false), pods::node(&cluster, &pool, "edge-x")]
 }
 
-/// Variables, volumes and CAs reach members of both kinds, and nothing of the operator's own is replaced.
+/// Variables, volumes and CAs reach both kinds of members, and override none of the operator's
+/// settings.
 #[test]
-fn pods_have_what_people_add() {
+fn pods_get_extra_variables_volumes_and_cas() {
     let pods = with_options(&json!({
         "env": [
             { "name": "HTTPS_PROXY", "value": "http://proxy:3128" },
@@ -27,7 +28,7 @@ fn pods_have_what_people_add() {
         "runtimeClassName": "gvisor",
     }));
     for pod in &pods {
-        restricted(pod);
+        assert_restricted(pod);
         let spec = pod.spec.as_ref().unwrap();
         let (container, volumes) = (&spec.containers[0], spec.volumes.as_ref().unwrap());
         let env = container.env.as_ref().unwrap();
@@ -55,7 +56,7 @@ fn pods_have_what_people_add() {
 }
 
 #[test]
-fn pods_run_where_people_want_them() {
+fn pods_get_affinity_and_spread_constraints() {
     let zone = "topology.kubernetes.io/zone";
     let arm = json!([{ "matchExpressions": [{ "key": "arch", "operator": "Exists" }] }]);
     let pods = with_options(&json!({
@@ -74,17 +75,20 @@ fn pods_run_where_people_want_them() {
             .map(|it| (it.topology_key.as_str(), it.when_unsatisfiable.as_str()))
             .collect();
         assert_eq!(over, [(zone, "DoNotSchedule"), ("kubernetes.io/hostname", "ScheduleAnyway")]);
-        assert!(spread.iter().all(|it| it.label_selector.is_some()), "among their like");
+        assert!(
+            spread.iter().all(|it| it.label_selector.is_some()),
+            "every constraint has a selector"
+        );
         assert!(spec.affinity.as_ref().unwrap().node_affinity.is_some());
     }
     let node = pods[1].spec.as_ref().unwrap().affinity.as_ref().unwrap();
-    assert!(node.pod_anti_affinity.is_some(), "one on each Kubernetes node all the same");
+    assert!(node.pod_anti_affinity.is_some(), "still one per Kubernetes node");
 }
 
 /// Pods without any request are the first to be evicted. The limit is what the node's own limits add up to.
 #[test]
 fn pods_have_requests_and_a_limit_that_fits() {
-    let of = |resources: serde_json::Value| {
+    let effective = |resources: serde_json::Value| {
         let pool = pool(json!({ "clusterRef": { "name": "demo" }, "resources": resources }));
         let pod = pods::node(&cluster(json!({})), &pool, "edge-x");
         let resources = pod.spec.unwrap().containers[0].resources.clone().unwrap();
@@ -92,18 +96,25 @@ fn pods_have_requests_and_a_limit_that_fits() {
     };
     let mib = |mib: u64| (mib << 20).to_string();
     let own = json!({ "cpu": "100m", "memory": mib(512) });
-    assert_eq!(of(json!({})), [own, json!({ "memory": mib(2_112) })]);
-    assert_eq!(of(json!({ "requests": { "cpu": "2" } })), [json!({ "cpu": "2" }), json!(null)]);
+    assert_eq!(effective(json!({})), [own, json!({ "memory": mib(2_112) })]);
+    assert_eq!(
+        effective(json!({ "requests": { "cpu": "2" } })),
+        [json!({ "cpu": "2" }), json!(null)]
+    );
     let limit = json!({ "memory": "2Gi" });
-    assert_eq!(of(json!({ "limits": limit })), [json!(null), limit], "Kubernetes takes the limit");
+    assert_eq!(
+        effective(json!({ "limits": limit })),
+        [json!(null), limit],
+        "Kubernetes uses the limit as the request"
+    );
 }
 
 #[test]
-fn the_limit_grows_with_what_a_node_may_have() {
+fn memory_limit_grows_with_the_nodes_own_limits() {
     let limit_mib = |more: serde_json::Value| {
         let mut spec = json!({ "clusterRef": { "name": "demo" } });
         spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        sizes::MemoryNeed::of_node(&cluster(json!({})), &pool(spec)).most_bytes >> 20
+        sizes::MemoryNeed::for_node(&cluster(json!({})), &pool(spec)).peak_bytes >> 20
     };
     // Bodies twice, a million objects, 8,192 slow clients, 384 MiB, and the buffers.
     assert_eq!(limit_mib(json!({})), 256 + 256 + 640 + 512 + 384 + 64);

@@ -1,9 +1,9 @@
-//! The manual's health check for Argo CD, run by Lua against what the operator tells.
+//! Runs the manual's Lua health check for Argo CD against the operator's conditions.
 
 use std::process::Command;
 
 use serde_json::{Value, json};
-use shoal_operator::status::{self, Says, says};
+use shoal_operator::status::{self, ConditionUpdate, condition_update};
 
 /// The script in the manual.
 fn script() -> String {
@@ -42,16 +42,16 @@ fn health(object: &Value) -> String {
 }
 
 #[test]
-fn argo_cd_learns_how_objects_are() {
-    let object = |generation: i64, all: Vec<Says>| {
+fn argo_cd_health_follows_the_conditions() {
+    let object = |generation: i64, all: Vec<ConditionUpdate>| {
         let conditions = status::conditions(&[], 100, Some(1), all);
         json!({
             "metadata": { "generation": generation },
             "status": { "observedGeneration": 1, "conditions": conditions },
         })
     };
-    let ready = |holds: bool| says("Ready", holds, "A", "a");
-    let degraded = |holds: bool| says("Degraded", holds, "NotReady", "b");
+    let ready = |holds: bool| condition_update("Ready", holds, "A", "a");
+    let degraded = |holds: bool| condition_update("Degraded", holds, "NotReady", "b");
     for (object, expected) in [
         (json!({ "metadata": { "generation": 1 } }), "Progressing"),
         (object(1, vec![ready(true), degraded(false)]), "Healthy"),
@@ -59,8 +59,8 @@ fn argo_cd_learns_how_objects_are() {
         (object(2, vec![ready(true), degraded(false)]), "Progressing"),
         (object(1, vec![ready(false), degraded(false)]), "Progressing"),
         (object(1, vec![ready(false), degraded(true)]), "Degraded"),
-        (object(1, vec![says("Complete", true, "Purged", "")]), "Healthy"),
-        (object(1, vec![says("Complete", false, "Refused", "")]), "Progressing"),
+        (object(1, vec![condition_update("Complete", true, "Purged", "")]), "Healthy"),
+        (object(1, vec![condition_update("Complete", false, "Refused", "")]), "Progressing"),
     ] {
         assert_eq!(health(&object), expected, "{object}");
     }

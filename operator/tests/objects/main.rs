@@ -1,4 +1,5 @@
-//! The objects of a cluster: what restarts pods, what is restricted, and what the file says.
+//! Tests the Kubernetes objects of a cluster: what restarts pods, their security settings, and the
+//! configuration file.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -19,11 +20,11 @@ fn cluster(more: serde_json::Value) -> CacheCluster {
     for (key, value) in more.as_object().into_iter().flatten() {
         spec[key] = value.clone();
     }
-    let whole = json!({
+    let manifest = json!({
         "apiVersion": "shoal.dev/v1alpha1", "kind": "CacheCluster",
         "metadata": { "name": "demo", "namespace": "web", "uid": "u-1" }, "spec": spec,
     });
-    serde_json::from_value(whole).unwrap()
+    serde_json::from_value(manifest).unwrap()
 }
 
 fn member() -> CacheMember {
@@ -43,12 +44,12 @@ fn pool(spec: serde_json::Value) -> CachePool {
     .unwrap()
 }
 
-fn restricted(pod: &Pod) {
+fn assert_restricted(pod: &Pod) {
     let spec = pod.spec.as_ref().unwrap();
     assert_eq!(spec.automount_service_account_token, Some(false));
-    let whole = spec.security_context.as_ref().unwrap();
-    assert_eq!(whole.run_as_non_root, Some(true));
-    assert_eq!(whole.seccomp_profile.as_ref().unwrap().type_, "RuntimeDefault");
+    let pod_security = spec.security_context.as_ref().unwrap();
+    assert_eq!(pod_security.run_as_non_root, Some(true));
+    assert_eq!(pod_security.seccomp_profile.as_ref().unwrap().type_, "RuntimeDefault");
     for container in &spec.containers {
         let own = container.security_context.as_ref().unwrap();
         assert_eq!(own.allow_privilege_escalation, Some(false));
@@ -79,19 +80,19 @@ fn variable(pod: &Pod, name: &str) -> Option<String> {
 #[test]
 fn pods_are_restricted() {
     for mut pod in both(&cluster(json!({}))) {
-        restricted(&pod);
+        assert_restricted(&pod);
         let user = |pod: &Pod| pod.spec.as_ref()?.security_context.as_ref()?.run_as_user;
         assert!(user(&pod).is_some_and(|user| user > 0));
         // OpenShift chooses it.
         Platform { assigns_users: true, ipv6: false }.adapt(&mut pod);
-        restricted(&pod);
+        assert_restricted(&pod);
         assert_eq!(user(&pod), None);
     }
 }
 
-/// Who is told to stop serves on for a moment, ends its requests, and is killed only after both.
+/// A terminating pod keeps serving briefly and finishes its requests before it can be killed.
 #[test]
-fn pods_have_the_time_to_end() {
+fn grace_period_covers_stop_wait_and_requests() {
     let [of_tier, node] = both(&cluster(json!({ "drain": { "graceSeconds": 100 } })));
     let grace_s = |pod: &Pod| pod.spec.as_ref().unwrap().termination_grace_period_seconds.unwrap();
     let seconds = |name: &str| -> i64 {
@@ -99,13 +100,14 @@ fn pods_have_the_time_to_end() {
         text.strip_suffix('s').unwrap().parse().unwrap()
     };
     let (wait_s, finish_s) = (seconds("SHOAL_STOP_WAIT"), seconds("SHOAL_FINISH_WITHIN"));
-    assert!(wait_s >= 5, "machines hear of it in {wait_s} s");
+    assert!(wait_s >= 5, "{wait_s} s is too short for endpoint updates to spread");
     assert_eq!(finish_s, 100);
     assert!(grace_s(&node) > wait_s + finish_s, "{} s", grace_s(&node));
     assert!(grace_s(&of_tier) > finish_s, "{} s", grace_s(&of_tier));
 }
 
-/// Over zones and machines, each among its like; where that cannot be, they run all the same.
+/// Pods of each role are spread over zones and machines, but are still scheduled where that is
+/// impossible.
 #[test]
 fn pods_are_spread() {
     let pods = both(&cluster(json!({})));
@@ -127,9 +129,9 @@ fn pods_are_spread() {
     }
 }
 
-/// Nodes alone show clients the certificate, and the service has a port for it then.
+/// Only nodes get the certificate for clients, and the Service then has an HTTPS port.
 #[test]
-fn clients_come_by_https_where_there_is_a_certificate() {
+fn client_tls_enables_https_on_nodes() {
     let plain = cluster(json!({}));
     let with = cluster(json!({ "clientTls": { "secretName": "web-tls" } }));
     let ports = |cluster: &CacheCluster| -> Vec<i32> {
@@ -159,10 +161,10 @@ fn clients_come_by_https_where_there_is_a_certificate() {
     assert_eq!(template::super_template(&plain), template::super_template(&with));
 }
 
-/// Each pod says how its admin listener is to be called: to the member, the kubelet, Prometheus and the
-/// operator. A cluster without the setting keeps its pods as they are.
+/// Each pod declares its admin listener's scheme to the member, the kubelet, Prometheus and the
+/// operator. The pods of a cluster without the setting are unchanged.
 #[test]
-fn admin_listeners_speak_https_where_the_cluster_says_so() {
+fn admin_https_switches_listeners_and_probes() {
     let plain = cluster(json!({ "tls": { "validHours": 2_000 } }));
     let with = cluster(json!({ "tls": { "adminHttps": true } }));
     let schemes = |pod: &Pod| -> Vec<Option<String>> {
@@ -219,9 +221,9 @@ fn only_what_matters_restarts_a_pod() {
     }
 }
 
-/// Members of all kinds read the file at their start alone.
+/// All members read the file only at startup.
 #[test]
-fn a_change_of_where_traces_go_restarts_all() {
+fn otlp_change_restarts_all_members() {
     let otlp = |more: serde_json::Value| cluster(json!({ "telemetry": { "otlp": more } }));
     let pool = pool(json!({ "clusterRef": { "name": "demo" } }));
     let url = "http://otel.monitoring.svc:4317";
@@ -242,9 +244,9 @@ fn a_change_of_where_traces_go_restarts_all() {
     assert_eq!(template::super_template(&nothing), templates[0].0);
 }
 
-/// Pods that stand there from before a field was added are not restarted for that.
+/// Adding a field to the CRD must not restart existing pods.
 #[test]
-fn what_is_not_used_is_not_hashed() {
+fn unused_settings_do_not_change_the_hash() {
     let pool = pool(json!({ "clusterRef": { "name": "demo" } }));
     let plain = cluster(json!({}));
     assert_eq!(template::super_template(&plain), "ea65216126226163");
@@ -252,7 +254,7 @@ fn what_is_not_used_is_not_hashed() {
 }
 
 #[test]
-fn the_file_says_where_traces_go() {
+fn config_file_contains_the_otlp_settings() {
     let text = |telemetry: serde_json::Value| {
         let cluster = cluster(json!({ "telemetry": telemetry }));
         config::render(&cluster, &[]).unwrap()
@@ -263,12 +265,12 @@ fn the_file_says_where_traces_go() {
     assert!(all.ends_with(&format!("[telemetry.otlp]\nendpoint = \"{url}\"\n")), "{all}");
     let some = text(json!({ "otlp": { "endpoint": url, "ratio": 0.25 } }));
     assert!(some.ends_with(&format!("endpoint = \"{url}\"\nratio = 0.25\n")), "{some}");
-    let whole = text(json!({ "otlp": { "endpoint": url, "ratio": 1 } }));
-    assert!(whole.ends_with("ratio = 1.0\n"), "{whole}");
+    let integer_ratio = text(json!({ "otlp": { "endpoint": url, "ratio": 1 } }));
+    assert!(integer_ratio.ends_with("ratio = 1.0\n"), "{integer_ratio}");
 }
 
 #[test]
-fn only_the_founder_founds() {
+fn only_the_founder_bootstraps() {
     let cluster = cluster(json!({}));
     let founds = |pod: &Pod| serde_json::to_string(pod).unwrap().contains("SHOAL_BOOTSTRAP");
     assert!(founds(&pods::super_node(&cluster, &member(), true)));
@@ -278,7 +280,7 @@ fn only_the_founder_founds() {
 }
 
 #[test]
-fn the_file_names_seeds_and_secrets_but_bears_none() {
+fn config_file_lists_seeds_and_secret_paths() {
     let members = ["demo-super-b2c4d".to_owned()];
     let text = config::render(&cluster(json!({})), &members).unwrap();
     for part in [
@@ -292,9 +294,10 @@ fn the_file_names_seeds_and_secrets_but_bears_none() {
     }
 }
 
-/// Argo CD may take a label of the cluster's for one of its own, and delete what has it and no owner.
+/// Argo CD may mistake the instance label for its own, and delete objects that have it but no
+/// owner.
 #[test]
-fn nobody_deletes_a_volume_that_is_kept() {
+fn retained_volume_has_no_instance_label() {
     let labels = |retention: &str| {
         let storage = json!({ "storage": { "retention": retention } });
         let volume = shared::super_volume(&cluster(json!({ "superNodes": storage })), &member());
@@ -308,7 +311,7 @@ fn nobody_deletes_a_volume_that_is_kept() {
 }
 
 #[test]
-fn the_budget_keeps_a_quorum_of_what_is_and_of_what_is_to_come() {
+fn tier_budget_keeps_a_quorum_of_current_and_desired_voters() {
     let least = |replicas: i32, voters: usize| {
         let cluster = cluster(json!({ "superNodes": { "replicas": replicas } }));
         let budget = shared::tier_budget(&cluster, voters)?;
@@ -316,7 +319,7 @@ fn the_budget_keeps_a_quorum_of_what_is_and_of_what_is_to_come() {
         assert_eq!(
             policy.as_deref(),
             Some("IfHealthyBudget"),
-            "no tier without a leader goes whole"
+            "a leaderless tier must not be evicted all at once"
         );
         budget.spec.unwrap().min_available.map(|least| serde_json::to_value(least).unwrap())
     };
@@ -331,7 +334,7 @@ fn the_pools_budget_lets_one_node_go() {
     let least = |wanted: usize, ready: usize| {
         let pool = pool(json!({ "clusterRef": { "name": "demo" }, "replicas": 7 }));
         let spec = shared::pool_budget(&pool, wanted, ready).spec.unwrap();
-        assert_eq!(spec.max_unavailable, None, "that would ask for spec.replicas");
+        assert_eq!(spec.max_unavailable, None, "maxUnavailable would depend on spec.replicas");
         assert_eq!(spec.unhealthy_pod_eviction_policy.as_deref(), Some("AlwaysAllow"));
         let selected = spec.selector.unwrap().match_labels.unwrap();
         assert_eq!(selected.get(names::POOL).map(String::as_str), Some("edge"));
@@ -339,14 +342,14 @@ fn the_pools_budget_lets_one_node_go() {
     };
     assert_eq!(least(3, 3), json!(2));
     assert_eq!(least(3, 2), json!(2), "one is gone");
-    assert_eq!(least(5, 3), json!(4), "two are to come");
-    assert_eq!(least(2, 5), json!(4), "three are to leave");
+    assert_eq!(least(5, 3), json!(4), "two nodes are not ready yet");
+    assert_eq!(least(2, 5), json!(4), "three nodes are surplus");
     assert_eq!(least(1, 1), json!(0));
     assert_eq!(least(0, 0), json!(0));
 }
 
 #[test]
-fn sizes_are_read() {
+fn quantities_are_parsed() {
     for (text, bytes) in [
         ("0", 0),
         ("1024", 1_024),
@@ -355,13 +358,13 @@ fn sizes_are_read() {
         ("5M", 5_000_000),
         ("5x", 0),
     ] {
-        assert_eq!(sizes::bytes(text), bytes, "{text}");
+        assert_eq!(sizes::parse_bytes(text), bytes, "{text}");
     }
 }
 
-/// As the API server writes it: another way would be a difference for ever.
+/// Any form other than the API server's would always count as a difference.
 #[test]
-fn volumes_are_as_large_as_the_server_says() {
+fn volume_sizes_are_canonical() {
     let size = |size: &str| {
         let cluster = cluster(json!({ "superNodes": { "storage": { "size": size } } }));
         let spec = shared::super_volume(&cluster, &member()).spec.unwrap();
@@ -384,7 +387,7 @@ fn a_retained_volume_has_no_owner() {
     assert!(deleted.metadata.owner_references.is_some());
     let kept = cluster(json!({ "superNodes": { "storage": { "retention": "Retain" } } }));
     let kept = shared::super_volume(&kept, &member());
-    assert_eq!(kept.metadata.owner_references, Some(Vec::new()), "one that it had is taken away");
+    assert_eq!(kept.metadata.owner_references, Some(Vec::new()), "a previous owner is removed");
     assert_eq!(kept.metadata.name.as_deref(), Some("data-demo-super-b2c4d"));
     assert_eq!(names::address("demo", "web", "m"), "m.demo-super.web.svc:7400");
 }
@@ -409,7 +412,7 @@ fn a_long_namespace_gives_an_id_that_members_accept() {
 
 /// A node refuses more memory for bodies than its store has.
 #[test]
-fn a_small_store_has_no_more_in_memory() {
+fn body_memory_is_capped_at_the_store_budget() {
     let node = |storage: &str, memory: &str| {
         let spec = json!({
             "clusterRef": { "name": "demo" }, "storage": { "size": storage }, "memory": memory,
@@ -423,21 +426,21 @@ fn a_small_store_has_no_more_in_memory() {
 }
 
 #[test]
-fn a_node_keeps_to_the_volume_that_it_has() {
+fn store_budget_fits_the_existing_volume() {
     let spec = json!({
         "clusterRef": { "name": "demo" }, "storage": { "size": "20G", "type": "Volume" },
     });
     let mut pod = pods::node(&cluster(json!({})), &pool(spec), "edge-x");
-    let there = serde_json::from_value(json!({
+    let volume = serde_json::from_value(json!({
         "spec": { "resources": { "requests": { "storage": "10G" } } },
     }));
-    sizes::fit(&mut pod, &there.unwrap());
+    sizes::fit_store_to_volume(&mut pod, &volume.unwrap());
     assert_eq!(variable(&pod, "SHOAL_STORE_BUDGET").as_deref(), Some("9000000000"));
 }
 
-/// Without IPv4 nobody reaches who listens there.
+/// In an IPv6-only cluster, a member that listens on IPv4 is unreachable.
 #[test]
-fn members_listen_where_pods_are_reached() {
+fn members_listen_on_ipv6_in_ipv6_clusters() {
     for mut pod in both(&cluster(json!({}))) {
         assert_eq!(variable(&pod, "SHOAL_CLUSTER_LISTEN"), None);
         Platform { assigns_users: false, ipv6: true }.adapt(&mut pod);

@@ -1,11 +1,11 @@
-//! The container that has containerd pull images through a node.
+//! Tests the container that makes containerd pull images through a node.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use serde_json::{Value, json};
 use shoal_operator::resources::platform::Platform;
 use shoal_operator::resources::{mirror, pods};
 
-use crate::{cluster, pool, restricted};
+use crate::{assert_restricted, cluster, pool};
 
 fn node(of_cluster: Value, mirror: Option<Value>) -> Pod {
     let mut spec = json!({ "clusterRef": { "name": "demo" }, "perMachine": true });
@@ -26,7 +26,7 @@ fn command(container: &Container) -> String {
 }
 
 #[test]
-fn containerd_reaches_the_node_on_loopback_alone() {
+fn containerd_reaches_the_node_only_on_loopback() {
     let plain = node(json!({}), None);
     assert_eq!(plain.spec.as_ref().unwrap().containers.len(), 1);
     let mut pod = node(json!({}), Some(json!({ "registries": ["docker.io", "a.test:5000"] })));
@@ -36,7 +36,7 @@ fn containerd_reaches_the_node_on_loopback_alone() {
         "shoal registry-mirror --pool web/edge --port 7480 --address 127.0.0.1 --hosts-dir \
          /etc/containerd/certs.d --report /run/shoal/report --registry docker.io --registry a.test:5000"
     );
-    restricted(&pod);
+    assert_restricted(&pod);
     let spec = serde_json::to_value(pod.spec.unwrap()).unwrap();
     let port = &spec["containers"][0]["ports"][0];
     assert_eq!((&port["hostIP"], &port["hostPort"]), (&json!("127.0.0.1"), &json!(7_480)));
@@ -54,7 +54,7 @@ fn containerd_reaches_the_node_on_loopback_alone() {
 }
 
 #[test]
-fn the_node_is_asked_as_it_listens() {
+fn sidecar_follows_admin_https_and_ipv6() {
     let mirror = json!({ "registries": ["docker.io"], "port": 9_000 });
     let mut pod = node(json!({ "tls": { "adminHttps": true } }), Some(mirror.clone()));
     let https = command(&sidecar(&mut pod));
@@ -73,7 +73,7 @@ fn the_node_is_asked_as_it_listens() {
 }
 
 #[test]
-fn what_stands_in_the_way_is_told_with_the_kubernetes_node() {
+fn sidecar_error_is_reported_with_its_kubernetes_node() {
     let pod = |exit_code: i32, message: &str| -> Pod {
         let ended = json!({ "terminated": { "exitCode": exit_code, "message": message } });
         serde_json::from_value(json!({
@@ -85,7 +85,10 @@ fn what_stands_in_the_way_is_told_with_the_kubernetes_node() {
         }))
         .unwrap()
     };
-    let told = mirror::report(&[pod(0, ""), pod(1, "shoal: /a/hosts.toml was not written\n")]);
-    assert_eq!(told.as_deref(), Some("registryMirror on m1: shoal: /a/hosts.toml was not written"));
+    let reported = mirror::report(&[pod(0, ""), pod(1, "shoal: /a/hosts.toml was not written\n")]);
+    assert_eq!(
+        reported.as_deref(),
+        Some("registryMirror on m1: shoal: /a/hosts.toml was not written")
+    );
     assert_eq!(mirror::report(&[pod(0, "done"), pod(137, "")]), None);
 }

@@ -1,4 +1,5 @@
-//! The plans under random specs, crashes and losses, against small models of a cluster.
+//! Property tests of the plans against small cluster models, under random specs, crashes and
+//! losses.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 

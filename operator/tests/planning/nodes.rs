@@ -3,40 +3,40 @@
 use std::collections::BTreeMap;
 
 use crate::world::ROUND_S;
-use shoal_operator::plan::pool::{Drain, DrainState, Node, Observed};
+use shoal_operator::plan::pool::{DrainReport, DrainState, ObservedPool, PoolNodeFacts};
 use shoal_operator::plan::{Op, Step};
 
 /// A node; without its pod there is only its volume.
 #[derive(Clone, Debug, Default)]
-struct Real {
-    pod: Option<Running>,
-    /// Objects that nobody else has.
-    alone: u64,
-    /// Its cluster is gone, and another has the name.
+struct ModelPoolNode {
+    pod: Option<ModelNodePod>,
+    /// Objects of which it has the only copy.
+    last_copies: u64,
+    /// Its cluster was deleted and re-created under the same name.
     earlier: bool,
     /// The machine with its volume is gone for good.
     stranded: bool,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Running {
+struct ModelNodePod {
     version: u32,
-    /// Since when it is ready, or is not.
+    /// When its readiness last changed.
     since: i64,
     leaving: bool,
     draining: bool,
     stuck: bool,
-    /// What it was made from never starts.
+    /// Its version never starts.
     broken: bool,
     /// No machine has its volume.
     stranded: bool,
     /// It ended, and will not run again.
     ended: bool,
-    /// Its process died, and is back after so many rounds.
+    /// Its process died, and restarts after this many rounds.
     down: u8,
 }
 
-impl Running {
+impl ModelNodePod {
     fn runs(&self) -> bool {
         !self.broken && !self.stranded && !self.ended && self.down == 0
     }
@@ -44,31 +44,35 @@ impl Running {
 
 /// The pool.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Nodes {
+pub(crate) struct PoolModel {
     pub(crate) now: i64,
     pub(crate) version: u32,
     pub(crate) broken_version: Option<u32>,
     /// Nodes have volumes, which outlive their pods.
     pub(crate) volumes: bool,
-    nodes: BTreeMap<String, Real>,
-    drawn: u32,
+    nodes: BTreeMap<String, ModelPoolNode>,
+    created: u32,
 }
 
-impl Nodes {
+impl PoolModel {
     pub(crate) fn new() -> Self {
         Self { now: 1_000_000, version: 1, ..Self::default() }
     }
 
-    pub(crate) fn observe(&self) -> Observed {
-        Observed { now_s: self.now, nodes: self.nodes.iter().map(|it| self.node_of(it)).collect() }
+    pub(crate) fn observe(&self) -> ObservedPool {
+        ObservedPool {
+            now_s: self.now,
+            nodes: self.nodes.iter().map(|it| self.node_of(it)).collect(),
+        }
     }
 
-    fn node_of(&self, (name, real): (&String, &Real)) -> Node {
-        let seen = Node { name: name.clone(), volume: self.volumes, ..Node::default() };
+    fn node_of(&self, (name, real): (&String, &ModelPoolNode)) -> PoolNodeFacts {
+        let seen =
+            PoolNodeFacts { name: name.clone(), volume: self.volumes, ..PoolNodeFacts::default() };
         let Some(pod) = &real.pod else { return seen };
         let answers = pod.runs() && !real.earlier;
         let ready = pod.runs() && pod.since <= self.now;
-        Node {
+        PoolNodeFacts {
             leaving: pod.leaving,
             pod: true,
             running: pod.runs(),
@@ -78,20 +82,20 @@ impl Nodes {
             current: pod.version == self.version && !real.earlier,
             earlier: real.earlier,
             away_since_s: pod.stranded.then_some(pod.since),
-            drain: answers.then_some(Drain {
-                state: match (pod.draining, real.alone) {
+            drain: answers.then_some(DrainReport {
+                state: match (pod.draining, real.last_copies) {
                     (false, _) => DrainState::Serving,
                     (true, 0) => DrainState::Drained,
                     (true, _) => DrainState::Draining,
                 },
-                objects_left: real.alone,
+                objects_left: real.last_copies,
                 stalled: pod.stuck,
             }),
             ..seen
         }
     }
 
-    pub(crate) fn pass(&mut self) {
+    pub(crate) fn tick(&mut self) {
         self.now += ROUND_S;
         let now = self.now;
         let pods = || self.nodes.values().filter_map(|node| node.pod.as_ref());
@@ -100,12 +104,12 @@ impl Nodes {
             let Some(pod) = &mut real.pod else { continue };
             if pod.down > 0 {
                 pod.down -= 1;
-                // It began anew, and was asked for nothing yet.
+                // The restarted process has forgotten the drain request.
                 (pod.since, pod.draining) = (now, false);
             } else if pod.runs() && pod.draining && !pod.stuck && others > 0 {
-                real.alone /= 3;
+                real.last_copies /= 3;
             } else if pod.runs() && !pod.draining {
-                real.alone += 2;
+                real.last_copies += 2;
             }
         }
     }
@@ -113,21 +117,26 @@ impl Nodes {
     /// Nodes that clients can use.
     pub(crate) fn serving(&self, min_ready_s: i64) -> usize {
         let pods = self.nodes.values().filter_map(|node| node.pod.as_ref());
-        let long = |pod: &&Running| self.now.saturating_sub(pod.since) >= min_ready_s;
+        let long = |pod: &&ModelNodePod| self.now.saturating_sub(pod.since) >= min_ready_s;
         pods.filter(|pod| pod.runs() && !pod.leaving).filter(long).count()
     }
 
-    fn new_pod(&self) -> Running {
+    fn new_pod(&self) -> ModelNodePod {
         let broken = self.broken_version == Some(self.version);
-        Running { version: self.version, since: self.now + ROUND_S, broken, ..Running::default() }
+        ModelNodePod {
+            version: self.version,
+            since: self.now + ROUND_S,
+            broken,
+            ..ModelNodePod::default()
+        }
     }
 
     pub(crate) fn apply(&mut self, step: &Step, force: bool) -> Result<(), String> {
         match &step.op {
             Op::CreateNode => {
-                self.drawn += 1;
-                let real = Real { pod: Some(self.new_pod()), ..Real::default() };
-                self.nodes.insert(format!("node-{:03}", self.drawn), real);
+                self.created += 1;
+                let real = ModelPoolNode { pod: Some(self.new_pod()), ..ModelPoolNode::default() };
+                self.nodes.insert(format!("node-{:03}", self.created), real);
             }
             Op::RestoreNode { node } => {
                 let pod = self.new_pod();
@@ -136,9 +145,9 @@ impl Nodes {
                 if real.pod.is_some() || !volumes {
                     return Err(format!("{node} has a pod, or no volume"));
                 }
-                // With the secrets of the cluster that there is now.
+                // The new pod has the secrets of the current cluster.
                 let stranded = real.stranded;
-                (real.pod, real.earlier) = (Some(Running { stranded, ..pod }), false);
+                (real.pod, real.earlier) = (Some(ModelNodePod { stranded, ..pod }), false);
             }
             Op::DrainNode { node } => {
                 let real = self.node(node)?;
@@ -154,7 +163,7 @@ impl Nodes {
             }
             Op::DeletePod { member } if self.volumes => self.node(member)?.pod = None,
             Op::DeleteNode { node } => self.delete(node, force)?,
-            other => return Err(format!("{other:?} is no step for nodes")),
+            other => return Err(format!("{other:?} is not a step for nodes")),
         }
         Ok(())
     }
@@ -162,28 +171,28 @@ impl Nodes {
     fn delete(&mut self, node: &str, force: bool) -> Result<(), String> {
         let volumes = self.volumes;
         let real = self.node(node)?;
-        let lost = |pod: &Running| {
+        let lost = |pod: &ModelNodePod| {
             pod.broken || pod.stranded || (pod.ended && !volumes) || (force && pod.stuck)
         };
         let worthless = real.earlier || real.pod.as_ref().is_some_and(lost);
-        if real.alone > 0 && !worthless {
-            return Err(format!("{node} had {} objects that nobody else has", real.alone));
+        if real.last_copies > 0 && !worthless {
+            return Err(format!("{node} had {} last copies", real.last_copies));
         }
         self.nodes.remove(node);
         Ok(())
     }
 
-    fn node(&mut self, name: &str) -> Result<&mut Real, String> {
+    fn node(&mut self, name: &str) -> Result<&mut ModelPoolNode, String> {
         self.nodes.get_mut(name).ok_or_else(|| format!("no node {name:?}"))
     }
 
-    pub(crate) fn strike(&mut self, event: u8, which: u8) {
+    pub(crate) fn inject_fault(&mut self, event: u8, which: u8) {
         let count = self.nodes.len().max(1);
         let Some(name) = self.nodes.keys().nth(usize::from(which) % count).cloned() else { return };
         let now = self.now;
         let Some(real) = self.nodes.get_mut(&name) else { return };
         match (event, &mut real.pod) {
-            // Its machine is gone, and what it had there.
+            // Its machine is lost, with the data on it.
             (0, _) if !self.volumes => drop(self.nodes.remove(&name)),
             (0, pod) => *pod = None,
             (8, pod) if self.volumes => (*pod, real.stranded) = (None, true),
@@ -194,8 +203,8 @@ impl Nodes {
         }
     }
 
-    /// Their cluster is made anew under its old name.
-    pub(crate) fn bereave(&mut self) {
+    /// Re-creates the nodes' cluster under the same name.
+    pub(crate) fn recreate_cluster(&mut self) {
         for node in self.nodes.values_mut() {
             node.earlier = true;
         }
@@ -212,8 +221,8 @@ impl Nodes {
     }
 
     pub(crate) fn is_as_wanted(&self, size: usize) -> bool {
-        let good = |pod: &Running| pod.version == self.version && !pod.leaving && pod.runs();
-        let all = |node: &Real| !node.earlier && node.pod.as_ref().is_some_and(good);
+        let good = |pod: &ModelNodePod| pod.version == self.version && !pod.leaving && pod.runs();
+        let all = |node: &ModelPoolNode| !node.earlier && node.pod.as_ref().is_some_and(good);
         self.nodes.len() == size && self.nodes.values().all(all)
     }
 }

@@ -1,19 +1,19 @@
-//! Whatever is wanted, and whatever is lost meanwhile: the operator keeps a majority alive, deletes
-//! no data that is in use, and comes to an end.
+//! Tests super-nodes under random specs and losses: the operator keeps a majority alive, deletes no
+//! data that is in use, and converges.
 
 use proptest::prelude::*;
 
-use crate::world::World;
-use shoal_operator::plan::facts::Wanted;
+use crate::world::ClusterModel;
+use shoal_operator::plan::facts::DesiredTier;
 use shoal_operator::plan::supers::plan;
 use shoal_operator::plan::{Op, Plan};
 
 const CLUSTER: &str = "default.demo";
-/// Rounds of 15 seconds after which a cluster left alone must be as wanted.
+/// Rounds of 15 seconds within which an undisturbed cluster must converge.
 const ROUNDS_MAX: usize = 400;
 const SIZES: [usize; 4] = [1, 3, 5, 7];
 
-fn membership(plan: &Plan) -> usize {
+fn count_membership_changes(plan: &Plan) -> usize {
     let change = |op: &Op| {
         matches!(
             op,
@@ -27,14 +27,18 @@ fn membership(plan: &Plan) -> usize {
     plan.ready().filter(|step| change(&step.op)).count()
 }
 
-/// One look, and as many of the steps as the operator lived for.
-fn round(world: &mut World, wanted: &Wanted, lives_for: usize) -> Result<Plan, TestCaseError> {
+/// One reconciliation, of which at most `steps_before_crash` steps are carried out.
+fn round(
+    world: &mut ClusterModel,
+    wanted: &DesiredTier,
+    steps_before_crash: usize,
+) -> Result<Plan, TestCaseError> {
     let plan = plan(&world.observe(CLUSTER), wanted);
-    prop_assert!(membership(&plan) <= 1, "several changes at once: {plan:?}");
-    // Who is up was asked by the look that the plan is made from.
-    let against = plan.ready().find(|step| world.is_against_its_word(step));
-    prop_assert!(against.is_none(), "{against:?} was not agreed to: {world:?}");
-    for step in plan.ready().take(lives_for) {
+    prop_assert!(count_membership_changes(&plan) <= 1, "several changes at once: {plan:?}");
+    // Members that are up were asked for consent in the observation that this plan is based on.
+    let against = plan.ready().find(|step| world.lacks_consent(step));
+    prop_assert!(against.is_none(), "{against:?} lacks the member's consent: {world:?}");
+    for step in plan.ready().take(steps_before_crash) {
         let (quorum, voters) = (world.has_quorum(), world.voters());
         let done = world.apply(step);
         prop_assert!(done.is_ok(), "{}: {}", step.op.name(), done.unwrap_err());
@@ -44,14 +48,14 @@ fn round(world: &mut World, wanted: &Wanted, lives_for: usize) -> Result<Plan, T
     Ok(plan)
 }
 
-fn settles(world: &mut World, wanted: &Wanted) -> Result<(), TestCaseError> {
+fn settles(world: &mut ClusterModel, wanted: &DesiredTier) -> Result<(), TestCaseError> {
     let mut last = Plan::default();
     for _ in 0..ROUNDS_MAX {
         last = round(world, wanted, usize::MAX)?;
         if last.is_done() && world.is_as_wanted(wanted.size) {
             return Ok(());
         }
-        world.pass();
+        world.tick();
     }
     prop_assert!(false, "not as wanted after {ROUNDS_MAX} rounds: {last:?}\n{world:?}");
     Ok(())
@@ -66,9 +70,9 @@ proptest! {
         grace in 0u8..4,
         history in prop::collection::vec((0u8..12, any::<u8>(), 0usize..4), 0..80),
     ) {
-        let mut world = World::new(eager);
+        let mut world = ClusterModel::new(eager);
         world.grace = grace;
-        let mut wanted = Wanted { cluster_id: CLUSTER.to_owned(), ..Wanted::default() };
+        let mut wanted = DesiredTier { cluster_id: CLUSTER.to_owned(), ..DesiredTier::default() };
         for (event, which, lives_for) in history {
             match event {
                 4 => wanted.size = SIZES[usize::from(which) % SIZES.len()],
@@ -78,10 +82,10 @@ proptest! {
                     world.wanted_version += 1;
                     world.broken_version = Some(world.wanted_version);
                 }
-                _ => world.strike(event, which),
+                _ => world.inject_fault(event, which),
             }
             round(&mut world, &wanted, lives_for)?;
-            world.pass();
+            world.tick();
         }
         if world.broken_version == Some(world.wanted_version) {
             world.wanted_version += 1;
@@ -90,17 +94,17 @@ proptest! {
     }
 
     #[test]
-    fn what_was_seen_long_ago_changes_nothing(
+    fn stale_plans_never_cost_the_quorum(
         history in prop::collection::vec((0u8..12, any::<u8>()), 0..30),
     ) {
-        let mut world = World::new(false);
-        let mut wanted = Wanted { cluster_id: CLUSTER.to_owned(), ..Wanted::default() };
+        let mut world = ClusterModel::new(false);
+        let mut wanted = DesiredTier { cluster_id: CLUSTER.to_owned(), ..DesiredTier::default() };
         settles(&mut world, &wanted)?;
         wanted.size = 5;
         let mut old: Vec<Plan> = Vec::new();
         for (event, which) in history {
             if let Some(stale) = old.get(usize::from(which) % old.len().max(1)) {
-                // An operator that slept does now what it decided then.
+                // A suspended operator resumes and carries out its old plan.
                 for step in stale.ready().filter(|step| !step.op.target().is_empty()) {
                     let (voters, quorum) = (world.voters(), world.has_quorum());
                     let change = matches!(step.op,
@@ -116,7 +120,7 @@ proptest! {
                 wanted.size = SIZES[usize::from(which) % SIZES.len()];
             }
             old.push(round(&mut world, &wanted, 2)?);
-            world.pass();
+            world.tick();
         }
         settles(&mut world, &wanted)?;
     }
@@ -124,19 +128,19 @@ proptest! {
 
 #[test]
 fn a_paused_cluster_is_left_alone() {
-    let mut world = World::new(false);
-    let mut wanted = Wanted { cluster_id: CLUSTER.to_owned(), ..Wanted::default() };
+    let mut world = ClusterModel::new(false);
+    let mut wanted = DesiredTier { cluster_id: CLUSTER.to_owned(), ..DesiredTier::default() };
     settles(&mut world, &wanted).unwrap();
     wanted.size = 5;
     let free = plan(&world.observe(CLUSTER), &wanted);
     assert_eq!(free.ready().count(), 1, "{free:?}");
     for held in [
-        Wanted { paused: true, ..wanted.clone() },
-        Wanted { plan_only: true, ..wanted.clone() },
-        Wanted { cluster_id: "default.other".to_owned(), ..wanted.clone() },
+        DesiredTier { paused: true, ..wanted.clone() },
+        DesiredTier { plan_only: true, ..wanted.clone() },
+        DesiredTier { cluster_id: "default.other".to_owned(), ..wanted.clone() },
     ] {
         let plan = plan(&world.observe(CLUSTER), &held);
         assert_eq!(plan.ready().count(), 0, "{plan:?}");
-        assert!(!plan.steps.is_empty(), "what would be done is still told: {plan:?}");
+        assert!(!plan.steps.is_empty(), "what would be done is still reported: {plan:?}");
     }
 }

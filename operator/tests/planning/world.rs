@@ -1,41 +1,44 @@
-//! A small model of a cluster: pods, volumes, and a tier that keeps the rules of `/v1/members`. It
-//! does what steps say, as the operator's shell would, and says whether that was allowed.
+//! A small model of a cluster: pods, volumes, and a tier that follows the rules of `/v1/members`.
+//! It carries out steps as the reconciler would, and reports whether they were allowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use shoal_operator::plan::facts::{CAUGHT_UP_POSITIONS, InTier, Member, Observed, Pod, Tier, Word};
+use shoal_operator::plan::facts::{
+    CAUGHT_UP_POSITIONS, ObservedTier, Pod, StopConsent, SuperNodeFacts, TierMemberState,
+    TierReport,
+};
 use shoal_operator::plan::{Op, Step};
 
 pub(crate) const ROUND_S: i64 = 15;
 
 #[derive(Clone, Debug, Default)]
-struct Super {
+struct ModelSuperNode {
     leaving: bool,
     deleting: bool,
-    latched: Option<String>,
-    /// The id that the data on the volume says; nothing when there is no volume.
+    recorded_id: Option<String>,
+    /// The id stored on its volume; `None` without a volume.
     volume: Option<String>,
     missing_since: Option<i64>,
-    pod: Option<Running>,
+    pod: Option<ModelSuperPod>,
     silent_since: Option<i64>,
-    /// It knows something that stands against its stop, for so many rounds.
-    unwilling: u8,
-    /// It does not answer when it is asked, for so many rounds.
-    mute: u8,
+    /// It objects to being stopped for this many rounds.
+    objecting_rounds: u8,
+    /// It does not respond for this many rounds.
+    silent_rounds: u8,
 }
 
 #[derive(Clone, Debug)]
-struct Running {
+struct ModelSuperPod {
     version: u32,
     since: i64,
     broken: bool,
     /// It ended by itself, and will not run again.
     ended: bool,
-    /// It is told to stop, and is gone after so many rounds.
+    /// It is terminating, and is gone after this many rounds.
     stops: Option<u8>,
 }
 
-impl Running {
+impl ModelSuperPod {
     fn runs(&self) -> bool {
         !self.broken && !self.ended && self.stops.is_none()
     }
@@ -43,12 +46,12 @@ impl Running {
 
 /// The cluster.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct World {
+pub(crate) struct ClusterModel {
     pub(crate) now: i64,
     pub(crate) wanted_version: u32,
     pub(crate) broken_version: Option<u32>,
-    members: BTreeMap<String, Super>,
-    drawn: u32,
+    members: BTreeMap<String, ModelSuperNode>,
+    created: u32,
     founded: bool,
     position: u64,
     voters: BTreeSet<String>,
@@ -62,15 +65,16 @@ pub(crate) struct World {
     pub(crate) eager: bool,
 }
 
-impl World {
-    /// Nothing is there yet. `eager`: super-nodes ask for a vote by themselves, as the real ones do.
+impl ClusterModel {
+    /// An empty cluster. With `eager`, super-nodes join and become voters on their own, as real
+    /// ones do.
     pub(crate) fn new(eager: bool) -> Self {
         Self { now: 1_000_000, wanted_version: 1, eager, ..Self::default() }
     }
 
     fn up(&self, id: &str) -> bool {
-        let runs = |m: &Super| {
-            m.volume.as_deref() == Some(id) && m.pod.as_ref().is_some_and(Running::runs)
+        let runs = |m: &ModelSuperNode| {
+            m.volume.as_deref() == Some(id) && m.pod.as_ref().is_some_and(ModelSuperPod::runs)
         };
         self.members.values().any(runs)
     }
@@ -88,18 +92,20 @@ impl World {
     }
 
     fn name_of(&self, id: &str) -> String {
-        let of = |m: &Super| m.latched.as_deref() == Some(id) || m.volume.as_deref() == Some(id);
+        let of = |m: &ModelSuperNode| {
+            m.recorded_id.as_deref() == Some(id) || m.volume.as_deref() == Some(id)
+        };
         let found = self.members.iter().find(|(_, m)| of(m));
         found.map_or_else(|| format!("gone-{id}"), |(name, _)| name.clone())
     }
 
     /// What the operator sees.
-    pub(crate) fn observe(&self, cluster_id: &str) -> Observed {
-        let members = self.members.iter().map(|(name, m)| Member {
+    pub(crate) fn observe(&self, cluster_id: &str) -> ObservedTier {
+        let members = self.members.iter().map(|(name, m)| SuperNodeFacts {
             name: name.clone(),
             leaving: m.leaving,
             deleting: m.deleting,
-            id: m.latched.clone(),
+            id: m.recorded_id.clone(),
             pod: m.pod.as_ref().map(|pod| Pod {
                 running: !pod.broken && !pod.ended,
                 ready_since_s: (pod.runs() && m.volume.is_some()).then_some(pod.since),
@@ -112,9 +118,9 @@ impl World {
             volume_missing_since_s: m.missing_since,
             silent_since_s: m.silent_since,
             address: format!("{name}:7400"),
-            word: self.word(m),
+            word: self.stop_consent(m),
         });
-        Observed {
+        ObservedTier {
             now_s: self.now,
             founded: self.founded,
             members: members.collect(),
@@ -124,28 +130,28 @@ impl World {
         }
     }
 
-    fn word(&self, member: &Super) -> Word {
-        let runs = member.pod.as_ref().is_some_and(Running::runs);
-        if !runs || member.mute > 0 {
-            return Word::Silent;
+    fn stop_consent(&self, member: &ModelSuperNode) -> StopConsent {
+        let runs = member.pod.as_ref().is_some_and(ModelSuperPod::runs);
+        if !runs || member.silent_rounds > 0 {
+            return StopConsent::Silent;
         }
-        let mut said = BTreeMap::new();
+        let mut objections = BTreeMap::new();
         let own = member.volume.clone().unwrap_or_default();
         let others = self.voters.iter().filter(|id| **id != own && self.up(id)).count();
         if self.voters.contains(&own) && others <= self.voters.len() / 2 {
-            said.insert("quorum".to_owned(), "the others would be no majority".to_owned());
+            objections.insert("quorum".to_owned(), "the others would be no majority".to_owned());
         }
         if self.leader.as_ref() == Some(&own) {
-            said.insert("lead".to_owned(), "it leads".to_owned());
+            objections.insert("lead".to_owned(), "it leads".to_owned());
         }
-        if member.unwilling > 0 {
-            said.insert("last-copies".to_owned(), "it has some".to_owned());
+        if member.objecting_rounds > 0 {
+            objections.insert("last-copies".to_owned(), "it has some".to_owned());
         }
-        Word::Said(said)
+        StopConsent::Said(objections)
     }
 
     /// Whether a step stops or takes out a super-node of the tier that is up and did not agree.
-    pub(crate) fn is_against_its_word(&self, step: &Step) -> bool {
+    pub(crate) fn lacks_consent(&self, step: &Step) -> bool {
         if !matches!(step.op, Op::DeletePod { .. } | Op::Remove { .. }) {
             return false;
         }
@@ -153,11 +159,11 @@ impl World {
         let votes =
             member.volume.as_ref().is_some_and(|id| self.voters.contains(id) && self.up(id));
         let alone = self.voters.len() == 1;
-        votes && !alone && (member.unwilling > 0 || member.mute > 0)
+        votes && !alone && (member.objecting_rounds > 0 || member.silent_rounds > 0)
     }
 
-    fn tier(&self, cluster_id: &str) -> Tier {
-        let entry = |id: &String, voter: bool, lag: u64| InTier {
+    fn tier(&self, cluster_id: &str) -> TierReport {
+        let entry = |id: &String, voter: bool, lag: u64| TierMemberState {
             name: self.name_of(id),
             id: id.clone(),
             voter,
@@ -167,7 +173,7 @@ impl World {
         };
         let voters = self.voters.iter().map(|id| entry(id, true, 0));
         let learners = self.learners.iter().map(|(id, lag)| entry(id, false, *lag));
-        Tier {
+        TierReport {
             cluster_id: cluster_id.to_owned(),
             mark: self.mark(),
             joint: false,
@@ -180,8 +186,8 @@ impl World {
         format!("{}/{:08x}", self.position, self.voters.len())
     }
 
-    /// Time goes on: pods found and join, learners catch up, a leader is chosen.
-    pub(crate) fn pass(&mut self) {
+    /// Advances time: pods found the tier or join it, learners catch up, and a leader is elected.
+    pub(crate) fn tick(&mut self) {
         self.now += ROUND_S;
         for lag in self.learners.values_mut() {
             *lag /= 16;
@@ -218,16 +224,16 @@ impl World {
             .cloned()
             .collect();
         for m in self.members.values_mut() {
-            m.unwilling = m.unwilling.saturating_sub(1);
-            m.mute = m.mute.saturating_sub(1);
+            m.objecting_rounds = m.objecting_rounds.saturating_sub(1);
+            m.silent_rounds = m.silent_rounds.saturating_sub(1);
             let up = m.volume.as_ref().is_some_and(|id| heard.contains(id));
             if up {
-                m.latched.clone_from(&m.volume);
+                m.recorded_id.clone_from(&m.volume);
                 m.silent_since = None;
             } else {
                 m.silent_since = m.silent_since.or(Some(self.now));
             }
-            if m.volume.is_none() && m.latched.is_some() {
+            if m.volume.is_none() && m.recorded_id.is_some() {
                 m.missing_since = m.missing_since.or(Some(self.now));
             }
         }
@@ -237,7 +243,7 @@ impl World {
         let quorum = self.has_quorum();
         let Some(member) = self.members.get(name) else { return };
         let Some(id) = member.volume.clone() else { return };
-        let runs = member.pod.as_ref().is_some_and(Running::runs);
+        let runs = member.pod.as_ref().is_some_and(ModelSuperPod::runs);
         if !runs || self.removed.contains(&id) || self.voters.contains(&id) {
             return;
         }
@@ -257,7 +263,7 @@ impl World {
         self.position += 1;
     }
 
-    /// Does what a step says; an error says which rule it broke.
+    /// Carries out a step. An error names the rule that the step broke.
     pub(crate) fn apply(&mut self, step: &Step) -> Result<(), String> {
         match &step.op {
             Op::CreateMember { founder } => self.create(*founder),
@@ -270,7 +276,9 @@ impl World {
                 let grace = self.grace;
                 let own = &mut self.member(member)?.pod;
                 match own {
-                    Some(pod) if pod.stops.is_some() => Err(format!("{member} stops already")),
+                    Some(pod) if pod.stops.is_some() => {
+                        Err(format!("{member} is already stopping"))
+                    }
                     Some(pod) if grace > 0 => {
                         pod.stops = Some(grace);
                         Ok(())
@@ -286,7 +294,7 @@ impl World {
         }
     }
 
-    fn member(&mut self, name: &str) -> Result<&mut Super, String> {
+    fn member(&mut self, name: &str) -> Result<&mut ModelSuperNode, String> {
         self.members.get_mut(name).ok_or_else(|| format!("no super-node {name:?}"))
     }
 
@@ -294,18 +302,19 @@ impl World {
         if founder && self.founded {
             return Err("a second tier would be founded".to_owned());
         }
-        self.drawn += 1;
-        let id = format!("{:016x}", self.drawn);
+        self.created += 1;
+        let id = format!("{:016x}", self.created);
         let pod = self.new_pod();
-        let member = Super { volume: Some(id), pod: Some(pod), ..Super::default() };
-        self.members.insert(format!("super-{:03}", self.drawn), member);
+        let member =
+            ModelSuperNode { volume: Some(id), pod: Some(pod), ..ModelSuperNode::default() };
+        self.members.insert(format!("super-{:03}", self.created), member);
         Ok(())
     }
 
-    fn new_pod(&self) -> Running {
+    fn new_pod(&self) -> ModelSuperPod {
         let version = self.wanted_version;
         let broken = self.broken_version == Some(version);
-        Running { version, since: self.now, broken, ended: false, stops: None }
+        ModelSuperPod { version, since: self.now, broken, ended: false, stops: None }
     }
 
     fn start(&mut self, name: &str) -> Result<(), String> {
@@ -320,7 +329,7 @@ impl World {
 
     fn delete(&mut self, name: &str) -> Result<(), String> {
         let member = self.member(name)?.clone();
-        let id = member.volume.or(member.latched).unwrap_or_default();
+        let id = member.volume.or(member.recorded_id).unwrap_or_default();
         if self.voters.contains(&id) || self.learners.contains_key(&id) {
             return Err(format!("{name} is in the tier, and its data would be deleted"));
         }
@@ -331,7 +340,8 @@ impl World {
         Ok(())
     }
 
-    /// `/v1/members`: an outdated mark, or a rule that stands against it, changes nothing.
+    /// Models `/v1/members`: a change with an outdated membership, or without a quorum, has no
+    /// effect.
     fn change(&mut self, op: &Op) -> Result<(), String> {
         let expect = match op {
             Op::Add { expect, .. }
@@ -339,7 +349,7 @@ impl World {
             | Op::Replace { expect, .. }
             | Op::Remove { expect, .. }
             | Op::Transfer { expect, .. } => expect,
-            other => return Err(format!("{other:?} is no step for super-nodes")),
+            other => return Err(format!("{other:?} is not a step for super-nodes")),
         };
         if *expect != self.mark() || !self.has_quorum() {
             return Ok(());
@@ -380,7 +390,7 @@ impl World {
         for id in next.difference(&self.voters) {
             let lag = self.learners.get(id).copied().unwrap_or(u64::MAX);
             if lag > CAUGHT_UP_POSITIONS || !self.up(id) {
-                return Err(format!("{op:?} gives a vote to one that has not caught up"));
+                return Err(format!("{op:?} promotes a learner that has not caught up"));
             }
         }
         if next.is_empty() || !self.majority_up(&next) {
@@ -396,8 +406,8 @@ impl World {
         Ok(())
     }
 
-    /// One of the things that happen; who it happens to is `which` of them.
-    pub(crate) fn strike(&mut self, event: u8, which: u8) {
+    /// Injects the fault `event` into the member that `which` selects.
+    pub(crate) fn inject_fault(&mut self, event: u8, which: u8) {
         let count = self.members.len().max(1);
         let nth = self.members.keys().nth(usize::from(which) % count).cloned();
         let Some(name) = nth else { return };
@@ -416,26 +426,26 @@ impl World {
             }
             3 => self.leader = None,
             9 => {
-                // Its machine threw it out.
+                // The kubelet evicted it.
                 if let Some(pod) = self.members.get_mut(&name).and_then(|m| m.pod.as_mut()) {
                     pod.ended = true;
                 }
             }
             7 => {
                 if let Some(member) = self.members.get_mut(&name) {
-                    member.unwilling = which / 16;
+                    member.objecting_rounds = which / 16;
                 }
             }
             8 => {
                 if let Some(member) = self.members.get_mut(&name) {
-                    member.mute = which / 16;
+                    member.silent_rounds = which / 16;
                 }
             }
             _ => {}
         }
     }
 
-    /// Never more volumes than a majority survives.
+    /// Loses a volume, unless that would cost the majority.
     fn lose_volume(&mut self, name: &str) {
         let Some(lost) = self.members.get(name).and_then(|m| m.volume.clone()) else { return };
         let has = |id: &&String| {
@@ -451,9 +461,9 @@ impl World {
         }
     }
 
-    /// Whether all is as wanted.
+    /// Whether the cluster is in the desired state.
     pub(crate) fn is_as_wanted(&self, size: usize) -> bool {
-        let whole = |m: &Super| {
+        let is_converged = |m: &ModelSuperNode| {
             let current = m.pod.as_ref().is_some_and(|pod| pod.version == self.wanted_version);
             let votes = m.volume.as_ref().is_some_and(|id| self.voters.contains(id));
             current && votes && !m.leaving && !m.deleting
@@ -461,6 +471,6 @@ impl World {
         self.members.len() == size
             && self.voters.len() == size
             && self.learners.is_empty()
-            && self.members.values().all(whole)
+            && self.members.values().all(is_converged)
     }
 }

@@ -1,21 +1,21 @@
-//! What people do from their command line: `kubectl shoal`, and upgrades by each line of Helm.
+//! Steps that users run from the command line: `kubectl shoal`, and upgrades with Helm 3 and 4.
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, POOL, name};
 use crate::objects::{self, HOST, ORIGIN};
 use crate::steps;
 use crate::trouble::pods;
 
-/// Programs of both lines, each with the namespace of its release.
+/// The two Helm programs, each with the namespace of its release.
 const HELMS: [(&str, &str); 2] = [("helm3", "shoal-helm3"), ("helm", "shoal-helm4")];
-/// The release, its cluster and its pool.
+/// The names of the release and its cluster, and of its pool.
 const RELEASE: &str = "again";
-const LAST: &str = "main";
+const RELEASE_POOL: &str = "main";
 
 /// Every command of the plugin.
-pub(crate) fn plugin(kube: &Kube) -> Found {
+pub(crate) fn plugin(kube: &Kube) -> StepOutcome {
     let status = kube.plugin(&["status"])?;
     for part in ["cachecluster.shoal.dev/demo", "cachepool.shoal.dev/edge", "cachesite.shoal.dev"] {
         if !status.contains(part) {
@@ -40,7 +40,7 @@ pub(crate) fn plugin(kube: &Kube) -> Found {
         }
         kube.is_ready("cachepool", POOL)
     })?;
-    kube.settled(120.0)?;
+    kube.wait_ready(120.0)?;
     match planned {
         true => Ok(format!("{} nodes restarted; `plan` showed the steps", before.len())),
         false => Err("`plan` never showed a step while nodes were replaced".to_owned()),
@@ -51,10 +51,10 @@ fn nodes(kube: &Kube) -> Vec<String> {
     pods(kube, "node").iter().map(name).collect()
 }
 
-/// A release of its own by each line of Helm: installed, scaled by hand, upgraded and brought back as the
-/// manual says. The number of nodes stays as it was chosen.
-pub(crate) fn helms(kube: &Kube) -> Found {
-    let found = there_and_back(kube);
+/// Installs a release with each major version of Helm, scales it by hand, upgrades it and rolls it
+/// back as the manual describes. The manually chosen number of nodes must stay.
+pub(crate) fn helm_upgrades(kube: &Kube) -> StepOutcome {
+    let found = upgrade_and_roll_back(kube);
     for (helm, namespace) in HELMS {
         kube.plain_helm(helm, &["uninstall", RELEASE, "--namespace", namespace])?;
         kube.kubectl(&["delete", "namespace", namespace, "--wait=false"])?;
@@ -62,7 +62,7 @@ pub(crate) fn helms(kube: &Kube) -> Found {
     found
 }
 
-fn there_and_back(kube: &Kube) -> Found {
+fn upgrade_and_roll_back(kube: &Kube) -> StepOutcome {
     let [old, new] = &kube.settings.versions;
     let mut lines = Vec::new();
     for (helm, namespace) in HELMS {
@@ -70,17 +70,17 @@ fn there_and_back(kube: &Kube) -> Found {
         kube.apply(&[objects::namespace(namespace)])?;
         release(kube, (helm, "install", namespace), old)?;
     }
-    all_have(kube, old, 1)?;
+    wait_for_releases(kube, old, 1)?;
     for (helm, namespace) in HELMS {
-        let scale = ["scale", "cachepool", LAST, "--replicas=2"];
+        let scale = ["scale", "cachepool", RELEASE_POOL, "--replicas=2"];
         kube.within(namespace).kubectl(&scale)?;
         release(kube, (helm, "upgrade", namespace), new)?;
     }
-    all_have(kube, new, 2)?;
+    wait_for_releases(kube, new, 2)?;
     for (helm, namespace) in HELMS {
         release(kube, (helm, "upgrade", namespace), old)?;
     }
-    all_have(kube, old, 2)?;
+    wait_for_releases(kube, old, 2)?;
     Ok(format!("{}: upgraded to {new} and back, with the nodes that were scaled", lines.join(", ")))
 }
 
@@ -96,7 +96,7 @@ fn release(
         "cluster": { "enabled": true, "spec": {
             "superNodes": { "replicas": 1, "storage": { "size": "1Gi" } },
         } },
-        "pools": { LAST: { "replicas": 1, "storage": { "size": "1Gi" }, "memory": "64Mi" } },
+        "pools": { RELEASE_POOL: { "replicas": 1, "storage": { "size": "1Gi" }, "memory": "64Mi" } },
         "sites": { "files": {
             "hosts": [HOST], "origin": format!("http://{ORIGIN}.{NAMESPACE}.svc"),
         } },
@@ -105,15 +105,15 @@ fn release(
     kube.helm_by(helm, &args, &values).map(|_| ())
 }
 
-/// Waits until the clusters of both releases run a version with so many nodes.
-fn all_have(kube: &Kube, version: &str, nodes: u64) -> Result<(), String> {
+/// Waits until the clusters of both releases run `version` with this many nodes.
+fn wait_for_releases(kube: &Kube, version: &str, nodes: u64) -> Result<(), String> {
     for (helm, namespace) in HELMS {
         let own = kube.within(namespace);
         kube.wait(300.0, &format!("the release of {helm}"), || {
             own.is_ready("cachecluster", RELEASE)?;
-            own.is_ready("cachepool", LAST)?;
+            own.is_ready("cachepool", RELEASE_POOL)?;
             let cluster: Value = own.get("cachecluster", RELEASE);
-            let pool = own.get("cachepool", LAST);
+            let pool = own.get("cachepool", RELEASE_POOL);
             let found = (cluster["status"]["version"].as_str(), pool["spec"]["replicas"].as_u64());
             match found == (Some(version), Some(nodes)) {
                 true => Ok(()),

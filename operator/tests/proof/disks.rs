@@ -2,15 +2,15 @@
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
 use crate::origin;
 use crate::steps::{WARM_UP_BYTES_MAX, warm};
 
 pub(crate) const POOL: &str = "disks";
 
-/// Makes the pool, with further fields of its spec, and waits until its two nodes are warm.
-pub(crate) fn make(kube: &Kube, mut spec: Value) -> Result<(), String> {
+/// Creates the pool with further spec fields, and waits until its two nodes are warm.
+pub(crate) fn create_pool(kube: &Kube, mut spec: Value) -> Result<(), String> {
     spec["clusterRef"] = json!({ "name": CLUSTER });
     spec["replicas"] = json!(2);
     spec["memory"] = json!("64Mi");
@@ -23,15 +23,15 @@ pub(crate) fn make(kube: &Kube, mut spec: Value) -> Result<(), String> {
     warm(kube)
 }
 
-pub(crate) fn roll(kube: &Kube) -> Found {
-    make(kube, json!({}))?;
+pub(crate) fn roll(kube: &Kube) -> StepOutcome {
+    create_pool(kube, json!({}))?;
     let found = change(kube);
     kube.kubectl(&["delete", "cachepool", POOL])?;
-    kube.settled(60.0)?;
+    kube.wait_ready(60.0)?;
     found
 }
 
-fn change(kube: &Kube) -> Found {
+fn change(kube: &Kube) -> StepOutcome {
     let selector = format!("shoal.dev/pool={POOL}");
     let uids = |kind: &str| {
         let all = kube.list(kind, &selector).into_iter();
@@ -41,7 +41,7 @@ fn change(kube: &Kube) -> Found {
         uids
     };
     let (claims, pods) = (uids("persistentvolumeclaims"), uids("pods"));
-    let before = origin::Log::read(kube)?.len();
+    let before = origin::OriginAccessLog::read(kube)?.len();
     let annotation = json!({ "spec": { "pod": { "annotations": { "example.com/round": "2" } } } });
     kube.patch("cachepool", POOL, &annotation)?;
     kube.wait(400.0, "restarted nodes", || {
@@ -55,7 +55,7 @@ fn change(kube: &Kube) -> Found {
     if now != claims {
         return Err(format!("the claims were {claims:?}, and are {now:?}"));
     }
-    let again = origin::Log::read(kube)?.bytes_again(before);
+    let again = origin::OriginAccessLog::read(kube)?.redundant_bytes(before);
     if again > WARM_UP_BYTES_MAX {
         return Err(format!("the origin sent {again} bytes again that were on the volumes"));
     }

@@ -1,4 +1,4 @@
-//! `kubectl` and `helm` as processes, as people use them, and waiting by the clock.
+//! Runs `kubectl` and `helm` as child processes, and polls for conditions.
 
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::settings::Settings;
+use crate::settings::ProofSettings;
 
 /// The namespace of the cluster, its origin and its load.
 pub(crate) const NAMESPACE: &str = "shoal-proof";
@@ -17,20 +17,20 @@ pub(crate) const OPERATOR: &str = "shoal-system";
 pub(crate) const CLUSTER: &str = "demo";
 /// The pool's name.
 pub(crate) const POOL: &str = "edge";
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(1_500);
+/// Poll interval.
+const POLL_INTERVAL: Duration = Duration::from_millis(1_500);
 
 /// The Kubernetes cluster.
 pub(crate) struct Kube {
-    pub(crate) settings: Settings,
-    /// Where it looks for objects, unless arguments say otherwise.
+    pub(crate) settings: ProofSettings,
+    /// The default namespace of commands.
     pub(crate) namespace: String,
 }
 
-/// Time since something began.
-pub(crate) struct Watch(Instant);
+/// Measures elapsed time.
+pub(crate) struct ProofStopwatch(Instant);
 
-impl Watch {
+impl ProofStopwatch {
     #[expect(clippy::disallowed_methods, reason = "a test waits by the clock")]
     pub(crate) fn start() -> Self {
         Self(Instant::now())
@@ -54,19 +54,19 @@ fn run(program: &str, args: &[&str], input: &str) -> Result<String, String> {
         .spawn();
     let mut child = child.map_err(|error| format!("{program}: {error}"))?;
     if let Some(mut stdin) = child.stdin.take() {
-        // What it does not read it does not want.
+        // The program need not read its input.
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output().map_err(|error| format!("{program}: {error}"))?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-    Err(format!("{program} {}: {said}", args.join(" ")))
+    let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+    Err(format!("{program} {}: {stderr}", args.join(" ")))
 }
 
 impl Kube {
-    pub(crate) fn new(settings: Settings) -> Self {
+    pub(crate) fn new(settings: ProofSettings) -> Self {
         Self { settings, namespace: NAMESPACE.to_owned() }
     }
 
@@ -84,24 +84,24 @@ impl Kube {
     pub(crate) fn plugin(&self, args: &[&str]) -> Result<String, String> {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
         let path = format!("PATH={folder}:{}", std::env::var("PATH").unwrap_or_default());
-        let place = ["--namespace", &self.namespace];
-        run("env", &[&[path.as_str(), "kubectl", "shoal"], args, &place].concat(), "")
+        let namespace_args = ["--namespace", &self.namespace];
+        run("env", &[&[path.as_str(), "kubectl", "shoal"], args, &namespace_args].concat(), "")
     }
 
-    /// `curl`, from where this runs; the body.
+    /// Runs `curl` on this host and returns the body.
     pub(crate) fn curl(&self, args: &[&str]) -> Result<String, String> {
         run("curl", &[&["-sSf", "--max-time", "30"], args].concat(), "")
     }
 
-    /// The same, without waiting for its end.
+    /// Starts `kubectl` without waiting for it to exit.
     pub(crate) fn start(&self, args: &[&str]) -> Result<Child, String> {
         let mut command = Command::new("kubectl");
         command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         command.spawn().map_err(|error| format!("kubectl: {error}"))
     }
 
-    /// Asks for a URL of the site so many times, from where this runs.
-    pub(crate) fn ask(&self, url: &str, times: u64) -> Result<(), String> {
+    /// Requests a URL of the site `times` times from this host.
+    pub(crate) fn request_repeatedly(&self, url: &str, times: u64) -> Result<(), String> {
         let host = format!("Host: {}", crate::objects::HOST);
         let url = format!("{url}?[1-{times}]");
         self.curl(&["-o", "/dev/null", "-H", &host, &url]).map(|_| ())
@@ -111,7 +111,7 @@ impl Kube {
         self.helm_by("helm", args, values)
     }
 
-    /// The same by another version's program.
+    /// Runs the Helm program `helm` with these values.
     pub(crate) fn helm_by(
         &self,
         helm: &str,
@@ -149,34 +149,34 @@ impl Kube {
         self.kubectl(&["patch", kind, name, "--type=merge", "-p", &patch]).map(|_| ())
     }
 
-    /// Looks until `holds` says so.
+    /// Polls until `holds` succeeds.
     pub(crate) fn wait(
         &self,
         within_s: f64,
         what: &str,
         mut holds: impl FnMut() -> Result<(), String>,
     ) -> Result<(), String> {
-        let watch = Watch::start();
+        let watch = ProofStopwatch::start();
         loop {
             let Err(not_yet) = holds() else { return Ok(()) };
             if watch.seconds() > within_s {
                 return Err(format!("{what} within {within_s} s: {not_yet}"));
             }
-            sleep(LOOK_EVERY);
+            sleep(POLL_INTERVAL);
         }
     }
 
-    /// Waits until the cluster and its pool are as wanted and up.
-    pub(crate) fn settled(&self, within_s: f64) -> Result<(), String> {
+    /// Waits until the cluster and its pool are Ready.
+    pub(crate) fn wait_ready(&self, within_s: f64) -> Result<(), String> {
         self.wait(within_s, "cluster and pool are not ready", || {
             self.is_ready("cachecluster", CLUSTER)?;
             self.is_ready("cachepool", POOL)
         })
     }
 
-    /// Waits until nothing is left to do for cluster and pool, either.
-    pub(crate) fn at_rest(&self, within_s: f64) -> Result<(), String> {
-        self.wait(within_s, "cluster and pool are not at rest", || {
+    /// Waits until the cluster and its pool are Ready and no longer Progressing.
+    pub(crate) fn wait_idle(&self, within_s: f64) -> Result<(), String> {
+        self.wait(within_s, "cluster and pool are not idle", || {
             for (kind, name) in [("cachecluster", CLUSTER), ("cachepool", POOL)] {
                 self.is_ready(kind, name)?;
                 let object = self.get(kind, name);
@@ -192,18 +192,18 @@ impl Kube {
         })
     }
 
-    /// Whether the object's condition Ready is true, and about what was applied last.
+    /// Whether the object's Ready condition is true for its current generation.
     pub(crate) fn is_ready(&self, kind: &str, name: &str) -> Result<(), String> {
         let object = self.get(kind, name);
         let generation = &object["metadata"]["generation"];
         let conditions = object["status"]["conditions"].as_array().cloned().unwrap_or_default();
-        let of = |which: &str| conditions.iter().find(|c| c["type"] == which).cloned();
-        let ready = of("Ready").unwrap_or_default();
+        let condition = |which: &str| conditions.iter().find(|c| c["type"] == which).cloned();
+        let ready = condition("Ready").unwrap_or_default();
         let current = ready["observedGeneration"] == *generation && !generation.is_null();
         if current && ready["status"] == "True" {
             return Ok(());
         }
-        let progress = of("Progressing").unwrap_or_default();
+        let progress = condition("Progressing").unwrap_or_default();
         Err(format!("{kind} {name}: {} {}", ready["message"], progress["message"]))
     }
 }
@@ -213,7 +213,7 @@ pub(crate) fn name(object: &Value) -> String {
     object["metadata"]["name"].as_str().unwrap_or_default().to_owned()
 }
 
-/// Whether a pod is ready and stays.
+/// Whether a pod is ready and not terminating.
 pub(crate) fn serves(pod: &Value) -> bool {
     let conditions = pod["status"]["conditions"].as_array();
     let ready = |conditions: &Vec<Value>| {

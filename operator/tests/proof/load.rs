@@ -1,4 +1,4 @@
-//! The load, and its sums: lines of JSON that it writes each second, followed into a file.
+//! Runs the load generator and reads its totals from the JSON line that it logs each second.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -10,12 +10,13 @@ use crate::kube::{Kube, NAMESPACE};
 use crate::objects;
 
 const NAME: &str = "load";
-/// The load sees failures up to its timeout after they were caused; what is in flight is waited for.
+/// Timeout for the next line. The load reports a failure up to its own timeout after the cause,
+/// because it waits for requests in flight.
 const LINE_WITHIN_S: f64 = 60.0;
 
-/// The sums at one time.
+/// The load's totals at one time.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sums {
+pub(crate) struct LoadTotals {
     pub(crate) verified: u64,
     pub(crate) failed: u64,
     pub(crate) wrong: u64,
@@ -23,15 +24,15 @@ pub(crate) struct Sums {
     pub(crate) received_bytes: u64,
 }
 
-/// A load that runs.
-pub(crate) struct Load<'a> {
+/// A running load generator.
+pub(crate) struct BackgroundLoad<'a> {
     kube: &'a Kube,
     file: PathBuf,
     follower: Child,
-    told: usize,
+    failures_returned: usize,
 }
 
-impl<'a> Load<'a> {
+impl<'a> BackgroundLoad<'a> {
     pub(crate) fn start(kube: &'a Kube) -> Self {
         let _ = kube.kubectl(&["delete", "pod", NAME, "--ignore-not-found", "--wait"]);
         kube.apply(&[objects::load(kube, NAME)]).unwrap();
@@ -49,7 +50,7 @@ impl<'a> Load<'a> {
             .stderr(log)
             .spawn()
             .unwrap();
-        let load = Self { kube, file, follower, told: 0 };
+        let load = Self { kube, file, follower, failures_returned: 0 };
         let begun = || match load.last() {
             Some(sums) if sums.verified > 0 => Ok(()),
             _ => Err("no request was answered".to_owned()),
@@ -64,10 +65,10 @@ impl<'a> Load<'a> {
         lines.filter_map(|line| serde_json::from_str(line).ok()).collect()
     }
 
-    fn last(&self) -> Option<Sums> {
+    fn last(&self) -> Option<LoadTotals> {
         let line = self.lines().pop()?;
         let count = |key: &str| line[key].as_u64().unwrap_or_default();
-        Some(Sums {
+        Some(LoadTotals {
             verified: count("verified"),
             failed: count("failed"),
             wrong: count("wrong"),
@@ -76,28 +77,28 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// The sums from now on: of the second that follows.
-    pub(crate) fn sums(&self) -> Sums {
+    /// Waits for the next line, and returns its totals.
+    pub(crate) fn totals(&self) -> LoadTotals {
         let seen = self.lines().len();
         let more = || match self.lines().len() > seen {
             true => Ok(()),
-            false => Err("it says nothing any more".to_owned()),
+            false => Err("it has stopped logging".to_owned()),
         };
         self.kube.wait(LINE_WITHIN_S, "the load", more).unwrap();
         self.last().unwrap_or_default()
     }
 
-    /// Failures that were not taken yet.
+    /// The failures since the last call.
     pub(crate) fn failures(&mut self) -> Vec<Value> {
         let lines = self.lines();
         let new = lines.iter().flat_map(|line| line["failures"].as_array().cloned());
         let all: Vec<Value> = new.flatten().collect();
-        let fresh = all.get(self.told..).unwrap_or_default().to_vec();
-        self.told = all.len();
+        let fresh = all.get(self.failures_returned..).unwrap_or_default().to_vec();
+        self.failures_returned = all.len();
         fresh
     }
 
-    /// Ends it; its own report is the end of its log.
+    /// Stops the load. Its log ends with its own report.
     pub(crate) fn stop(mut self) {
         let _ = self.kube.kubectl(&["delete", "pod", NAME, "--wait"]);
         let _ = self.follower.wait();

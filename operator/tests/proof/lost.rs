@@ -1,25 +1,25 @@
-//! A machine that is lost for good, with its local disks and without a word. First its clients lose what
-//! they had under way, until Kubernetes has noticed; from then on nothing may fail any more.
+//! Loses a machine and its local disks without warning. Requests to it may fail until Kubernetes
+//! notices; after that none may fail.
 
 use std::collections::BTreeSet;
 use std::process::Command;
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::disks;
-use crate::kube::{CLUSTER, Kube, POOL, Watch, name, serves, sleep_s};
+use crate::kube::{CLUSTER, Kube, POOL, ProofStopwatch, name, serves, sleep_s};
 use crate::machines;
 
-/// Seconds after which the operator replaces members of a machine that is gone: the least there is.
+/// Seconds after which the operator replaces the members of a lost machine: the minimum allowed.
 const REPLACE_AFTER_S: u64 = 60;
-/// Its default.
+/// The value that is restored afterwards.
 const REPLACE_AFTER_DEFAULT_S: u64 = 600;
-/// For Kubernetes to notice; this cluster's controller waits for 20 s.
+/// Timeout for Kubernetes to notice the loss; this cluster's controller waits 20 s.
 const NOTICED_WITHIN_S: f64 = 90.0;
-/// The load gives a request up after this.
+/// The load's request timeout.
 const LOAD_TIMEOUT_S: u64 = 30;
-/// For Kubernetes to delete pods of a machine that it does not know, and for new members.
+/// Timeout for Kubernetes to delete the lost machine's pods, and for new members to start.
 const REPLACED_WITHIN_S: f64 = 420.0;
 
 fn of_pool(pod: &Value, pool: &str) -> bool {
@@ -33,32 +33,32 @@ fn disks_on(kube: &Kube) -> Vec<(String, String)> {
         .collect()
 }
 
-fn wait_longer(kube: &Kube, seconds: u64) -> Result<(), String> {
+fn set_replace_after(kube: &Kube, seconds: u64) -> Result<(), String> {
     let patch = json!({ "spec": { "superNodes": { "replaceAfterSeconds": seconds } } });
     kube.patch("cachecluster", CLUSTER, &patch)
 }
 
-/// Ends a machine that has a super-node, and a node with a volume.
-pub(crate) fn die(kube: &Kube) -> Found {
+/// Kills a machine that has a super-node and a node with a volume.
+pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
     if kube.settings.machines.is_none() {
-        return Ok("skipped: these machines are not the proof's to end".to_owned());
+        return Ok("skipped: this test does not control the machines".to_owned());
     }
-    disks::make(kube, json!({ "replaceAfterSeconds": REPLACE_AFTER_S }))?;
-    wait_longer(kube, REPLACE_AFTER_S)?;
-    kube.at_rest(120.0)?;
+    disks::create_pool(kube, json!({ "replaceAfterSeconds": REPLACE_AFTER_S }))?;
+    set_replace_after(kube, REPLACE_AFTER_S)?;
+    kube.wait_idle(120.0)?;
     let others = machines::others(kube);
     let lost = disks_on(kube).into_iter().map(|(_, machine)| machine);
     let lost = lost.filter(|machine| others.contains(machine)).max();
-    let lost = lost.ok_or("no machine but the load's has a node with a volume")?;
+    let lost = lost.ok_or("only the load's machine has a node with a volume")?;
     let members = machines::members_on(kube, &lost);
-    let watch = Watch::start();
+    let watch = ProofStopwatch::start();
     cluster(&["lose", number(&lost)])?;
     kube.wait(NOTICED_WITHIN_S, &format!("the loss of {lost}"), || {
         let node = kube.get("node", &lost);
         let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
         match conditions.iter().any(|it| it["type"] == "Ready" && it["status"] != "True") {
             true => Ok(()),
-            false => Err("it counts as ready".to_owned()),
+            false => Err("it is still Ready".to_owned()),
         }
     })?;
     let noticed_s = watch.seconds();
@@ -68,17 +68,17 @@ pub(crate) fn die(kube: &Kube) -> Found {
     Ok(format!("{lost} with {members} members; Kubernetes noticed after {noticed_s:.0} s"))
 }
 
-/// Its members come back elsewhere after the stated time, then another machine takes its place.
-pub(crate) fn replace(kube: &Kube) -> Found {
+/// Waits until the lost members are replaced elsewhere, then starts a new machine.
+pub(crate) fn replace(kube: &Kube) -> StepOutcome {
     let Some(folder) = &kube.settings.machines else {
         return Ok("skipped: no machine was lost".to_owned());
     };
-    let there: BTreeSet<String> = machines::all(kube).into_iter().collect();
+    let present: BTreeSet<String> = machines::all(kube).into_iter().collect();
     let known = std::fs::read_to_string(folder.join("nodes")).unwrap_or_default();
     let known = 1..=known.trim().parse::<u32>().map_err(|error| error.to_string())?;
-    let lost = known.map(|number| format!("node-{number}")).find(|it| !there.contains(it));
+    let lost = known.map(|number| format!("node-{number}")).find(|it| !present.contains(it));
     let lost = lost.ok_or("no machine is lost: run the step before this one, too")?;
-    let watch = Watch::start();
+    let watch = ProofStopwatch::start();
     let back = kube.wait(REPLACED_WITHIN_S, "the members of the lost machine, elsewhere", || {
         let nodes = disks_on(kube);
         if nodes.len() != 2 || nodes.iter().any(|(_, machine)| *machine == lost) {
@@ -94,12 +94,13 @@ pub(crate) fn replace(kube: &Kube) -> Found {
     });
     let seconds = watch.seconds();
     cluster(&["renew", number(&lost)])?;
-    wait_longer(kube, REPLACE_AFTER_DEFAULT_S)?;
+    set_replace_after(kube, REPLACE_AFTER_DEFAULT_S)?;
     kube.kubectl(&["delete", "cachepool", disks::POOL])?;
     back?;
-    kube.settled(120.0)?;
+    kube.wait_ready(120.0)?;
     Ok(format!(
-        "all members elsewhere after {seconds:.0} s more, of which {REPLACE_AFTER_S} s are set"
+        "all members replaced after another {seconds:.0} s, including the configured delay of \
+         {REPLACE_AFTER_S} s"
     ))
 }
 
@@ -107,7 +108,7 @@ fn number(machine: &str) -> &str {
     machine.trim_start_matches("node-")
 }
 
-/// The script that has started the machines.
+/// Runs the script that started the machines.
 fn cluster(args: &[&str]) -> Result<(), String> {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/cluster.sh");
     let status = Command::new(script).args(args).status();

@@ -1,8 +1,8 @@
-//! What happens to machines, and nodes that are reached on the machine's own address.
+//! Steps that drain machines, and that reach nodes at a machine's own address.
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, POOL, name, serves, sleep_s};
 use crate::mirror;
 use crate::objects;
@@ -10,15 +10,15 @@ use crate::private;
 use crate::steps;
 use crate::trouble::pods;
 
-/// A load of one machine's pods on the service of one's own machine: what no other node gets in that
-/// time.
+/// The rate and duration of a load on the node-local service: more than any other node receives in
+/// that time.
 const LOCAL_RATE: u64 = 300;
 const LOCAL_S: u64 = 4;
-/// So many of them are answered on a busy machine, too; still more than the other load brings.
+/// Even a busy machine answers this many, which is still more than the background load sends.
 const LOCAL_ANSWERS_MIN: u64 = 250;
-/// Requests from beside the machines, to a machine's address.
+/// Requests from outside the cluster to a machine's address.
 const FROM_OUTSIDE: u64 = 300;
-/// Drains of machines, at most.
+/// Timeout for draining machines.
 const DRAIN_WITHIN_S: f64 = 300.0;
 
 pub(crate) fn members_on(kube: &Kube, machine: &str) -> usize {
@@ -40,8 +40,8 @@ pub(crate) fn others(kube: &Kube) -> Vec<String> {
 const DRAIN: [&str; 4] =
     ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=280s"];
 
-/// A machine is drained as for its maintenance, and comes back.
-pub(crate) fn drain_one(kube: &Kube) -> Found {
+/// Drains a machine as for maintenance, then uncordons it.
+pub(crate) fn drain_one(kube: &Kube) -> StepOutcome {
     let Some(machine) = others(kube).into_iter().max_by_key(|it| members_on(kube, it)) else {
         return Ok("skipped: the cluster has one machine only".to_owned());
     };
@@ -50,13 +50,13 @@ pub(crate) fn drain_one(kube: &Kube) -> Found {
     sleep_s(5);
     kube.kubectl(&["uncordon", &machine])?;
     drained?;
-    kube.settled(240.0)?;
+    kube.wait_ready(240.0)?;
     Ok(format!("{machine} with {moved} members; namespace {NAMESPACE}"))
 }
 
-/// Two machines are drained at once. Super-nodes are tied to their machines by their volumes, so that
-/// the second has to wait for the first: each comes back as soon as it is empty.
-pub(crate) fn drain_two(kube: &Kube) -> Found {
+/// Drains two machines at once. Volumes tie super-nodes to their machines, so the second drain must
+/// wait for the first. Each machine is uncordoned as soon as it is empty.
+pub(crate) fn drain_two(kube: &Kube) -> StepOutcome {
     let machines = others(kube);
     let [first, second, ..] = &machines[..] else {
         return Ok("skipped: the cluster has too few machines".to_owned());
@@ -88,43 +88,44 @@ pub(crate) fn drain_two(kube: &Kube) -> Found {
     }
     done?;
     if order.iter().any(|text| !text.contains("exit status: 0")) {
-        return Err(format!("not all drains ended well: {order:?}"));
+        return Err(format!("some drains failed: {order:?}"));
     }
-    kube.settled(240.0)?;
+    kube.wait_ready(240.0)?;
     Ok(format!("{} with {moved} members", order.join(", ")))
 }
 
-/// One node on every machine. It answers what its machine's pods ask of the service of one's own
-/// machine, and what comes to the machine's address from outside; and containerd pulls through it.
-pub(crate) fn node_local(kube: &Kube) -> Found {
+/// Runs one node on every machine. That node must serve local pods through the node-local service,
+/// outside requests to the machine's address, and containerd's pulls.
+pub(crate) fn node_local(kube: &Kube) -> StepOutcome {
     let machines = kube.list("nodes", "!node-role.kubernetes.io/control-plane");
-    // Who writes the machines' files may not do so in a restricted namespace.
-    secure(kube, "privileged")?;
-    let everywhere = json!({ "perMachine": true, "registryMirror": private::field(kube) });
+    // The mirror's container writes host files, which a restricted namespace forbids.
+    set_pod_security(kube, "privileged")?;
+    let everywhere =
+        json!({ "perMachine": true, "registryMirror": private::registry_mirror_spec(kube) });
     kube.patch("cachepool", POOL, &json!({ "spec": everywhere }))?;
-    let found = kube.at_rest(400.0).and_then(|()| on_every(kube, &machines));
+    let found = kube.wait_idle(400.0).and_then(|()| check_every_machine(kube, &machines));
     let back = json!({ "perMachine": false, "registryMirror": null });
     kube.patch("cachepool", POOL, &json!({ "spec": back }))?;
-    steps::nodes(kube, 2)?;
-    kube.at_rest(400.0)?;
-    secure(kube, "restricted")?;
-    private::is_gone(kube, &machines)?;
+    steps::scale_pool(kube, 2)?;
+    kube.wait_idle(400.0)?;
+    set_pod_security(kube, "restricted")?;
+    private::wait_for_hosts_removal(kube, &machines)?;
     found
 }
 
-fn on_every(kube: &Kube, machines: &[Value]) -> Found {
+fn check_every_machine(kube: &Kube, machines: &[Value]) -> StepOutcome {
     let service = kube.get("service", &format!("{CLUSTER}-local"));
     let port = service["spec"]["ports"][0]["nodePort"].as_u64().ok_or("no port on the machines")?;
     let (mut served, mut outside) = (Vec::new(), String::new());
     for machine in machines.iter().map(name) {
-        // One that leaves this machine may still be there.
+        // A terminating node may still exist on this machine.
         let own = |pod: &Value| pod["spec"]["nodeName"] == *machine && serves(pod);
         let node = pods(kube, "node").into_iter().find(own);
         let node = node.as_ref().map(name).ok_or(format!("no node on {machine}"))?;
-        let before = answered(kube, &node)?;
-        let sums = ask_here(kube, &machine)?;
+        let before = requests_served(kube, &node)?;
+        let sums = run_local_load(kube, &machine)?;
         let (verified, failed) = (sums["verified"].as_u64(), sums["failed"].as_u64());
-        let more = answered(kube, &node)? - before;
+        let more = requests_served(kube, &node)? - before;
         if failed != Some(0) || verified < Some(LOCAL_ANSWERS_MIN) {
             return Err(format!("{machine}: {verified:?} were answered and {failed:?} failed"));
         }
@@ -133,12 +134,12 @@ fn on_every(kube: &Kube, machines: &[Value]) -> Found {
         }
         served.push(format!("{machine} {}", verified.unwrap_or_default()));
         let url = format!("http://{}:{port}/ready", mirror::in_url(&address_of(kube, &machine)?));
-        let before = answered(kube, &node)?;
-        if let Err(why) = kube.ask(&url, FROM_OUTSIDE) {
+        let before = requests_served(kube, &node)?;
+        if let Err(why) = kube.request_repeatedly(&url, FROM_OUTSIDE) {
             outside = format!("; machines' addresses are not reached from here: {why}");
             continue;
         }
-        let more = answered(kube, &node)? - before;
+        let more = requests_served(kube, &node)? - before;
         if more < FROM_OUTSIDE {
             return Err(format!(
                 "{node} on {machine} answered {more} of {FROM_OUTSIDE} from outside"
@@ -148,10 +149,10 @@ fn on_every(kube: &Kube, machines: &[Value]) -> Found {
     }
     let pulled = mirror::pull(kube, &service, machines)?;
     let served = served.join(", ");
-    Ok(format!("answered on the machine that asked: {served}{outside}; {pulled}"))
+    Ok(format!("served by the local node: {served}{outside}; {pulled}"))
 }
 
-fn secure(kube: &Kube, level: &str) -> Result<(), String> {
+fn set_pod_security(kube: &Kube, level: &str) -> Result<(), String> {
     let label = format!("pod-security.kubernetes.io/enforce={level}");
     kube.kubectl(&["label", "--overwrite", "namespace", NAMESPACE, &label]).map(|_| ())
 }
@@ -165,20 +166,20 @@ fn address_of(kube: &Kube, machine: &str) -> Result<String, String> {
 }
 
 /// Requests that a node has answered.
-pub(crate) fn answered(kube: &Kube, node: &str) -> Result<u64, String> {
-    counted(kube, node, "shoal_edge_requests_total")
+pub(crate) fn requests_served(kube: &Kube, node: &str) -> Result<u64, String> {
+    sum_metric(kube, node, "shoal_edge_requests_total")
 }
 
-/// The sum of a node's series that begin so.
-pub(crate) fn counted(kube: &Kube, node: &str, series: &str) -> Result<u64, String> {
+/// The sum of a node's series that start with `series`.
+pub(crate) fn sum_metric(kube: &Kube, node: &str, series: &str) -> Result<u64, String> {
     let path = format!("/api/v1/namespaces/{NAMESPACE}/pods/{node}:9400/proxy/metrics");
     let text = kube.kubectl(&["get", "--raw", &path])?;
-    let own = text.lines().filter(|line| line.starts_with(series));
-    Ok(own.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum())
+    let matching = text.lines().filter(|line| line.starts_with(series));
+    Ok(matching.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum())
 }
 
-/// A load of that machine; its last sums.
-fn ask_here(kube: &Kube, machine: &str) -> Result<Value, String> {
+/// Runs a load on `machine`, and returns its final totals.
+fn run_local_load(kube: &Kube, machine: &str) -> Result<Value, String> {
     let name = format!("local-{machine}");
     let _ = kube.kubectl(&["delete", "pod", &name, "--ignore-not-found", "--wait"]);
     kube.apply(&[objects::local_load(kube, &name, machine, (LOCAL_RATE, LOCAL_S))])?;
@@ -193,5 +194,5 @@ fn ask_here(kube: &Kube, machine: &str) -> Result<Value, String> {
     kube.kubectl(&["delete", "pod", &name, "--wait=false"])?;
     let last = log.lines().rev().find(|line| line.starts_with("{\"at_ms\""));
     let last = last.and_then(|line| serde_json::from_str(line).ok());
-    last.ok_or_else(|| format!("{name} says nothing: {log}"))
+    last.ok_or_else(|| format!("{name} logged no totals: {log}"))
 }

@@ -1,14 +1,15 @@
-//! A container registry behind Shoal, as `deploy/examples/registry-mirror` has it: each machine's
-//! containerd pulls an image from the node on its machine. There is no other way to that registry.
+//! Puts a container registry behind Shoal, as in `deploy/examples/registry-mirror`: each machine's
+//! containerd pulls an image through its local node. The registry is not reachable in any other
+//! way.
 
 use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name, serves};
-use crate::machines::counted;
+use crate::machines::sum_metric;
 use crate::objects;
 use crate::private;
 use crate::trouble::pods;
@@ -21,12 +22,11 @@ const ORIGIN: &str = "http://registry.e2e:5000";
 const IMAGE: &str = "registry.example.com/pulled:1";
 /// Where the machines' containerd looks for files like that one.
 pub(crate) const HOSTS_DIR: &str = "run/containerd/certs.d";
-/// The least that it has: the script's random data.
+/// The image's minimum size: the script's random data.
 pub(crate) const IMAGE_BYTES: u64 = 3_000_000;
 
-/// Has every machine run a pod of an image that came through `service`, which leads to the node on the
-/// same machine.
-pub(crate) fn pull(kube: &Kube, service: &Value, machines: &[Value]) -> Found {
+/// Runs a pod on every machine, with an image pulled through the node-local `service`.
+pub(crate) fn pull(kube: &Kube, service: &Value, machines: &[Value]) -> StepOutcome {
     let Some(folder) = &kube.settings.machines else {
         return Ok("no image was pulled: these machines' containerd is out of reach".to_owned());
     };
@@ -47,7 +47,7 @@ pub(crate) fn pull(kube: &Kube, service: &Value, machines: &[Value]) -> Found {
     Ok(format!("{} machines pulled an image through their nodes; {private}", machines.len()))
 }
 
-/// An address as URLs and `Host` have it.
+/// Formats an address for URLs and `Host` headers.
 pub(crate) fn in_url(address: &str) -> String {
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
@@ -71,13 +71,13 @@ fn pull_on(kube: &Kube, machine: &str) -> Result<(), String> {
     let own = |node: &&Value| node["spec"]["nodeName"] == machine && serves(node);
     let own = nodes.iter().find(own).map(name);
     let own = own.ok_or(format!("no node on {machine}"))?;
-    match counted(kube, &own, "shoal_site_requests_total{site=\"registry\"")? {
+    match sum_metric(kube, &own, "shoal_site_requests_total{site=\"registry\"")? {
         0 => Err(format!("{machine} pulled an image, and not from its own node {own}")),
         _ => Ok(()),
     }
 }
 
-/// Has a machine pull and run an image.
+/// Pulls and runs an image on a machine.
 pub(crate) fn run(
     kube: &Kube,
     machine: &str,

@@ -1,5 +1,5 @@
-//! A Prometheus that scrapes pods as the chart's PodMonitors say. Debian's cannot look for pods itself: it
-//! reads from files what it would find.
+//! Runs a Prometheus that scrapes pods as the chart's PodMonitors specify. Debian's build has no
+//! Kubernetes service discovery, so it reads the targets from files.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -8,15 +8,15 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Map, Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, OPERATOR, name, serves};
 use crate::mirror::in_url;
 
 const LISTEN: &str = "127.0.0.1:19090";
-/// For the first scrape of every pod.
+/// Timeout for the first scrape of every pod.
 const SCRAPED_WITHIN_S: f64 = 60.0;
 
-/// Ends with the step.
+/// A Prometheus process that is killed on drop.
 struct Prometheus(Child);
 
 impl Drop for Prometheus {
@@ -27,7 +27,7 @@ impl Drop for Prometheus {
 }
 
 /// Every member of the cluster and every operator is scraped, and up.
-pub(crate) fn scrape(kube: &Kube) -> Found {
+pub(crate) fn scrape(kube: &Kube) -> StepOutcome {
     if kube.settings.definitions.is_none() {
         return Ok("skipped: pods of this cluster may be out of reach from here".to_owned());
     }
@@ -51,22 +51,22 @@ pub(crate) fn scrape(kube: &Kube) -> Found {
         found = (members.len(), operators.len());
         match (members, operators) == scraped {
             true => Ok(()),
-            false => Err(format!("{found:?} pods serve, and up are {scraped:?}")),
+            false => Err(format!("{found:?} pods serve, but Prometheus reports {scraped:?} as up")),
         }
     })?;
     Ok(format!("{} members and {} operators are up in Prometheus", found.0, found.1))
 }
 
-/// What the service discovery of Prometheus finds in both namespaces.
+/// Writes the targets that Prometheus' service discovery would find in both namespaces.
 fn write_targets(kube: &Kube, folder: &Path) -> Result<(), String> {
-    let found = |error: std::io::Error| format!("{}: {error}", folder.display());
-    fs::create_dir_all(folder).map_err(found)?;
+    let describe = |error: std::io::Error| format!("{}: {error}", folder.display());
+    fs::create_dir_all(folder).map_err(describe)?;
     for namespace in [kube.namespace.as_str(), OPERATOR] {
         let pods = kube.within(namespace).list("pods", "");
         let targets: Vec<Value> = pods.iter().flat_map(targets_of).collect();
         let unfinished = folder.join("unfinished");
-        fs::write(&unfinished, Value::from(targets).to_string()).map_err(found)?;
-        fs::rename(&unfinished, folder.join(format!("{namespace}.json"))).map_err(found)?;
+        fs::write(&unfinished, Value::from(targets).to_string()).map_err(describe)?;
+        fs::rename(&unfinished, folder.join(format!("{namespace}.json"))).map_err(describe)?;
     }
     Ok(())
 }
@@ -108,7 +108,7 @@ fn pods(kube: &Kube, selector: &str) -> BTreeSet<String> {
     kube.list("pods", selector).iter().filter(|pod| serves(pod)).map(name).collect()
 }
 
-/// Pods that Prometheus has scraped with success, of those whose series have these labels.
+/// The pods with these labels that Prometheus has scraped successfully.
 fn up(kube: &Kube, labels: &str) -> Result<BTreeSet<String>, String> {
     let query = format!("query=up{{{labels}}} == 1");
     let url = format!("http://{LISTEN}/api/v1/query");
@@ -118,12 +118,16 @@ fn up(kube: &Kube, labels: &str) -> Result<BTreeSet<String>, String> {
     Ok(all.iter().filter_map(|it| it["metric"]["pod"].as_str().map(str::to_owned)).collect())
 }
 
-/// What Prometheus' operator makes of a PodMonitor, as far as ours go.
+/// Converts a PodMonitor to scrape jobs as the Prometheus operator does, for the fields that Shoal
+/// uses.
 fn jobs_of(monitor: &Value) -> Result<Vec<Value>, String> {
     let namespace = monitor["metadata"]["namespace"].as_str().ok_or("it has no namespace")?;
     let selector = monitor["spec"]["selector"].as_object().ok_or("it has no selector")?;
     if let Some(other) = selector.keys().find(|key| *key != "matchLabels") {
-        return Err(format!("{} selects by {other}, which this step cannot", name(monitor)));
+        return Err(format!(
+            "{} selects by {other}, which this step does not support",
+            name(monitor)
+        ));
     }
     let kept = |label: String, value: &Value| json!({ "action": "keep", "source_labels": [label], "regex": value });
     let labels = selector["matchLabels"].as_object().cloned().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! The objects that the proof makes itself: an origin, which is nginx with files, and the load.
+//! The objects that the test creates itself: an nginx origin with static files, and the load.
 
 use serde_json::{Value, json};
 
@@ -70,7 +70,7 @@ pub(crate) fn namespace(name: &str) -> Value {
     })
 }
 
-/// The machine on which origin and load are: it is the one that is not drained.
+/// The machine that runs the origin and the load. It is never drained.
 pub(crate) fn home_machine(kube: &Kube) -> String {
     let machines = kube.list("nodes", "!node-role.kubernetes.io/control-plane");
     machines.iter().map(name).min().unwrap_or_default()
@@ -119,8 +119,8 @@ pub(crate) fn origin(kube: &Kube) -> Vec<Value> {
     ]
 }
 
-/// The load: through the service, by three of its names, so that there are three sets of
-/// connections; every eighth request is the last of its connection.
+/// The load pod. It uses three names of the service, to get three sets of connections, and closes a
+/// connection after every eighth request.
 pub(crate) fn load(kube: &Kube, name: &str) -> Value {
     let s = &kube.settings;
     let edge = |end: &str| format!("--edge=http://{CLUSTER}.{NAMESPACE}{end}");
@@ -140,7 +140,7 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": restricted(pod) })
 }
 
-/// A load of `machine` on the service of one's own machine, for so many seconds.
+/// A load pod on `machine` that uses the node-local service.
 pub(crate) fn local_load(
     kube: &Kube,
     name: &str,
@@ -163,7 +163,7 @@ pub(crate) fn local_load(
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": restricted(pod) })
 }
 
-/// A pod on `machine` of an image that is pulled anew, by the login in a secret if there is one.
+/// A pod on `machine` that always pulls its image, with the credentials in `secret` if given.
 pub(crate) fn pulled(name: &str, machine: &str, image: &str, secret: Option<&str>) -> Value {
     let secrets: Vec<Value> = secret.into_iter().map(|name| json!({ "name": name })).collect();
     let pod = json!({

@@ -1,4 +1,4 @@
-//! What left the origin, by its own log: one line of JSON an answer.
+//! Reads the origin's access log, which has one JSON line per response.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,26 +7,26 @@ use serde::Deserialize;
 use crate::kube::Kube;
 use crate::objects::ORIGIN;
 
-/// For so long after an answer of the origin's the cluster has that object fresh, in seconds: the
-/// origin says 120, less what clocks, whole seconds and the way take.
+/// Seconds after an origin response during which the cluster certainly has the object fresh: the
+/// origin's 120, less a margin for clocks, rounding and latency.
 const FRESH_S: f64 = 110.0;
 
-/// An answer.
+/// One line of the log.
 #[derive(Deserialize)]
-struct Answer {
+struct OriginLogLine {
     /// Unix seconds.
     at: f64,
-    /// Of its body.
+    /// The size of the body.
     bytes: u64,
-    /// 200 brings an object, 304 says that it is as it was.
+    /// 200 for a full object, 304 for an unchanged one.
     status: u16,
     uri: String,
 }
 
 /// The log so far.
-pub(crate) struct Log(Vec<Answer>);
+pub(crate) struct OriginAccessLog(Vec<OriginLogLine>);
 
-impl Log {
+impl OriginAccessLog {
     pub(crate) fn read(kube: &Kube) -> Result<Self, String> {
         kube.kubectl(&["logs", ORIGIN, "-c", "nginx"]).map(|text| Self::parse(&text))
     }
@@ -35,7 +35,7 @@ impl Log {
         Self(text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect())
     }
 
-    /// Answers.
+    /// The number of responses.
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
@@ -45,15 +45,16 @@ impl Log {
         self.0.iter().map(|answer| answer.bytes).sum()
     }
 
-    /// Paths of the objects that were sent whole, from the answer `from` on.
+    /// Paths of the objects that were sent in full, starting at response number `from`.
     pub(crate) fn sent(&self, from: usize) -> BTreeSet<&str> {
         let answers = self.0.get(from..).unwrap_or_default();
         let sent = answers.iter().filter(|answer| answer.status == 200);
         sent.map(|answer| answer.uri.as_str()).filter(|uri| uri.starts_with("/o/")).collect()
     }
 
-    /// Bytes that left the origin from the answer `from` on, of objects that the cluster had fresh.
-    pub(crate) fn bytes_again(&self, from: usize) -> u64 {
+    /// Bytes that the origin sent for objects that the cluster had fresh, starting at response
+    /// number `from`.
+    pub(crate) fn redundant_bytes(&self, from: usize) -> u64 {
         let (mut last, mut again) = (BTreeMap::new(), 0);
         for (number, answer) in self.0.iter().enumerate() {
             let before = last.insert(answer.uri.as_str(), answer.at);
@@ -65,7 +66,7 @@ impl Log {
 }
 
 #[test]
-fn only_what_is_fresh_is_sent_again() {
+fn only_resends_of_fresh_objects_count_as_redundant() {
     let line = |at: u32, bytes: u32, status: u32, uri: &str| {
         format!("{{\"at\":{at}.250,\"bytes\":{bytes},\"status\":{status},\"uri\":\"{uri}\"}}\n")
     };
@@ -77,7 +78,7 @@ fn only_what_is_fresh_is_sent_again() {
         line(130, 20, 200, "/o/20/b"),
         line(200, 10, 200, "/o/10/a"),
     ];
-    let log = Log::parse(&lines.concat());
-    assert_eq!((log.len(), log.bytes(), log.bytes_again(0)), (5, 60, 10));
-    assert_eq!((log.bytes_again(5), log.sent(3).len(), log.sent(4).len()), (0, 2, 1));
+    let log = OriginAccessLog::parse(&lines.concat());
+    assert_eq!((log.len(), log.bytes(), log.redundant_bytes(0)), (5, 60, 10));
+    assert_eq!((log.redundant_bytes(5), log.sent(3).len(), log.sent(4).len()), (0, 2, 1));
 }

@@ -1,6 +1,6 @@
-//! A private image in a registry as most public ones are: `operator/tests/e2e/private.py`. Each machine's
-//! containerd pulls it through the node on its machine, as the pool's `registryMirror` tells it, and by the
-//! login in a pod's secret.
+//! Pulls a private image from `operator/tests/e2e/private.py`, which behaves like most public
+//! registries. Each machine's containerd pulls through its local node, as configured by the pool's
+//! `registryMirror`, with the credentials in the pod's Secret.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
 use crate::mirror::{self, HOSTS_DIR};
 use crate::objects;
@@ -16,12 +16,12 @@ use crate::objects;
 /// The registry's name in images.
 const REGISTRY: &str = "private.example.com";
 const SITE: &str = "private";
-/// What a machine may cost the registry once another one has the image, in percent.
+/// The most that a further machine may fetch from the registry, in percent of the first pull.
 const AGAIN_PERCENT_MAX: u64 = 1;
 
-/// The registry, as it tells of itself.
+/// The registry's description of itself.
 #[derive(Deserialize)]
-struct Facts {
+struct RegistryFacts {
     registry: String,
     blobs: String,
     image: String,
@@ -30,14 +30,14 @@ struct Facts {
     logs: Vec<String>,
 }
 
-impl Facts {
+impl RegistryFacts {
     fn read(folder: &Path) -> Result<Self, String> {
         let file = folder.join("private/facts.json");
         let text = fs::read(&file).map_err(|error| format!("{}: {error}", file.display()))?;
         serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", file.display()))
     }
 
-    /// Bytes of bodies that left the registry and the store of its blobs.
+    /// Body bytes that the registry and its blob store have sent.
     fn sent(&self) -> u64 {
         let logs = self.logs.iter().filter_map(|log| fs::read_to_string(log).ok());
         let bytes = |log: String| -> u64 {
@@ -47,23 +47,23 @@ impl Facts {
     }
 }
 
-/// The pool's field, where the machines' containerd is the proof's.
-pub(crate) fn field(kube: &Kube) -> Value {
+/// The pool's `registryMirror`; null unless the test controls the machines' containerd.
+pub(crate) fn registry_mirror_spec(kube: &Kube) -> Value {
     match kube.settings.machines {
         Some(_) => json!({ "registries": [REGISTRY], "hostsDir": format!("/{HOSTS_DIR}") }),
         None => Value::Null,
     }
 }
 
-/// The file that it makes on a machine.
+/// The file that `registryMirror` writes on a machine.
 fn hosts(folder: &Path, machine: &str) -> PathBuf {
     folder.join(machine).join(HOSTS_DIR).join(REGISTRY).join("hosts.toml")
 }
 
 /// Waits until the file is gone from every machine.
-pub(crate) fn is_gone(kube: &Kube, machines: &[Value]) -> Result<(), String> {
+pub(crate) fn wait_for_hosts_removal(kube: &Kube, machines: &[Value]) -> Result<(), String> {
     let Some(folder) = &kube.settings.machines else { return Ok(()) };
-    kube.wait(60.0, "the end of what registryMirror wrote", || {
+    kube.wait(60.0, "removal of registryMirror's files", || {
         let left = machines.iter().map(|machine| hosts(folder, &name(machine)));
         match left.into_iter().find(|file| file.exists()) {
             Some(file) => Err(format!("{} is still there", file.display())),
@@ -72,12 +72,13 @@ pub(crate) fn is_gone(kube: &Kube, machines: &[Value]) -> Result<(), String> {
     })
 }
 
-/// Machines pull the image one after the other; one without a login, or with a stranger's, gets nothing.
-pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> Found {
+/// Machines pull the image one after another. A pull without credentials, or with another user's,
+/// is refused.
+pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> StepOutcome {
     let Some(folder) = &kube.settings.machines else {
         return Ok("no private image was pulled".to_owned());
     };
-    let facts = Facts::read(folder)?;
+    let facts = RegistryFacts::read(folder)?;
     let image = format!("{REGISTRY}/{}:1", facts.image);
     kube.apply(&[
         json!({
@@ -110,9 +111,11 @@ pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> Found {
     let (first, others) = cost.split_first().ok_or("there is no machine")?;
     if *first < mirror::IMAGE_BYTES || others.iter().any(|it| it * 100 > first * AGAIN_PERCENT_MAX)
     {
-        return Err(format!("the private image cost the registry {cost:?} bytes, a machine each"));
+        return Err(format!("the private image cost the registry {cost:?} bytes, by machine"));
     }
-    Ok(format!("a private one cost its registry {cost:?} bytes, and strangers got nothing"))
+    Ok(format!(
+        "a private image cost its registry {cost:?} bytes, and unauthorized pulls were refused"
+    ))
 }
 
 /// A login for the registry, as `kubectl create secret docker-registry` writes it.
@@ -142,7 +145,7 @@ fn refused(kube: &Kube, machine: &str, image: &str, secret: Option<&str>) -> Res
 }
 
 #[test]
-fn a_login_is_what_kubelets_read() {
+fn login_secret_has_the_docker_config_format() {
     let secret = login("reader", "alice:a:b");
     let logins: Value =
         serde_json::from_str(secret["stringData"][".dockerconfigjson"].as_str().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! The table, and the document that runs of single steps add to.
+//! Prints the result table, and writes the JSON file to which runs of single steps add.
 
 use std::fs;
 use std::io::{Write, stdout};
@@ -6,22 +6,22 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use crate::Found;
-use crate::load::Sums;
-use crate::settings::Settings;
+use crate::StepOutcome;
+use crate::load::LoadTotals;
+use crate::settings::ProofSettings;
 
-/// Failures that are shown of a step; the document has them all.
+/// Most failures printed per step; the JSON file has all of them.
 const SHOWN_MAX: usize = 8;
 
-/// A step's figures.
-pub(crate) struct Row(Value);
+/// A step's results.
+pub(crate) struct StepRow(Value);
 
-impl Row {
+impl StepRow {
     pub(crate) fn new(
         name: &str,
-        found: Found,
+        found: StepOutcome,
         (took_s, origin_bytes): (f64, u64),
-        (before, after): (&Sums, &Sums),
+        (before, after): (&LoadTotals, &LoadTotals),
     ) -> Self {
         let (note, done) = match found {
             Ok(note) => (note, true),
@@ -39,14 +39,14 @@ impl Row {
         }))
     }
 
-    /// Marks a step that may cost requests, since a machine dies without a word: at most so many, and
-    /// none with wrong bytes. Its table counts them apart.
-    pub(crate) fn sudden(mut self, lost_max: u64) -> Self {
+    /// Marks a step in which a machine dies without warning. It may lose up to `lost_max` requests,
+    /// which the table counts separately, but must never deliver wrong bytes.
+    pub(crate) fn allow_losses(mut self, lost_max: u64) -> Self {
         self.0["lost_max"] = lost_max.into();
         self
     }
 
-    /// Marks a step that has to cost requests: without it nobody knows that the load can fail.
+    /// Marks a step that must lose requests, to show that the load can detect failures.
     pub(crate) fn control(mut self) -> Self {
         self.0["control"] = Value::Bool(true);
         self
@@ -54,13 +54,13 @@ impl Row {
 }
 
 /// All steps so far.
-pub(crate) struct Report {
+pub(crate) struct ProofReport {
     file: PathBuf,
     document: Value,
 }
 
-impl Report {
-    pub(crate) fn open(settings: &Settings) -> Self {
+impl ProofReport {
+    pub(crate) fn open(settings: &ProofSettings) -> Self {
         let file = settings.out.join("e2e.json");
         let fresh = settings.wants("install");
         let before = fs::read_to_string(&file).ok().filter(|_| !fresh);
@@ -77,13 +77,13 @@ impl Report {
     fn push(&mut self, row: Value) {
         let steps = self.document["steps"].as_array_mut().unwrap();
         steps.retain(|step| step["step"] != row["step"]);
-        say(&line(&row));
+        print_line(&line(&row));
         steps.push(row);
         fs::write(&self.file, serde_json::to_string_pretty(&self.document).unwrap()).unwrap();
     }
 
-    /// From `helm install` to the first answer.
-    pub(crate) fn say_install(&mut self, found: Result<(f64, String), String>) {
+    /// Records the time from `helm install` to the first response.
+    pub(crate) fn add_install(&mut self, found: Result<(f64, String), String>) {
         let (seconds, note) = found.unwrap();
         let row = json!({
             "step": "install", "done": true, "note": note, "seconds": (seconds * 10.0).round() / 10.0,
@@ -93,20 +93,20 @@ impl Report {
         self.push(row);
     }
 
-    pub(crate) fn add(&mut self, row: Row, failures: Vec<Value>) {
-        let Row(mut row) = row;
+    pub(crate) fn add(&mut self, row: StepRow, failures: Vec<Value>) {
+        let StepRow(mut row) = row;
         for failure in failures.iter().take(SHOWN_MAX) {
-            say(&format!("    {failure}"));
+            print_line(&format!("    {failure}"));
         }
         row["failures"] = Value::Array(failures);
         self.push(row);
     }
 
-    /// Prints all, and fails unless all is well.
+    /// Prints the table, and panics unless every step passed.
     pub(crate) fn finish(self) {
         let steps = self.document["steps"].as_array().unwrap();
-        say(&format!("\n{HEAD}"));
-        steps.iter().for_each(|row| say(&line(row)));
+        print_line(&format!("\n{HEAD}"));
+        steps.iter().for_each(|row| print_line(&line(row)));
         let (controls, steps): (Vec<_>, Vec<_>) =
             steps.iter().partition(|row| row["control"] == true);
         let sum = |key: &str| steps.iter().filter_map(|row| row[key].as_u64()).sum::<u64>();
@@ -114,9 +114,9 @@ impl Report {
         let lost = sudden.clone().filter_map(|row| row["failed"].as_u64()).sum::<u64>();
         let failed = (sum("failed") - lost, sum("wrong"));
         if lost > 0 {
-            say(&format!("{lost} requests were lost with the machine that died"));
+            print_line(&format!("{lost} requests were lost with the machine that died"));
         }
-        say(&format!(
+        print_line(&format!(
             "{} requests, {} failed, {} with wrong bytes, {} sent again; on {}",
             sum("requests"),
             failed.0,
@@ -124,19 +124,22 @@ impl Report {
             sum("resent"),
             self.document["rung"].as_str().unwrap_or_default()
         ));
-        say(&self.file.display().to_string());
+        print_line(&self.file.display().to_string());
         let undone: Vec<_> = steps.iter().filter(|row| row["done"] != true).collect();
         assert!(undone.is_empty(), "not done: {undone:?}");
         let noticed = |row: &&Value| row["failed"].as_u64() > Some(0);
-        assert!(controls.iter().all(noticed), "the load did not see what was done to it");
+        assert!(controls.iter().all(noticed), "the load did not detect the injected fault");
         let mut bounded = sudden.map(|row| (row["failed"].as_u64(), row["lost_max"].as_u64()));
-        assert!(bounded.all(|(lost, max)| lost <= max), "too much was lost with the machine");
+        assert!(
+            bounded.all(|(lost, max)| lost <= max),
+            "too many requests were lost with the machine"
+        );
         assert_eq!(failed, (0, 0), "requests failed, or had wrong bytes");
     }
 }
 
-/// Whoever started the proof follows it.
-fn say(line: &str) {
+/// Prints progress directly, bypassing the test harness's output capture.
+fn print_line(line: &str) {
     drop(writeln!(stdout(), "{line}"));
 }
 

@@ -1,37 +1,37 @@
-//! What runs once and has a result: a purge, a prefetch, and the chart's own two tests.
+//! Steps that run once and have a result: a purge, a prefetch, and the chart's two tests.
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
 use crate::objects::HOST;
-use crate::origin::Log;
+use crate::origin::OriginAccessLog;
 use crate::steps;
 use crate::trouble::pods;
 
 /// URLs of the prefetch.
 const URLS: usize = 20;
-/// Seconds after its end at which a purge or prefetch is deleted: more than a look takes.
+/// The TTL of a finished purge or prefetch, in seconds: longer than one poll takes.
 const KEPT_S: u64 = 8;
-/// The scenario of the chart's load test, and what is smaller than there. It purges, so that the job
-/// has to find the nodes' admin listeners too.
+/// The scenario of the chart's load test, and overrides that shrink it. It purges, so the job must
+/// also find the nodes' admin listeners.
 const SCENARIO: (&str, [&str; 2]) = ("purge-storm", ["--set=duration=10s", "--set=rate=50"]);
 
 /// The chart's test of the cluster.
-pub(crate) fn helm_test(kube: &Kube) -> Found {
+pub(crate) fn helm_test(kube: &Kube) -> StepOutcome {
     let args = ["test", CLUSTER, "--namespace", NAMESPACE, "--timeout", "90s"];
     let passed =
-        kube.plain_helm("helm", &args).map(|_| "the tier told of all its members".to_owned());
+        kube.plain_helm("helm", &args).map(|_| "the tier reported all its members".to_owned());
     passed.map_err(|why| {
         // Helm deletes the pod of a test that passed.
-        let said = kube.kubectl(&["logs", &format!("{CLUSTER}-test")]);
-        format!("{why}; its pod: {}", said.unwrap_or_else(|none| none))
+        let log = kube.kubectl(&["logs", &format!("{CLUSTER}-test")]);
+        format!("{why}; its pod: {}", log.unwrap_or_else(|none| none))
     })
 }
 
-/// Everything is purged while it is asked for, and some of it got before anybody asks.
-pub(crate) fn purge_and_prefetch(kube: &Kube) -> Found {
-    let log = Log::read(kube)?;
+/// Purges everything under load, then prefetches some of the objects.
+pub(crate) fn purge_and_prefetch(kube: &Kube) -> StepOutcome {
+    let log = OriginAccessLog::read(kube)?;
     let nodes = pods(kube, "node").len() as u64;
     let paths: Vec<&str> = log.sent(0).into_iter().take(URLS).collect();
     let urls: Vec<String> = paths.iter().map(|path| format!("http://{HOST}{path}")).collect();
@@ -40,35 +40,38 @@ pub(crate) fn purge_and_prefetch(kube: &Kube) -> Found {
     let purged = complete(kube, (purge, "CachePurge"), purges)?;
     let acknowledged = purged["nodesAcknowledged"].as_u64();
     if purged["done"] != 1 || purged["failed"] != 0 || acknowledged < Some(nodes) {
-        return Err(format!("{nodes} nodes, and the purge says {purged}"));
+        return Err(format!("{nodes} nodes, but the purge's status is {purged}"));
     }
     let fetched = complete(kube, (prefetch, "CachePrefetch"), json!({ "urls": urls }))?;
     let (total, done) = (fetched["total"].as_u64(), fetched["done"].as_u64());
     if done != total || total < Some(urls.len() as u64 * nodes) || fetched["failed"] != 0 {
-        return Err(format!("{} URLs, {nodes} nodes, and it says {fetched}", urls.len()));
+        return Err(format!(
+            "{} URLs, {nodes} nodes, but the prefetch's status is {fetched}",
+            urls.len()
+        ));
     }
-    let after = Log::read(kube)?;
+    let after = OriginAccessLog::read(kube)?;
     let sent = after.sent(log.len());
     if let Some(kept) = paths.iter().find(|path| !sent.contains(*path)) {
-        return Err(format!("{kept} was purged and did not leave the origin again"));
+        return Err(format!("{kept} was purged and was not fetched from the origin again"));
     }
-    kube.wait(60.0, "the end of what is over", || {
-        let there = |kind: &&str| !kube.get(kind, "proof").is_null();
-        match [purge, prefetch].into_iter().find(there) {
+    kube.wait(60.0, "deletion of finished runs", || {
+        let exists = |kind: &&str| !kube.get(kind, "proof").is_null();
+        match [purge, prefetch].into_iter().find(exists) {
             None => Ok(()),
             Some(kind) => Err(format!("the {kind} is still there")),
         }
     })?;
     Ok(format!(
-        "purged on {} nodes; {} objects had before anybody asked",
+        "purged on {} nodes; {} objects prefetched",
         acknowledged.unwrap_or_default(),
         done.unwrap_or_default()
     ))
 }
 
-/// Makes an object that runs once, and waits for its end; its status.
+/// Creates a run, waits until it is complete, and returns its status.
 fn complete(kube: &Kube, (resource, kind): (&str, &str), mut spec: Value) -> Result<Value, String> {
-    // One that an earlier run left cannot be changed.
+    // An object left by an earlier run is immutable.
     kube.kubectl(&["delete", resource, "proof", "--ignore-not-found"])?;
     spec["clusterRef"] = json!({ "name": CLUSTER });
     spec["ttlSecondsAfterFinished"] = json!(KEPT_S);
@@ -81,7 +84,7 @@ fn complete(kube: &Kube, (resource, kind): (&str, &str), mut spec: Value) -> Res
         status = kube.get(resource, "proof")["status"].clone();
         match condition(&status, "Complete") {
             Some(complete) if complete["status"] == "True" => Ok(()),
-            not_yet => Err(format!("it says {not_yet:?}")),
+            not_yet => Err(format!("its Complete condition is {not_yet:?}")),
         }
     })?;
     Ok(status)
@@ -91,8 +94,8 @@ fn condition<'a>(status: &'a Value, which: &str) -> Option<&'a Value> {
     status["conditions"].as_array()?.iter().find(|condition| condition["type"] == which)
 }
 
-/// The chart's load test, as a job beside the load of the proof; then it is taken away again.
-pub(crate) fn load_test(kube: &Kube) -> Found {
+/// Runs the chart's load test as a job beside the background load, then removes it.
+pub(crate) fn load_test(kube: &Kube) -> StepOutcome {
     let (scenario, args) = SCENARIO;
     let image = json!({ "tag": kube.settings.versions[0] });
     let wanted = json!({
@@ -103,17 +106,17 @@ pub(crate) fn load_test(kube: &Kube) -> Found {
     set_load_test(kube, json!({ "enabled": false }))?;
     let report = report?;
     let requests = &report["requests"];
-    let figures = format!("{} requests, {} failed", requests["verified"], requests["failed"]);
+    let summary = format!("{} requests, {} failed", requests["verified"], requests["failed"]);
     if report["ok"] != true || requests["verified"].as_u64() < Some(1) {
-        return Err(format!("{scenario}: {figures}, thresholds {}", report["thresholds"]));
+        return Err(format!("{scenario}: {summary}, thresholds {}", report["thresholds"]));
     }
-    kube.wait(60.0, "the end of its site", || {
+    kube.wait(60.0, "removal of its site", || {
         match kube.get("cachesite", &format!("{CLUSTER}-load-test")).is_null() {
             true => kube.is_ready("cachesite", "files"),
             false => Err("it is still there".to_owned()),
         }
     })?;
-    Ok(format!("{scenario}: {figures}"))
+    Ok(format!("{scenario}: {summary}"))
 }
 
 fn set_load_test(kube: &Kube, values: Value) -> Result<(), String> {
@@ -122,7 +125,7 @@ fn set_load_test(kube: &Kube, values: Value) -> Result<(), String> {
     kube.helm(&args, &json!({ "loadTest": values })).map(|_| ())
 }
 
-/// The job's report, which its log ends with: JSON, then a page.
+/// Reads the report at the end of the job's log: JSON, followed by an HTML page.
 fn load_test_report(kube: &Kube) -> Result<Value, String> {
     let job = format!("{CLUSTER}-load-test");
     let mut status = Value::Null;
@@ -134,11 +137,11 @@ fn load_test_report(kube: &Kube) -> Result<Value, String> {
     // Pods that came before the site was known have failed, and have no report.
     let mut log = String::new();
     for pod in kube.list("pods", &format!("batch.kubernetes.io/job-name={job}")) {
-        let said = kube.kubectl(&["logs", &name(&pod), "-c", "load-test"]);
-        log = said.ok().filter(|said| said.contains("<!doctype html>")).unwrap_or(log);
+        let pod_log = kube.kubectl(&["logs", &name(&pod), "-c", "load-test"]);
+        log = pod_log.ok().filter(|said| said.contains("<!doctype html>")).unwrap_or(log);
     }
     let begin = log.find("{\n").ok_or_else(|| format!("there is no report; the job: {status}"))?;
     let report = serde_json::Deserializer::from_str(&log[begin..]).into_iter().next();
     let report = report.ok_or("the report is empty")?;
-    report.map_err(|error| format!("the report is no JSON: {error}"))
+    report.map_err(|error| format!("the report is not valid JSON: {error}"))
 }

@@ -1,31 +1,31 @@
-//! What the variables say; `operator/tests/e2e/run.sh` sets them and says what they mean.
+//! Reads the test's environment variables; `operator/tests/e2e/run.sh` sets and documents them.
 
 use std::path::PathBuf;
 
 /// The settings of a run.
 #[derive(Clone)]
-pub(crate) struct Settings {
+pub(crate) struct ProofSettings {
     /// Names or parts of names of the steps; empty: all.
     steps: Vec<String>,
     /// The version that is installed, and the one that is upgraded to.
     pub(crate) versions: [String; 2],
-    /// What goes before the images' names.
+    /// The prefix of image names.
     pub(crate) registry: String,
     /// When images are pulled.
     pub(crate) pull_policy: String,
     /// The origin's image.
     pub(crate) nginx: String,
-    /// Requests a second.
+    /// Requests per second.
     pub(crate) rate: String,
     /// The folder for logs and results.
     pub(crate) out: PathBuf,
     /// Where the pods run, for the report.
     pub(crate) rung: String,
-    /// The folder with one for each machine, which has the machine's `/run`; none where the machines are out
-    /// of reach.
+    /// The folder with one subfolder per machine, which holds that machine's `/run`; `None` if the
+    /// machines are not accessible.
     pub(crate) machines: Option<PathBuf>,
-    /// The folder with the CRDs of Prometheus' operator, for a cluster that has none; none where CRDs are
-    /// not the proof's to make.
+    /// The folder with the Prometheus operator's CRDs, for a cluster without them; `None` if the
+    /// test must not install CRDs.
     pub(crate) definitions: Option<PathBuf>,
 }
 
@@ -37,7 +37,7 @@ fn variable(name: &str, default: &str) -> String {
     std::env::var(name).ok().filter(|text| !text.is_empty()).unwrap_or_else(|| default.to_owned())
 }
 
-impl Settings {
+impl ProofSettings {
     pub(crate) fn from_environment() -> Self {
         assert!(std::env::var_os("KUBECONFIG").is_some(), "KUBECONFIG names no cluster");
         let steps = variable("STEPS", "");
@@ -64,12 +64,12 @@ impl Settings {
         }
     }
 
-    /// Whether a step is asked for.
+    /// Whether a step is selected.
     pub(crate) fn wants(&self, step: &str) -> bool {
         self.steps.is_empty() || self.names(step)
     }
 
-    /// Whether it is asked for by name.
+    /// Whether a step is selected explicitly by name.
     pub(crate) fn names(&self, step: &str) -> bool {
         self.steps.iter().any(|part| step.contains(part.as_str()))
     }
@@ -79,7 +79,7 @@ impl Settings {
         format!("{}:{version}", self.repository(name))
     }
 
-    /// The same without the version.
+    /// An image's name without the version.
     pub(crate) fn repository(&self, name: &str) -> String {
         match self.registry.trim_end_matches('/') {
             "" => name.to_owned(),

@@ -1,21 +1,21 @@
-//! What people do to a cluster on purpose: install, upgrade, resize.
+//! Steps for planned changes: install, upgrade, resize.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
 
-use crate::Found;
-use crate::kube::{CLUSTER, Kube, NAMESPACE, OPERATOR, POOL, Watch, name, serves};
-use crate::machines::answered;
+use crate::StepOutcome;
+use crate::kube::{CLUSTER, Kube, NAMESPACE, OPERATOR, POOL, ProofStopwatch, name, serves};
+use crate::machines::requests_served;
 use crate::objects::{self, HOST, ORIGIN};
 use crate::origin;
 use crate::trouble::{pods, under_kills};
 
 /// Release of the operator.
 const OPERATOR_RELEASE: &str = "shoal";
-/// What the origin may send again while new nodes warm up: two of the largest objects. Nodes that had
-/// from it what others have would take several times as much.
+/// The most that the origin may resend while new nodes warm up: two of the largest objects. Nodes
+/// that fetched from the origin instead of from peers would need several times as much.
 pub(crate) const WARM_UP_BYTES_MAX: u64 = 8 << 20;
 /// Requests that each node answers until it counts as warm.
 const WARM_UP_REQUESTS: u64 = 60;
@@ -74,20 +74,22 @@ pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
         false => Err("its pod is not ready".to_owned()),
     })?;
     let version = &kube.settings.versions[0];
-    let watch = Watch::start();
+    let watch = ProofStopwatch::start();
     operator(kube, version)?;
     let operator_s = watch.seconds();
     cluster(kube, version)?;
-    let asked = format!("/api/v1/namespaces/{NAMESPACE}/services/{CLUSTER}:http/proxy/ready");
-    kube.wait(180.0, "nobody answers", || kube.kubectl(&["get", "--raw", &asked]).map(|_| ()))?;
+    let ready_path = format!("/api/v1/namespaces/{NAMESPACE}/services/{CLUSTER}:http/proxy/ready");
+    kube.wait(180.0, "the first response", || {
+        kube.kubectl(&["get", "--raw", &ready_path]).map(|_| ())
+    })?;
     let seconds = watch.seconds();
-    kube.settled(180.0)?;
-    let whole_s = watch.seconds();
-    let note = format!("operator after {operator_s:.0} s, all ready after {whole_s:.0} s");
+    kube.wait_ready(180.0)?;
+    let all_ready_s = watch.seconds();
+    let note = format!("operator after {operator_s:.0} s, all ready after {all_ready_s:.0} s");
     Ok((seconds, note))
 }
 
-/// Pods by role and version, of those that serve.
+/// Counts the serving pods by role and version.
 pub(crate) fn serving(kube: &Kube) -> BTreeMap<(String, String), usize> {
     let mut seen = BTreeMap::new();
     for pod in kube.list("pods", &format!("shoal.dev/cluster={CLUSTER}")) {
@@ -102,23 +104,23 @@ pub(crate) fn serving(kube: &Kube) -> BTreeMap<(String, String), usize> {
 }
 
 /// Rolls all tiers to the next version; both versions have to be seen serving side by side.
-pub(crate) fn upgrade(kube: &Kube) -> Found {
+pub(crate) fn upgrade(kube: &Kube) -> StepOutcome {
     let new = &kube.settings.versions[1];
     // Helm waits until all of the operator's pods are ready: they are killed after that.
     operator(kube, new)?;
     cluster(kube, new)?;
-    under_kills(kube, || rolled(kube))
+    under_kills(kube, || wait_for_rollout(kube))
 }
 
-fn rolled(kube: &Kube) -> Found {
+fn wait_for_rollout(kube: &Kube) -> StepOutcome {
     let [old, new] = &kube.settings.versions;
     let mut mixed = [0_usize; 2];
-    let (mut looks, count) = (0, |seen: &BTreeMap<_, usize>, role: &str, version: &String| {
+    let (mut polls, count) = (0, |seen: &BTreeMap<_, usize>, role: &str, version: &String| {
         seen.get(&(role.to_owned(), version.clone())).copied().unwrap_or_default()
     });
     kube.wait(600.0, "the upgrade", || {
         let seen = serving(kube);
-        looks += 1;
+        polls += 1;
         for (mixed, role) in mixed.iter_mut().zip(["super", "node"]) {
             let both = count(&seen, role, old) > 0 && count(&seen, role, new) > 0;
             *mixed += usize::from(both);
@@ -129,12 +131,12 @@ fn rolled(kube: &Kube) -> Found {
         kube.is_ready("cachecluster", CLUSTER)?;
         kube.is_ready("cachepool", POOL)
     })?;
-    // The last that left is up until its lease has run out.
-    kube.wait(60.0, "the members' own word", || {
+    // The last member that left counts as up until its lease expires.
+    kube.wait(60.0, "the version that members report", || {
         let version = kube.get("cachecluster", CLUSTER)["status"]["version"].clone();
         match version.as_str() == Some(new) {
             true => Ok(()),
-            false => Err(format!("they say that they run {version}, not {new}")),
+            false => Err(format!("they report version {version}, not {new}")),
         }
     })?;
     if mixed.contains(&0) {
@@ -142,18 +144,18 @@ fn rolled(kube: &Kube) -> Found {
     }
     let [supers, nodes] = mixed;
     Ok(format!(
-        "{old} to {new}; both served side by side in {supers} (super-nodes) and {nodes} (nodes) of \
-         {looks} looks"
+        "{old} to {new}; both served side by side in {supers} (super-nodes) and {nodes} (nodes) \
+         of {polls} polls"
     ))
 }
 
-fn super_nodes(kube: &Kube, replicas: usize) -> Found {
+fn super_nodes(kube: &Kube, replicas: usize) -> StepOutcome {
     kube.patch(
         "cachecluster",
         CLUSTER,
         &json!({ "spec": { "superNodes": { "replicas": replicas } } }),
     )?;
-    kube.settled(400.0)?;
+    kube.wait_ready(400.0)?;
     let quorum = kube.get("cachecluster", CLUSTER)["status"]["quorum"].clone();
     let members = kube.list("cachemembers", "app.kubernetes.io/instance=demo").len();
     if quorum != format!("{replicas}/{replicas}") {
@@ -162,19 +164,19 @@ fn super_nodes(kube: &Kube, replicas: usize) -> Found {
     Ok(format!("quorum {quorum}, {members} CacheMembers"))
 }
 
-pub(crate) fn more_super_nodes(kube: &Kube) -> Found {
+pub(crate) fn more_super_nodes(kube: &Kube) -> StepOutcome {
     under_kills(kube, || super_nodes(kube, 5))
 }
 
-pub(crate) fn fewer_super_nodes(kube: &Kube) -> Found {
+pub(crate) fn fewer_super_nodes(kube: &Kube) -> StepOutcome {
     under_kills(kube, || super_nodes(kube, 3))
 }
 
-/// Scales the pool, and waits until it has so many pods.
-pub(crate) fn nodes(kube: &Kube, replicas: usize) -> Found {
+/// Scales the pool, and waits until it has that many pods.
+pub(crate) fn scale_pool(kube: &Kube, replicas: usize) -> StepOutcome {
     let to = format!("--replicas={replicas}");
     kube.kubectl(&["scale", "cachepool", POOL, &to])?;
-    kube.settled(400.0)?;
+    kube.wait_ready(400.0)?;
     let selector = format!("shoal.dev/pool={POOL}");
     kube.wait(120.0, "the pods", || match kube.list("pods", &selector).len() {
         count if count == replicas => Ok(()),
@@ -190,7 +192,7 @@ pub(crate) fn nodes(kube: &Kube, replicas: usize) -> Found {
 pub(crate) fn warm(kube: &Kube) -> Result<(), String> {
     kube.wait(90.0, "warm nodes", || {
         for node in pods(kube, "node").iter().map(name) {
-            let count = answered(kube, &node)?;
+            let count = requests_served(kube, &node)?;
             if count < WARM_UP_REQUESTS {
                 return Err(format!("{node} has answered {count} of {WARM_UP_REQUESTS} requests"));
             }
@@ -199,12 +201,12 @@ pub(crate) fn warm(kube: &Kube) -> Result<(), String> {
     })
 }
 
-/// New nodes have from others what these have, and not from the origin.
-pub(crate) fn more_nodes(kube: &Kube) -> Found {
-    let before = origin::Log::read(kube)?.len();
-    let names = nodes(kube, 6)?;
+/// New nodes fetch from their peers, not from the origin.
+pub(crate) fn more_nodes(kube: &Kube) -> StepOutcome {
+    let before = origin::OriginAccessLog::read(kube)?.len();
+    let names = scale_pool(kube, 6)?;
     warm(kube)?;
-    let again = origin::Log::read(kube)?.bytes_again(before);
+    let again = origin::OriginAccessLog::read(kube)?.redundant_bytes(before);
     if again > WARM_UP_BYTES_MAX {
         return Err(format!(
             "the origin sent {again} bytes again that other nodes had, more than {WARM_UP_BYTES_MAX}"
@@ -213,6 +215,6 @@ pub(crate) fn more_nodes(kube: &Kube) -> Found {
     Ok(format!("{names}; {again} bytes from the origin that other nodes had"))
 }
 
-pub(crate) fn fewer_nodes(kube: &Kube) -> Found {
-    nodes(kube, 2)
+pub(crate) fn fewer_nodes(kube: &Kube) -> StepOutcome {
+    scale_pool(kube, 2)
 }

@@ -1,5 +1,4 @@
-//! What happens to a cluster: pods, volumes and the operator itself are lost; and what is changed
-//! while it runs.
+//! Steps that lose pods, volumes and the operator itself, and that change a running cluster.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
@@ -7,49 +6,51 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::Found;
+use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, OPERATOR, POOL, name, sleep_s};
 use crate::steps;
 
-/// Before the first kill of an operator, so that a short step meets one, too.
+/// Delay before the first kill, short enough that even a short step sees one.
 const FIRST_KILL_AFTER: Duration = Duration::from_secs(1);
-/// Between two kills. The other operator acts within 5 s, and gets something done before it is next.
+/// Interval between kills. The other operator takes over within 5 s, and makes progress before it
+/// is killed in turn.
 const KILL_EVERY: Duration = Duration::from_secs(8);
-/// Before another look while nobody leads.
-const NOBODY_WAIT: Duration = Duration::from_millis(500);
+/// Poll interval while there is no leader.
+const NO_LEADER_WAIT: Duration = Duration::from_millis(500);
 
 pub(crate) fn pods(kube: &Kube, role: &str) -> Vec<Value> {
     kube.list("pods", &format!("shoal.dev/cluster={CLUSTER},shoal.dev/role={role}"))
 }
 
-/// A super-node loses its pod and its volume at once, the leader: a new identity takes its place.
-pub(crate) fn lose_volume(kube: &Kube) -> Found {
+/// The leader loses its pod and its volume at once, and a super-node with a new identity replaces
+/// it.
+pub(crate) fn lose_volume(kube: &Kube) -> StepOutcome {
     let leader = kube.get("cachecluster", CLUSTER)["status"]["leader"].clone();
-    let leader = leader.as_str().ok_or("nobody leads")?.to_owned();
+    let leader = leader.as_str().ok_or("there is no leader")?.to_owned();
     let volume = format!("data-{leader}");
     kube.kubectl(&["delete", "persistentvolumeclaim", &volume, "--wait=false"])?;
     kube.kubectl(&["delete", "pod", &leader, "--wait=false"])?;
-    kube.wait(300.0, "the lost one's place", || {
+    kube.wait(300.0, "replacement of the lost super-node", || {
         if kube.get("cachemember", &leader)["metadata"]["name"].is_string() {
             return Err(format!("{leader} is still there"));
         }
         kube.is_ready("cachecluster", CLUSTER)
     })?;
-    kube.settled(120.0)?;
+    kube.wait_ready(120.0)?;
     let quorum = kube.get("cachecluster", CLUSTER)["status"]["quorum"].clone();
     Ok(format!("the leader, {leader}; then quorum {quorum}"))
 }
 
 /// Somebody deletes a node's pod.
-pub(crate) fn delete_node(kube: &Kube) -> Found {
+pub(crate) fn delete_node(kube: &Kube) -> StepOutcome {
     let pod = pods(kube, "node").first().map(name).ok_or("no node")?;
     kube.kubectl(&["delete", "pod", &pod, "--wait=true"])?;
-    kube.settled(180.0)?;
+    kube.wait_ready(180.0)?;
     Ok(pod)
 }
 
-/// The site loses its host for a moment: what is asked meanwhile has to fail.
-pub(crate) fn lose_host(kube: &Kube) -> Found {
+/// Removes the site's host for a moment; requests during that time must fail.
+pub(crate) fn lose_host(kube: &Kube) -> StepOutcome {
     let hosts = kube.get("cachesite", "files")["spec"]["hosts"].clone();
     let other = json!({ "spec": { "hosts": ["other.proof.invalid"] } });
     kube.patch("cachesite", "files", &other)?;
@@ -60,16 +61,16 @@ pub(crate) fn lose_host(kube: &Kube) -> Found {
     Ok("the site had another host for a while: requests have to fail".to_owned())
 }
 
-/// Does `act` while the operator that leads is killed again and again. It ends between any two of its
-/// calls, and does not finish what it began.
-pub(crate) fn under_kills(kube: &Kube, act: impl FnOnce() -> Found) -> Found {
-    // It ends with `act`, however that ends.
+/// Runs `act` while the leading operator is killed repeatedly, at arbitrary points between its
+/// calls.
+pub(crate) fn under_kills(kube: &Kube, act: impl FnOnce() -> StepOutcome) -> StepOutcome {
+    // The killer stops when `act` returns or panics.
     let (acting, over) = channel::<()>();
     thread::scope(|scope| {
         let killer = scope.spawn(move || kill_leaders(kube, &over));
         let found = act();
         drop(acting);
-        let kills = killer.join().map_err(|_| "who kills the operator panicked")?;
+        let kills = killer.join().map_err(|_| "the thread that kills the operator panicked")?;
         match (found?, kills) {
             (_, 0) => Err("the operator was never killed".to_owned()),
             (note, kills) => Ok(format!("{note}; the operator killed {kills} times")),
@@ -82,7 +83,7 @@ fn kill_leaders(kube: &Kube, over: &Receiver<()>) -> usize {
     while over.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
         let killed = kill_leader(kube).is_ok();
         kills += usize::from(killed);
-        wait = if killed { KILL_EVERY } else { NOBODY_WAIT };
+        wait = if killed { KILL_EVERY } else { NO_LEADER_WAIT };
     }
     kills
 }
@@ -91,26 +92,26 @@ fn kill_leader(kube: &Kube) -> Result<(), String> {
     let lease = ["get", "lease", "shoal-operator", "-o", "jsonpath={.spec.holderIdentity}"];
     let leader = kube.kubectl(&[&["--namespace", OPERATOR], &lease[..]].concat())?;
     if leader.is_empty() {
-        return Err("nobody leads".to_owned());
+        return Err("there is no leader".to_owned());
     }
     let delete = ["--namespace", OPERATOR, "delete", "pod", leader.as_str(), "--wait=false"];
     kube.kubectl(&delete).map(|_| ())
 }
 
 /// All of the operator's pods are killed at once, in the middle of a change.
-pub(crate) fn kill_operator(kube: &Kube) -> Found {
+pub(crate) fn kill_operator(kube: &Kube) -> StepOutcome {
     kube.kubectl(&["scale", "cachepool", POOL, "--replicas=3"])?;
     sleep_s(2);
     let selector = "app.kubernetes.io/component=operator";
     let args = ["delete", "pods", "-l", selector, "--force", "--grace-period=0"];
-    let said = kube.kubectl(&[&["--namespace", OPERATOR], &args[..]].concat())?;
-    steps::nodes(kube, 3)?;
-    steps::nodes(kube, 2)?;
-    Ok(format!("{} pods, while the pool grew from 2 to 3", said.lines().count()))
+    let deleted = kube.kubectl(&[&["--namespace", OPERATOR], &args[..]].concat())?;
+    steps::scale_pool(kube, 3)?;
+    steps::scale_pool(kube, 2)?;
+    Ok(format!("{} pods, while the pool grew from 2 to 3", deleted.lines().count()))
 }
 
-/// Every member's certificate is replaced, and taken in by who shows it.
-pub(crate) fn rotate_certificates(kube: &Kube) -> Found {
+/// Replaces every member's certificate, and waits until all members have loaded theirs.
+pub(crate) fn rotate_certificates(kube: &Kube) -> StepOutcome {
     let all = format!("shoal.dev/cluster={CLUSTER}");
     let secrets = || {
         let secrets = kube.list("secrets", &all);
@@ -123,28 +124,28 @@ pub(crate) fn rotate_certificates(kube: &Kube) -> Found {
     }
     kube.wait(120.0, "new certificates", || {
         let same = secrets().into_iter().filter(|entry| before.contains(entry)).count();
-        if same == 0 { Ok(()) } else { Err(format!("{same} are as they were")) }
+        if same == 0 { Ok(()) } else { Err(format!("{same} are unchanged")) }
     })?;
-    // Machines bring a changed secret to its pods within a minute or so; members say when they read.
-    kube.wait(180.0, "nobody took in", || {
+    // The kubelet updates a changed Secret within about a minute; members log when they load it.
+    kube.wait(180.0, "reload of the certificates", || {
         let members = [pods(kube, "super"), pods(kube, "node")].concat();
-        let read = members.iter().filter(|pod| took_in(kube, &name(pod))).count();
+        let read = members.iter().filter(|pod| has_loaded_certificate(kube, &name(pod))).count();
         match read == members.len() {
             true => Ok(()),
-            false => Err(format!("{read} of {} members took theirs in", members.len())),
+            false => Err(format!("{read} of {} members have loaded theirs", members.len())),
         }
     })?;
-    kube.settled(60.0)?;
-    Ok(format!("{} certificates replaced, and taken in without a restart", before.len()))
+    kube.wait_ready(60.0)?;
+    Ok(format!("{} certificates replaced, and loaded without a restart", before.len()))
 }
 
-fn took_in(kube: &Kube, pod: &str) -> bool {
+fn has_loaded_certificate(kube: &Kube, pod: &str) -> bool {
     let log = kube.kubectl(&["logs", pod, "--since=10m"]).unwrap_or_default();
     log.lines().any(|line| line.contains("there is a new certificate"))
 }
 
 /// The site's policy is changed.
-pub(crate) fn change_site(kube: &Kube) -> Found {
+pub(crate) fn change_site(kube: &Kube) -> StepOutcome {
     let site = kube.get("cachesite", "files");
     let before = site["status"]["revision"].clone();
     let bytes = site["spec"]["maxObjectBytes"].as_u64().unwrap_or(64 << 20) + 1;

@@ -27,7 +27,7 @@ fn manifest() -> impl Strategy<Value = Manifest> {
                 labels: Labels { hashes: vec![length], every_tag: known },
             };
             let chunks = chunk_count(length, limits::CHUNK_BYTES_MIN);
-            let hashes = (0..chunks).map(|i| ChunkHash::of(&i.to_le_bytes())).collect();
+            let hashes = (0..chunks).map(|i| ChunkHash::from_chunk(&i.to_le_bytes())).collect();
             Manifest::new(head, length, hashes).unwrap()
         },
     )
@@ -60,17 +60,17 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn arbitrary_bytes(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_are_refused_or_within_limits(bytes in prop::collection::vec(any::<u8>(), 0..400)) {
         within_limits(&bytes)?;
     }
 
     #[test]
-    fn a_manifest_comes_back_as_it_went(manifest in manifest()) {
+    fn manifest_round_trips(manifest in manifest()) {
         prop_assert_eq!(Manifest::try_from(v1::Manifest::from(&manifest)), Ok(manifest));
     }
 
     #[test]
-    fn damaged_manifests(
+    fn damaged_manifest_is_refused_or_within_limits(
         manifest in manifest(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
         cut in any::<prop::sample::Index>(),

@@ -1,8 +1,9 @@
-//! PURE. Applies changes of the view. In a large cluster, a whole view has more than a megabyte, and
-//! every member that comes or goes changes it: nodes only receive the differences.
+//! PURE. Applies incremental changes to the cluster view. In a large cluster the full view exceeds
+//! a megabyte, and every member that joins or leaves changes it, so nodes receive only the
+//! differences.
 //!
-//! Invariants: a view changes only when all parts of a change are here; what is known already never
-//! replaces something newer; a node that has missed something notices it by the number of members.
+//! Invariants: the view changes only when all parts of a change have arrived; older data never
+//! replaces newer data; a node detects a missed change by the number of members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,7 @@ use shoal_proto::wire::{WireError, v1};
 
 use super::{ClusterView, Member, Role};
 
-/// What a node knows of the changes of its view.
+/// Collects the parts of a view change, and tracks the position of the last one applied.
 #[derive(Debug, Default)]
 pub struct ViewChanges {
     parts: Vec<v1::ViewChange>,
@@ -25,8 +26,8 @@ impl ViewChanges {
         self.position
     }
 
-    /// The view no longer follows from changes: the next one must begin from scratch.
-    pub fn forget(&mut self) {
+    /// Resets the state: the next change must be a full view.
+    pub fn reset(&mut self) {
         *self = Self::default();
     }
 
@@ -35,7 +36,7 @@ impl ViewChanges {
     /// # Errors
     /// When a part breaks a limit, or the result has another number of members than the
     /// super-node's view. The next change must then begin from scratch.
-    pub fn take(
+    pub fn add_part(
         &mut self,
         view: &ClusterView,
         part: v1::ViewChange,
@@ -48,7 +49,7 @@ impl ViewChanges {
         let parts = std::mem::take(&mut self.parts);
         let applied = self.apply(view, parts);
         if applied.is_err() {
-            self.forget();
+            self.reset();
         }
         applied.map(Some)
     }
@@ -89,8 +90,8 @@ impl ViewChanges {
 }
 
 fn merge(known: &[Member], parts: Vec<v1::ViewChange>) -> Result<Vec<Member>, WireError> {
-    let is_whole = parts.first().is_some_and(|part| part.from_scratch);
-    let known = if is_whole { &[] } else { known };
+    let is_full_view = parts.first().is_some_and(|part| part.from_scratch);
+    let known = if is_full_view { &[] } else { known };
     let find = |id: NodeId| known.binary_search_by_key(&id, |member| member.id).ok();
     let mut changed: BTreeMap<NodeId, Option<Member>> = BTreeMap::new();
     for part in parts {
@@ -144,13 +145,13 @@ mod tests {
         view.members.iter().map(|member| (member.id.0, member.up)).collect()
     }
 
-    /// Takes a complete change.
+    /// Applies a change that has a single part.
     fn take(changes: &mut ViewChanges, view: &mut ClusterView, change: v1::ViewChange) {
-        *view = changes.take(view, change).unwrap().unwrap();
+        *view = changes.add_part(view, change).unwrap().unwrap();
     }
 
     #[test]
-    fn members_come_change_and_go() {
+    fn members_are_added_updated_and_removed() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[5, 1, 3], 3) };
         take(&mut changes, &mut view, first);
@@ -164,17 +165,17 @@ mod tests {
     }
 
     #[test]
-    fn parts_count_together() {
+    fn change_is_applied_after_its_last_part() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let (scratch, more) = (true, true);
         let part = v1::ViewChange { from_scratch: scratch, continues: more, ..change(3, &[1], 2) };
-        assert_eq!(changes.take(&view, part).unwrap(), None);
+        assert_eq!(changes.add_part(&view, part).unwrap(), None);
         take(&mut changes, &mut view, v1::ViewChange { down: vec![1], ..change(3, &[2], 2) });
         assert_eq!(ids(&view), [(1, false), (2, true)]);
     }
 
     #[test]
-    fn what_a_late_super_node_knows_replaces_nothing() {
+    fn change_from_lagging_super_node_is_ignored() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(9, &[1, 2], 2) };
         take(&mut changes, &mut view, first);
@@ -183,16 +184,16 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_noticed() {
+    fn missed_change_is_detected() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2], 2) };
         take(&mut changes, &mut view, first);
-        let error = changes.take(&view, change(9, &[4], 4)).unwrap_err();
+        let error = changes.add_part(&view, change(9, &[4], 4)).unwrap_err();
         assert_eq!((error.field, changes.position()), ("members", 0));
     }
 
     #[test]
-    fn the_super_nodes_that_vote_are_named() {
+    fn only_listed_super_nodes_become_voters() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let mut first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2, 3], 3) };
         for member in &mut first.members[..2] {

@@ -1,8 +1,8 @@
-//! PURE. Detects nodes that have been away for so long that their copies count as lost.
+//! PURE. Detects nodes that have been down for so long that their copies count as lost.
 //!
 //! `now` is the time since a fixed moment.
 //!
-//! Invariant: a node is reported as lost once per absence.
+//! Invariant: a node is reported as lost once per outage.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,48 +11,48 @@ use shoal_proto::NodeId;
 
 use super::ClusterView;
 
-/// The nodes seen so far, and how long the missing ones have been away.
+/// Tracks the known nodes, and how long the missing ones have been down.
 #[derive(Debug)]
-pub struct Losses {
-    patience: Duration,
-    seen: HashMap<NodeId, Seen>,
+pub struct LossDetector {
+    timeout: Duration,
+    seen: HashMap<NodeId, Presence>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Seen {
-    Here,
-    AwaySince(Duration),
+enum Presence {
+    Up,
+    DownSince(Duration),
     Lost,
 }
 
-impl Losses {
-    /// Reports nodes as lost once they have been away for `patience`.
-    pub fn after(patience: Duration) -> Self {
-        Self { patience, seen: HashMap::new() }
+impl LossDetector {
+    /// Reports nodes as lost once they have been down for `timeout`.
+    pub fn new(timeout: Duration) -> Self {
+        Self { timeout, seen: HashMap::new() }
     }
 
     /// Updates the nodes from `view`, and returns how many were lost since the last call.
     pub fn update(&mut self, now: Duration, view: &ClusterView) -> usize {
         for node in view.members.iter().filter(|member| member.caches()) {
-            let seen = self.seen.entry(node.id).or_insert(Seen::AwaySince(now));
+            let seen = self.seen.entry(node.id).or_insert(Presence::DownSince(now));
             if node.up {
-                *seen = Seen::Here;
+                *seen = Presence::Up;
             }
         }
         let mut lost = 0;
         self.seen.retain(|id, seen| {
             let member = view.member(*id);
             match *seen {
-                Seen::Here if member.is_none_or(|member| !member.up) => {
-                    *seen = Seen::AwaySince(now);
+                Presence::Up if member.is_none_or(|member| !member.up) => {
+                    *seen = Presence::DownSince(now);
                 }
-                Seen::AwaySince(since) if now.saturating_sub(since) >= self.patience => {
-                    (lost, *seen) = (lost + 1, Seen::Lost);
+                Presence::DownSince(since) if now.saturating_sub(since) >= self.timeout => {
+                    (lost, *seen) = (lost + 1, Presence::Lost);
                 }
                 _ => {}
             }
             // A node that the cluster has removed would return as a new one.
-            member.is_some() || *seen != Seen::Lost
+            member.is_some() || *seen != Presence::Lost
         });
         lost
     }
@@ -71,11 +71,11 @@ mod tests {
         ClusterView { members: up.iter().map(member).collect(), ..Default::default() }
     }
 
-    /// The number of nodes lost at that second, with each node up or not.
-    type Look<'a> = (u64, &'a [(u64, bool)], usize);
+    /// The time in seconds, whether each node is up, and the expected number of lost nodes.
+    type Poll<'a> = (u64, &'a [(u64, bool)], usize);
 
-    fn looks(script: &[Look<'_>]) {
-        let mut losses = Losses::after(Duration::from_secs(10));
+    fn assert_losses(script: &[Poll<'_>]) {
+        let mut losses = LossDetector::new(Duration::from_secs(10));
         for (at_s, members, lost) in script {
             let found = losses.update(Duration::from_secs(*at_s), &view(members));
             assert_eq!(found, *lost, "at {at_s} s");
@@ -83,8 +83,8 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_lost_once_when_it_was_away_for_long() {
-        looks(&[
+    fn node_is_reported_lost_once_per_long_outage() {
+        assert_losses(&[
             (0, &[(1, true), (2, true)], 0),
             (5, &[(1, true), (2, false)], 0),
             (14, &[(1, true), (2, false)], 0),
@@ -97,8 +97,8 @@ mod tests {
     }
 
     #[test]
-    fn who_is_back_in_time_is_not_lost() {
-        looks(&[
+    fn node_that_returns_in_time_is_not_lost() {
+        assert_losses(&[
             (0, &[(1, true), (2, true)], 0),
             (1, &[(1, true), (2, false)], 0),
             (9, &[(1, true), (2, true)], 0),
@@ -107,8 +107,8 @@ mod tests {
     }
 
     #[test]
-    fn who_left_the_cluster_is_lost_too_and_forgotten() {
-        looks(&[
+    fn removed_node_is_reported_lost_and_forgotten() {
+        assert_losses(&[
             (0, &[(1, true), (2, true)], 0),
             (1, &[(1, true)], 0),
             (11, &[(1, true)], 1),
@@ -118,8 +118,8 @@ mod tests {
     }
 
     #[test]
-    fn who_was_down_already_has_the_same_time() {
-        looks(&[(7, &[(1, true), (2, false)], 0), (16, &[(1, true), (2, false)], 0)]);
-        looks(&[(7, &[(1, true), (2, false)], 0), (17, &[(1, true), (2, false)], 1)]);
+    fn node_that_starts_down_gets_the_full_timeout() {
+        assert_losses(&[(7, &[(1, true), (2, false)], 0), (16, &[(1, true), (2, false)], 0)]);
+        assert_losses(&[(7, &[(1, true), (2, false)], 0), (17, &[(1, true), (2, false)], 1)]);
     }
 }

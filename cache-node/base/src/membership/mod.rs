@@ -56,12 +56,12 @@ impl ConfiguredRole {
     }
 
     /// Whether the member can found a cluster.
-    pub fn founds(self) -> bool {
+    pub fn can_found(self) -> bool {
         matches!(self, Self::Super | Self::Auto)
     }
 
     /// The member's role before the tier has chosen super-nodes.
-    pub fn first(self) -> Role {
+    pub fn initial_role(self) -> Role {
         if self == Self::Super { Role::Super } else { Role::Node }
     }
 }
@@ -96,7 +96,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A node that is up, without any other facts.
+    /// Creates a node that is up; all other fields have their defaults.
     pub fn node(id: NodeId, name: impl Into<String>) -> Self {
         Self { id, name: name.into(), up: true, ..Self::default() }
     }

@@ -28,18 +28,18 @@ named! {
 
 /// What a member observes of the tier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sight {
+pub struct TierObservation {
     /// A super-node answers: the session lease is valid; on a super-node: it knows the committed
     /// state.
-    pub tier: bool,
+    pub tier_reachable: bool,
     /// Number of voters in the view.
     pub voters: usize,
 }
 
-impl Sight {
+impl TierObservation {
     /// The mode, and its reason.
     fn mode(self) -> (Mode, String) {
-        let (mode, why) = match (self.tier, self.voters) {
+        let (mode, why) = match (self.tier_reachable, self.voters) {
             (false, _) => (Mode::Pure, "no super-node answers"),
             (true, 0 | 1) => (Mode::Hybrid, "one super-node keeps the index"),
             (true, 2) => (Mode::SuperNode, "2 voters: the loss of one stops writes"),
@@ -51,7 +51,7 @@ impl Sight {
 
 /// The mode that is shown to users.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ReportedMode {
     /// The mode.
     pub mode: Mode,
     /// Unix milliseconds of the last change of mode.
@@ -62,23 +62,23 @@ pub struct Shown {
 
 /// Tracks a member's mode over time.
 #[derive(Debug)]
-pub struct Modes {
-    shown: Shown,
+pub struct ModeTracker {
+    shown: ReportedMode,
     settled: bool,
     /// A different observed mode, and the time since which it has persisted.
     other: Option<(Mode, u64)>,
 }
 
-impl Modes {
+impl ModeTracker {
     /// Starts in pure mode.
     pub fn new(unix_ms: u64) -> Self {
-        let (mode, why) = Sight { tier: false, voters: 0 }.mode();
-        Self { shown: Shown { mode, since_ms: unix_ms, why }, settled: false, other: None }
+        let (mode, why) = TierObservation { tier_reachable: false, voters: 0 }.mode();
+        Self { shown: ReportedMode { mode, since_ms: unix_ms, why }, settled: false, other: None }
     }
 
     /// Records an observation at `now_ms` (monotonic); returns true if the mode has changed.
-    pub fn on(&mut self, now_ms: u64, unix_ms: u64, sight: Sight) -> bool {
-        let (mode, why) = sight.mode();
+    pub fn observe(&mut self, now_ms: u64, unix_ms: u64, observation: TierObservation) -> bool {
+        let (mode, why) = observation.mode();
         if mode == self.shown.mode {
             (self.other, self.shown.why) = (None, why);
             return false;
@@ -92,12 +92,16 @@ impl Modes {
         if !at_once && now_ms < since + SETTLE_MS {
             return false;
         }
-        *self = Self { shown: Shown { mode, since_ms: unix_ms, why }, settled: true, other: None };
+        *self = Self {
+            shown: ReportedMode { mode, since_ms: unix_ms, why },
+            settled: true,
+            other: None,
+        };
         true
     }
 
     /// The current mode.
-    pub fn shown(&self) -> &Shown {
+    pub fn reported(&self) -> &ReportedMode {
         &self.shown
     }
 }
@@ -106,61 +110,66 @@ impl Modes {
 mod tests {
     use super::*;
 
-    fn sees(tier: bool, voters: usize) -> Sight {
-        Sight { tier, voters }
+    fn observation(tier: bool, voters: usize) -> TierObservation {
+        TierObservation { tier_reachable: tier, voters }
     }
 
     /// Records observations at intervals of 100 ms and returns the resulting changes of mode.
-    fn through(sights: impl IntoIterator<Item = Sight>) -> Vec<(u64, Mode)> {
-        let mut modes = Modes::new(0);
-        let at = sights.into_iter().enumerate().map(|(i, sight)| (i as u64 * 100, sight));
+    fn mode_changes(observations: impl IntoIterator<Item = TierObservation>) -> Vec<(u64, Mode)> {
+        let mut modes = ModeTracker::new(0);
+        let at = observations.into_iter().enumerate().map(|(i, sight)| (i as u64 * 100, sight));
         let mut changes = Vec::new();
         for (now, sight) in at {
-            if modes.on(now, now, sight) {
-                changes.push((modes.shown().since_ms, modes.shown().mode));
+            if modes.observe(now, now, sight) {
+                changes.push((modes.reported().since_ms, modes.reported().mode));
             }
         }
         changes
     }
 
     #[test]
-    fn the_first_sight_and_the_loss_show_at_once() {
-        let sights = [sees(true, 3), sees(true, 3), sees(false, 3), sees(false, 3)];
-        assert_eq!(through(sights), [(0, Mode::SuperNode), (200, Mode::Pure)]);
-        assert_eq!(through([sees(true, 1)]), [(0, Mode::Hybrid)]);
+    fn first_observation_and_tier_loss_are_reported_at_once() {
+        let observations = [
+            observation(true, 3),
+            observation(true, 3),
+            observation(false, 3),
+            observation(false, 3),
+        ];
+        assert_eq!(mode_changes(observations), [(0, Mode::SuperNode), (200, Mode::Pure)]);
+        assert_eq!(mode_changes([observation(true, 1)]), [(0, Mode::Hybrid)]);
     }
 
     #[test]
-    fn a_return_must_hold_before_it_shows() {
-        let mut sights = vec![sees(true, 3), sees(false, 3)];
+    fn tier_return_is_reported_only_after_it_persists() {
+        let mut observations = vec![observation(true, 3), observation(false, 3)];
         // Nine observations are less than a second; an interruption restarts the count.
-        sights.extend([sees(true, 3); 9]);
-        sights.push(sees(false, 3));
-        sights.extend([sees(true, 3); 11]);
+        observations.extend([observation(true, 3); 9]);
+        observations.push(observation(false, 3));
+        observations.extend([observation(true, 3); 11]);
         let expected = [(0, Mode::SuperNode), (100, Mode::Pure), (2_200, Mode::SuperNode)];
-        assert_eq!(through(sights), expected);
+        assert_eq!(mode_changes(observations), expected);
     }
 
     #[test]
-    fn a_change_in_two_steps_shows_the_last_one() {
-        let mut sights = vec![sees(true, 1)];
-        sights.extend([sees(true, 2); 4]);
-        sights.extend([sees(true, 3); 11]);
-        assert_eq!(through(sights), [(0, Mode::Hybrid), (1_100, Mode::SuperNode)]);
+    fn two_step_change_reports_only_the_final_mode() {
+        let mut observations = vec![observation(true, 1)];
+        observations.extend([observation(true, 2); 4]);
+        observations.extend([observation(true, 3); 11]);
+        assert_eq!(mode_changes(observations), [(0, Mode::Hybrid), (1_100, Mode::SuperNode)]);
     }
 
     #[test]
-    fn flapping_shows_the_loss_alone() {
-        let flaps = (0..200).map(|i| sees(i % 5 != 4, 3));
-        assert_eq!(through(flaps), [(0, Mode::SuperNode), (400, Mode::Pure)]);
+    fn flapping_tier_is_reported_as_lost() {
+        let flaps = (0..200).map(|i| observation(i % 5 != 4, 3));
+        assert_eq!(mode_changes(flaps), [(0, Mode::SuperNode), (400, Mode::Pure)]);
     }
 
     #[test]
-    fn the_reason_follows_the_sight() {
-        let mut modes = Modes::new(0);
-        modes.on(0, 7, sees(true, 3));
-        modes.on(10, 8, sees(true, 2));
-        assert_eq!((modes.shown().mode, modes.shown().since_ms), (Mode::SuperNode, 7));
-        assert!(modes.shown().why.contains("2 voters"), "{:?}", modes.shown());
+    fn reason_is_updated_without_a_mode_change() {
+        let mut modes = ModeTracker::new(0);
+        modes.observe(0, 7, observation(true, 3));
+        modes.observe(10, 8, observation(true, 2));
+        assert_eq!((modes.reported().mode, modes.reported().since_ms), (Mode::SuperNode, 7));
+        assert!(modes.reported().why.contains("2 voters"), "{:?}", modes.reported());
     }
 }

@@ -10,7 +10,7 @@ pub fn rank(key: &ObjectKey, candidates: impl IntoIterator<Item = NodeId>) -> Ve
     scored.into_iter().map(|(_, id)| id).collect()
 }
 
-/// The first of them.
+/// Returns the candidate that `key` ranks highest.
 pub fn first(key: &ObjectKey, candidates: impl IntoIterator<Item = NodeId>) -> Option<NodeId> {
     candidates.into_iter().max_by_key(|id| (score(key, *id), *id))
 }

@@ -29,7 +29,7 @@ pub struct TierId {
 
 /// Why a node must not follow a tier, with the remedy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Foreign {
+pub enum TierMismatch {
     /// The node followed another tier, and this one does not replace it.
     #[error(
         "the node's data belongs to another tier of this cluster; start the former super-nodes \
@@ -60,7 +60,7 @@ pub enum Foreign {
 
 impl TierId {
     /// The first position of the tier's log.
-    pub fn begins_at(&self) -> u64 {
+    pub fn first_position(&self) -> u64 {
         if self.replaces_lost { self.founded_us } else { 0 }
     }
 
@@ -74,17 +74,17 @@ impl TierId {
     ///
     /// # Errors
     /// The reason why it must not.
-    pub fn admits(&self, known: Option<&Self>, fence_position: u64) -> Result<(), Foreign> {
+    pub fn admits(&self, known: Option<&Self>, fence_position: u64) -> Result<(), TierMismatch> {
         let Some(known) = known else { return Ok(()) };
         if self.is_same(known) {
             let superseded = known.generation > self.generation;
-            return if superseded { Err(Foreign::Superseded) } else { Ok(()) };
+            return if superseded { Err(TierMismatch::Superseded) } else { Ok(()) };
         }
         if !self.replaces_lost {
-            return Err(Foreign::Another);
+            return Err(TierMismatch::Another);
         }
         if self.founded_us <= known.founded_us.max(fence_position) {
-            return Err(Foreign::Earlier);
+            return Err(TierMismatch::Earlier);
         }
         known.check_replaceable(self.lost_us)
     }
@@ -94,9 +94,9 @@ impl TierId {
     ///
     /// # Errors
     /// When this tier is a replacement, and later than the named one.
-    pub fn check_replaceable(&self, lost_us: u64) -> Result<(), Foreign> {
+    pub fn check_replaceable(&self, lost_us: u64) -> Result<(), TierMismatch> {
         let is_meant = !self.replaces_lost || self.founded_us <= lost_us;
-        if is_meant { Ok(()) } else { Err(Foreign::Replaced(self.founded_us)) }
+        if is_meant { Ok(()) } else { Err(TierMismatch::Replaced(self.founded_us)) }
     }
 }
 
@@ -121,9 +121,9 @@ impl FromStr for TierId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let strange = || format!("{text:?} is not a tier id; expected two numbers");
+        let invalid = || format!("{text:?} is not a tier id; expected two numbers");
         let mut words = text.split_whitespace();
-        let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(strange);
+        let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(invalid);
         let (founded_us, generation) = (number()?, number()?);
         let replaces_lost = words.next() == Some(REPLACES_LOST);
         let lost_us = words.next().and_then(|word| word.parse().ok()).unwrap_or_default();
@@ -158,35 +158,43 @@ mod tests {
         let (first, stray, next) = (tier(100, false), tier(200, false), tier(300, true));
         assert_eq!(stray.admits(None, 0), Ok(()), "it has never followed any");
         assert_eq!(first.admits(Some(&first), 90), Ok(()));
-        assert_eq!(stray.admits(Some(&first), 90), Err(Foreign::Another));
+        assert_eq!(stray.admits(Some(&first), 90), Err(TierMismatch::Another));
         assert_eq!(next.admits(Some(&first), 90), Ok(()));
-        assert_eq!(first.admits(Some(&next), 301), Err(Foreign::Another), "there is no way back");
-        assert_eq!(tier(400, true).admits(Some(&next), 310), Err(Foreign::Replaced(300)));
+        assert_eq!(
+            first.admits(Some(&next), 301),
+            Err(TierMismatch::Another),
+            "there is no way back"
+        );
+        assert_eq!(tier(400, true).admits(Some(&next), 310), Err(TierMismatch::Replaced(300)));
         let later = TierId { lost_us: 300, ..tier(400, true) };
         let left_over = TierId { founded_us: 500, ..later };
-        assert_eq!(left_over.admits(Some(&later), 410), Err(Foreign::Replaced(400)));
+        assert_eq!(left_over.admits(Some(&later), 410), Err(TierMismatch::Replaced(400)));
         assert_eq!(later.admits(Some(&next), 310), Ok(()));
-        assert_eq!(next.admits(Some(&later), 401), Err(Foreign::Earlier));
-        assert_eq!(next.admits(Some(&first), 300), Err(Foreign::Earlier), "its clock was slow");
+        assert_eq!(next.admits(Some(&later), 401), Err(TierMismatch::Earlier));
+        assert_eq!(
+            next.admits(Some(&first), 300),
+            Err(TierMismatch::Earlier),
+            "its clock was slow"
+        );
     }
 
     #[test]
-    fn data_without_a_name_is_of_one_tier() {
+    fn data_without_a_tier_id_belongs_to_the_default_tier() {
         let before = TierId::default();
         assert_eq!(before.admits(Some(&before), 7), Ok(()));
-        assert_eq!(tier(200, false).admits(Some(&before), 7), Err(Foreign::Another));
+        assert_eq!(tier(200, false).admits(Some(&before), 7), Err(TierMismatch::Another));
         assert_eq!(tier(200, true).admits(Some(&before), 7), Ok(()));
     }
 
     #[test]
-    fn whom_a_recovery_left_out_is_not_followed() {
+    fn super_node_left_out_of_a_recovery_is_not_followed() {
         let recovered = TierId { generation: 2, ..tier(100, false) };
         assert_eq!(recovered.admits(Some(&tier(100, false)), 7), Ok(()));
-        assert_eq!(tier(100, false).admits(Some(&recovered), 7), Err(Foreign::Superseded));
+        assert_eq!(tier(100, false).admits(Some(&recovered), 7), Err(TierMismatch::Superseded));
     }
 
     #[test]
-    fn a_name_survives_the_wire_and_the_disk() {
+    fn tier_id_round_trips_through_wire_and_text() {
         for (replaces_lost, lost_us) in [(false, 0), (true, 0), (true, 3)] {
             let named = TierId { founded_us: 5, generation: 2, replaces_lost, lost_us };
             assert_eq!(TierId::from(v1::TierIdentity::from(named)), named);

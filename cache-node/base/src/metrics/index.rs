@@ -82,7 +82,7 @@ impl IndexMetrics {
     }
 
     /// Records the time taken to apply a group of entries.
-    pub fn note_apply(&self, took: Duration) {
+    pub fn record_apply_time(&self, took: Duration) {
         let seconds = took.as_secs_f64();
         self.apply_pause_seconds.observe(seconds);
         if seconds > self.apply_pause_max_seconds.get() {

@@ -6,7 +6,7 @@ use prometheus::{IntCounter, IntCounterVec};
 named! {
     /// The source of a response's bytes, in the order of the read path.
     #[derive(PartialOrd, Ord)]
-    pub enum Tier {
+    pub enum ResponseSource {
         /// This node's memory.
         Memory = "memory",
         /// This node's disk.
@@ -22,23 +22,23 @@ named! {
     }
 }
 
-/// One metric per [`Tier`].
+/// One metric per [`ResponseSource`].
 #[derive(Clone, Debug)]
-pub struct PerTier<T = IntCounter>([T; Tier::ALL.len()]);
+pub struct PerSource<T = IntCounter>([T; ResponseSource::ALL.len()]);
 
-impl<T> PerTier<T> {
-    /// Calls `of` with each tier's name.
-    pub(super) fn new(of: impl Fn(&str) -> T) -> Self {
-        Self(Tier::ALL.map(|tier| of(tier.name())))
+impl<T> PerSource<T> {
+    /// Calls `create` with each source's name.
+    pub(super) fn new(create: impl Fn(&str) -> T) -> Self {
+        Self(ResponseSource::ALL.map(|tier| create(tier.name())))
     }
 
-    /// The metric of one tier.
-    pub fn of(&self, tier: Tier) -> &T {
-        &self.0[tier as usize]
+    /// The metric of one source.
+    pub fn get(&self, source: ResponseSource) -> &T {
+        &self.0[source as usize]
     }
 }
 
-impl<B: MetricVecBuilder> From<MetricVec<B>> for PerTier<B::M> {
+impl<B: MetricVecBuilder> From<MetricVec<B>> for PerSource<B::M> {
     fn from(metrics: MetricVec<B>) -> Self {
         Self::new(|tier| metrics.with_label_values(&[tier]))
     }
@@ -46,7 +46,7 @@ impl<B: MetricVecBuilder> From<MetricVec<B>> for PerTier<B::M> {
 
 named! {
     /// Why a control call was refused.
-    pub enum Refusal {
+    pub enum AdminRefusal {
         /// The member has no tokens configured.
         NoTokens = "no-tokens",
         /// The call has no token.
@@ -60,20 +60,20 @@ named! {
     }
 }
 
-/// One counter per [`Refusal`].
+/// One counter per [`AdminRefusal`].
 #[derive(Clone, Debug)]
-pub struct PerRefusal([IntCounter; Refusal::ALL.len()]);
+pub struct PerRefusal([IntCounter; AdminRefusal::ALL.len()]);
 
 impl PerRefusal {
     /// The counter of one reason.
-    pub fn of(&self, refusal: Refusal) -> &IntCounter {
+    pub fn get(&self, refusal: AdminRefusal) -> &IntCounter {
         &self.0[refusal as usize]
     }
 }
 
 impl From<IntCounterVec> for PerRefusal {
     fn from(counters: IntCounterVec) -> Self {
-        Self(Refusal::ALL.map(|refusal| counters.with_label_values(&[refusal.name()])))
+        Self(AdminRefusal::ALL.map(|refusal| counters.with_label_values(&[refusal.name()])))
     }
 }
 

@@ -9,15 +9,15 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use prometheus::{IntCounter, IntCounterVec};
 
-use super::{Metrics, PerTier, StaleReason, StatusClass, Tier};
+use super::{Metrics, PerSource, ResponseSource, StaleReason, StatusClass};
 
 /// The counters of one site.
 #[derive(Debug)]
-pub struct SiteFigures {
+pub struct SiteCounters {
     /// Requests answered, by source.
-    pub requests: PerTier,
+    pub requests: PerSource,
     /// Body bytes sent to clients, by source.
-    pub response_bytes: PerTier,
+    pub response_bytes: PerSource,
     /// Responses to clients, indexed by [`StatusClass`].
     pub responses: [IntCounter; StatusClass::ALL.len()],
     /// Stale responses to clients, indexed by [`StaleReason`].
@@ -62,45 +62,45 @@ metrics! {
         /// Responses 429 Too Many Requests from the site's origins.
         origin_throttled: IntCounterVec = counters("shoal_site_origin_throttled_total", "site");
     } and {
-        known: Arc<RwLock<HashMap<String, Arc<SiteFigures>>>>,
+        known: Arc<RwLock<HashMap<String, Arc<SiteCounters>>>>,
     }
 }
 
 impl SiteMetrics {
     /// Sets the known sites: adds series for new ones and removes those of all others.
-    pub fn keep<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
+    pub fn set_sites<'a>(&self, names: impl IntoIterator<Item = &'a str>) {
         let names: HashSet<_> = names.into_iter().collect();
         let mut known = self.known.write();
         known.retain(|name, _| {
             let stays = names.contains(name.as_str());
             if !stays {
-                self.forget(name);
+                self.remove_series(name);
             }
             stays
         });
         for name in names {
-            known.entry(name.to_owned()).or_insert_with(|| Arc::new(self.begin(name)));
+            known.entry(name.to_owned()).or_insert_with(|| Arc::new(self.add_series(name)));
         }
     }
 
     /// The counters of a known site.
-    pub fn of(&self, site: &str) -> Option<Arc<SiteFigures>> {
+    pub fn get(&self, site: &str) -> Option<Arc<SiteCounters>> {
         self.known.read().get(site).map(Arc::clone)
     }
 
-    /// Calls `count` with the counters of a known site. Unlike [`SiteMetrics::of`] it changes no
+    /// Calls `count` with the counters of a known site. Unlike [`SiteMetrics::get`] it changes no
     /// reference count, which saves every hit two atomic operations.
-    pub(super) fn with<T>(&self, site: &str, count: impl FnOnce(&SiteFigures) -> T) -> Option<T> {
-        self.known.read().get(site).map(|figures| count(figures))
+    pub(super) fn with<T>(&self, site: &str, count: impl FnOnce(&SiteCounters) -> T) -> Option<T> {
+        self.known.read().get(site).map(|counters| count(counters))
     }
 
-    fn begin(&self, site: &str) -> SiteFigures {
+    fn add_series(&self, site: &str) -> SiteCounters {
         let by_tier =
-            |all: &IntCounterVec| PerTier::new(|tier| all.with_label_values(&[site, tier]));
+            |all: &IntCounterVec| PerSource::new(|tier| all.with_label_values(&[site, tier]));
         let by_class = |all: &IntCounterVec| {
             StatusClass::ALL.map(|class| all.with_label_values(&[site, class.name()]))
         };
-        SiteFigures {
+        SiteCounters {
             responses: by_class(&self.responses),
             stale_responses: StaleReason::ALL
                 .map(|reason| self.stale.with_label_values(&[site, reason.name()])),
@@ -115,8 +115,9 @@ impl SiteMetrics {
         }
     }
 
-    /// Removes a site's series. Requests that are still running keep counting, but nobody sees it.
-    fn forget(&self, site: &str) {
+    /// Removes a site's series. Running requests keep counting, but their counts are no longer
+    /// exported.
+    fn remove_series(&self, site: &str) {
         // Each series has existed since the site became known, so removal cannot fail.
         for class in StatusClass::ALL {
             let _ = self.responses.remove_label_values(&[site, class.name()]);
@@ -125,7 +126,7 @@ impl SiteMetrics {
         for reason in StaleReason::ALL {
             let _ = self.stale.remove_label_values(&[site, reason.name()]);
         }
-        for tier in Tier::ALL {
+        for tier in ResponseSource::ALL {
             let _ = self.requests.remove_label_values(&[site, tier.name()]);
             let _ = self.response_bytes.remove_label_values(&[site, tier.name()]);
         }

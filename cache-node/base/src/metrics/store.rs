@@ -37,6 +37,6 @@ metrics! {
         /// 1 while the disk accepts writes; 0 while responses pass through without being stored.
         writable: IntGauge = gauge("shoal_store_writable");
         /// Recoveries of the store after the disk had refused writes.
-        mended: IntCounter = counter("shoal_store_mended_total");
+        recoveries: IntCounter = counter("shoal_store_mended_total");
     }
 }

@@ -16,9 +16,9 @@ fn all_names_are_distinct_and_prefixed() {
     RefusalMetrics::new(&m).unwrap();
     AdminMetrics::new(&m).unwrap();
     TelemetryMetrics::new(&m).unwrap();
-    SiteMetrics::new(&m).unwrap().keep(["docs"]);
+    SiteMetrics::new(&m).unwrap().set_sites(["docs"]);
     MemberMetrics::new(&m).unwrap().info.with_label_values(&["node", "1.2.3", "zone-1"]).set(1);
-    edge.requests.of(Tier::Peer).inc();
+    edge.requests.get(ResponseSource::Peer).inc();
     let text = String::from_utf8(m.text().unwrap()).unwrap();
     assert!(text.contains("shoal_edge_requests_total{tier=\"peer\"} 1"), "{text}");
     let info = "shoal_member_info{role=\"node\",version=\"1.2.3\",zone=\"zone-1\"} 1";
@@ -29,11 +29,11 @@ fn all_names_are_distinct_and_prefixed() {
 }
 
 #[test]
-fn bytes_of_peers_are_told_by_zone() {
+fn peer_bytes_are_counted_by_zone() {
     let m = Metrics::new().unwrap();
     let transfer = TransferMetrics::new(&m).unwrap();
-    transfer.received(5, true);
-    transfer.received(7, false);
+    transfer.count_received_bytes(5, true);
+    transfer.count_received_bytes(7, false);
     let text = String::from_utf8(m.text().unwrap()).unwrap();
     for line in [
         "shoal_peer_zone_bytes_total{zone=\"same\"} 5",
@@ -45,7 +45,7 @@ fn bytes_of_peers_are_told_by_zone() {
 }
 
 #[test]
-fn a_site_has_its_series_as_long_as_it_is_there() {
+fn site_series_exist_while_the_site_is_configured() {
     let m = Metrics::new().unwrap();
     let sites = SiteMetrics::new(&m).unwrap();
     let edge = EdgeMetrics::new(&m).unwrap().by_site(sites.clone());
@@ -55,20 +55,28 @@ fn a_site_has_its_series_as_long_as_it_is_there() {
         text.lines().filter(|line| line.starts_with("shoal_site_")).count()
     };
     assert_eq!(lines(), 0);
-    sites.keep(["docs", "apt"]);
+    sites.set_sites(["docs", "apt"]);
     let each = lines() / 2;
     let by_status = 2 * StatusClass::ALL.len() + StaleReason::ALL.len();
-    assert_eq!(each, by_status + 2 * Tier::ALL.len() + 5, "at zero, before anybody asked");
-    edge.answered(Some("docs"), Tier::Disk, 200, Duration::ZERO).add(7);
-    edge.answered(Some("never-heard-of"), Tier::Disk, 200, Duration::ZERO).add(7);
-    origin.of("docs").received(5);
-    let docs = sites.of("docs").unwrap();
-    assert_eq!(docs.requests.of(Tier::Disk).get(), 1);
-    assert_eq!(docs.response_bytes.of(Tier::Disk).get(), 7);
+    assert_eq!(
+        each,
+        by_status + 2 * ResponseSource::ALL.len() + 5,
+        "all series exist before the first request"
+    );
+    edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
+    edge.record_response(Some("never-heard-of"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
+    origin.for_site("docs").count_received_bytes(5);
+    let docs = sites.get("docs").unwrap();
+    assert_eq!(docs.requests.get(ResponseSource::Disk).get(), 1);
+    assert_eq!(docs.response_bytes.get(ResponseSource::Disk).get(), 7);
     assert_eq!((docs.origin_bytes.get(), origin.bytes.get()), (5, 5));
-    assert_eq!(edge.response_bytes.of(Tier::Disk).get(), 14, "the node's sum has all of it");
-    sites.keep(["apt"]);
+    assert_eq!(
+        edge.response_bytes.get(ResponseSource::Disk).get(),
+        14,
+        "the node's total includes unknown sites"
+    );
+    sites.set_sites(["apt"]);
     assert_eq!(lines(), each);
-    edge.answered(Some("docs"), Tier::Disk, 200, Duration::ZERO).add(7);
+    edge.record_response(Some("docs"), ResponseSource::Disk, 200, Duration::ZERO).add(7);
     assert_eq!(lines(), each, "a request that outlives its site brings no series back");
 }

@@ -34,9 +34,9 @@ metrics! {
 
 impl TransferMetrics {
     /// Counts verified bytes from a peer in this node's zone or in another one.
-    pub fn received(&self, bytes: u64, same_zone: bool) {
+    pub fn count_received_bytes(&self, bytes: u64, same_zone: bool) {
         self.bytes_in.inc_by(bytes);
-        let of_zone = if same_zone { &self.bytes_same_zone } else { &self.bytes_other_zone };
-        of_zone.inc_by(bytes);
+        let zone_bytes = if same_zone { &self.bytes_same_zone } else { &self.bytes_other_zone };
+        zone_bytes.inc_by(bytes);
     }
 }

@@ -17,8 +17,8 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use super::refusals::Refusals;
-use crate::tls::{HTTP2, MemberIdentity, Security, expected_name, name_of};
+use super::refusals::RefusalRecorder;
+use crate::tls::{HTTP2, MemberIdentity, Security, expected_name, member_name};
 
 /// The ALPN name of lanes.
 pub const LANE: &[u8] = b"shoal-lane/1";
@@ -27,7 +27,7 @@ const READ_BYTES: usize = 128 * 1024;
 /// Most encrypted bytes that wait to be written to the socket.
 const ENCRYPTED_BYTES_MAX: usize = 256 * 1024;
 /// Idle time before a keep-alive probe, and between two probes, in seconds.
-const SILENT_S: u64 = 5;
+const KEEP_ALIVE_IDLE_S: u64 = 5;
 
 /// A service for incoming lanes.
 pub trait ServesLanes: Send + Sync + 'static {
@@ -38,20 +38,20 @@ pub trait ServesLanes: Send + Sync + 'static {
 /// The calling side of a lane.
 pub type LaneEnd = tokio_rustls::client::TlsStream<BufReader<TcpStream>>;
 
-/// Has a lane wake its reader for many packets at once, while the reader expects much.
+/// Adjusts a lane's receive low-water mark, so that a reader that expects much data is woken once
+/// for many packets.
 #[derive(Debug)]
-pub struct Patience {
+pub struct ReceiveWatermark {
     socket: OwnedFd,
-    /// What the socket waits for, in bytes.
+    /// The socket's current low-water mark, in bytes.
     mark: u32,
 }
 
-impl Patience {
-    /// The patience of a lane's reader, which expects nothing yet.
+impl ReceiveWatermark {
+    /// Creates the watermark of a lane whose reader expects no data yet.
     ///
-    /// # Errors
-    /// When the process has too many open files.
-    pub fn of(end: &LaneEnd) -> io::Result<Self> {
+    /// # Errors When the process has too many open files.
+    pub fn new(end: &LaneEnd) -> io::Result<Self> {
         let socket = end.get_ref().0.get_ref().as_fd().try_clone_to_owned()?;
         Ok(Self { socket, mark: 1 })
     }
@@ -60,7 +60,7 @@ impl Patience {
     ///
     /// # Errors
     /// When the system refuses.
-    pub fn expects(&mut self, bytes: usize) -> io::Result<()> {
+    pub fn set_expected_bytes(&mut self, bytes: usize) -> io::Result<()> {
         // Up to one record of 16 KiB may be in the buffers of TLS already.
         let mark = match bytes {
             81_920.. => 65_536,
@@ -80,41 +80,41 @@ pub struct Lane {
     /// The connection, after the handshake.
     pub stream: tokio_rustls::server::TlsStream<TcpStream>,
     /// The member at the other end.
-    pub caller: Caller,
+    pub caller: LaneCaller,
 }
 
 /// The member at the other end of a lane, to which refusals are attributed.
-pub struct Caller {
+pub struct LaneCaller {
     name: String,
-    refusals: Refusals,
+    refusals: RefusalRecorder,
 }
 
 impl Lane {
     pub(super) fn new(
         mut stream: tokio_rustls::server::TlsStream<TcpStream>,
-        refusals: Refusals,
+        refusals: RefusalRecorder,
     ) -> Self {
         let (socket, session) = stream.get_mut();
         session.set_buffer_limit(Some(ENCRYPTED_BYTES_MAX));
-        let certified = session.peer_certificates().and_then(|chain| name_of(chain.first()?));
+        let certified = session.peer_certificates().and_then(|chain| member_name(chain.first()?));
         let address = || Some(socket.peer_addr().ok()?.ip().to_string());
         let name = certified.or_else(address).unwrap_or_else(|| "unknown".to_owned());
-        Self { stream, caller: Caller { name, refusals } }
+        Self { stream, caller: LaneCaller { name, refusals } }
     }
 }
 
-impl Caller {
+impl LaneCaller {
     /// Records a refusal like those of gRPC calls.
-    pub fn refused(&self, status: &Status) {
-        self.refusals.note(&self.name, "lane", status);
+    pub fn record_refusal(&self, status: &Status) {
+        self.refusals.record(&self.name, "lane", status);
     }
 }
 
 /// Opens lanes to other members.
 #[derive(Clone, Debug)]
-pub struct Calling(Arc<MemberIdentity>);
+pub struct LaneConnector(Arc<MemberIdentity>);
 
-impl Calling {
+impl LaneConnector {
     /// Creates the connector; `None` for plain text, which has no lanes.
     pub fn new(security: &Security) -> Option<Self> {
         match security {
@@ -127,7 +127,7 @@ impl Calling {
     ///
     /// # Errors
     /// `Retry` when the member does not answer in time or has another name.
-    pub async fn call(&self, address: &str, name: &str) -> Result<Option<LaneEnd>, RpcError> {
+    pub async fn connect(&self, address: &str, name: &str) -> Result<Option<LaneEnd>, RpcError> {
         let expected = ServerName::try_from(expected_name(name)).map_err(|_| {
             RpcError::new(ErrorKind::Invalid, format!("{name:?} is not a valid member name"))
         })?;
@@ -135,7 +135,7 @@ impl Calling {
         let connect = async {
             let socket = TcpStream::connect(address).await?;
             socket.set_nodelay(true)?;
-            tune(&socket);
+            enable_keep_alive(&socket);
             let socket = BufReader::with_capacity(READ_BYTES, socket);
             self.0.connector(&[LANE, HTTP2]).connect(expected, socket).await
         };
@@ -151,8 +151,8 @@ impl Calling {
 
 /// Enables keep-alive probes to detect a dead peer. Errors are ignored: detection then takes
 /// longer.
-pub(super) fn tune(socket: &TcpStream) {
-    let silent = Duration::from_secs(SILENT_S);
+pub(super) fn enable_keep_alive(socket: &TcpStream) {
+    let silent = Duration::from_secs(KEEP_ALIVE_IDLE_S);
     let alive = TcpKeepalive::new().with_time(silent).with_interval(silent).with_retries(1);
     let _ = SockRef::from(socket).set_tcp_keepalive(&alive);
 }

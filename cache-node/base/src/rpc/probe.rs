@@ -1,5 +1,6 @@
 //! Finds out whether certificates are the reason why a member cannot be called. gRPC errors do not
-//! tell, since the refusal arrives after the client's side of the handshake (RFC 8446, 4.4.2.4).
+//! show this, since the refusal arrives after the client's side of the handshake (RFC 8446,
+//! 4.4.2.4).
 
 use std::time::Duration;
 
@@ -8,11 +9,14 @@ use shoal_proto::limits::CONNECT_DEADLINE_MS;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use crate::tls::{HTTP2, MEMBER_NAME, MemberIdentity, Refused};
+use crate::tls::{CertificateRefusal, HTTP2, MEMBER_NAME, MemberIdentity};
 
 /// Why this member and the one at `address` refuse each other's certificates; `None` if they do
 /// not, or if there is no answer.
-pub async fn refused(member: &MemberIdentity, address: &str) -> Option<Refused> {
+pub async fn probe_certificate_refusal(
+    member: &MemberIdentity,
+    address: &str,
+) -> Option<CertificateRefusal> {
     let expected = ServerName::try_from(MEMBER_NAME).ok()?;
     let handshake = async {
         let socket = TcpStream::connect(address).await?;
@@ -21,5 +25,5 @@ pub async fn refused(member: &MemberIdentity, address: &str) -> Option<Refused> 
         stream.read(&mut [0]).await.map(|_| ())
     };
     let done = tokio::time::timeout(Duration::from_millis(CONNECT_DEADLINE_MS), handshake).await;
-    done.ok()?.err().and_then(|error| Refused::find(&error))
+    done.ok()?.err().and_then(|error| CertificateRefusal::find(&error))
 }

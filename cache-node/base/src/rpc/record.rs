@@ -1,8 +1,8 @@
-//! What is recorded of calls between members. On both sides a call is a span of the client's request
-//! that it is made for: that request's id and trace context travel as metadata. The called side also
-//! records refusals.
+//! Records spans and refusals for calls between members. On both sides, a call is a span of the
+//! client request that caused it: the request's id and trace context travel as metadata. The called
+//! side also records refusals.
 //!
-//! The status with which a call ends is in the headers or in the trailers of its response.
+//! A call's final status is in the headers or in the trailers of its response.
 //!
 //! Invariant: calls that are not made for a client's request are sent unchanged.
 
@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use super::refusals::Refusals;
+use super::refusals::RefusalRecorder;
 use crate::tls;
 use crate::trace::{self, KeyValue, Span, SpanKind, Trace};
 
@@ -29,13 +29,13 @@ use crate::trace::{self, KeyValue, Span, SpanKind, Trace};
 const METHOD_BYTES_MAX: usize = 64;
 
 /// The record of a running call.
-struct Record {
+struct CallRecord {
     span: Option<Span>,
     /// On the called side: where refusals are recorded, the caller, and the method.
-    refusals: Option<(Refusals, String, String)>,
+    refusals: Option<(RefusalRecorder, String, String)>,
 }
 
-impl Record {
+impl CallRecord {
     /// Records the status with which the call ended.
     fn end(&mut self, status: &Status) {
         if let Some(span) = &mut self.span {
@@ -46,7 +46,7 @@ impl Record {
             }
         }
         if let Some((refusals, caller, method)) = &self.refusals {
-            refusals.note(caller, method, status);
+            refusals.record(caller, method, status);
         }
     }
 
@@ -57,7 +57,7 @@ impl Record {
         }
     }
 
-    /// Continues with the response, until its body has ended.
+    /// Wraps the response, so that recording continues until its body ends.
     fn follow(mut self, mut response: Response<Body>) -> Response<RecordedBody> {
         super::unbuffered::install_body(&mut response);
         self.read(response.headers());
@@ -89,12 +89,12 @@ pub(super) enum Side {
     /// This member calls the one with this name.
     Calling(Arc<str>),
     /// Other members call this one, which records refusals.
-    Called(Refusals),
+    Called(RefusalRecorder),
 }
 
 impl Side {
-    /// Begins the record of a call. The called side learns from the request what it is made for.
-    fn begin(&self, request: &mut Request<Body>) -> Record {
+    /// Begins the record of a call. The called side reads the trace from the request's metadata.
+    fn begin(&self, request: &mut Request<Body>) -> CallRecord {
         match self {
             Self::Calling(member) => {
                 let path = request.uri().path();
@@ -103,15 +103,15 @@ impl Side {
                 if let Some(span) = &span {
                     span.trace().write(request.headers_mut());
                 }
-                Record { span, refusals: None }
+                CallRecord { span, refusals: None }
             }
             Self::Called(refusals) => {
                 let path = request.uri().path();
                 let method = path.get(..METHOD_BYTES_MAX.min(path.len())).unwrap_or_default();
                 let (method, caller) = (method.to_owned(), caller_name(request.extensions()));
-                let trace = Trace::of_member(request.headers());
+                let trace = Trace::from_member_call(request.headers());
                 let span = trace.map(|trace| call_span(&trace, &method, SpanKind::Server, &caller));
-                Record { span, refusals: Some((refusals.clone(), caller, method)) }
+                CallRecord { span, refusals: Some((refusals.clone(), caller, method)) }
             }
         }
     }
@@ -119,9 +119,9 @@ impl Side {
 
 /// The layer that records the calls of a server.
 #[derive(Clone, Debug)]
-pub struct Recording(pub(super) Refusals);
+pub struct RecordingLayer(pub(super) RefusalRecorder);
 
-impl<S> Layer<S> for Recording {
+impl<S> Layer<S> for RecordingLayer {
     type Service = Recorded<S>;
 
     fn layer(&self, inner: S) -> Recorded<S> {
@@ -154,14 +154,14 @@ where
         let within = record.span.as_ref().map(|span| span.trace().clone());
         let response = self.inner.call(request);
         Box::pin(async move {
-            let answered = match within {
+            let result = match within {
                 Some(trace) => trace.carry(response).await,
                 None => response.await,
             };
-            if answered.is_err() {
+            if result.is_err() {
                 record.end(&Status::unavailable(""));
             }
-            answered.map(|response| record.follow(response))
+            result.map(|response| record.follow(response))
         })
     }
 }
@@ -171,7 +171,7 @@ where
 fn caller_name(extensions: &Extensions) -> String {
     let secured = extensions.get::<TlsConnectInfo<TcpConnectInfo>>();
     let certificates = secured.and_then(TlsConnectInfo::peer_certs);
-    let certified = certificates.and_then(|chain| tls::name_of(chain.first()?));
+    let certified = certificates.and_then(|chain| tls::member_name(chain.first()?));
     let socket = secured.map(TlsConnectInfo::get_ref).or_else(|| extensions.get());
     let address = || Some(socket?.remote_addr()?.ip().to_string());
     certified.or_else(address).unwrap_or_else(|| "unknown".to_owned())
@@ -180,7 +180,7 @@ fn caller_name(extensions: &Extensions) -> String {
 /// A response body that ends the record of its call.
 pub struct RecordedBody {
     body: Body,
-    record: Record,
+    record: CallRecord,
 }
 
 impl HttpBody for RecordedBody {

@@ -10,13 +10,13 @@ use shoal_proto::wire::v1;
 use tonic::{Code, Status};
 
 use crate::metrics::RefusalMetrics;
-use crate::refusals::Refusals as Logged;
-use crate::tls::{Refused, TlsFiles};
+use crate::refusals::LoggedRefusals as Logged;
+use crate::tls::{CertificateRefusal, TlsFiles};
 
 /// Longest message that is logged, in characters.
 const MESSAGE_CHARS_MAX: usize = 200;
 /// tonic's message when the caller disconnected before sending its request, which is not an error.
-const GIVEN_UP: &str = "Missing request message.";
+const CALLER_DISCONNECTED: &str = "Missing request message.";
 
 /// Why a call was refused, as in labels and logs; `None` for successes and for errors that are not the
 /// caller's fault.
@@ -36,40 +36,40 @@ fn kind_of(status: &Status) -> Option<&'static str> {
         (Code::Unimplemented, _) => Some("unknown"),
         // Shoal's own errors have a kind; this one comes from gRPC, which could not decode the
         // message.
-        (Code::Internal, true) if status.message() != GIVEN_UP => Some("malformed"),
+        (Code::Internal, true) if status.message() != CALLER_DISCONNECTED => Some("malformed"),
         _ => None,
     }
 }
 
 /// Counts and logs refused calls. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Refusals {
+pub struct RefusalRecorder {
     logged: Arc<Logged<Box<str>, &'static str>>,
-    unsecured: Arc<Logged<Box<str>, Refused>>,
+    unsecured: Arc<Logged<Box<str>, CertificateRefusal>>,
     metrics: Option<RefusalMetrics>,
 }
 
-impl Refusals {
+impl RefusalRecorder {
     /// Creates a recorder that counts in `metrics`.
     pub fn new(metrics: RefusalMetrics) -> Self {
         Self { metrics: Some(metrics), ..Self::default() }
     }
 
     /// Logs that a connection with `peer` failed because of a certificate.
-    pub fn note_unsecured(&self, peer: &str, refused: Refused, files: &TlsFiles) {
-        if self.unsecured.first(peer.into(), refused) {
-            let why = refused.sentence(files);
+    pub fn record_tls_failure(&self, peer: &str, refused: CertificateRefusal, files: &TlsFiles) {
+        if self.unsecured.is_first(peer.into(), refused) {
+            let why = refused.describe(files);
             tracing::warn!(peer, why, "cannot secure a connection with another member");
         }
     }
 
     /// Records the status of a call by `peer`, if it is a refusal.
-    pub(super) fn note(&self, peer: &str, method: &str, status: &Status) {
+    pub(super) fn record(&self, peer: &str, method: &str, status: &Status) {
         let Some(kind) = kind_of(status) else { return };
         if let Some(metrics) = &self.metrics {
             metrics.refused(kind).inc();
         }
-        if self.logged.first(peer.into(), kind) {
+        if self.logged.is_first(peer.into(), kind) {
             let why: String = status.message().chars().take(MESSAGE_CHARS_MAX).collect();
             tracing::warn!(
                 peer,
@@ -89,11 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_told_from_what_is_late_or_elsewhere() {
-        let of = |kind| kind_of(&RpcError::new(kind, "why").into());
-        assert_eq!(of(ErrorKind::Invalid), Some("invalid"));
-        assert_eq!(of(ErrorKind::Denied), Some("denied"));
-        assert_eq!(of(ErrorKind::Corrupt), Some("corrupt"));
+    fn only_errors_of_the_caller_count_as_refusals() {
+        let refusal_kind = |kind| kind_of(&RpcError::new(kind, "why").into());
+        assert_eq!(refusal_kind(ErrorKind::Invalid), Some("invalid"));
+        assert_eq!(refusal_kind(ErrorKind::Denied), Some("denied"));
+        assert_eq!(refusal_kind(ErrorKind::Corrupt), Some("corrupt"));
         for kind in [
             ErrorKind::Retry,
             ErrorKind::Redirect,
@@ -101,10 +101,10 @@ mod tests {
             ErrorKind::Closed,
             ErrorKind::Bug,
         ] {
-            assert_eq!(of(kind), None, "{kind:?}");
+            assert_eq!(refusal_kind(kind), None, "{kind:?}");
         }
         assert_eq!(kind_of(&Status::internal("cannot decode")), Some("malformed"));
-        assert_eq!(kind_of(&Status::internal(GIVEN_UP)), None);
+        assert_eq!(kind_of(&Status::internal(CALLER_DISCONNECTED)), None);
         assert_eq!(kind_of(&Status::out_of_range("too large")), Some("oversized"));
         assert_eq!(kind_of(&Status::unimplemented("")), Some("unknown"));
         assert_eq!(kind_of(&Status::ok("")), None);

@@ -5,7 +5,7 @@
 use rustls_pki_types::pem::{self, PemObject};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::Fault;
+use super::SecretFault;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
@@ -14,7 +14,7 @@ const DASHES: &[u8] = b"-----";
 const LABEL_BYTES_MAX: usize = 40;
 
 /// A fault, with its line if known.
-type Damage = (Option<usize>, Fault);
+type LocatedFault = (Option<usize>, SecretFault);
 
 /// One section, from its `BEGIN` line to its `END` line.
 struct Section<'a> {
@@ -24,48 +24,52 @@ struct Section<'a> {
 }
 
 /// Parses all certificates; there is at least one.
-pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, Damage> {
+pub(super) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, LocatedFault> {
     let (mut found, mut at) = (Vec::new(), 0);
     while let Some(section) = next_section(bytes, &mut at)? {
         if section.label == b"CERTIFICATE" {
             let der = CertificateDer::from_pem_slice(section.text);
-            let der = der.map_err(|_| (Some(section.line), Fault::Base64))?;
-            check_length(&der).ok_or((Some(section.line), Fault::Short))?;
+            let der = der.map_err(|_| (Some(section.line), SecretFault::Base64))?;
+            check_length(&der).ok_or((Some(section.line), SecretFault::Short))?;
             found.push(der);
         }
     }
-    if found.is_empty() { Err((None, nothing(bytes, Fault::NoCertificate))) } else { Ok(found) }
+    if found.is_empty() {
+        Err((None, classify_missing_section(bytes, SecretFault::NoCertificate)))
+    } else {
+        Ok(found)
+    }
 }
 
 /// Parses the first private key.
-pub(super) fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Damage> {
+pub(super) fn private_key(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, LocatedFault> {
     let mut at = 0;
     while let Some(section) = next_section(bytes, &mut at)? {
         if section.label == b"ENCRYPTED PRIVATE KEY" {
-            return Err((Some(section.line), Fault::Encrypted));
+            return Err((Some(section.line), SecretFault::Encrypted));
         }
         if section.label.ends_with(b"PRIVATE KEY") {
             let der = match PrivateKeyDer::from_pem_slice(section.text) {
                 Ok(der) => der,
                 // A kind of key that TLS does not use.
                 Err(pem::Error::NoItemsFound) => continue,
-                Err(_) => return Err((Some(section.line), Fault::Base64)),
+                Err(_) => return Err((Some(section.line), SecretFault::Base64)),
             };
-            check_length(der.secret_der()).ok_or((Some(section.line), Fault::Short))?;
+            check_length(der.secret_der()).ok_or((Some(section.line), SecretFault::Short))?;
             return Ok(der);
         }
     }
-    Err((None, nothing(bytes, Fault::NoKey)))
+    Err((None, classify_missing_section(bytes, SecretFault::NoKey)))
 }
 
 /// Classifies a file without the wanted section; `missing` if it has others.
-fn nothing(bytes: &[u8], missing: Fault) -> Fault {
+fn classify_missing_section(bytes: &[u8], missing: SecretFault) -> SecretFault {
     let is_text = std::str::from_utf8(bytes).is_ok_and(|text| !text.contains('\0'));
     match next_section(bytes, &mut 0) {
         Ok(Some(_)) => missing,
-        _ if bytes.trim_ascii().is_empty() => Fault::Empty,
-        _ if is_text => Fault::NoPem,
-        _ => Fault::Binary,
+        _ if bytes.trim_ascii().is_empty() => SecretFault::Empty,
+        _ if is_text => SecretFault::NoPem,
+        _ => SecretFault::Binary,
     }
 }
 
@@ -85,7 +89,7 @@ fn check_length(der: &[u8]) -> Option<()> {
 
 /// Finds the first section that begins at `at` or later, and moves `at` behind it. Lines end with LF,
 /// CR LF or CR.
-fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a>>, Damage> {
+fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a>>, LocatedFault> {
     let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
     let number = |at: usize| bytes[..at].iter().filter(|byte| **byte == end).count() + 1;
     let mut open: Option<(usize, &[u8])> = None;
@@ -94,14 +98,14 @@ fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a
         let line = rest.split(|byte| matches!(byte, b'\n' | b'\r')).next().unwrap_or_default();
         *at += line.len() + 1;
         match (line.strip_prefix(BEGIN), open) {
-            (Some(_), Some((first, _))) => return Err((Some(number(first)), Fault::NoEnd)),
+            (Some(_), Some((first, _))) => return Err((Some(number(first)), SecretFault::NoEnd)),
             (Some(after), None) => {
-                let label = label(after).ok_or((Some(number(start)), Fault::LineBreaks))?;
+                let label = label(after).ok_or((Some(number(start)), SecretFault::LineBreaks))?;
                 open = Some((start, label));
             }
             (None, None) => {
                 if line.windows(BEGIN.len()).any(|part| part == BEGIN) {
-                    return Err((Some(number(start)), Fault::Indented));
+                    return Err((Some(number(start)), SecretFault::Indented));
                 }
             }
             (None, Some((first, label))) => {
@@ -110,14 +114,14 @@ fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a
                     continue;
                 };
                 if after.strip_prefix(label).is_none_or(|rest| rest.trim_ascii_end() != DASHES) {
-                    return Err((Some(number(first)), Fault::NoEnd));
+                    return Err((Some(number(first)), SecretFault::NoEnd));
                 }
                 let text = &bytes[first..start + line.len()];
                 return Ok(Some(Section { line: number(first), label, text }));
             }
         }
     }
-    open.map_or(Ok(None), |(first, _)| Err((Some(number(first)), Fault::NoEnd)))
+    open.map_or(Ok(None), |(first, _)| Err((Some(number(first)), SecretFault::NoEnd)))
 }
 
 /// Parses the label after `BEGIN`; `None` if text follows on the same line.
@@ -128,13 +132,13 @@ fn label(after: &[u8]) -> Option<&[u8]> {
 }
 
 /// Checks a line within a section. Sections that are not used may contain anything.
-fn check_line(label: &[u8], line: &[u8]) -> Result<(), Fault> {
+fn check_line(label: &[u8], line: &[u8]) -> Result<(), SecretFault> {
     if label != b"CERTIFICATE" && !label.ends_with(b"PRIVATE KEY") {
         return Ok(());
     }
     if line.starts_with(b"Proc-Type:") {
-        return Err(Fault::Encrypted);
+        return Err(SecretFault::Encrypted);
     }
     let base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
-    if line.trim_ascii().iter().all(base64) { Ok(()) } else { Err(Fault::Base64) }
+    if line.trim_ascii().iter().all(base64) { Ok(()) } else { Err(SecretFault::Base64) }
 }

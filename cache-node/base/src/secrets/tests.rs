@@ -9,7 +9,7 @@ use super::*;
 /// Longest substring of a secret that a message may contain by chance.
 const COMMON_CHARS_MAX: usize = 7;
 
-fn made() -> (String, String) {
+fn generate_cert_and_key() -> (String, String) {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed(["a.test".into()]).unwrap();
     (cert.pem(), signing_key.serialize_pem())
@@ -53,7 +53,7 @@ fn damaged(pem: &str) -> Vec<(String, Vec<u8>, &'static str)> {
 fn damaged_files_are_explained_and_never_quoted() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("file.pem");
-    let (cert, key) = made();
+    let (cert, key) = generate_cert_and_key();
     for pem in [&cert, &key] {
         for (name, bytes, expected) in damaged(pem) {
             fs::write(&path, &bytes).unwrap();
@@ -61,20 +61,24 @@ fn damaged_files_are_explained_and_never_quoted() {
             let found = [
                 file.certificates().err().map(|error| error.to_string()),
                 file.private_key().err().map(|error| error.to_string()),
-                file.word().err().map(|error| error.to_string()),
-                Some(format!("{file:?} {:?} {:?}", file.certificates().err(), file.word().err())),
+                file.single_word().err().map(|error| error.to_string()),
+                Some(format!(
+                    "{file:?} {:?} {:?}",
+                    file.certificates().err(),
+                    file.single_word().err()
+                )),
             ];
-            let told: Vec<String> = found.into_iter().flatten().collect();
-            assert!(told.iter().any(|text| text.contains(expected)), "{name}: {told:#?}");
-            assert!(told[0].contains("file.pem"), "{name}: {told:#?}");
-            assert!(!told.iter().any(|text| leaks(text, pem)), "{name}: {told:#?}");
+            let messages: Vec<String> = found.into_iter().flatten().collect();
+            assert!(messages.iter().any(|text| text.contains(expected)), "{name}: {messages:#?}");
+            assert!(messages[0].contains("file.pem"), "{name}: {messages:#?}");
+            assert!(!messages.iter().any(|text| leaks(text, pem)), "{name}: {messages:#?}");
         }
     }
 }
 
 #[test]
 fn harmless_differences_are_read() {
-    let (cert, key) = made();
+    let (cert, key) = generate_cert_and_key();
     let path = Path::new("a");
     let folder = tempfile::tempdir().unwrap();
     let marked = folder.path().join("marked");
@@ -82,9 +86,9 @@ fn harmless_differences_are_read() {
     assert!(SecretFile::read(&marked).unwrap().private_key().is_ok());
     let wide = "\u{feff}s3cret\r\n".encode_utf16().flat_map(u16::to_le_bytes);
     fs::write(&marked, wide.collect::<Vec<_>>()).unwrap();
-    assert_eq!(SecretFile::read(&marked).unwrap().word().unwrap(), "s3cret", "UTF-16");
+    assert_eq!(SecretFile::read(&marked).unwrap().single_word().unwrap(), "s3cret", "UTF-16");
     let read = |text: String| SecretFile::from_bytes(path, text.into_bytes());
-    let right = read(key.clone()).private_key().unwrap();
+    let expected = read(key.clone()).private_key().unwrap();
     let variants = [
         key.replace('\n', "\r\n"),
         key.replace('\n', "\r"),
@@ -93,21 +97,21 @@ fn harmless_differences_are_read() {
         format!(
             "-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n{key}"
         ),
-        format!("{key}{}", made().1),
+        format!("{key}{}", generate_cert_and_key().1),
     ];
     for text in variants {
-        assert_eq!(read(text.clone()).private_key().unwrap(), right, "{text}");
+        assert_eq!(read(text.clone()).private_key().unwrap(), expected, "{text}");
     }
     assert_eq!(read(format!("{cert}\n{cert}")).certificates().unwrap().len(), 2);
-    assert_eq!(read(cert).private_key().unwrap_err().fault, Fault::NoKey);
-    assert_eq!(read(key).certificates().unwrap_err().fault, Fault::NoCertificate);
+    assert_eq!(read(cert).private_key().unwrap_err().fault, SecretFault::NoKey);
+    assert_eq!(read(key).certificates().unwrap_err().fault, SecretFault::NoCertificate);
     let locked = "-----BEGIN ENCRYPTED PRIVATE KEY-----\nAAAA\n-----END ENCRYPTED PRIVATE KEY-----";
-    assert_eq!(read(locked.to_owned()).private_key().unwrap_err().fault, Fault::Encrypted);
-    assert_eq!(read(" word\r\n".to_owned()).word().unwrap(), "word");
+    assert_eq!(read(locked.to_owned()).private_key().unwrap_err().fault, SecretFault::Encrypted);
+    assert_eq!(read(" word\r\n".to_owned()).single_word().unwrap(), "word");
 }
 
 #[test]
-fn a_secret_in_the_place_of_a_path_is_not_shown() {
+fn secret_given_instead_of_a_path_is_not_shown() {
     let folder = tempfile::tempdir().unwrap();
     let below = |name: &str| folder.path().join(name);
     for name in ["none", "missing.pem", "deeper/key.pem"] {
@@ -115,9 +119,9 @@ fn a_secret_in_the_place_of_a_path_is_not_shown() {
     }
     let secret = "0123456789abcdef0123456789abcdef";
     for path in [below(secret), PathBuf::from(secret), below(&format!("ab/{secret}"))] {
-        let told = SecretFile::read(&path).unwrap_err().to_string();
-        assert!(!leaks(&told, secret), "{told}");
-        assert!(told.contains("not shown"), "{told}");
+        let message = SecretFile::read(&path).unwrap_err().to_string();
+        assert!(!leaks(&message, secret), "{message}");
+        assert!(message.contains("not shown"), "{message}");
     }
 }
 
@@ -130,8 +134,8 @@ fn a_token_is_one_word() {
     assert_eq!(header("s3cret\n").unwrap().unwrap(), "Bearer s3cret");
     assert!(header("s3cret").unwrap().unwrap().is_sensitive());
     assert_eq!(header(" ").unwrap(), None);
-    let told = header("s3cret\nmore").unwrap_err().to_string();
-    assert!(told.contains("one word") && !told.contains("s3cret"), "{told}");
+    let message = header("s3cret\nmore").unwrap_err().to_string();
+    assert!(message.contains("one word") && !message.contains("s3cret"), "{message}");
 }
 
 proptest::proptest! {
@@ -144,7 +148,7 @@ proptest::proptest! {
         text.extend(&bytes);
         for bytes in [bytes, text] {
             let file = SecretFile::from_bytes(Path::new("a"), bytes);
-            let _ = (file.certificates(), file.private_key(), file.word().map(str::len));
+            let _ = (file.certificates(), file.private_key(), file.single_word().map(str::len));
         }
     }
 }

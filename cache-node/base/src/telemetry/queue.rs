@@ -16,7 +16,7 @@ use crate::metrics::TelemetryMetrics;
 /// Most spans per batch.
 const BATCH_MAX: usize = 512;
 /// How long a batch waits for more spans.
-const GATHER: Duration = Duration::from_millis(500);
+const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 /// The sending side of the queue: receives spans when they end.
 #[derive(Debug)]
@@ -68,20 +68,20 @@ pub(super) async fn export(
         Some((span?, (spans, stop)))
     });
     let mut failing = false;
-    let mut batches = std::pin::pin!(spans.chunks_timeout(BATCH_MAX, GATHER));
+    let mut batches = std::pin::pin!(spans.chunks_timeout(BATCH_MAX, BATCH_DELAY));
     while let Some(batch) = batches.next().await {
         let count = batch.len() as u64;
         match exporter.export(batch).await {
             Ok(()) => {
                 metrics.spans.inc_by(count);
                 if std::mem::take(&mut failing) {
-                    tracing::info!("the collector takes spans again");
+                    tracing::info!("the collector accepts spans again");
                 }
             }
             Err(error) => {
                 metrics.spans_lost.inc_by(count);
                 if !std::mem::replace(&mut failing, true) {
-                    tracing::warn!(%error, "the collector takes no spans; they are dropped");
+                    tracing::warn!(%error, "cannot export spans to the collector; dropping them");
                 }
             }
         }
@@ -102,20 +102,20 @@ mod tests {
 
     /// Accepts spans unless it is down.
     #[derive(Clone, Debug, Default)]
-    struct Receiver {
+    struct FakeCollector {
         down: Arc<AtomicBool>,
-        took: Arc<AtomicUsize>,
-        times: Arc<AtomicUsize>,
+        accepted_spans: Arc<AtomicUsize>,
+        export_calls: Arc<AtomicUsize>,
     }
 
-    impl SpanExporter for Receiver {
+    impl SpanExporter for FakeCollector {
         async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-            self.times.fetch_add(1, Ordering::Relaxed);
+            self.export_calls.fetch_add(1, Ordering::Relaxed);
             assert!(batch.len() <= BATCH_MAX, "{}", batch.len());
             if self.down.load(Ordering::Relaxed) {
                 return Err(OTelSdkError::InternalFailure("down".to_owned()));
             }
-            self.took.fetch_add(batch.len(), Ordering::Relaxed);
+            self.accepted_spans.fetch_add(batch.len(), Ordering::Relaxed);
             Ok(())
         }
     }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn spans_go_in_batches_and_what_finds_no_room_is_counted() {
+    async fn spans_are_batched_and_overflow_is_counted() {
         let metrics = TelemetryMetrics::new(&Metrics::new().unwrap()).unwrap();
         let (sender, spans) = mpsc::channel(2 * BATCH_MAX);
         let queue = Queue::new(sender, metrics.spans_lost.clone());
@@ -141,12 +141,12 @@ mod tests {
         end(2 * BATCH_MAX + 5);
         assert_eq!(metrics.spans_lost.get(), 5);
 
-        let (receiver, stop) = (Receiver::default(), CancellationToken::new());
+        let (receiver, stop) = (FakeCollector::default(), CancellationToken::new());
         let tasks = crate::tasks::Tasks::new();
         tasks.spawn("spans", export(spans, receiver.clone(), metrics.clone(), stop.clone()));
-        let took = || receiver.took.load(Ordering::Relaxed);
+        let took = || receiver.accepted_spans.load(Ordering::Relaxed);
         until(|| took() == 2 * BATCH_MAX).await;
-        assert_eq!(receiver.times.load(Ordering::Relaxed), 2);
+        assert_eq!(receiver.export_calls.load(Ordering::Relaxed), 2);
 
         receiver.down.store(true, Ordering::Relaxed);
         end(3);
@@ -157,6 +157,6 @@ mod tests {
         end(BATCH_MAX + 1);
         stop.cancel();
         assert!(tasks.shutdown(Duration::from_secs(10)).await);
-        assert_eq!(took(), 3 * BATCH_MAX + 1, "what is left at the stop is told");
+        assert_eq!(took(), 3 * BATCH_MAX + 1, "remaining spans are exported at shutdown");
     }
 }

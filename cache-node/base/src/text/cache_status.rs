@@ -11,7 +11,7 @@ const PARAMETERS_MAX: usize = 32;
 /// What one cache says of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "CacheStatus")]
-pub struct Handled {
+pub struct CacheStatusEntry {
     /// The cache's name.
     pub cache: String,
     /// It served a stored response.
@@ -31,7 +31,7 @@ pub struct Handled {
 }
 
 /// Parses the field's value, with several lines joined.
-pub fn read(text: &str) -> Vec<Handled> {
+pub fn read(text: &str) -> Vec<CacheStatusEntry> {
     split(text, ',').take(MEMBERS_MAX).map_while(parse_member).collect()
 }
 
@@ -47,19 +47,20 @@ fn split(text: &str, separator: char) -> impl Iterator<Item = &str> {
     parts.map(str::trim)
 }
 
-fn parse_member(text: &str) -> Option<Handled> {
+fn parse_member(text: &str) -> Option<CacheStatusEntry> {
     let mut parts = split(text, ';');
-    let mut handled = Handled { cache: parse_value(parts.next()?)?, ..Handled::default() };
+    let mut entry =
+        CacheStatusEntry { cache: parse_value(parts.next()?)?, ..CacheStatusEntry::default() };
     for part in parts.take(PARAMETERS_MAX) {
         match part.split_once('=') {
-            Some((name, value)) => handled.set(name, Some(parse_value(value)?)),
-            None => handled.set(part, None),
+            Some((name, value)) => entry.set(name, Some(parse_value(value)?)),
+            None => entry.set(part, None),
         }
     }
-    Some(handled)
+    Some(entry)
 }
 
-impl Handled {
+impl CacheStatusEntry {
     fn set(&mut self, name: &str, value: Option<String>) {
         let flag = || value.as_deref().is_none_or(|value| value == "?1");
         let number = || value.as_deref().and_then(|value| value.parse().ok());
@@ -113,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_ends_the_list() {
+    fn malformed_member_ends_the_list() {
         for text in ["", ",", "=", "\"open", ";hit"] {
             assert_eq!(read(text), [], "{text}");
         }

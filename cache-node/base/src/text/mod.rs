@@ -13,7 +13,7 @@ pub fn json_fault(error: &serde_json::Error) -> String {
 }
 
 /// Formats an error with its causes.
-pub fn chain(error: &dyn std::error::Error) -> String {
+pub fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {

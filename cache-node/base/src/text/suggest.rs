@@ -25,15 +25,15 @@ mod tests {
     const KNOWN: [&str; 4] = ["listen", "super_nodes", "data_dir", "name"];
 
     #[test]
-    fn slips_of_the_finger_are_recognised() {
-        let slips = [("lisen", "listen"), ("supernodes", "super_nodes"), ("nmae", "name")];
-        for (slip, meant) in slips {
-            assert_eq!(nearest(slip, KNOWN), Some(meant), "{slip}");
+    fn typos_get_a_suggestion() {
+        let typos = [("lisen", "listen"), ("supernodes", "super_nodes"), ("nmae", "name")];
+        for (typo, meant) in typos {
+            assert_eq!(nearest(typo, KNOWN), Some(meant), "{typo}");
         }
     }
 
     #[test]
-    fn strangers_are_not() {
+    fn unrelated_words_get_no_suggestion() {
         for word in ["", "budget", "x", &"n".repeat(WORD_CHARS_MAX + 1)] {
             assert_eq!(nearest(word, KNOWN), None, "{word:?}");
         }

@@ -10,7 +10,9 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 use x509_parser::time::ASN1Time;
 
-use super::{CA, CERT, IdentityError, MEMBER_NAME, Pem, Reason, lifetime, node_name, provider};
+use super::{
+    CA, CERT, CertificateFault, IdentityError, MEMBER_NAME, Pem, lifetime, node_name, provider,
+};
 
 /// Returns a sentence for each fault, with the file and the remedy.
 pub(super) fn faults(pem: &Pem, name: &str, now: Duration) -> Vec<String> {
@@ -22,57 +24,59 @@ pub(super) fn faults(pem: &Pem, name: &str, now: Duration) -> Vec<String> {
 
 fn refusals(pem: &Pem, name: &str, now: UnixTime) -> Result<BTreeSet<String>, IdentityError> {
     let (roots, chain) = (pem.roots()?, pem.chain()?);
-    let Some((own, above)) = chain.split_first() else { return Ok(BTreeSet::new()) };
+    let Some((leaf, intermediates)) = chain.split_first() else { return Ok(BTreeSet::new()) };
     let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).build();
     let callers = callers.map_err(|_| pem.invalid_ca())?;
     let servers = WebPkiServerVerifier::builder_with_provider(roots, provider()).build();
     let servers = servers.map_err(|_| pem.invalid_ca())?;
     let mut found = BTreeSet::new();
     let mut note = |refused: Option<rustls::Error>, expected: &str| {
-        found.extend(refused.map(|error| sentence(pem, own, &error, expected, name)));
+        found.extend(refused.map(|error| describe_fault(pem, leaf, &error, expected, name)));
     };
-    note(callers.verify_client_cert(own, above, now).err(), "");
+    note(callers.verify_client_cert(leaf, intermediates, now).err(), "");
     for expected in [node_name(name), MEMBER_NAME.to_owned()] {
         let Ok(server) = ServerName::try_from(expected.clone()) else { continue };
-        note(servers.verify_server_cert(own, above, &server, &[], now).err(), &expected);
+        note(servers.verify_server_cert(leaf, intermediates, &server, &[], now).err(), &expected);
     }
     Ok(found)
 }
 
-fn sentence(
+fn describe_fault(
     pem: &Pem,
-    own: &CertificateDer<'_>,
+    leaf: &CertificateDer<'_>,
     error: &rustls::Error,
     expected: &str,
     name: &str,
 ) -> String {
     let (cert, ca) = (pem.cert.path().display(), pem.ca.path().display());
     let reason = match error {
-        rustls::Error::InvalidCertificate(error) => Reason::of(error),
-        _ => Reason::Other,
+        rustls::Error::InvalidCertificate(error) => CertificateFault::from_error(error),
+        _ => CertificateFault::Other,
     };
     match reason {
-        Reason::Authority => format!(
+        CertificateFault::Authority => format!(
             "{CERT} {cert} was not issued by the authority in {CA} {ca}; give both files of the same \
              cluster"
         ),
-        Reason::Dates => format!(
+        CertificateFault::Dates => format!(
             "{CERT} {cert} is valid {}; issue it again, or correct this machine's clock",
-            lifetime(own).and_then(dates).unwrap_or_else(|| "at another time".to_owned())
+            lifetime(leaf)
+                .and_then(format_validity)
+                .unwrap_or_else(|| "at another time".to_owned())
         ),
-        Reason::Name => format!(
+        CertificateFault::Name => format!(
             "{CERT} {cert} does not have the name {expected}; issue it for that name, or correct \
              node.name, which is {name:?}"
         ),
-        Reason::Purpose => {
+        CertificateFault::Purpose => {
             format!("{CERT} {cert} is not for servers and clients both; issue it for both usages")
         }
-        _ => format!("{CERT} {cert} {}; issue it again", reason.words()),
+        _ => format!("{CERT} {cert} {}; issue it again", reason.description()),
     }
 }
 
 /// Formats the validity of a certificate.
-pub(super) fn dates((from_s, to_s): (i64, i64)) -> Option<String> {
+pub(super) fn format_validity((from_s, to_s): (i64, i64)) -> Option<String> {
     let shown = |at_s| ASN1Time::from_timestamp(at_s).ok();
     Some(format!("from {} to {}", shown(from_s)?, shown(to_s)?))
 }

@@ -13,7 +13,7 @@ const PLAIN_REMEDY: &str = "cluster.insecure has to be the same everywhere";
 
 /// Why a certificate was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Reason {
+pub enum CertificateFault {
     /// The refusing side does not trust its CA.
     Authority,
     /// It has expired or is not valid yet.
@@ -32,20 +32,20 @@ pub enum Reason {
 
 /// A refused certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Refused {
+pub struct CertificateRefusal {
     /// True if the other side refused our certificate, false if we refused theirs.
     pub is_ours: bool,
     /// Why it was refused.
-    pub reason: Reason,
+    pub reason: CertificateFault,
 }
 
-impl Reason {
+impl CertificateFault {
     /// Describes the reason, following the words "the certificate".
-    pub fn words(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         self.explain().0
     }
 
-    /// The words, and the remedy.
+    /// The description and the remedy.
     fn explain(self) -> (&'static str, &'static str) {
         match self {
             Self::Authority => (
@@ -70,7 +70,7 @@ impl Reason {
         }
     }
 
-    pub(super) fn of(error: &CertificateError) -> Self {
+    pub(super) fn from_error(error: &CertificateError) -> Self {
         use CertificateError as Of;
         match error {
             Of::UnknownIssuer | Of::BadSignature => Self::Authority,
@@ -83,7 +83,7 @@ impl Reason {
     }
 
     /// `None` for alerts that are not about certificates.
-    fn alerted(alert: AlertDescription) -> Option<Self> {
+    fn from_alert(alert: AlertDescription) -> Option<Self> {
         match alert {
             AlertDescription::UnknownCA | AlertDescription::DecryptError => Some(Self::Authority),
             AlertDescription::CertificateExpired => Some(Self::Dates),
@@ -98,9 +98,9 @@ impl Reason {
     }
 }
 
-impl Refused {
+impl CertificateRefusal {
     /// Describes the failure with the files to check and the remedy.
-    pub fn sentence(self, files: &TlsFiles) -> String {
+    pub fn describe(self, files: &TlsFiles) -> String {
         let (cert, ca) = (files.cert.display(), files.ca.display());
         let (words, remedy) = self.reason.explain();
         match self.is_ours {
@@ -118,7 +118,7 @@ impl Refused {
         let mut next = Some(error);
         while let Some(error) = next {
             if let Some(error) = error.downcast_ref::<rustls::Error>() {
-                return Self::of(error);
+                return Self::from_error(error);
             }
             // The error inside an `io::Error` is not returned by `source`.
             let wrapped = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -128,16 +128,16 @@ impl Refused {
         None
     }
 
-    fn of(error: &rustls::Error) -> Option<Self> {
+    fn from_error(error: &rustls::Error) -> Option<Self> {
         let theirs = |reason| Some(Self { is_ours: false, reason });
         match error {
-            rustls::Error::InvalidCertificate(error) => theirs(Reason::of(error)),
-            rustls::Error::NoCertificatesPresented => theirs(Reason::Missing),
+            rustls::Error::InvalidCertificate(error) => theirs(CertificateFault::from_error(error)),
+            rustls::Error::NoCertificatesPresented => theirs(CertificateFault::Missing),
             rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-                theirs(Reason::PlainText)
+                theirs(CertificateFault::PlainText)
             }
             rustls::Error::AlertReceived(alert) => {
-                Reason::alerted(*alert).map(|reason| Self { is_ours: true, reason })
+                CertificateFault::from_alert(*alert).map(|reason| Self { is_ours: true, reason })
             }
             _ => None,
         }
@@ -152,13 +152,13 @@ mod tests {
     fn a_refusal_is_found_behind_other_errors() {
         let alert = rustls::Error::AlertReceived(AlertDescription::UnknownCA);
         let wrapped = io::Error::other(io::Error::new(io::ErrorKind::InvalidData, alert));
-        let refused = Refused { is_ours: true, reason: Reason::Authority };
-        assert_eq!(Refused::find(&wrapped), Some(refused));
+        let refused = CertificateRefusal { is_ours: true, reason: CertificateFault::Authority };
+        assert_eq!(CertificateRefusal::find(&wrapped), Some(refused));
         let expired = rustls::Error::InvalidCertificate(CertificateError::Expired);
-        let refused = Refused { is_ours: false, reason: Reason::Dates };
-        assert_eq!(Refused::find(&expired), Some(refused));
-        assert_eq!(Refused::find(&io::Error::other("gone")), None);
+        let refused = CertificateRefusal { is_ours: false, reason: CertificateFault::Dates };
+        assert_eq!(CertificateRefusal::find(&expired), Some(refused));
+        assert_eq!(CertificateRefusal::find(&io::Error::other("gone")), None);
         let closed = rustls::Error::AlertReceived(AlertDescription::CloseNotify);
-        assert_eq!(Refused::find(&closed), None);
+        assert_eq!(CertificateRefusal::find(&closed), None);
     }
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use rustls::ServerConfig;
 use tokio_rustls::TlsAcceptor;
 
-use super::check::dates;
+use super::check::format_validity;
 use super::{HTTP2, lifetime, provider};
 use crate::current::Current;
 use crate::secrets::{SecretError, SecretFile};
@@ -36,10 +36,10 @@ impl From<SecretError> for ServedError {
 /// The certificate for clients, replaced when its files change.
 pub struct ServedTls {
     protocols: &'static [&'static [u8]],
-    current: Current<Loaded>,
+    current: Current<LoadedCertificate>,
 }
 
-struct Loaded {
+struct LoadedCertificate {
     cert: SecretFile,
     key: SecretFile,
     config: Arc<ServerConfig>,
@@ -91,7 +91,7 @@ impl ServedTls {
         if (from_s..=to_s).contains(&i64::try_from(now.as_secs()).ok()?) {
             return None;
         }
-        let (cert, dates) = (current.cert.path().display(), dates((from_s, to_s))?);
+        let (cert, dates) = (current.cert.path().display(), format_validity((from_s, to_s))?);
         Some(format!("{cert} is valid {dates}; issue it again, or correct this machine's clock"))
     }
 
@@ -111,7 +111,11 @@ impl ServedTls {
     }
 }
 
-fn parse(cert: SecretFile, key: SecretFile, protocols: &[&[u8]]) -> Result<Loaded, ServedError> {
+fn parse(
+    cert: SecretFile,
+    key: SecretFile,
+    protocols: &[&[u8]],
+) -> Result<LoadedCertificate, ServedError> {
     let (chain, private) = (cert.certificates()?, key.private_key()?);
     let lifetime = chain.first().and_then(lifetime);
     let config = ServerConfig::builder_with_provider(provider())
@@ -125,5 +129,5 @@ fn parse(cert: SecretFile, key: SecretFile, protocols: &[&[u8]]) -> Result<Loade
         ServedError(format!("{} and {} {fault}", cert.path().display(), key.path().display()))
     })?;
     config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-    Ok(Loaded { cert, key, config: Arc::new(config), lifetime })
+    Ok(LoadedCertificate { cert, key, config: Arc::new(config), lifetime })
 }

@@ -76,8 +76,8 @@ mod tests {
     const SPAN: &str = "00f067aa0ba902b7";
 
     #[test]
-    fn parents_are_as_the_standard_has_them() {
-        for (parent, goes_on) in [
+    fn traceparent_is_parsed_by_the_w3c_grammar() {
+        for (parent, forwarded_flags) in [
             (format!("00-{TRACE}-{SPAN}-01"), Some("01")),
             (format!("00-{TRACE}-{SPAN}-00"), Some("00")),
             (format!("00-{TRACE}-{SPAN}-03"), Some("01")),
@@ -94,13 +94,13 @@ mod tests {
             (String::new(), None),
         ] {
             let (text, _) = format(&parse(&parent, ""));
-            let expected = goes_on.map(|flags| format!("00-{TRACE}-{SPAN}-{flags}"));
+            let expected = forwarded_flags.map(|flags| format!("00-{TRACE}-{SPAN}-{flags}"));
             assert_eq!(text, expected.unwrap_or_default(), "{parent}");
         }
     }
 
     #[test]
-    fn states_are_bounded_and_whole_or_none() {
+    fn invalid_or_oversized_tracestate_is_dropped() {
         let parent = format!("00-{TRACE}-{SPAN}-01");
         let state = |state: &str| format(&parse(&parent, state)).1;
         assert_eq!(state("a=1, b=2,,"), "a=1,b=2");
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn two_parents_are_none_and_lines_of_states_are_one() {
+    fn duplicate_traceparent_is_ignored_and_tracestate_is_joined() {
         let parent = format!("00-{TRACE}-{SPAN}-01");
         let mut headers = HeaderMap::new();
         headers.append(TRACEPARENT, parent.parse().unwrap());

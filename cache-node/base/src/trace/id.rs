@@ -22,28 +22,28 @@ pub fn client_request_id(headers: &HeaderMap) -> Option<HeaderValue> {
 pub(super) fn checked(id: HeaderValue) -> Option<HeaderValue> {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.+/=".contains(byte);
     let bytes = id.as_bytes();
-    let right = (1..=REQUEST_ID_BYTES_MAX).contains(&bytes.len()) && bytes.iter().all(plain);
-    right.then_some(id)
+    let is_valid = (1..=REQUEST_ID_BYTES_MAX).contains(&bytes.len()) && bytes.iter().all(plain);
+    is_valid.then_some(id)
 }
 
 /// Generates request ids that are unique across processes.
 #[derive(Debug)]
 pub struct RequestIds {
     /// A random number for this process.
-    own: u64,
-    made: AtomicU64,
+    seed: u64,
+    counter: AtomicU64,
 }
 
 impl RequestIds {
     /// Creates the generator from a random number for this process.
-    pub fn new(own: u64) -> Self {
-        Self { own, made: AtomicU64::new(own.rotate_left(32)) }
+    pub fn new(seed: u64) -> Self {
+        Self { seed, counter: AtomicU64::new(seed.rotate_left(32)) }
     }
 
     /// Generates an id of 32 hexadecimal digits that does not reveal how many came before.
     pub fn next(&self) -> HeaderValue {
-        let count = self.made.fetch_add(GOLDEN, Ordering::Relaxed);
-        let text = format!("{:016x}{:016x}", mixed(self.own), mixed(count));
+        let count = self.counter.fetch_add(GOLDEN, Ordering::Relaxed);
+        let text = format!("{:016x}{:016x}", mix(self.seed), mix(count));
         // Hexadecimal digits are always a valid header value.
         HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("0"))
     }
@@ -53,7 +53,7 @@ impl RequestIds {
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// The finaliser of SplitMix64, a bijection.
-fn mixed(mut number: u64) -> u64 {
+fn mix(mut number: u64) -> u64 {
     number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     number ^ (number >> 31)
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn ids_of_clients_are_short_and_plain() {
-        let of = |sent: &[&[u8]]| {
+        let request_id = |sent: &[&[u8]]| {
             let mut headers = HeaderMap::new();
             for value in sent {
                 headers.append(REQUEST_ID, HeaderValue::from_bytes(value).unwrap());
@@ -75,19 +75,19 @@ mod tests {
             client_request_id(&headers)
         };
         for right in ["5b1f1d3e-0c1a-4a87-8f10-3c2f6a3c9d11", "Zm9v+/==", "a", &"a".repeat(128)] {
-            assert_eq!(of(&[right.as_bytes()]).unwrap(), right);
+            assert_eq!(request_id(&[right.as_bytes()]).unwrap(), right);
         }
         let long = "a".repeat(129);
         for wrong in ["", "a b", "a\tb", "\"a\"", "a{b}", "a%0a", "a?b", &long] {
-            assert_eq!(of(&[wrong.as_bytes()]), None, "{wrong}");
+            assert_eq!(request_id(&[wrong.as_bytes()]), None, "{wrong}");
         }
-        assert_eq!(of(&[b"\xff"]), None);
-        assert_eq!(of(&[b"a", b"b"]), None, "two are none");
-        assert_eq!(of(&[]), None);
+        assert_eq!(request_id(&[b"\xff"]), None);
+        assert_eq!(request_id(&[b"a", b"b"]), None, "duplicate ids are ignored");
+        assert_eq!(request_id(&[]), None);
     }
 
     #[test]
-    fn ids_made_here_are_distinct_and_such_as_are_taken() {
+    fn generated_ids_are_distinct_and_valid() {
         let (ids, others) = (RequestIds::new(7), RequestIds::new(8));
         let made: BTreeSet<_> = (0..1_000)
             .flat_map(|_| [ids.next(), others.next()])

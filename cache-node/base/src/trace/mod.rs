@@ -1,5 +1,4 @@
-//! The request that work is done for: its id, its place in a trace (W3C Trace Context), and spans
-//! for a collector.
+//! Request tracing: a request's id, its W3C Trace Context, and spans for a collector.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -39,26 +38,26 @@ const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// Identifies the request that work is done for. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Trace(Arc<Facts>);
+pub struct Trace(Arc<TraceInner>);
 
 #[derive(Debug)]
-struct Facts {
+struct TraceInner {
     id: HeaderValue,
     context: SpanContext,
     /// The log span: lines within it contain the request id.
-    lines: tracing::Span,
+    log_span: tracing::Span,
 }
 
 impl Trace {
     /// Creates the trace of a client's request from its id and headers.
-    pub fn of_request(id: HeaderValue, headers: &HeaderMap) -> Self {
+    pub fn from_request(id: HeaderValue, headers: &HeaderMap) -> Self {
         Self::new(id, context::read(headers))
     }
 
     /// Reads the trace of another member's call; `None` if it is not made for a client's request.
-    pub fn of_member(headers: &HeaderMap) -> Option<Self> {
+    pub fn from_member_call(headers: &HeaderMap) -> Option<Self> {
         let id = client_request_id(headers)?;
-        Some(Self::of_request(id, headers))
+        Some(Self::from_request(id, headers))
     }
 
     /// Restores a trace from the strings of [`Trace::to_strings`].
@@ -70,7 +69,7 @@ impl Trace {
     fn new(id: HeaderValue, context: SpanContext) -> Self {
         let shown = id.to_str().unwrap_or_default();
         let lines = tracing::info_span!("request", request_id = shown);
-        Self(Arc::new(Facts { id, context, lines }))
+        Self(Arc::new(TraceInner { id, context, log_span: lines }))
     }
 
     /// The request's id.
@@ -80,8 +79,8 @@ impl Trace {
 
     /// The same request, with another span as the parent of its next steps.
     fn within_span(&self, context: SpanContext) -> Self {
-        let Facts { id, lines, .. } = &*self.0;
-        Self(Arc::new(Facts { id: id.clone(), context, lines: lines.clone() }))
+        let TraceInner { id, log_span: lines, .. } = &*self.0;
+        Self(Arc::new(TraceInner { id: id.clone(), context, log_span: lines.clone() }))
     }
 
     /// Writes the id and the context into the headers of an outgoing request, replacing existing
@@ -111,12 +110,12 @@ impl Trace {
         &self,
         name: impl Into<std::borrow::Cow<'static, str>>,
         kind: SpanKind,
-        facts: impl FnOnce() -> Vec<KeyValue>,
+        attributes: impl FnOnce() -> Vec<KeyValue>,
     ) -> Span {
         let name: std::borrow::Cow<'static, str> = name.into();
         // Every member that works for a request logs it, so that its path can be found.
-        tracing::debug!(parent: &self.0.lines, step = &*name, ?kind, "a step begins");
-        Span::begin(self, name, kind, facts)
+        tracing::debug!(parent: &self.0.log_span, step = &*name, ?kind, "a step begins");
+        Span::begin(self, name, kind, attributes)
     }
 
     /// Runs `work` on behalf of this request.
@@ -126,7 +125,7 @@ impl Trace {
 
     /// Runs synchronous `work` on behalf of this request.
     pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        CURRENT.sync_scope(Some(self.clone()), || self.0.lines.in_scope(work))
+        CURRENT.sync_scope(Some(self.clone()), || self.0.log_span.in_scope(work))
     }
 }
 
@@ -157,7 +156,7 @@ pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
 }
 
 fn carried_by<F: Future>(trace: Option<Trace>, work: F) -> impl Future<Output = F::Output> {
-    let lines = trace.as_ref().map_or_else(tracing::Span::none, |trace| trace.0.lines.clone());
+    let lines = trace.as_ref().map_or_else(tracing::Span::none, |trace| trace.0.log_span.clone());
     CURRENT.scope(trace, work.instrument(lines))
 }
 
@@ -167,25 +166,25 @@ mod tests {
 
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-    fn headers(of: &[(&'static str, &str)]) -> HeaderMap {
+    fn headers(fields: &[(&'static str, &str)]) -> HeaderMap {
         let mut headers = HeaderMap::new();
-        for (name, value) in of {
+        for (name, value) in fields {
             headers.append(HeaderName::from_static(name), value.parse().unwrap());
         }
         headers
     }
 
     #[test]
-    fn what_came_goes_on_as_it_came() {
-        let came =
+    fn received_context_is_forwarded_unchanged() {
+        let received =
             headers(&[("x-request-id", "a-1"), ("traceparent", PARENT), ("tracestate", "a=1,b=2")]);
-        let trace = Trace::of_member(&came).unwrap();
+        let trace = Trace::from_member_call(&received).unwrap();
         let mut sent = headers(&[("x-request-id", "other"), ("tracestate", "c=3"), ("te", "x")]);
         trace.write(&mut sent);
         assert_eq!(sent["x-request-id"], "a-1");
         assert_eq!(
             (&sent["traceparent"], &sent["tracestate"]),
-            (&came["traceparent"], &came["tracestate"])
+            (&received["traceparent"], &received["tracestate"])
         );
         let (id, parent, state) = trace.to_strings();
         let again = Trace::from_strings(&id, &parent, &state).unwrap();
@@ -194,28 +193,28 @@ mod tests {
     }
 
     #[test]
-    fn a_context_that_is_none_goes_nowhere() {
-        let came =
+    fn invalid_context_is_not_forwarded() {
+        let received =
             headers(&[("x-request-id", "a"), ("traceparent", "00-0-0-00"), ("tracestate", "a=1")]);
-        let mut sent = came.clone();
-        Trace::of_member(&came).unwrap().write(&mut sent);
+        let mut sent = received.clone();
+        Trace::from_member_call(&received).unwrap().write(&mut sent);
         assert_eq!((sent.get("traceparent"), sent.get("tracestate")), (None, None));
-        assert!(Trace::of_member(&headers(&[("traceparent", PARENT)])).is_none());
+        assert!(Trace::from_member_call(&headers(&[("traceparent", PARENT)])).is_none());
     }
 
     #[tokio::test]
-    async fn it_follows_the_work() {
-        let trace = Trace::of_request(HeaderValue::from_static("a"), &HeaderMap::new());
+    async fn trace_follows_work_across_tasks() {
+        let trace = Trace::from_request(HeaderValue::from_static("a"), &HeaderMap::new());
         let shown = || current().map(|trace| trace.id().clone());
         assert_eq!(shown(), None);
         let mut elsewhere = None;
-        let here = trace.clone().carry(async {
+        let in_scope = trace.clone().carry(async {
             elsewhere = Some(carried(async { shown() }));
             shown()
         });
-        assert_eq!(here.await.unwrap(), "a");
-        assert_eq!(shown(), None, "and no further");
-        assert_eq!(elsewhere.unwrap().await.unwrap(), "a", "as far as it is carried");
+        assert_eq!(in_scope.await.unwrap(), "a");
+        assert_eq!(shown(), None, "the trace ends with its scope");
+        assert_eq!(elsewhere.unwrap().await.unwrap(), "a", "the trace follows a carried future");
         assert_eq!(trace.enter(shown).unwrap(), "a");
     }
 }

@@ -33,24 +33,24 @@ pub struct Span {
 
 impl Span {
     pub(super) fn begin(
-        above: &Trace,
+        parent_trace: &Trace,
         name: Cow<'static, str>,
         kind: SpanKind,
-        facts: impl FnOnce() -> Vec<KeyValue>,
+        attributes: impl FnOnce() -> Vec<KeyValue>,
     ) -> Self {
         let Some(tracer) = TRACER.get() else {
-            return Self { inner: None, trace: above.clone() };
+            return Self { inner: None, trace: parent_trace.clone() };
         };
-        let parent = match above.0.context.is_valid() {
-            true => Context::new().with_remote_span_context(above.0.context.clone()),
+        let parent = match parent_trace.0.context.is_valid() {
+            true => Context::new().with_remote_span_context(parent_trace.0.context.clone()),
             false => Context::new(),
         };
         let mut inner =
             SpanBuilder::from_name(name).with_kind(kind).start_with_context(tracer, &parent);
         if inner.is_recording() {
-            inner.set_attributes(facts());
+            inner.set_attributes(attributes());
         }
-        let trace = above.within_span(inner.span_context().clone());
+        let trace = parent_trace.within_span(inner.span_context().clone());
         Self { inner: Some(Box::new(inner)), trace }
     }
 
@@ -60,9 +60,9 @@ impl Span {
     }
 
     /// Adds an attribute that became known during the step.
-    pub fn set(&mut self, fact: impl FnOnce() -> KeyValue) {
+    pub fn set(&mut self, attribute: impl FnOnce() -> KeyValue) {
         if let Some(inner) = self.inner.as_mut().filter(|inner| inner.is_recording()) {
-            inner.set_attribute(fact());
+            inner.set_attribute(attribute());
         }
     }
 

@@ -19,9 +19,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
+use super::fast_path::PlainClient;
 use super::http2::Http2Stream;
-use super::plain::PlainClient;
-use super::stream::{ClientStream, Parked};
+use super::stream::{ClientStream, ParkedConnection};
 use super::{Edge, EdgeTls, ReadPath, request};
 use crate::socket::Socket;
 use crate::tasks::Tasks;
@@ -47,19 +47,19 @@ const SEND_BUFFER_BYTES: usize = 512 * 1024;
 const PING: Duration = Duration::from_secs(20);
 /// Pause after a failed `accept`, usually for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long connections may take to end after they were cut.
-const CUT: Duration = Duration::from_secs(5);
+/// How long connections may take to close after they were aborted.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A listener for clients.
 #[derive(Debug)]
-pub struct Door {
+pub struct ClientListener {
     /// The listener.
     pub listener: TcpListener,
     /// The certificate, if clients use TLS.
     pub tls: Option<Arc<EdgeTls>>,
 }
 
-impl From<TcpListener> for Door {
+impl From<TcpListener> for ClientListener {
     fn from(listener: TcpListener) -> Self {
         Self { listener, tls: None }
     }
@@ -67,10 +67,14 @@ impl From<TcpListener> for Door {
 
 /// Serves clients until `tasks` is stopped, and then until all requests in flight have ended or the
 /// drain deadline has passed.
-pub async fn serve<R: ReadPath>(door: impl Into<Door>, edge: Arc<Edge<R>>, tasks: Tasks) {
-    let Door { listener, tls } = door.into();
+pub async fn serve<R: ReadPath>(
+    client_listener: impl Into<ClientListener>,
+    edge: Arc<Edge<R>>,
+    tasks: Tasks,
+) {
+    let ClientListener { listener, tls } = client_listener.into();
     let connections = Tasks::new();
-    let server = Server::new(edge.clone(), &connections);
+    let server = ConnectionServer::new(edge.clone(), &connections);
     loop {
         let (stream, slot) = tokio::select! {
             biased;
@@ -86,7 +90,7 @@ pub async fn serve<R: ReadPath>(door: impl Into<Door>, edge: Arc<Edge<R>>, tasks
             },
         };
         let tls = tls.as_ref().map(|tls| tls.acceptor());
-        // Boxed, since each layer around it would keep room for it twice.
+        // Boxed, because each enclosing future would otherwise reserve space for it twice.
         let served = Box::pin(Arc::clone(&server).serve(stream, tls));
         connections.spawn("edge-connection", async move {
             served.await;
@@ -96,9 +100,9 @@ pub async fn serve<R: ReadPath>(door: impl Into<Door>, edge: Arc<Edge<R>>, tasks
     drop(listener);
     edge.tunnels.close().await;
     if !connections.shutdown(Duration::from_millis(edge.config.drain_ms)).await {
-        tracing::warn!(drain_ms = edge.config.drain_ms, "cutting connections still in use");
-        server.cut.cancel();
-        connections.shutdown(CUT).await;
+        tracing::warn!(drain_ms = edge.config.drain_ms, "aborting connections still in use");
+        server.abort.cancel();
+        connections.shutdown(ABORT_TIMEOUT).await;
     }
 }
 
@@ -117,35 +121,35 @@ async fn accept(
     }
 }
 
-/// Runs the streams of HTTP/2 connections: hits end at once, others are tasks.
+/// Runs HTTP/2 streams: hits complete inline, and other requests are spawned as tasks.
 #[derive(Clone)]
-struct Streams(Tasks);
+struct StreamExecutor(Tasks);
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Streams {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         let mut stream = Box::pin(stream);
-        // Nobody needs to be woken: a task polls it again at once.
+        // No waker is needed: the spawned task polls the future again immediately.
         if stream.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
             self.0.spawn("edge-stream", stream);
         }
     }
 }
 
-/// What all connections share.
-struct Server<R> {
+/// State shared by all connections.
+struct ConnectionServer<R> {
     edge: Arc<Edge<R>>,
     http1: http1::Builder,
-    http2: http2::Builder<Streams>,
-    /// Ends connections gracefully.
+    http2: http2::Builder<StreamExecutor>,
+    /// Closes connections gracefully.
     stop: CancellationToken,
-    /// Ends them at once.
-    cut: CancellationToken,
+    /// Aborts connections immediately.
+    abort: CancellationToken,
 }
 
-/// Drives one of hyper's connections until it ends: gracefully once the server stops or the connection
-/// was idle for too long, immediately once connections are cut. `$poll` polls it. This is a macro because
-/// the two kinds of connection have no trait in common. The connection is boxed so that the task of a
-/// parked connection stays small.
+/// Drives a hyper connection to its end. It closes gracefully when the server stops or the
+/// connection has been idle too long, and immediately when connections are aborted. `$poll` polls
+/// it. This is a macro because the two connection types share no trait. The connection is boxed to
+/// keep a parked connection's task small.
 macro_rules! drive {
     ($server:expr, $connection:expr, $served:expr, $poll:expr) => {{
         let mut served = Box::pin($served);
@@ -167,7 +171,7 @@ macro_rules! drive {
     }};
 }
 
-impl<R: ReadPath> Server<R> {
+impl<R: ReadPath> ConnectionServer<R> {
     fn new(edge: Arc<Edge<R>>, connections: &Tasks) -> Arc<Self> {
         let mut http1 = http1::Builder::new();
         http1
@@ -175,7 +179,7 @@ impl<R: ReadPath> Server<R> {
             .header_read_timeout(None)
             .max_buf_size(HEAD_BYTES_MAX)
             .max_headers(HEADERS_MAX);
-        let mut http2 = http2::Builder::new(Streams(connections.clone()));
+        let mut http2 = http2::Builder::new(StreamExecutor(connections.clone()));
         http2
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
@@ -188,17 +192,17 @@ impl<R: ReadPath> Server<R> {
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING);
         let (stop, cut) = (connections.token(), CancellationToken::new());
-        Arc::new(Self { edge, http1, http2, stop, cut })
+        Arc::new(Self { edge, http1, http2, stop, abort: cut })
     }
 
     /// Serves a client until its connection ends.
     async fn serve(self: Arc<Self>, stream: TcpStream, tls: Option<TlsAcceptor>) {
         let Edge { config, mark, metrics, .. } = &*self.edge;
-        let _open = Open::new(metrics.connections.clone());
+        let _open = ConnectionGaugeGuard::new(metrics.connections.clone());
         let limit = Duration::from_millis(config.head_ms);
         let opened = Box::pin(async {
-            let socket = tokio::time::timeout(limit, shake_hands(stream, tls)).await??;
-            Parked::open(socket, limit).await
+            let socket = tokio::time::timeout(limit, tls_handshake(stream, tls)).await??;
+            ParkedConnection::open(socket, limit).await
         });
         let opened = tokio::select! {
             opened = opened => opened,
@@ -211,19 +215,20 @@ impl<R: ReadPath> Server<R> {
         };
         while let Some(parked) = next {
             let plain = PlainClient::new(parked, config);
-            let Some(left) = plain.serve(&self.edge, &self.stop, &self.cut).await else { return };
+            let Some(left) = plain.serve(&self.edge, &self.stop, &self.abort).await else { return };
             next = self.serve_http1(ClientStream::new(left, config, mark)).await;
         }
     }
 
     /// Serves HTTP/1 until the connection ends, or returns it once it is parked.
-    async fn serve_http1(&self, stream: ClientStream) -> Option<Parked> {
+    async fn serve_http1(&self, stream: ClientStream) -> Option<ParkedConnection> {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(&stream.connection));
-        let own = Arc::clone(&connection);
-        let service = service_fn(move |request| request::answer(&edge, request, &own));
+        let service_connection = Arc::clone(&connection);
+        let service =
+            service_fn(move |request| request::handle(&edge, request, &service_connection));
         let served = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
-        let as_it_is = |polled: Poll<hyper::Result<()>>, _: &mut Context<'_>| polled;
-        if let Err(error) = drive!(self, connection, served, as_it_is) {
+        let identity = |polled: Poll<hyper::Result<()>>, _: &mut Context<'_>| polled;
+        if let Err(error) = drive!(self, connection, served, identity) {
             tracing::debug!(%error, "a client's connection ended early");
         }
         connection.parked.lock().take()
@@ -231,12 +236,13 @@ impl<R: ReadPath> Server<R> {
 
     async fn serve_http2(&self, stream: Http2Stream) {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(stream.connection()));
-        let (own, wire) = (Arc::clone(&connection), Arc::clone(&stream.wire));
-        let service = service_fn(move |request| request::answer(&edge, request, &own));
+        let (service_connection, socket) = (Arc::clone(&connection), Arc::clone(&stream.socket));
+        let service =
+            service_fn(move |request| request::handle(&edge, request, &service_connection));
         let served = self.http2.serve_connection(TokioIo::new(stream), service);
         let flushed = |polled: Poll<hyper::Result<()>>, cx: &mut Context<'_>| match polled {
             Poll::Ready(ended) => Poll::Ready(ended.map_err(io::Error::other)),
-            Poll::Pending => match wire.poll_out(cx) {
+            Poll::Pending => match socket.poll_out(cx) {
                 Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
                 _ => Poll::Pending,
             },
@@ -248,7 +254,7 @@ impl<R: ReadPath> Server<R> {
 }
 
 /// Performs the TLS handshake, if any.
-async fn shake_hands(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Socket> {
+async fn tls_handshake(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<Socket> {
     stream.set_nodelay(true)?;
     match tls {
         None => Ok(Socket::Left(stream)),
@@ -257,16 +263,16 @@ async fn shake_hands(stream: TcpStream, tls: Option<TlsAcceptor>) -> io::Result<
 }
 
 /// Counts a connection while it exists.
-struct Open(IntGauge);
+struct ConnectionGaugeGuard(IntGauge);
 
-impl Open {
+impl ConnectionGaugeGuard {
     fn new(connections: IntGauge) -> Self {
         connections.inc();
         Self(connections)
     }
 }
 
-impl Drop for Open {
+impl Drop for ConnectionGaugeGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

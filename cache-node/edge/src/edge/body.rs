@@ -1,8 +1,8 @@
-//! Bodies to and from clients.
+//! Request and response bodies of client connections.
 //!
-//! Invariants: a body of known length ends in an error unless exactly that many bytes are sent; bytes
-//! are counted as they are handed to the connection; an upload is read only as fast as it is
-//! buffered or forwarded, and its silence is limited.
+//! Invariants: a body of known length fails unless exactly that many bytes are sent; bytes are
+//! counted as they are handed to the connection; an upload is read only as fast as it is buffered
+//! or forwarded, and has an idle timeout.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -15,39 +15,39 @@ use http::header::{CONTENT_LENGTH, TRAILER};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-use super::access::Pending;
-use super::connection::Turn;
+use super::access_log::PendingAccessEntry;
+use super::connection::InFlightRequest;
 use crate::fetch::{BodyError, BodyStream, RequestBody, Trailers};
-use crate::metrics::Sent;
+use crate::metrics::BodyByteCounters;
 use crate::origin::IncomingBody;
 use crate::trace::Span;
 
-/// A response's body. What is optional is set when the response is sent.
+/// A response body. The optional fields are set when the response is sent.
 #[derive(Default)]
 pub(super) struct ClientBody {
-    source: Source,
+    source: ClientBodySource,
     /// Bytes that must still be sent, if known.
     left: Option<u64>,
     /// Counts what is sent.
-    pub(super) sent: Option<Sent>,
+    pub(super) sent: Option<BodyByteCounters>,
     /// Only the connection's end delimits the body, so that a failure has to reset the connection.
     pub(super) resets: bool,
     /// The response's line in the access log, written when the body ends or is dropped.
-    pub(super) log: Option<Box<Pending>>,
-    /// What may follow, for a client that accepts it.
+    pub(super) log: Option<Box<PendingAccessEntry>>,
+    /// Trailers to send after the body, if the client accepts them.
     pub(super) trailers: Option<Trailers>,
-    /// Ends with the body.
-    pub(super) turn: Option<Turn>,
+    /// Marks the request as in flight until the body ends.
+    pub(super) in_flight: Option<InFlightRequest>,
     /// Ends with the body; reads for the body belong to its request.
     pub(super) span: Option<Span>,
 }
 
-enum Source {
+enum ClientBodySource {
     Whole(Bytes),
     Stream(BodyStream),
 }
 
-impl Default for Source {
+impl Default for ClientBodySource {
     fn default() -> Self {
         Self::Whole(Bytes::new())
     }
@@ -57,7 +57,11 @@ impl ClientBody {
     /// All of a body at once.
     pub(super) fn whole(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
-        Self { left: Some(bytes.len() as u64), source: Source::Whole(bytes), ..Self::default() }
+        Self {
+            left: Some(bytes.len() as u64),
+            source: ClientBodySource::Whole(bytes),
+            ..Self::default()
+        }
     }
 
     /// No body.
@@ -67,23 +71,23 @@ impl ClientBody {
 
     /// A body of `length` bytes, or of unknown length.
     pub(super) fn stream(stream: BodyStream, length: Option<u64>) -> Self {
-        Self { source: Source::Stream(stream), left: length, ..Self::default() }
+        Self { source: ClientBodySource::Stream(stream), left: length, ..Self::default() }
     }
 
-    /// Replaces a body that streams by what `wrap` returns.
-    pub(super) fn through(mut self, wrap: impl FnOnce(BodyStream) -> BodyStream) -> Self {
-        if let Source::Stream(stream) = self.source {
-            self.source = Source::Stream(wrap(stream));
+    /// Wraps the stream of a streaming body with `wrap`.
+    pub(super) fn map_stream(mut self, wrap: impl FnOnce(BodyStream) -> BodyStream) -> Self {
+        if let ClientBodySource::Stream(stream) = self.source {
+            self.source = ClientBodySource::Stream(wrap(stream));
         }
         self
     }
 
-    fn break_off(&mut self, error: BodyError) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        self.source = Source::default();
-        if let Some(turn) = self.turn.as_ref().filter(|_| self.resets) {
-            turn.connection.resets.store(true, Ordering::Relaxed);
+    fn abort(&mut self, error: BodyError) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        self.source = ClientBodySource::default();
+        if let Some(in_flight) = self.in_flight.as_ref().filter(|_| self.resets) {
+            in_flight.connection.resets.store(true, Ordering::Relaxed);
         }
-        tracing::info!(%error, "a response broke off, cutting its connection");
+        tracing::info!(%error, "a response body failed; aborting the connection");
         Poll::Ready(Some(Err(error)))
     }
 
@@ -91,7 +95,7 @@ impl ClientBody {
         let length = bytes.len() as u64;
         if let Some(left) = &mut self.left {
             let Some(rest) = left.checked_sub(length) else {
-                return self.break_off(BodyError::new("longer than announced"));
+                return self.abort(BodyError::new("longer than announced"));
             };
             *left = rest;
         }
@@ -102,10 +106,10 @@ impl ClientBody {
             pending.entry.bytes += length;
             pending.entry.whole = self.left == Some(0);
         }
-        if let Some(turn) = &mut self.turn {
-            turn.set_blocked(true);
-            if turn.connection.is_http2 {
-                turn.connection.lent.note(&bytes);
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.set_blocked(true);
+            if in_flight.connection.is_http2 {
+                in_flight.connection.body_buffers.track(&bytes);
             }
         }
         Poll::Ready(Some(Ok(Frame::data(bytes))))
@@ -121,21 +125,23 @@ impl Body for ClientBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = &mut *self;
-        if let Some(turn) = &mut this.turn {
-            turn.set_blocked(false);
+        if let Some(in_flight) = &mut this.in_flight {
+            in_flight.set_blocked(false);
         }
         let polled = match &mut this.source {
-            Source::Whole(whole) => Some(std::mem::take(whole)).filter(|it| !it.is_empty()).map(Ok),
-            Source::Stream(stream) => ready!(match &this.span {
+            ClientBodySource::Whole(whole) => {
+                Some(std::mem::take(whole)).filter(|it| !it.is_empty()).map(Ok)
+            }
+            ClientBodySource::Stream(stream) => ready!(match &this.span {
                 Some(span) => span.trace().enter(|| stream.as_mut().poll_next(cx)),
                 None => stream.as_mut().poll_next(cx),
             }),
         };
         match polled {
             Some(Ok(bytes)) => this.forward(bytes),
-            Some(Err(error)) => this.break_off(error),
+            Some(Err(error)) => this.abort(error),
             None if this.left.is_some_and(|left| left > 0) => {
-                this.break_off(BodyError::new("shorter than announced"))
+                this.abort(BodyError::new("shorter than announced"))
             }
             None => {
                 if let Some(pending) = &mut this.log {
@@ -148,7 +154,7 @@ impl Body for ClientBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        matches!(&self.source, Source::Whole(whole) if whole.is_empty())
+        matches!(&self.source, ClientBodySource::Whole(whole) if whole.is_empty())
             || (self.left == Some(0) && self.trailers.is_none())
     }
 
@@ -157,7 +163,7 @@ impl Body for ClientBody {
     }
 }
 
-/// A client's body, for its origin.
+/// Wraps a client's request body for forwarding to the origin.
 pub(super) fn upload(body: Incoming, headers: &HeaderMap, silence_max: Duration) -> RequestBody {
     let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
     let trailers = Trailers::new(headers.get(TRAILER).cloned());
@@ -171,7 +177,7 @@ mod tests {
     use http_body_util::BodyExt;
 
     use super::*;
-    use crate::metrics::{EdgeMetrics, Metrics, Tier};
+    use crate::metrics::{EdgeMetrics, Metrics, ResponseSource};
 
     fn body(parts: &'static [&'static str], length: Option<u64>) -> ClientBody {
         let parts =
@@ -184,19 +190,21 @@ mod tests {
     }
 
     #[test]
-    fn a_body_is_as_long_as_announced_or_fails() {
-        for (length, whole) in [(Some(5), true), (None, true), (Some(4), false), (Some(6), false)] {
-            assert_eq!(outcome(body(&["hel", "lo"], length)).is_ok(), whole, "{length:?}");
+    fn body_fails_unless_it_has_the_announced_length() {
+        for (length, is_complete) in
+            [(Some(5), true), (None, true), (Some(4), false), (Some(6), false)]
+        {
+            assert_eq!(outcome(body(&["hel", "lo"], length)).is_ok(), is_complete, "{length:?}");
         }
         assert!(outcome(body(&[], Some(1))).is_err());
         assert_eq!(outcome(body(&[], Some(0))), Ok(Bytes::new()));
     }
 
     #[test]
-    fn what_is_handed_over_is_counted() {
+    fn sent_bytes_are_counted() {
         let metrics = EdgeMetrics::new(&Metrics::new().unwrap()).unwrap();
-        let sent = metrics.response_bytes.of(Tier::Disk);
-        let counted = metrics.answered(None, Tier::Disk, 200, Duration::ZERO);
+        let sent = metrics.response_bytes.get(ResponseSource::Disk);
+        let counted = metrics.record_response(None, ResponseSource::Disk, 200, Duration::ZERO);
         let mut started = ClientBody { sent: Some(counted), ..body(&["hel", "lo"], Some(5)) };
         started.frame().now_or_never().unwrap().unwrap().unwrap();
         assert_eq!((sent.get(), started.is_end_stream()), (3, false));

@@ -21,13 +21,13 @@ use tokio::sync::mpsc;
 
 use super::respond::Reply;
 use crate::fetch::{BodyError, BodyStream, RequestBody};
-use crate::metrics::Tier;
+use crate::metrics::ResponseSource;
 use crate::policy::site::BufferConfig;
 use crate::tasks::Tasks;
 
 /// What a buffered piece costs besides its bytes, so that tiny pieces cannot exceed the node's limit.
 const PIECE_OVERHEAD_BYTES: u64 = 128;
-/// Most pieces of one response that wait for its client.
+/// Maximum number of pieces queued for one response.
 const QUEUE_PIECES_MAX: usize = 65_536;
 /// A response up to this length fits into the buffers of its connections, and needs no task.
 const UNBUFFERED_BYTES_MAX: u64 = 32 * 1024;
@@ -62,7 +62,7 @@ impl Drop for BufferedPiece {
     }
 }
 
-/// What the task that reads a response ahead sends to the client's body.
+/// A message from the read-ahead task to the client's body.
 enum ReadAhead {
     Piece(BufferedPiece),
     /// The last message: the rest of the body, which is empty if all of it has been read.
@@ -74,8 +74,8 @@ impl BufferPool {
         Arc::new(Self { limit_bytes, used_bytes: AtomicU64::new(0), gauge })
     }
 
-    /// Whether a further piece may be read. A piece that has been read has to be kept, so each body
-    /// can exceed the limit by one piece, as much as it would hold without a buffer.
+    /// Whether another piece may be read. A piece that has been read must be kept, so each body can
+    /// exceed the limit by one piece, which it would also hold without a buffer.
     fn has_room(&self, bytes: u64) -> bool {
         self.used_bytes.load(Ordering::Relaxed).saturating_add(bytes) <= self.limit_bytes
     }
@@ -87,10 +87,10 @@ impl BufferPool {
         BufferedPiece { bytes, cost_bytes, pool: Arc::clone(self) }
     }
 
-    /// Receives an upload as far as the site and the pool allow, and returns it from its start.
+    /// Buffers as much of an upload as the site and the pool allow, and returns the complete body
+    /// stream.
     ///
-    /// # Errors
-    /// When the upload breaks off meanwhile.
+    /// # Errors When the upload fails while it is being buffered.
     pub(super) async fn buffer_upload(
         self: &Arc<Self>,
         config: BufferConfig,
@@ -129,15 +129,15 @@ impl BufferPool {
         mut reply: Reply,
     ) -> Reply {
         let limit_bytes = config.response_bytes;
-        // A buffer for only a part of the body would not release the origin.
+        // Buffering only part of the body would not free the origin's connection.
         let fits = reply.response.body().size_hint().exact().map_or(limit_bytes > 0, |length| {
             length > UNBUFFERED_BYTES_MAX && length <= limit_bytes && self.has_room(length)
         });
-        if reply.tier != Tier::Pass || !fits || is_stream(reply.response.headers()) {
+        if reply.tier != ResponseSource::Pass || !fits || is_stream(reply.response.headers()) {
             return reply;
         }
         reply.response = reply.response.map(|body| {
-            body.through(|body| {
+            body.map_stream(|body| {
                 let (sender, receiver) = mpsc::channel(QUEUE_PIECES_MAX);
                 let reading = Arc::clone(self).read_ahead(body, limit_bytes, sender);
                 tasks.spawn_until_stopped("read-ahead", reading);
@@ -154,7 +154,7 @@ impl BufferPool {
         sender: mpsc::Sender<ReadAhead>,
     ) {
         let mut read_bytes = 0;
-        // One place in the queue stays free for the last message.
+        // Keep one queue slot free for the last message.
         while read_bytes <= limit_bytes && self.has_room(1) && sender.capacity() > 1 {
             let piece = tokio::select! {
                 piece = body.next() => piece,

@@ -1,5 +1,5 @@
-//! What requests share with their connection, beside hyper: the requests that are being answered, when
-//! the last one ended, and whether the client has to receive data before they can continue.
+//! State shared between a client connection and its requests, outside hyper: the requests in
+//! flight, when the last one ended, and whether they are blocked on the client.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -9,59 +9,59 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::batch::Lent;
-use super::heads::Following;
-use super::interim::Outlet;
-use super::quiet::Facts;
-use super::stream::Parked;
+use super::batch::BodyBuffers;
+use super::head_scanner::NextBodyLength;
+use super::http2_watchdog::ConnectionActivity;
+use super::interim::InterimWriter;
+use super::stream::ParkedConnection;
 use crate::clock;
 use crate::socket::{Socket, tcp};
 use crate::splice::PartQueue;
 
-/// A client's connection. Requests are counted, wrapping around.
+/// A client's connection. The request counters wrap around.
 pub(super) struct ClientConnection {
     /// The client's address.
     pub(super) client: Option<IpAddr>,
     /// Whether the client uses TLS.
     pub(super) secure: bool,
     pub(super) is_http2: bool,
-    pub(super) outlet: Outlet,
+    pub(super) interim_writer: InterimWriter,
     /// Parts of bodies that the kernel sends, for HTTP/1 without TLS.
     pub(super) parts: PartQueue,
-    /// Parts of bodies that h2 has, over HTTP/2.
-    pub(super) lent: Lent,
-    /// What follows the last parsed head, over HTTP/1.
-    pub(super) following: Following,
+    /// Body buffers handed to h2, for HTTP/2.
+    pub(super) body_buffers: BodyBuffers,
+    /// The body length of the last parsed request, for HTTP/1.
+    pub(super) next_body: NextBodyLength,
     /// Whether the connection ends in a reset instead of gracefully.
     pub(super) resets: AtomicBool,
     /// The connection while it is parked, once hyper has ended.
-    pub(super) parked: Mutex<Option<Parked>>,
+    pub(super) parked: Mutex<Option<ParkedConnection>>,
     /// Notified when the connection was idle for too long and should end gracefully.
-    pub(super) leaves: Notify,
-    born: Instant,
+    pub(super) close_requested: Notify,
+    created: Instant,
     begun: AtomicU32,
     ended: AtomicU32,
-    /// When the last request ended, in microseconds since `born`.
+    /// When the last request ended, in microseconds since `created`.
     ended_us: AtomicU64,
     /// Number of responses that wait for the client to receive data.
     blocked: AtomicU32,
 }
 
 impl ClientConnection {
-    /// A connection that has been idle since `born`.
+    /// Creates the state of a connection that has been idle since `created`.
     pub(super) fn new(socket: &Socket, born: Instant, is_http2: bool) -> Arc<Self> {
         Arc::new(Self {
             client: tcp(socket).peer_addr().ok().map(|address| address.ip()),
             secure: matches!(socket, Socket::Right(_)),
             is_http2,
-            outlet: Outlet::default(),
+            interim_writer: InterimWriter::default(),
             parts: PartQueue::default(),
-            lent: Lent::default(),
-            following: Following::default(),
+            body_buffers: BodyBuffers::default(),
+            next_body: NextBodyLength::default(),
             resets: AtomicBool::new(false),
             parked: Mutex::default(),
-            leaves: Notify::new(),
-            born,
+            close_requested: Notify::new(),
+            created: born,
             begun: AtomicU32::new(0),
             ended: AtomicU32::new(0),
             ended_us: AtomicU64::new(0),
@@ -73,12 +73,12 @@ impl ClientConnection {
     pub(super) fn idle_since(&self) -> Option<Instant> {
         let ended = self.ended.load(Ordering::Acquire);
         let idle = self.begun.load(Ordering::Relaxed) == ended;
-        idle.then(|| self.born + Duration::from_micros(self.ended_us.load(Ordering::Relaxed)))
+        idle.then(|| self.created + Duration::from_micros(self.ended_us.load(Ordering::Relaxed)))
     }
 
     /// The connection's state after `written` bytes were sent.
-    pub(super) fn facts(&self, written: u64) -> Facts {
-        Facts {
+    pub(super) fn activity(&self, written: u64) -> ConnectionActivity {
+        ConnectionActivity {
             written,
             begun: self.begun.load(Ordering::Relaxed),
             busy: self.idle_since().is_none(),
@@ -86,20 +86,20 @@ impl ClientConnection {
         }
     }
 
-    /// Notes a request, which counts as being answered until the result is dropped.
-    pub(super) fn turn(self: &Arc<Self>) -> Turn {
+    /// Registers a request, which counts as in flight until the guard is dropped.
+    pub(super) fn begin_request(self: &Arc<Self>) -> InFlightRequest {
         self.begun.fetch_add(1, Ordering::Relaxed);
-        Turn { connection: Arc::clone(self), is_blocked: false }
+        InFlightRequest { connection: Arc::clone(self), is_blocked: false }
     }
 }
 
-/// A request that is being answered.
-pub(super) struct Turn {
+/// Guard for a request in flight.
+pub(super) struct InFlightRequest {
     pub(super) connection: Arc<ClientConnection>,
     is_blocked: bool,
 }
 
-impl Turn {
+impl InFlightRequest {
     /// Sets whether the response waits for the client to receive data.
     pub(super) fn set_blocked(&mut self, is_blocked: bool) {
         match (std::mem::replace(&mut self.is_blocked, is_blocked), is_blocked) {
@@ -110,10 +110,10 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for InFlightRequest {
     fn drop(&mut self) {
         self.set_blocked(false);
-        let us = clock::since(self.connection.born).as_micros() as u64;
+        let us = clock::since(self.connection.created).as_micros() as u64;
         self.connection.ended_us.store(us, Ordering::Relaxed);
         self.connection.ended.fetch_add(1, Ordering::Release);
     }

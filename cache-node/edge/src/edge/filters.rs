@@ -1,11 +1,11 @@
-//! The changes that every response of a site passes, as one ordered list: [`FILTERS`].
+//! Response filters: the changes applied to every response of a site, in the order of [`FILTERS`].
 //!
-//! A filter may transform the body, before conditions and ranges are evaluated, and may edit the head
-//! that is sent. It also says which stored responses it makes different for each client; only the others
+//! A filter may transform the body, before conditions and ranges are evaluated, and may edit the
+//! response head. It also reports which stored responses it makes client-specific; those cannot
 //! take the fast paths.
 //!
-//! Invariants: stored bytes stay as the origin sent them. A transformed body streams, so its length is
-//! not declared and ranges are ignored.
+//! Invariants: stored bytes stay as the origin sent them. A transformed body is streamed, so it has
+//! no declared length and ranges are ignored.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use http::HeaderMap;
 use shoal_proto::ObjectHead;
 
 use crate::fetch::{BodyStream, Fetched, FetchedObject, OriginResponse};
-use crate::policy::forwarded::Front;
+use crate::policy::forwarded::ClientEndpoint;
 use crate::policy::hop::{self, HeaderLookup};
-use crate::policy::links::{self, Rewriter};
+use crate::policy::links::{self, LinkRewriter};
 use crate::policy::redirect;
 use crate::policy::site::Site;
 
 /// All filters, in the order in which they apply.
-const FILTERS: [&dyn Filter; 4] = [&DocumentLinks, &References, &Tags, &SiteHeaders];
+const FILTERS: [&dyn Filter; 4] = [&DocumentLinks, &RedirectHeaders, &StripPurgeTags, &SiteHeaders];
 
 /// Turns a body into the one that is sent.
 type Transform = Box<dyn Fn(BodyStream) -> BodyStream + Send + Sync>;
@@ -39,14 +39,14 @@ trait Filter: Sync {
     fn transform(
         &self,
         _site: &Arc<Site>,
-        _front: Front<'_>,
+        _front: ClientEndpoint<'_>,
         _headers: &mut HeaderMap,
     ) -> Transform {
         Box::new(|body| body)
     }
 
     /// Edits the head of a response.
-    fn edit(&self, _site: &Site, _front: Front<'_>, _headers: &mut HeaderMap) {}
+    fn edit(&self, _site: &Site, _front: ClientEndpoint<'_>, _headers: &mut HeaderMap) {}
 
     /// Whether the edited head of a stored response depends on the client.
     fn edits_per_client(&self, _site: &Site, _head: &ObjectHead) -> bool {
@@ -54,7 +54,7 @@ trait Filter: Sync {
     }
 }
 
-/// Leads the links in HTML and JSON documents through the cache.
+/// Rewrites links in HTML and JSON documents to point at the cache.
 struct DocumentLinks;
 
 impl Filter for DocumentLinks {
@@ -62,18 +62,23 @@ impl Filter for DocumentLinks {
         links::is_document(site, status, head)
     }
 
-    fn transform(&self, site: &Arc<Site>, front: Front<'_>, headers: &mut HeaderMap) -> Transform {
-        links::adapt(site, front, headers);
+    fn transform(
+        &self,
+        site: &Arc<Site>,
+        front: ClientEndpoint<'_>,
+        headers: &mut HeaderMap,
+    ) -> Transform {
+        links::adapt_headers(site, front, headers);
         let (site, secure, authority) =
             (Arc::clone(site), front.secure, front.authority.to_owned());
         Box::new(move |body| {
-            let front = Front { address: None, secure, authority: &authority };
-            rewrite_links(Rewriter::new(Arc::clone(&site), front), body)
+            let front = ClientEndpoint { address: None, secure, authority: &authority };
+            rewrite_links(LinkRewriter::new(Arc::clone(&site), front), body)
         })
     }
 }
 
-fn rewrite_links(mut rewriter: Rewriter, body: BodyStream) -> BodyStream {
+fn rewrite_links(mut rewriter: LinkRewriter, body: BodyStream) -> BodyStream {
     let pieces = body.map(Some).chain(stream::once(ready(None)));
     Box::pin(pieces.filter_map(move |piece| {
         let written = match piece {
@@ -85,11 +90,11 @@ fn rewrite_links(mut rewriter: Rewriter, body: BodyStream) -> BodyStream {
     }))
 }
 
-/// Leads redirects and similar headers through the cache.
-struct References;
+/// Rewrites redirects and similar headers to point at the cache.
+struct RedirectHeaders;
 
-impl Filter for References {
-    fn edit(&self, site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+impl Filter for RedirectHeaders {
+    fn edit(&self, site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
         redirect::rewrite(site, front, headers);
     }
 
@@ -99,10 +104,10 @@ impl Filter for References {
 }
 
 /// Removes the headers that carry tags for purges.
-struct Tags;
+struct StripPurgeTags;
 
-impl Filter for Tags {
-    fn edit(&self, site: &Site, _: Front<'_>, headers: &mut HeaderMap) {
+impl Filter for StripPurgeTags {
+    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
         for name in &site.rules.tags {
             headers.remove(name);
         }
@@ -113,7 +118,7 @@ impl Filter for Tags {
 struct SiteHeaders;
 
 impl Filter for SiteHeaders {
-    fn edit(&self, site: &Site, _: Front<'_>, headers: &mut HeaderMap) {
+    fn edit(&self, site: &Site, _: ClientEndpoint<'_>, headers: &mut HeaderMap) {
         site.response_headers.apply(headers);
     }
 }
@@ -130,12 +135,12 @@ pub(super) fn is_same_for_all(site: &Site, head: &ObjectHead) -> bool {
 }
 
 /// Edits the head of a response.
-pub(super) fn edit(site: &Site, front: Front<'_>, headers: &mut HeaderMap) {
+pub(super) fn edit(site: &Site, front: ClientEndpoint<'_>, headers: &mut HeaderMap) {
     FILTERS.iter().for_each(|filter| filter.edit(site, front, headers));
 }
 
 /// Transforms the body of a response, if any filter does.
-pub(super) fn transform(site: &Arc<Site>, front: Front<'_>, fetched: Fetched) -> Fetched {
+pub(super) fn transform(site: &Arc<Site>, front: ClientEndpoint<'_>, fetched: Fetched) -> Fetched {
     let compose = |status, headers: &mut HeaderMap| {
         let mut steps = Vec::new();
         for filter in FILTERS {

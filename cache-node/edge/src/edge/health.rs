@@ -16,12 +16,12 @@ const METHODS: [Method; 3] = [Method::GET, Method::HEAD, Method::OPTIONS];
 
 /// The path of health checks, and the node's state.
 #[derive(Clone)]
-pub struct Health {
+pub struct HealthCheck {
     path: String,
     serves: Arc<dyn Fn() -> bool + Send + Sync>,
 }
 
-impl Health {
+impl HealthCheck {
     /// Answers requests for `path` with `200` while `serves` returns true.
     pub fn new(path: String, serves: impl Fn() -> bool + Send + Sync + 'static) -> Self {
         Self { path, serves: Arc::new(serves) }

@@ -1,12 +1,11 @@
-//! Hits in memory: the fast path for most requests.
+//! The fast path for memory hits, which are most requests.
 //!
-//! The response is the same as that of the general path through [`super::request`] and
-//! [`super::respond`]. Headers are composed once per second and object, since `Age` and the `ttl`
-//! of `Cache-Status` are in seconds, and copied in between; for [`super::plain`] in the form in which
-//! they are sent.
+//! The response is identical to that of the general path through [`super::request`] and
+//! [`super::respond`]. `Age` and the `ttl` of `Cache-Status` count seconds, so headers are built
+//! once per second and object and then copied; [`super::plain`] gets them already serialised.
 //!
-//! Invariants: no waiting, and no lock is held longer than it takes to copy a pointer or headers.
-//! [`find`] alone decides which hits take a fast path; anything unusual takes the general one.
+//! Invariants: nothing waits, and locks are held only to copy a pointer or headers. [`find`] alone
+//! decides which hits take a fast path; anything unusual takes the general one.
 
 use std::sync::{Arc, Weak};
 
@@ -20,13 +19,13 @@ use http_body::Body;
 use parking_lot::RwLock;
 use shoal_proto::ObjectHead;
 
-use super::address::{Address, CacheRequest};
 use super::connection::ClientConnection;
 use super::request::ClientRequest;
 use super::respond::{self, Reply};
+use super::route::{CacheRequest, RequestRoute};
 use super::{Edge, ReadPath, filters};
 use crate::clock;
-use crate::fetch::{FetchedObject, Hit, Question};
+use crate::fetch::{FetchedObject, Hit, HitQuery};
 use crate::policy::site::Site;
 
 /// With one of these headers, the response may differ from the whole object.
@@ -38,7 +37,7 @@ pub(super) fn reply<R: ReadPath, B: Body>(
     edge: &Edge<R>,
     request: &Request<B>,
     connection: &Arc<ClientConnection>,
-    address: Address<'_>,
+    address: RequestRoute<'_>,
 ) -> Either<Reply, ClientRequest> {
     let (method, headers) = (request.method(), request.headers());
     let reads = *method == Method::GET || *method == Method::HEAD;
@@ -52,46 +51,47 @@ pub(super) fn reply<R: ReadPath, B: Body>(
         }
     };
     let wants_all = !CONDITIONS.iter().any(|name| headers.contains_key(name));
-    let reply = match hit.note(|_| Composed::default()).filter(|_| wants_all) {
+    let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all) {
         Some(composed) => {
             let headers = composed.headers(hit.manifest().head(), now_ms);
             respond::whole(method, &hit, headers)
         }
         None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
     };
-    let Address { site, front, .. } = address;
+    let RequestRoute { site, front, .. } = address;
     Either::Left(reply.filtered(site, front))
 }
 
 /// The response to a plain `GET` for the whole object, if it is in memory: the head as it is sent over
 /// HTTP/1.1, without its empty line, the body, and the status.
-pub(super) fn whole<R: ReadPath>(
+pub(super) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
-    address: &Address<'_>,
+    address: &RequestRoute<'_>,
     headers: &HeaderMap,
 ) -> Option<(Bytes, Bytes, u16)> {
     let now_ms = clock::unix_ms();
     let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
-    let head = hit.note(|_| Composed::default())?.text(address, &hit, now_ms)?;
+    let head = hit.note(|_| CachedHeaders::default())?.text(address, &hit, now_ms)?;
     Some((head, hit.body().clone(), hit.manifest().head().status))
 }
 
-/// Finds the response in memory if it may take a fast path: it needs no permission, the read path would
-/// serve it at once, and all clients get the same. Otherwise returns what was looked up, if anything.
+/// Finds the response in memory if it qualifies for a fast path: it needs no authorisation, the
+/// read path would serve it immediately, and it is identical for all clients. Otherwise returns the
+/// computed cache request, if any.
 fn find<'a, R: ReadPath>(
     edge: &Edge<R>,
-    address: &'a Address<'_>,
+    address: &'a RequestRoute<'_>,
     (method, headers): (&Method, &HeaderMap),
     now_ms: u64,
 ) -> Result<Hit, Option<CacheRequest<'a>>> {
-    let Address { site, front, target } = address;
-    if site.bypass || site.asks_origin() || !site.allows(method) {
+    let RequestRoute { site, front, target } = address;
+    if site.bypass || site.origin_authorizes() || !site.allows(method) {
         return Err(None);
     }
     // Only private content is stored by its digest.
     let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
-    let question = Question { key: cached.key, headers, client: &cached.client, now_ms };
-    let hit = edge.read_path.hit(&question);
+    let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms };
+    let hit = edge.read_path.hit(&query);
     hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())).ok_or(Some(cached))
 }
 
@@ -103,40 +103,40 @@ fn ages(head: &ObjectHead, now_ms: u64) -> Ages {
     (age_ms / 1_000, head.freshness.lifetime_ms.saturating_sub(age_ms) / 1_000)
 }
 
-/// What was composed last for an object.
+/// The most recently built headers of an object.
 #[derive(Default)]
-struct Composed {
+struct CachedHeaders {
     headers: RwLock<Option<(Ages, HeaderMap)>>,
-    /// The head over HTTP/1.1, and the site whose changes it has.
+    /// The serialised HTTP/1.1 head, and the site whose filters were applied to it.
     text: RwLock<Option<(Ages, Weak<Site>, Bytes)>>,
 }
 
-impl Composed {
+impl CachedHeaders {
     /// Returns the headers of a hit at `now_ms` for a fresh object.
     fn headers(&self, head: &ObjectHead, now_ms: u64) -> HeaderMap {
         let ages = ages(head, now_ms);
-        if let Some((of_ages, headers)) = &*self.headers.read()
-            && *of_ages == ages
+        if let Some((cached_ages, headers)) = &*self.headers.read()
+            && *cached_ages == ages
         {
             return headers.clone();
         }
-        let headers = respond::headers_of_hit(head, now_ms);
+        let headers = respond::hit_headers(head, now_ms);
         *self.headers.write() = Some((ages, headers.clone()));
         headers
     }
 
-    /// Returns the same for HTTP/1.1, after the site's filters.
-    fn text(&self, address: &Address<'_>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
-        let Address { site, front, .. } = address;
+    /// Returns the serialised HTTP/1.1 head, after the site's filters.
+    fn text(&self, address: &RequestRoute<'_>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
+        let RequestRoute { site, front, .. } = address;
         let head = hit.manifest().head();
         let ages = ages(head, now_ms);
-        if let Some((of_ages, of_site, text)) = &*self.text.read()
-            && *of_ages == ages
-            && of_site.as_ptr() == Arc::as_ptr(site)
+        if let Some((cached_ages, cached_site, text)) = &*self.text.read()
+            && *cached_ages == ages
+            && cached_site.as_ptr() == Arc::as_ptr(site)
         {
             return Some(text.clone());
         }
-        let text = respond::text_of_hit((site, *front), head, hit.body().len(), now_ms)?;
+        let text = respond::serialize_hit_head((site, *front), head, hit.body().len(), now_ms)?;
         *self.text.write() = Some((ages, Arc::downgrade(site), text.clone()));
         Some(text)
     }
@@ -175,12 +175,12 @@ mod tests {
 
     /// Copied headers always equal newly composed ones.
     #[test]
-    fn headers_never_lag_behind() {
-        let (head, composed) = (head(), Composed::default());
+    fn cached_headers_match_freshly_built_ones() {
+        let (head, composed) = (head(), CachedHeaders::default());
         for now_ms in (10_000..70_000).step_by(250) {
             let object = FetchedObject::new(
                 head.clone().into(),
-                crate::metrics::Tier::Memory,
+                crate::metrics::ResponseSource::Memory,
                 crate::fetch::Lookup::Hit,
                 |_| Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))])),
             );

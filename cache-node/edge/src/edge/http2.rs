@@ -1,8 +1,8 @@
-//! A client's connection over HTTP/2. What h2 writes during one poll of its connection is sent at once
-//! afterwards, by [`Wire::poll_out`].
+//! A client's HTTP/2 connection. [`Http2Socket::poll_out`] sends everything that h2 wrote during
+//! one poll as a batch.
 //!
-//! Invariants: a client that receives nothing is cut, and so is one that requests nothing, although it
-//! answers pings. The lock is held for a single read or write, which never waits.
+//! Invariants: a client that reads nothing or requests nothing is disconnected, even if it answers
+//! pings. The lock is held for a single non-blocking read or write.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -16,33 +16,33 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 use super::EdgeConfig;
-use super::batch::Batch;
+use super::batch::WriteBatch;
 use super::connection::ClientConnection;
-use super::quiet::{Quiet, Verdict};
-use super::stream::Parked;
+use super::http2_watchdog::{IdleWatchdog, WatchdogAction};
+use super::stream::ParkedConnection;
 use crate::clock;
-use crate::silence::Silence;
+use crate::idle_timer::IdleTimer;
 use crate::socket::Socket;
 
-/// The connection below h2, for h2 and for who flushes it.
-pub(super) struct Wire {
-    state: Mutex<State>,
+/// The socket underneath h2, shared between h2 and the task that flushes it.
+pub(super) struct Http2Socket {
+    state: Mutex<Http2SocketState>,
     connection: Arc<ClientConnection>,
 }
 
-struct State {
+struct Http2SocketState {
     socket: Socket,
     /// The client's first bytes, which h2 has not received yet.
     read: BytesMut,
-    batch: Batch,
+    batch: WriteBatch,
     /// Bytes that h2 has written.
     written: u64,
     /// Runs while the client receives nothing.
-    stall: Silence,
+    stall: IdleTimer,
 }
 
-impl State {
-    /// Notes the result of a write: progress, or another moment without it.
+impl Http2SocketState {
+    /// Updates the stall timer with the result of a write.
     fn watch<T>(
         &mut self,
         before: usize,
@@ -50,7 +50,7 @@ impl State {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         if polled.is_ready() || self.batch.waiting() < before {
-            self.stall.end();
+            self.stall.reset();
         }
         match polled {
             Poll::Pending => self.stall.poll(cx).map(|()| Err(ErrorKind::TimedOut.into())),
@@ -59,41 +59,41 @@ impl State {
     }
 }
 
-impl Wire {
+impl Http2Socket {
     /// Sends what h2 has written.
     pub(super) fn poll_out(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.state.lock();
-        let State { socket, batch, .. } = &mut *state;
+        let Http2SocketState { socket, batch, .. } = &mut *state;
         let before = batch.waiting();
         let polled = batch.poll_out(socket, cx);
         if polled.is_ready() && self.connection.idle_since().is_some() {
-            self.connection.lent.clear();
+            self.connection.body_buffers.clear();
         }
         state.watch(before, polled, cx)
     }
 }
 
-/// What h2 reads from and writes to.
+/// The stream that h2 reads from and writes to.
 pub(super) struct Http2Stream {
-    pub(super) wire: Arc<Wire>,
-    quiet: Quiet,
+    pub(super) socket: Arc<Http2Socket>,
+    watchdog: IdleWatchdog,
     timer: Pin<Box<Sleep>>,
 }
 
 impl Http2Stream {
-    pub(super) fn new(opened: Parked, config: &EdgeConfig) -> Self {
-        let Parked { socket, since, read } = opened;
+    pub(super) fn new(opened: ParkedConnection, config: &EdgeConfig) -> Self {
+        let ParkedConnection { socket, since, read } = opened;
         let limit = Duration::from_millis(config.stall_ms);
         let connection = ClientConnection::new(&socket, since, true);
-        let (batch, stall) = (Batch::default(), Silence::new(limit));
-        let state = Mutex::new(State { socket, read, batch, written: 0, stall });
-        let quiet = Quiet::new(since, limit);
-        let timer = Box::pin(tokio::time::sleep(quiet.pause()));
-        Self { wire: Arc::new(Wire { state, connection }), quiet, timer }
+        let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
+        let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
+        let quiet = IdleWatchdog::new(since, limit);
+        let timer = Box::pin(tokio::time::sleep(quiet.check_interval()));
+        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: quiet, timer }
     }
 
     pub(super) fn connection(&self) -> &Arc<ClientConnection> {
-        &self.wire.connection
+        &self.socket.connection
     }
 }
 
@@ -103,7 +103,7 @@ impl AsyncRead for Http2Stream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { wire, quiet, timer } = &mut *self;
+        let Self { socket: wire, watchdog: quiet, timer } = &mut *self;
         let mut state = wire.state.lock();
         if !state.read.is_empty() {
             let count = state.read.len().min(buf.remaining());
@@ -119,12 +119,12 @@ impl AsyncRead for Http2Stream {
         loop {
             ready!(timer.as_mut().poll(cx));
             let now = clock::monotonic();
-            match quiet.look(now, wire.connection.facts(written)) {
-                Verdict::Stays => {}
-                Verdict::Leaves => wire.connection.leaves.notify_one(),
-                Verdict::Cut => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
+            match quiet.check(now, wire.connection.activity(written)) {
+                WatchdogAction::Keep => {}
+                WatchdogAction::Close => wire.connection.close_requested.notify_one(),
+                WatchdogAction::Abort => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
             }
-            timer.as_mut().reset((now + quiet.pause()).into());
+            timer.as_mut().reset((now + quiet.check_interval()).into());
         }
     }
 }
@@ -143,10 +143,10 @@ impl AsyncWrite for Http2Stream {
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.wire.state.lock();
-        let State { socket, batch, .. } = &mut *state;
+        let mut state = self.socket.state.lock();
+        let Http2SocketState { socket, batch, .. } = &mut *state;
         let before = batch.waiting();
-        let polled = batch.poll_write(socket, cx, pieces, &self.wire.connection.lent);
+        let polled = batch.poll_write(socket, cx, pieces, &self.socket.connection.body_buffers);
         let polled = state.watch(before, polled, cx);
         if let Poll::Ready(Ok(count)) = &polled {
             state.written += *count as u64;
@@ -158,13 +158,13 @@ impl AsyncWrite for Http2Stream {
         true
     }
 
-    /// h2 flushes each frame; [`Wire::poll_out`] sends them together.
+    /// h2 flushes each frame; [`Http2Socket::poll_out`] sends them together.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(self.wire.poll_out(cx))?;
-        Pin::new(&mut self.wire.state.lock().socket).poll_shutdown(cx)
+        ready!(self.socket.poll_out(cx))?;
+        Pin::new(&mut self.socket.state.lock().socket).poll_shutdown(cx)
     }
 }

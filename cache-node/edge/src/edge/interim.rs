@@ -20,16 +20,16 @@ use crate::fetch::{Interim, Interims};
 /// Longest head of an informational response in bytes; longer ones are dropped.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
 
-/// Writes to a connection beside hyper.
+/// Writes informational responses to a connection, bypassing hyper.
 #[derive(Default)]
-pub(super) struct Outlet {
-    /// Whether something waits: hits need not take the lock.
-    waits: AtomicBool,
+pub(super) struct InterimWriter {
+    /// Whether a head is queued. Lets hits skip the lock.
+    has_heads: AtomicBool,
     heads: Mutex<BytesMut>,
     written: Notify,
 }
 
-impl Outlet {
+impl InterimWriter {
     /// Sends an informational response, and returns when it was written or the connection has
     /// ended.
     async fn send(&self, interim: &Interim) {
@@ -40,17 +40,17 @@ impl Outlet {
         let mut written = pin!(self.written.notified());
         written.as_mut().enable();
         self.heads.lock().extend_from_slice(&head);
-        self.waits.store(true, Ordering::Release);
+        self.has_heads.store(true, Ordering::Release);
         written.await;
     }
 
-    /// Writes what waits. Call this only when all of hyper's bytes are written.
+    /// Writes the queued heads. Call this only after all of hyper's bytes have been written.
     pub(super) fn poll_write_to<W: AsyncWrite + Unpin>(
         &self,
         to: &mut W,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        if !self.waits.load(Ordering::Acquire) {
+        if !self.has_heads.load(Ordering::Acquire) {
             return Poll::Ready(Ok(()));
         }
         let mut heads = self.heads.lock();
@@ -60,20 +60,21 @@ impl Outlet {
                 count => heads.advance(count),
             }
         }
-        self.waits.store(false, Ordering::Release);
+        self.has_heads.store(false, Ordering::Release);
         self.written.notify_waiters();
         Poll::Ready(Ok(()))
     }
 
-    /// Waits for `answer` and relays the informational responses before it, if the client accepts them.
+    /// Waits for `response` and relays the informational responses before it, if the client accepts
+    /// them.
     pub(super) async fn relay<F: Future>(
         &self,
         interims: Option<Interims>,
-        answer: F,
+        response: F,
     ) -> F::Output {
-        let Some(interims) = interims else { return answer.await };
-        let mut answer = pin!(answer);
-        let answered = loop {
+        let Some(interims) = interims else { return response.await };
+        let mut answer = pin!(response);
+        let result = loop {
             tokio::select! {
                 biased;
                 interim = interims.next() => self.send(&interim).await,
@@ -83,7 +84,7 @@ impl Outlet {
         while let Some(interim) = interims.take() {
             self.send(&interim).await;
         }
-        answered
+        result
     }
 }
 

@@ -1,43 +1,43 @@
-//! The HTTP front of a node: HTTP/1.1 and HTTP/2 to clients, over TLS by ALPN, in clear text by prior
-//! knowledge.
+//! The node's HTTP server: HTTP/1.1 and HTTP/2, negotiated by ALPN over TLS and by prior knowledge
+//! in clear text.
 //!
-//! A request goes through steps (`request.rs`): received, looked up, answered from an object or passed
-//! to its origin, or answered here if none of these works. `respond.rs` composes the response,
-//! and `filters.rs` lists the changes to it. Connections begin and end in `accept.rs`.
+//! `request.rs` takes a request through its steps: it is received, looked up, and then served from
+//! an object, passed to its origin, or answered locally if neither works. `respond.rs` builds the
+//! response, and `filters.rs` lists the changes made to it. `accept.rs` opens and closes
+//! connections.
 //!
-//! Invariants: a host that no site serves never causes a fetch; a response is whole or its
-//! connection is cut; whatever a client sends or withholds, no connection stays open forever; error
-//! texts name no origin and no URL. This module must not know where objects come from beyond
-//! [`ReadPath`].
+//! Invariants: a request for an unknown host never causes a fetch; a response is either complete or
+//! its connection is aborted; no client can keep a connection open forever; error texts name no
+//! origin and no URL. This module must reach objects only through [`ReadPath`].
 //!
 //! Decided (RFC 9111 section 5.2.1): only the `Cache-Control` directives that the site allows are
-//! honoured, by default those that cost the origin nothing. Decided (RFC 9110 section 7.8): `Upgrade` is
-//! ignored unless the site allows it (`tunnel.rs`). Not supported: informational responses over HTTP/2,
-//! which hyper's server cannot send; over HTTP/2, targets that are no URI (`heads.rs`), which it refuses;
-//! `CONNECT` and `TRACE`.
+//! honoured, by default those that cost the origin nothing. Decided (RFC 9110 section 7.8):
+//! `Upgrade` is ignored unless the site allows it (`tunnel.rs`). Not supported: informational
+//! responses over HTTP/2, which hyper's server cannot send; targets that are not valid URIs
+//! (`heads.rs`) over HTTP/2, which hyper rejects; `CONNECT` and `TRACE`.
 
 mod accept;
-mod access;
-mod address;
+mod access_log;
 mod batch;
 mod body;
 mod buffer;
 mod connection;
-mod earlier;
+mod fallback_timeouts;
+mod fast_path;
 mod filters;
-mod heads;
+mod head_scanner;
 mod health;
 mod hit;
 mod http2;
+mod http2_watchdog;
 mod interim;
-mod mirror;
+mod legacy_keys;
 mod multipart;
-mod plain;
 mod purge;
-mod quiet;
 mod request;
+mod request_trace;
 mod respond;
-mod seen;
+mod route;
 mod stream;
 mod tunnel;
 
@@ -48,22 +48,22 @@ use http::StatusCode;
 use shoal_proto::{ObjectKey, RpcError};
 use tokio::sync::Semaphore;
 
-pub use accept::{Door, serve};
-pub use access::{AccessAddresses, AccessFormat, AccessLog};
-pub use health::Health;
+pub use accept::{ClientListener, serve};
+pub use access_log::{AccessAddresses, AccessFormat, AccessLog};
+pub use health::HealthCheck;
 pub use purge::TokenPurges;
 
 use crate::clock;
 use crate::current::Current;
-use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, Purged, Question, Result};
+use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, HitQuery, PurgeResult, Result};
 use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 use crate::policy::site::{Site, Sites};
 pub use crate::tls::ServedTls as EdgeTls;
 use crate::trace::RequestIds;
 use buffer::BufferPool;
-use mirror::Troubles;
+use fallback_timeouts::SlowUpstreams;
 use purge::PurgeRefusals;
 use tunnel::Tunnels;
 
@@ -72,15 +72,16 @@ use tunnel::Tunnels;
 pub struct EdgeConfig {
     /// The answer for a host that no site serves: 421 (RFC 9110 section 15.5.20) or 404.
     pub unknown_host: StatusCode,
-    /// Most client connections at a time; more wait to be accepted.
+    /// Maximum number of concurrent client connections; further ones wait to be accepted.
     pub connections_max: usize,
     /// Longest wait for a request head, on an idle connection too.
     pub head_ms: u64,
-    /// An HTTP/1 connection that is idle for so long is parked, which costs less memory.
+    /// Idle time after which an HTTP/1 connection is parked to save memory.
     pub park_ms: u64,
-    /// Longest silence within a request body.
+    /// Idle timeout while reading a request body.
     pub upload_silence_ms: u64,
-    /// Longest time in which a client receives none of what is sent; over HTTP/2, or requests nothing.
+    /// How long a client may go without reading pending data or, over HTTP/2, without sending a
+    /// request.
     pub stall_ms: u64,
     /// How long requests in flight may take to end when the edge stops.
     pub drain_ms: u64,
@@ -105,8 +106,9 @@ impl Default for EdgeConfig {
 
 /// What the edge needs of the read path.
 pub trait ReadPath: Send + Sync + 'static {
-    /// The response for a key if it is at hand, without waiting; for `None`, call [`ReadPath::get`].
-    fn hit(&self, question: &Question<'_>) -> Option<Hit>;
+    /// Returns the response for a key if it is available without waiting. On `None`, call
+    /// [`ReadPath::get`].
+    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit>;
 
     /// The response for a key, for `GET` and `HEAD`.
     fn get(&self, request: FetchRequest) -> impl Future<Output = Result<Fetched>> + Send;
@@ -114,22 +116,22 @@ pub trait ReadPath: Send + Sync + 'static {
     /// Sends requests straight to origins.
     fn origin(&self) -> &OriginClient;
 
-    /// Purges the URL of that key with all its variants; nobody serves it once this has returned.
+    /// Purges the key's URL and all its variants. No node serves them after this returns.
     fn purge(
         &self,
         site: &Site,
         key: ObjectKey,
         soft: bool,
-    ) -> impl Future<Output = Result<Purged, RpcError>> + Send;
+    ) -> impl Future<Output = Result<PurgeResult, RpcError>> + Send;
 
-    /// After a successful unsafe request: nobody serves the URL's object, or a variant of it, from
-    /// here on.
+    /// Invalidates the URL's object and its variants on all nodes, after a successful unsafe
+    /// request.
     fn invalidate(&self, site: &Site, key: ObjectKey) -> impl Future<Output = ()> + Send;
 }
 
 impl ReadPath for Fetcher {
-    fn hit(&self, question: &Question<'_>) -> Option<Hit> {
-        Self::hit(self, question)
+    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
+        Self::hit(self, query)
     }
 
     async fn get(&self, request: FetchRequest) -> Result<Fetched> {
@@ -140,7 +142,12 @@ impl ReadPath for Fetcher {
         Self::origin(self)
     }
 
-    async fn purge(&self, site: &Site, key: ObjectKey, soft: bool) -> Result<Purged, RpcError> {
+    async fn purge(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+        soft: bool,
+    ) -> Result<PurgeResult, RpcError> {
         Self::purge(self, site, key, soft).await
     }
 
@@ -149,23 +156,24 @@ impl ReadPath for Fetcher {
     }
 }
 
-/// The edge over a read path. What is public may be set before clients are served.
+/// The HTTP server on top of a read path. Set the public fields before serving clients.
 pub struct Edge<R> {
     /// Gets a line per response.
     pub access: Option<Arc<AccessLog>>,
     /// Which tokens may purge.
     pub token_purges: Option<TokenPurges>,
     /// Tells load balancers whether clients are served.
-    pub health: Option<Health>,
-    /// While it is true, every response over HTTP/1.1 asks its client to open another connection, which a
-    /// balancer leads elsewhere. Nobody is cut off: HTTP/2 has a message of its own when it ends.
+    pub health: Option<HealthCheck>,
+    /// While true, every HTTP/1.1 response tells its client to reconnect, so that a load balancer
+    /// can route it to another node. No request is aborted. HTTP/2 clients get a GOAWAY at shutdown
+    /// instead.
     pub leaving: Arc<AtomicBool>,
     config: EdgeConfig,
     sites: Arc<Current<Sites>>,
     secret: [u8; 32],
     read_path: R,
     metrics: EdgeMetrics,
-    /// Connections that may still be accepted, through all doors.
+    /// Remaining connection slots, shared by all listeners.
     slots: Arc<Semaphore>,
     purge_refusals: PurgeRefusals,
     tunnels: Tunnels,
@@ -173,9 +181,9 @@ pub struct Edge<R> {
     /// Creates ids for requests whose clients send none.
     ids: RequestIds,
     /// Marks targets that hyper's parser would refuse.
-    mark: Mark,
+    mark: RawTargetMark,
     /// Upstreams that were recently too slow for clients with a fallback.
-    troubles: Arc<Troubles>,
+    slow_upstreams: Arc<SlowUpstreams>,
 }
 
 impl<R: ReadPath> Edge<R> {
@@ -202,8 +210,8 @@ impl<R: ReadPath> Edge<R> {
             tunnels: Tunnels::new(metrics.tunnels.clone()),
             metrics,
             ids: RequestIds::new(clock::random_u64().unwrap_or_else(|_| clock::unix_ms())),
-            mark: Mark::draw(clock::random),
-            troubles: Arc::default(),
+            mark: RawTargetMark::generate(clock::random),
+            slow_upstreams: Arc::default(),
         }
     }
 }

@@ -18,56 +18,57 @@ use serde_json::json;
 use super::request::ClientRequest;
 use super::respond::Reply;
 use super::{Edge, ReadPath};
-use crate::fetch::Purged;
+use crate::fetch::PurgeResult;
 use crate::policy::target;
-use crate::refusals::Refusals;
+use crate::refusals::LoggedRefusals;
 
 const PURGE: &str = "PURGE";
 /// `hard` (the default), or `soft`: the object becomes stale instead of being removed.
 const KIND: HeaderName = HeaderName::from_static("shoal-purge");
-/// Stands in logs for clients that are allowed by their address.
+/// The caller name logged for clients that are allowed by their address.
 const BY_ADDRESS: &str = "(an address)";
 /// The scheme of control tokens.
 const BEARER: &str = "bearer ";
 
-/// Returns whose token a secret is, if the token may purge a path of a site.
-type Judge = dyn Fn(&[u8], &str, &str) -> Option<String> + Send + Sync;
+/// Returns the token's name if the secret belongs to a token that may purge the given site and
+/// path.
+type PurgeAuthorizer = dyn Fn(&[u8], &str, &str) -> Option<String> + Send + Sync;
 
 /// Decides which tokens may purge.
 #[derive(Clone)]
-pub struct TokenPurges(Arc<Judge>);
+pub struct TokenPurges(Arc<PurgeAuthorizer>);
 
 impl TokenPurges {
-    /// `judge` receives a secret, a site's name and a path, and returns the token's name.
+    /// `authorize` receives a secret, a site's name and a path, and returns the token's name.
     pub fn new(
-        judge: impl Fn(&[u8], &str, &str) -> Option<String> + Send + Sync + 'static,
+        authorize: impl Fn(&[u8], &str, &str) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        Self(Arc::new(judge))
+        Self(Arc::new(authorize))
     }
 }
 
-/// Which refused clients were logged, and for which site.
-pub(super) type PurgeRefusals = Refusals<IpAddr, String>;
+/// Remembers which refused clients have been logged, and for which site.
+pub(super) type PurgeRefusals = LoggedRefusals<IpAddr, String>;
 
 /// Whether the edge itself answers the request, as a purge.
-pub(super) fn is_meant(request: &ClientRequest) -> bool {
+pub(super) fn is_purge(request: &ClientRequest) -> bool {
     let site = &request.site;
     let is_listed = || site.methods().iter().any(|method| method.as_str() == PURGE);
-    request.method.as_str() == PURGE && (site.purge.is_on() || !is_listed())
+    request.method.as_str() == PURGE && (site.purge.is_enabled() || !is_listed())
 }
 
-/// Purges, or explains why not.
-pub(super) async fn answer<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest) -> Reply {
+/// Handles a `PURGE` request.
+pub(super) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest) -> Reply {
     let (site, name) = (&request.site, request.site.name());
-    if !site.purge.is_on() {
+    if !site.purge.is_enabled() {
         return match site.methods() {
             [] => Reply::refused(StatusCode::METHOD_NOT_ALLOWED, "purge is off"),
             methods => Reply::not_allowed(methods),
         };
     }
-    let Some(caller) = caller(edge, request) else {
+    let Some(caller) = authorized_caller(edge, request) else {
         if let Some(client) = request.connection.client
-            && edge.purge_refusals.first(client, name.to_owned())
+            && edge.purge_refusals.is_first(client, name.to_owned())
         {
             tracing::warn!(site = name, "a purge by PURGE was refused");
         }
@@ -81,13 +82,13 @@ pub(super) async fn answer<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     let keys = request.purged_keys(edge, &request.target).into_iter();
     let purges = keys.map(|key| edge.read_path.purge(site, key, soft));
     let purged = match try_join_all(purges).await {
-        Ok(purges) => Purged::together(purges),
+        Ok(purges) => PurgeResult::merge(purges),
         Err(error) => {
             tracing::warn!(caller, site = name, soft, %error, "a purge by PURGE failed");
             return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "not purged everywhere");
         }
     };
-    let Purged { found, position, nodes_acknowledged: nodes, nodes_expired } = purged;
+    let PurgeResult { found, position, nodes_acknowledged: nodes, nodes_expired } = purged;
     tracing::info!(caller, site = name, soft, found, position, nodes, "purged by PURGE");
     let body = json!({
         "purged": found,
@@ -101,17 +102,17 @@ pub(super) async fn answer<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
 }
 
 /// The caller for the log, if it may purge.
-fn caller<R>(edge: &Edge<R>, request: &ClientRequest) -> Option<String> {
+fn authorized_caller<R>(edge: &Edge<R>, request: &ClientRequest) -> Option<String> {
     let site = &request.site;
     if request.connection.client.is_some_and(|client| site.purge.allows(client)) {
         return Some(BY_ADDRESS.to_owned());
     }
-    let TokenPurges(judge) = edge.token_purges.as_ref().filter(|_| site.purge.token)?;
+    let TokenPurges(authorize) = edge.token_purges.as_ref().filter(|_| site.purge.token)?;
     let secret = request.headers.get(AUTHORIZATION)?.as_bytes();
     let (scheme, secret) = secret.split_at_checked(BEARER.len())?;
     if !scheme.eq_ignore_ascii_case(BEARER.as_bytes()) {
         return None;
     }
     let mut paths = target::path_spellings(&request.target).into_iter();
-    paths.find_map(|path| judge(secret.trim_ascii(), site.name(), &path))
+    paths.find_map(|path| authorize(secret.trim_ascii(), site.name(), &path))
 }

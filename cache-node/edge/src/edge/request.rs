@@ -1,7 +1,8 @@
-//! A request's steps: received, looked up, passed or answered; one function each.
+//! Handles a client request, with one function per step: receive, look up, pass to the origin,
+//! respond.
 //!
-//! Invariants: site, authority and target are known before anything is looked up; path and query stay as
-//! they arrived; only `GET` and `HEAD` without a body touch the cache.
+//! Invariants: site, authority and target are known before any lookup; path and query stay as they
+//! arrived; only `GET` and `HEAD` without a body use the cache.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -18,18 +19,18 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use shoal_proto::ObjectKey;
 
-use super::access::{Pending, millis};
-use super::address::{self, CacheRequest};
+use super::access_log::{PendingAccessEntry, millis};
 use super::body::{self, ClientBody};
-use super::connection::{ClientConnection, Turn};
-use super::mirror::Mirror;
+use super::connection::{ClientConnection, InFlightRequest};
+use super::fallback_timeouts::FallbackDeadline;
+use super::request_trace::RequestTrace;
 use super::respond::{self, Reply};
-use super::seen::Seen;
-use super::{Edge, ReadPath, earlier, filters, health, hit, purge, tunnel};
+use super::route::{self, CacheRequest};
+use super::{Edge, ReadPath, filters, health, hit, legacy_keys, purge, tunnel};
 use crate::clock;
 use crate::fetch::{self, FetchRequest, Fetched, Interims, OriginRequest};
 use crate::origin::OriginError;
-use crate::policy::forwarded::Front;
+use crate::policy::forwarded::ClientEndpoint;
 use crate::policy::key::purged_keys;
 use crate::policy::site::Site;
 use crate::policy::upstream::{self, RequestPolicy};
@@ -43,22 +44,25 @@ pub(super) struct ClientRequest {
     pub(super) target: String,
     pub(super) method: Method,
     pub(super) version: Version,
-    /// Empty until [`decide`] takes the request apart.
+    /// Empty until [`prepare_request`] moves the headers here.
     pub(super) headers: HeaderMap,
     /// Whether the client used `https`, by its connection or by a proxy that the site trusts.
     pub(super) secure: bool,
     pub(super) connection: Arc<ClientConnection>,
-    /// What was looked up in memory already.
+    /// The cache request, if the fast path has already computed it.
     pub(super) cached: Option<CacheRequest<'static>>,
 }
 
 impl ClientRequest {
-    pub(super) fn front(&self) -> Front<'_> {
-        Front { address: self.connection.client, secure: self.secure, authority: &self.authority }
+    pub(super) fn front(&self) -> ClientEndpoint<'_> {
+        ClientEndpoint {
+            address: self.connection.client,
+            secure: self.secure,
+            authority: &self.authority,
+        }
     }
 
-    /// A request to the origin with the client's own headers, and with what the site tells its origin
-    /// about the client.
+    /// Builds an origin request with the client's headers and the site's forwarding headers.
     pub(super) fn for_origin(&self) -> OriginRequest {
         let headers = self.headers.clone();
         OriginRequest {
@@ -79,63 +83,63 @@ impl ClientRequest {
     /// The keys that a purge of a URL of this site covers.
     pub(super) fn purged_keys<R>(&self, edge: &Edge<R>, target: &str) -> Vec<ObjectKey> {
         let whole = edge.sites.with(|sites| sites.get(self.site.name()));
-        let site = whole.map_or_else(|| Arc::clone(&self.site), |whole| whole.at(target));
+        let site = whole.map_or_else(|| Arc::clone(&self.site), |whole| whole.for_target(target));
         purged_keys(&edge.secret, &site, &self.authority, &site.key.target(target))
     }
 }
 
-type Answered = Result<Response<ClientBody>, Infallible>;
-/// A response, at once or later. Small if it is at once: a connection has room for one in itself.
-pub(super) type Answer = Either<Ready<Answered>, BoxFuture<'static, Answered>>;
+type ServiceResult = Result<Response<ClientBody>, Infallible>;
+/// A ready or pending response. Ready responses are stored inline, without allocation.
+pub(super) type ResponseFuture = Either<Ready<ServiceResult>, BoxFuture<'static, ServiceResult>>;
 
-/// Answers a request, whatever happens: at once if it hits what is in memory.
-pub(super) fn answer<R: ReadPath>(
+/// Handles a request and never fails. Memory hits complete immediately.
+pub(super) fn handle<R: ReadPath>(
     edge: &Arc<Edge<R>>,
     request: Request<Incoming>,
     connection: &Arc<ClientConnection>,
-) -> Answer {
-    let mut ending = Ending::new(edge, &request, connection);
+) -> ResponseFuture {
+    let mut finisher = ResponseFinisher::new(edge, &request, connection);
     let address = match health::reply(edge, &request) {
-        Some(reply) => return Either::Left(ready(ending.finish(edge, reply))),
-        None => address::of(edge, &request, connection),
+        Some(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
+        None => route::route_request(edge, &request, connection),
     };
     let found = match address {
         Ok(address) => hit::reply(edge, &request, connection, address),
         Err((status, detail)) => {
-            ending.seen.follow(edge, &request, connection.secure);
+            finisher.request_trace.ensure_span(edge, &request, connection.secure);
             let mut reply = Reply::refused(status, detail);
-            if let Some(site) = address::find_site(edge, &request) {
+            if let Some(site) = route::find_site(edge, &request) {
                 reply.describe_error(&site);
             }
             Either::Left(reply)
         }
     };
     let client_request = match found {
-        Either::Left(reply) => return Either::Left(ready(ending.finish(edge, reply))),
+        Either::Left(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
         Either::Right(client_request) => client_request,
     };
-    let trace = ending.seen.follow(edge, &request, connection.secure);
+    let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
     let edge = Arc::clone(edge);
     Either::Right(Box::pin(async move {
-        let reply = trace.carry(decide(&edge, request, client_request)).await;
-        ending.finish(&edge, reply)
+        let reply = trace.carry(prepare_request(&edge, request, client_request)).await;
+        finisher.finish(&edge, reply)
     }))
 }
 
-/// What completes a response.
-struct Ending {
+/// Per-request state needed to finish the response.
+struct ResponseFinisher {
     start: Instant,
     is_head: bool,
     version: Version,
-    /// Nothing more is read from the connection. RFC 9112 section 6.1: a `Content-Length` beside
-    /// `Transfer-Encoding`, which hyper removes, may be there to smuggle a request past somebody.
+    /// Whether to close the connection after this request. RFC 9112 section 6.1: a `Content-Length`
+    /// next to `Transfer-Encoding`, which hyper removes, may be an attempt at request smuggling.
     closes: bool,
-    seen: Seen,
-    log: Option<Box<Pending>>,
-    turn: Turn,
+    request_trace: RequestTrace,
+    log: Option<Box<PendingAccessEntry>>,
+    in_flight: InFlightRequest,
 }
 
-impl Ending {
+impl ResponseFinisher {
     fn new<R>(
         edge: &Edge<R>,
         request: &Request<Incoming>,
@@ -143,7 +147,7 @@ impl Ending {
     ) -> Self {
         let (start, version) = (clock::monotonic(), request.version());
         if version < Version::HTTP_2 {
-            connection.following.body(request.body().size_hint().exact());
+            connection.next_body.set(request.body().size_hint().exact());
         }
         let log = edge.access.as_ref();
         Self {
@@ -151,67 +155,69 @@ impl Ending {
             is_head: *request.method() == Method::HEAD,
             version,
             closes: request.headers().contains_key(TRANSFER_ENCODING),
-            seen: Seen::of(edge, request, connection.secure),
+            request_trace: RequestTrace::new(edge, request, connection.secure),
             log: log.map(|log| {
-                let mut pending = Pending::new(log, start, request, &edge.mark, connection.client);
+                let mut pending =
+                    PendingAccessEntry::new(log, start, request, &edge.mark, connection.client);
                 edge.sites.with(|sites| pending.redact_for_site(sites));
                 Box::new(pending)
             }),
-            turn: connection.turn(),
+            in_flight: connection.begin_request(),
         }
     }
 
     /// Counts, logs and sends a response.
-    fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> Answered {
+    fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> ServiceResult {
         let Reply { mut response, tier, failed, stale, site, .. } = reply;
         let took = clock::since(self.start);
         let label = site.as_ref().map(|site| site.label());
-        let sent = edge.metrics.answered(label, tier, response.status().as_u16(), took);
+        let sent = edge.metrics.record_response(label, tier, response.status().as_u16(), took);
         if failed {
             edge.metrics.errors.inc();
         }
         if let Some((label, reason)) = label.zip(stale) {
             edge.metrics.count_stale(label, reason);
         }
-        self.seen.note(&mut response, tier);
-        let leaves = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
-        if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || leaves) {
+        self.request_trace.record_response(&mut response, tier);
+        let is_leaving = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if self.is_head {
             *response.body_mut() = ClientBody::empty();
         }
-        let is_over = response.body().is_end_stream();
-        self.turn.set_blocked(!is_over);
-        if let Some(Pending { entry, .. }) = self.log.as_deref_mut() {
+        let is_complete = response.body().is_end_stream();
+        self.in_flight.set_blocked(!is_complete);
+        if let Some(PendingAccessEntry { entry, .. }) = self.log.as_deref_mut() {
             let cache_status = response.headers().get(respond::CACHE_STATUS);
             entry.cache = cache_status
                 .map_or(String::new(), |it| String::from_utf8_lossy(it.as_bytes()).into_owned());
             entry.status = response.status();
             entry.tier = tier.name();
-            entry.request_id = self.seen.id;
+            entry.request_id = self.request_trace.id;
             entry.first_byte_ms = millis(took);
-            entry.whole = is_over;
+            entry.whole = is_complete;
         }
         let body = response.body_mut();
         body.sent = Some(sent);
         body.resets = self.version == Version::HTTP_10 && body.size_hint().exact().is_none();
         body.log = self.log;
-        body.turn = Some(self.turn);
-        body.span = self.seen.span;
+        body.in_flight = Some(self.in_flight);
+        body.span = self.request_trace.span;
         Ok(response)
     }
 }
 
-/// Takes a request apart, and answers it.
-async fn decide<R: ReadPath>(
+/// Moves the headers out of hyper's request, normalises them, and dispatches the request.
+async fn prepare_request<R: ReadPath>(
     edge: &Edge<R>,
     mut incoming: Request<Incoming>,
     mut request: ClientRequest,
 ) -> Reply {
     let upgrade = incoming.headers().contains_key(UPGRADE);
-    // A tunnel is a turn of the connection that lasts as long as the tunnel does.
-    let upgrade = upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.turn()));
+    // A tunnel counts as a request in flight for as long as it is open.
+    let upgrade =
+        upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
     let (parts, body) = incoming.into_parts();
     request.headers = parts.headers;
     links::withhold_credentials(&request.site, &request.target, &mut request.headers);
@@ -219,27 +225,27 @@ async fn decide<R: ReadPath>(
     if request.version == Version::HTTP_2 && body.is_end_stream() {
         hop::add_zero_length(&request.method, &mut request.headers);
     }
-    let reply = step(edge, &mut request, body, upgrade).await;
+    let reply = dispatch(edge, &mut request, body, upgrade).await;
     let reply =
         edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
     reply.filtered(Arc::clone(&request.site), request.front())
 }
 
-/// Decides which step answers.
-async fn step<R: ReadPath>(
+/// Dispatches the request to a purge, a tunnel, the cache or the origin.
+async fn dispatch<R: ReadPath>(
     edge: &Edge<R>,
     request: &mut ClientRequest,
     body: Incoming,
-    upgrade: Option<(OnUpgrade, Turn)>,
+    upgrade: Option<(OnUpgrade, InFlightRequest)>,
 ) -> Reply {
-    if purge::is_meant(request) {
-        return purge::answer(edge, request).await;
+    if purge::is_purge(request) {
+        return purge::handle(edge, request).await;
     }
     if !request.site.allows(&request.method) {
         return Reply::not_allowed(request.site.methods());
     }
     if let Some(upgrade) = upgrade
-        && let Some(protocol) = tunnel::wanted(request, &body)
+        && let Some(protocol) = tunnel::requested_protocol(request, &body)
     {
         return tunnel::open(edge, request, protocol, upgrade).await;
     }
@@ -252,31 +258,42 @@ async fn step<R: ReadPath>(
     pass(edge, request, body).await
 }
 
-/// `GET` and `HEAD`: from the cache, or through it.
+/// Serves `GET` and `HEAD` through the cache.
 async fn look_up<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     cached: Option<CacheRequest<'static>>,
 ) -> Reply {
-    let ClientRequest { site, policy, method, headers: own, connection, .. } = request;
+    let ClientRequest { site, policy, method, headers: client_headers, connection, .. } = request;
     let cached = cached.unwrap_or_else(|| {
         let front = request.front();
-        CacheRequest::new(&edge.secret, site, front, (&request.target, policy.shared_digest), own)
-            .into_owned()
+        CacheRequest::new(
+            &edge.secret,
+            site,
+            front,
+            (&request.target, policy.shared_digest),
+            client_headers,
+        )
+        .into_owned()
     });
     let (target, interims) = (cached.target.into_owned(), request.interims());
-    // An origin that authorises each client may judge it by its address.
-    let is_shared = !site.asks_origin();
-    let headers = site.forwarded.headers(hop::fill_headers(own), own, request.front(), is_shared);
+    // An origin that authorises each client may decide by the client's address.
+    let is_shared = !site.origin_authorizes();
+    let headers = site.forwarded.headers(
+        hop::fill_headers(client_headers),
+        client_headers,
+        request.front(),
+        is_shared,
+    );
     let is_signed = !is_shared && policy.is_signed;
-    let mut ranges = own.get_all(RANGE).iter();
+    let mut ranges = client_headers.get_all(RANGE).iter();
     let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
     let authority = request.authority.clone();
     let mut fetch = FetchRequest {
         method: method.clone(),
         headers,
-        conditions: hop::conditions(own),
-        authorized: own.contains_key(AUTHORIZATION),
+        conditions: hop::conditions(client_headers),
+        authorized: client_headers.contains_key(AUTHORIZATION),
         client: cached.client,
         range: range.cloned(),
         interims: interims.clone(),
@@ -284,19 +301,19 @@ async fn look_up<R: ReadPath>(
         ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
     };
     let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
-    if let Some(key) = earlier::key(edge, request, &fetch).await {
+    if let Some(key) = legacy_keys::find_legacy_key(edge, request, &fetch).await {
         fetch.key = key;
     }
-    let mirror = Mirror::of(edge, request, fetch.key);
+    let deadline = FallbackDeadline::for_request(edge, request, fetch.key);
     let fetched = {
         let answer = read(edge, fetch);
-        mirror.answer_in_time(pin!(connection.outlet.relay(interims, answer))).await
+        deadline.with_timeout(pin!(connection.interim_writer.relay(interims, answer))).await
     };
     let reply = match fetched {
         Ok(fetched) => respond::fetched(request, fetched, forwarded),
         Err(error) => Reply::failed(site, &error, forwarded),
     };
-    mirror.watch(reply)
+    deadline.watch(reply)
 }
 
 /// Reads a response. If the origin sends only the client's range of a body that a filter transforms,
@@ -317,7 +334,7 @@ async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Resu
     Box::pin(edge.read_path.get(whole)).await
 }
 
-/// Everything else: to the origin, without the cache.
+/// Forwards a request to the origin, bypassing the cache.
 async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
     let ClientRequest { site, method, headers, .. } = request;
     let forwarded = match *method {
@@ -340,7 +357,7 @@ async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Inco
     let interims = request.interims();
     let sent = OriginRequest { body, interims: interims.clone(), ..request.for_origin() };
     let answer = edge.read_path.origin().fetch(site, sent, false);
-    match request.connection.outlet.relay(interims, answer).await {
+    match request.connection.interim_writer.relay(interims, answer).await {
         Ok(response) => {
             if invalidate::is_unsafe(method) {
                 invalidate(edge, request, response.status, &response.headers).await;

@@ -19,12 +19,12 @@ use super::request::ClientRequest;
 use super::{filters, multipart};
 use crate::clock;
 use crate::fetch::{FetchError, Fetched, FetchedObject, Hit, Lookup, OriginResponse};
-use crate::metrics::{StaleReason, Tier};
+use crate::metrics::{ResponseSource, StaleReason};
 use crate::origin::{OriginError, append_member};
+use crate::policy::client_features::accepts_trailers;
 use crate::policy::conditional::{self, Preconditions};
-use crate::policy::doors::takes_trailers;
-use crate::policy::forwarded::Front;
-use crate::policy::range::{self, Part};
+use crate::policy::forwarded::ClientEndpoint;
+use crate::policy::range::{self, RangeSelection};
 use crate::policy::site::Site;
 use crate::policy::{hop, upstream};
 use crate::trace::REQUEST_ID;
@@ -33,25 +33,25 @@ pub(super) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-statu
 /// Largest `ttl` in `Cache-Status`, in seconds: the limit of a Structured Field integer.
 const TTL_S_MAX: u64 = 999_999_999_999_999;
 
-/// A response, and what the metrics need of it.
+/// A response and its labels for metrics.
 pub(super) struct Reply {
     pub(super) response: Response<ClientBody>,
-    pub(super) tier: Tier,
-    /// Whether this is an error of 500 or more that was created here.
+    pub(super) tier: ResponseSource,
+    /// Whether this is a locally generated 5xx error.
     pub(super) failed: bool,
     /// Why the response is stale, if it is.
     pub(super) stale: Option<StaleReason>,
-    /// The reason in the text of a response that was created here.
+    /// The reason given in a locally generated response.
     detail: Option<&'static str>,
     /// The site of the request; `None` if no site serves it.
     pub(super) site: Option<Arc<Site>>,
 }
 
-/// Why a request was forwarded to the origin, in the terms of RFC 9211 section 2.2.
-pub(super) type Forwarded = &'static str;
+/// Why a request was forwarded to the origin (RFC 9211 section 2.2).
+pub(super) type ForwardReason = &'static str;
 
 impl Reply {
-    fn new(status: StatusCode, headers: HeaderMap, body: ClientBody, tier: Tier) -> Self {
+    fn new(status: StatusCode, headers: HeaderMap, body: ClientBody, tier: ResponseSource) -> Self {
         let mut response = Response::new(body);
         *response.status_mut() = status;
         *response.headers_mut() = headers;
@@ -59,7 +59,7 @@ impl Reply {
     }
 
     /// Sets the site of the request, and applies its filters to the head.
-    pub(super) fn filtered(mut self, site: Arc<Site>, front: Front<'_>) -> Self {
+    pub(super) fn filtered(mut self, site: Arc<Site>, front: ClientEndpoint<'_>) -> Self {
         self.describe_error(&site);
         filters::edit(&site, front, self.response.headers_mut());
         Self { site: Some(site), ..self }
@@ -78,7 +78,7 @@ impl Reply {
 
     /// Refuses a request without a lookup or a request to the origin.
     pub(super) fn refused(status: StatusCode, detail: &'static str) -> Self {
-        Self::made_here(status, &format!("detail=\"{detail}\""), detail)
+        Self::local(status, &format!("detail=\"{detail}\""), detail)
     }
 
     /// Refuses a method that the site does not allow.
@@ -93,21 +93,26 @@ impl Reply {
     pub(super) fn switched(mut headers: HeaderMap) -> Self {
         let cache_status = "shoal; fwd=bypass; fwd-status=101; detail=tunnel";
         append_member(&mut headers, CACHE_STATUS, cache_status);
-        Self::new(StatusCode::SWITCHING_PROTOCOLS, headers, ClientBody::empty(), Tier::Pass)
+        Self::new(
+            StatusCode::SWITCHING_PROTOCOLS,
+            headers,
+            ClientBody::empty(),
+            ResponseSource::Pass,
+        )
     }
 
     /// The answer to a health check.
-    pub(super) fn health(serves: bool) -> Self {
-        let (status, detail) = match serves {
+    pub(super) fn health(is_ready: bool) -> Self {
+        let (status, detail) = match is_ready {
             true => (StatusCode::OK, "ready"),
             false => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
         };
         // Not a failed request, whatever the status.
-        Self { failed: false, ..Self::made_here(status, "detail=health", detail) }
+        Self { failed: false, ..Self::local(status, "detail=health", detail) }
     }
 
-    /// The response to a request for which neither the origin nor the cache has one.
-    pub(super) fn failed(site: &Site, error: &FetchError, forwarded: Forwarded) -> Self {
+    /// The error response for a request that neither the cache nor the origin could serve.
+    pub(super) fn failed(site: &Site, error: &FetchError, forwarded: ForwardReason) -> Self {
         tracing::info!(site = site.name(), %error, "a request failed");
         let (status, detail) = match error {
             FetchError::NotCached => {
@@ -141,7 +146,7 @@ impl Reply {
         reply
     }
 
-    fn made_here(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
+    fn local(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
         Self::with_advice(status, cache_status, detail, "")
     }
 
@@ -172,7 +177,7 @@ impl Reply {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         insert(&mut headers, CACHE_STATUS, &format!("shoal; {cache_status}"));
-        Self::new(status, headers, ClientBody::whole(text), Tier::Edge)
+        Self::new(status, headers, ClientBody::whole(text), ResponseSource::Edge)
     }
 }
 
@@ -192,17 +197,24 @@ fn explain_failure(error: &FetchError) -> &'static str {
     }
 }
 
-fn status_of(head: &ObjectHead) -> StatusCode {
+fn object_status(head: &ObjectHead) -> StatusCode {
     StatusCode::from_u16(head.status).unwrap_or(StatusCode::BAD_GATEWAY)
 }
 
-/// Adds the headers that describe the object's place in this cache.
-fn finish(headers: &mut HeaderMap, head: &ObjectHead, found: (Tier, Lookup), now_ms: u64) {
+/// Adds `Age`, `Via` and `Cache-Status`.
+fn add_cache_headers(
+    headers: &mut HeaderMap,
+    head: &ObjectHead,
+    found: (ResponseSource, Lookup),
+    now_ms: u64,
+) {
     // `Age` means that a response was not generated or validated for this request (RFC 9111 section
     // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
     let is_direct = match found {
         (_, Lookup::Revalidated) => true,
-        (tier, Lookup::Miss | Lookup::Replaced | Lookup::NotStored) => tier == Tier::Origin,
+        (tier, Lookup::Miss | Lookup::Replaced | Lookup::NotStored) => {
+            tier == ResponseSource::Origin
+        }
         (_, Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed) => false,
     };
     if !is_direct || headers.contains_key(AGE) {
@@ -215,23 +227,23 @@ fn finish(headers: &mut HeaderMap, head: &ObjectHead, found: (Tier, Lookup), now
 }
 
 /// The headers of a whole hit in memory.
-pub(super) fn headers_of_hit(head: &ObjectHead, now_ms: u64) -> HeaderMap {
+pub(super) fn hit_headers(head: &ObjectHead, now_ms: u64) -> HeaderMap {
     let mut headers = hop::from_stored(&head.headers);
-    finish(&mut headers, head, (Tier::Memory, Lookup::Hit), now_ms);
-    declare(&mut headers, status_of(head), head.length);
+    add_cache_headers(&mut headers, head, (ResponseSource::Memory, Lookup::Hit), now_ms);
+    set_content_length(&mut headers, object_status(head), head.length);
     headers
 }
 
 /// The head of a whole hit in memory as it is sent over HTTP/1.1, without the empty line at its end.
 /// `None` if hyper has to complete it.
-pub(super) fn text_of_hit(
-    (site, front): (&Site, Front<'_>),
+pub(super) fn serialize_hit_head(
+    (site, front): (&Site, ClientEndpoint<'_>),
     head: &ObjectHead,
     length: usize,
     now_ms: u64,
 ) -> Option<Bytes> {
-    let status = status_of(head);
-    let mut headers = headers_of_hit(head, now_ms);
+    let status = object_status(head);
+    let mut headers = hit_headers(head, now_ms);
     filters::edit(site, front, &mut headers);
     if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
         return None;
@@ -249,18 +261,18 @@ pub(super) fn text_of_hit(
 
 /// The response for a whole object in memory, with prepared `headers`.
 pub(super) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
-    let status = status_of(hit.manifest().head());
+    let status = object_status(hit.manifest().head());
     let body = match is_bodyless(method, status) {
         true => ClientBody::empty(),
         false => ClientBody::whole(hit.body().clone()),
     };
-    Reply::new(status, headers, body, Tier::Memory)
+    Reply::new(status, headers, body, ResponseSource::Memory)
 }
 
 /// The response for an object: whole, a range, or `304`.
 pub(super) fn object(
     method: &Method,
-    asked: &HeaderMap,
+    request_headers: &HeaderMap,
     object: FetchedObject,
     now_ms: u64,
 ) -> Reply {
@@ -268,26 +280,26 @@ pub(super) fn object(
     let found @ (tier, _) = (object.tier, object.lookup);
     let without_body = |status| {
         let mut headers = conditional::not_modified_headers(&head.headers);
-        finish(&mut headers, &head, found, now_ms);
+        add_cache_headers(&mut headers, &head, found, now_ms);
         if status != StatusCode::NOT_MODIFIED {
             headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
         }
-        Reply::new(status, headers, ClientBody::empty(), Tier::Edge)
+        Reply::new(status, headers, ClientBody::empty(), ResponseSource::Edge)
     };
-    match conditional::preconditions(asked, &head) {
+    match conditional::preconditions(request_headers, &head) {
         Preconditions::Hold => {}
         Preconditions::NotModified => return without_body(StatusCode::NOT_MODIFIED),
         Preconditions::Failed => return without_body(StatusCode::PRECONDITION_FAILED),
     }
     let mut headers = hop::from_stored(&head.headers);
-    finish(&mut headers, &head, found, now_ms);
-    let (body, count) = match (part(method, asked, &head), head.length) {
-        (Part::Bytes(wanted), Some(length)) => {
+    add_cache_headers(&mut headers, &head, found, now_ms);
+    let (body, count) = match (requested_part(method, request_headers, &head), head.length) {
+        (RangeSelection::Bytes(wanted), Some(length)) => {
             insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, length));
             let count = wanted.end - wanted.start;
             (object.body(Some(wanted)), count)
         }
-        (Part::Several(ranges), Some(length)) => {
+        (RangeSelection::Several(ranges), Some(length)) => {
             let part_type = headers.get(CONTENT_TYPE).cloned();
             let parts = multipart::body(object, ranges, length, part_type.as_ref());
             let Some((content_type, count, body)) = parts else {
@@ -296,14 +308,14 @@ pub(super) fn object(
             insert(&mut headers, CONTENT_TYPE, &content_type);
             (body, count)
         }
-        (Part::Unsatisfiable, Some(length)) => {
+        (RangeSelection::Unsatisfiable, Some(length)) => {
             let mut reply = without_body(StatusCode::RANGE_NOT_SATISFIABLE);
             insert(reply.response.headers_mut(), CONTENT_RANGE, &range::unsatisfied(length));
             return reply;
         }
         (_, length) => {
-            let status = status_of(&head);
-            declare(&mut headers, status, length);
+            let status = object_status(&head);
+            set_content_length(&mut headers, status, length);
             let body = match is_bodyless(method, status) {
                 true => ClientBody::empty(),
                 false => ClientBody::stream(object.body(None), length),
@@ -319,18 +331,18 @@ pub(super) fn object(
 
 /// The requested part. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
 /// 9110 section 14.2).
-fn part(method: &Method, headers: &HeaderMap, head: &ObjectHead) -> Part {
+fn requested_part(method: &Method, headers: &HeaderMap, head: &ObjectHead) -> RangeSelection {
     let mut ranges = headers.get_all(RANGE).iter();
     let wanted = ranges.next().map(HeaderValue::as_bytes);
     let ignored = *method != Method::GET
         || head.status != 200
         || ranges.next().is_some()
         || !conditional::range_applies(headers, head);
-    if ignored { Part::Whole } else { range::select(wanted, head.length) }
+    if ignored { RangeSelection::Whole } else { range::select(wanted, head.length) }
 }
 
-/// The response for what the read path or the origin has returned.
-pub(super) fn fetched(request: &ClientRequest, fetched: Fetched, why: Forwarded) -> Reply {
+/// Builds the response from the result of the read path or the origin.
+pub(super) fn fetched(request: &ClientRequest, fetched: Fetched, why: ForwardReason) -> Reply {
     match filters::transform(&request.site, request.front(), fetched) {
         Fetched::Object(mut found) => {
             let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
@@ -343,23 +355,23 @@ pub(super) fn fetched(request: &ClientRequest, fetched: Fetched, why: Forwarded)
 }
 
 /// The origin's response, forwarded.
-fn passed(request: &ClientRequest, response: OriginResponse, why: Forwarded) -> Reply {
+fn passed(request: &ClientRequest, response: OriginResponse, why: ForwardReason) -> Reply {
     let OriginResponse { status, mut headers, length, body, trailers, .. } = response;
     let code = status.as_u16();
     let cache_status = format!("shoal; fwd={why}; fwd-status={code}; detail=pass");
     append_member(&mut headers, VIA, "1.1 shoal");
     append_member(&mut headers, CACHE_STATUS, &cache_status);
-    declare(&mut headers, status, length);
+    set_content_length(&mut headers, status, length);
     if is_bodyless(&request.method, status) {
-        return Reply::new(status, headers, ClientBody::empty(), Tier::Pass);
+        return Reply::new(status, headers, ClientBody::empty(), ResponseSource::Pass);
     }
     let mut body = ClientBody::stream(body, length);
-    if takes_trailers(&request.headers) {
+    if accepts_trailers(&request.headers) {
         let names = trailers.declared.clone().filter(|_| length.is_none());
         headers.extend(names.map(|names| (TRAILER, names)));
         body.trailers = Some(trailers);
     }
-    Reply::new(status, headers, body, Tier::Pass)
+    Reply::new(status, headers, body, ResponseSource::Pass)
 }
 
 fn is_bodyless(method: &Method, status: StatusCode) -> bool {
@@ -367,14 +379,18 @@ fn is_bodyless(method: &Method, status: StatusCode) -> bool {
 }
 
 /// Sets `Content-Length` if the response may have one (RFC 9110 section 8.6).
-fn declare(headers: &mut HeaderMap, status: StatusCode, length: Option<u64>) {
+fn set_content_length(headers: &mut HeaderMap, status: StatusCode, length: Option<u64>) {
     headers.remove(CONTENT_LENGTH);
     if let Some(length) = length.filter(|_| !is_bodyless(&Method::GET, status)) {
         headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
     }
 }
 
-fn cache_status(head: &ObjectHead, (tier, lookup): (Tier, Lookup), now_ms: u64) -> String {
+fn cache_status(
+    head: &ObjectHead,
+    (tier, lookup): (ResponseSource, Lookup),
+    now_ms: u64,
+) -> String {
     let status = head.status;
     let found = match lookup {
         Lookup::Hit | Lookup::Stale(_) => format!("hit; ttl={}", ttl_s(head, now_ms)),

@@ -22,10 +22,10 @@ use tokio_util::either::Either;
 
 use super::EdgeConfig;
 use super::connection::ClientConnection;
-use super::heads::Heads;
+use super::head_scanner::HeadScanner;
 use crate::clock;
-use crate::policy::raw::Mark;
-use crate::silence::Silence;
+use crate::idle_timer::IdleTimer;
+use crate::policy::raw_target::RawTargetMark;
 use crate::socket::{Socket, chose_http2, tcp};
 
 /// RFC 9113 section 3.4.
@@ -33,12 +33,12 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// Room for the first bytes of a client: most request heads fit.
 const FIRST_BYTES: usize = 4 * 1024;
 /// Interval between two checks whether a request is still being answered.
-const BUSY_LOOK: Duration = Duration::from_secs(1);
+const BUSY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The end of a request without a body.
 const HEAD_END: &[u8] = b"\r\n\r\n";
 
 /// A connection between two requests, or before the first one.
-pub(super) struct Parked {
+pub(super) struct ParkedConnection {
     pub(super) socket: Socket,
     /// When the last request ended.
     pub(super) since: Instant,
@@ -46,11 +46,10 @@ pub(super) struct Parked {
     pub(super) read: BytesMut,
 }
 
-impl Parked {
-    /// Reads a client's first bytes until they show the protocol, and returns whether that is HTTP/2.
+impl ParkedConnection {
+    /// Reads a client's first bytes to detect the protocol, and returns whether it is HTTP/2.
     ///
-    /// # Errors
-    /// When the client sends too little of them within `limit`.
+    /// # Errors When the client does not send enough bytes within `limit`.
     pub(super) async fn open(mut socket: Socket, limit: Duration) -> io::Result<(Self, bool)> {
         let (since, mut read) = (clock::monotonic(), BytesMut::new());
         let is_http2 = chose_http2(&socket)
@@ -65,10 +64,10 @@ pub(super) struct ClientStream {
     pub(super) connection: Arc<ClientConnection>,
     head_max: Duration,
     park_after: Duration,
-    /// One timer for all requests. It ends at the relevant deadline or earlier.
+    /// One timer for all requests. It fires at or before the current deadline.
     timer: Option<Pin<Box<Sleep>>>,
     /// Bytes from the client that hyper has not received yet.
-    heads: Heads,
+    heads: HeadScanner,
     /// When a request was last seen being answered.
     busy_at: Option<Instant>,
     /// hyper has written something, and a flush has not completed since.
@@ -76,14 +75,14 @@ pub(super) struct ClientStream {
     /// The last received bytes ended a head: hyper has nothing left to read of it.
     at_end: bool,
     /// Runs while the client receives nothing.
-    stall: Silence,
+    stall: IdleTimer,
 }
 
 impl ClientStream {
     /// Continues a connection with hyper.
-    pub(super) fn new(parked: Parked, config: &EdgeConfig, mark: &Mark) -> Self {
-        let Parked { socket, since, read } = parked;
-        let mut heads = Heads::new(mark.clone());
+    pub(super) fn new(parked: ParkedConnection, config: &EdgeConfig, mark: &RawTargetMark) -> Self {
+        let ParkedConnection { socket, since, read } = parked;
+        let mut heads = HeadScanner::new(mark.clone());
         heads.keep(&read);
         Self {
             connection: ClientConnection::new(&socket, since, false),
@@ -95,15 +94,15 @@ impl ClientStream {
             busy_at: None,
             unflushed: false,
             at_end: read.ends_with(HEAD_END),
-            stall: Silence::new(Duration::from_millis(config.stall_ms)),
+            stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
         }
     }
 
     /// Reads what hyper may receive next: one head at a time.
     fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let following = &self.connection.following;
+        let next_body = &self.connection.next_body;
         loop {
-            if self.heads.give(buf, following) {
+            if self.heads.copy_ready(buf, next_body) {
                 return Poll::Ready(Ok(()));
             }
             if self.heads.is_waiting() {
@@ -116,7 +115,7 @@ impl ClientStream {
             ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
             let read = &buf.filled()[before..];
             self.at_end = read.ends_with(HEAD_END);
-            let passes = self.heads.pass(read, following);
+            let passes = self.heads.pass(read, next_body);
             self.heads.keep(&read[passes..]);
             if passes > 0 || read.is_empty() {
                 buf.set_filled(before + passes);
@@ -129,7 +128,7 @@ impl ClientStream {
     /// Waits for the client's next bytes. An idle connection is parked, which hyper sees as
     /// closed by the client; an incomplete head times out. This must also be polled while a request is
     /// being answered, since hyper does not always poll again afterwards.
-    fn poll_silent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let parks = self.at_end && self.park_after < self.head_max;
         let limit = if parks { self.park_after } else { self.head_max };
         let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
@@ -143,7 +142,7 @@ impl ClientStream {
             let Some(since) = idle_since else {
                 let now = clock::monotonic();
                 self.busy_at = Some(now);
-                timer.as_mut().reset((now + BUSY_LOOK.min(self.head_max)).into());
+                timer.as_mut().reset((now + BUSY_CHECK_INTERVAL.min(self.head_max)).into());
                 continue;
             };
             let due = since + limit;
@@ -157,14 +156,14 @@ impl ClientStream {
             let socket = std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()));
             if let Either::Left(socket) = socket {
                 *self.connection.parked.lock() =
-                    Some(Parked { socket, since, read: BytesMut::new() });
+                    Some(ParkedConnection { socket, since, read: BytesMut::new() });
             }
             return Poll::Ready(Ok(()));
         }
         Poll::Pending
     }
 
-    /// Writes pieces, and sends the parts for which placeholders stand.
+    /// Writes pieces, replacing placeholders by their zero-copy parts.
     fn poll_write_pieces(
         &mut self,
         cx: &mut Context<'_>,
@@ -204,7 +203,7 @@ impl AsyncRead for ClientStream {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.poll_bytes(cx, buf) {
-            Poll::Pending => self.poll_silent(cx),
+            Poll::Pending => self.poll_idle(cx),
             polled => polled,
         }
     }
@@ -229,7 +228,7 @@ impl AsyncWrite for ClientStream {
         if polled.is_pending() {
             return self.poll_stalled(cx).map(Err);
         }
-        self.stall.end();
+        self.stall.reset();
         polled
     }
 
@@ -237,10 +236,11 @@ impl AsyncWrite for ClientStream {
         self.socket.is_write_vectored()
     }
 
-    /// hyper flushes when everything is written: now it is the turn of informational responses.
+    /// hyper flushes after it has written everything, so informational responses can be written
+    /// now.
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        if this.connection.outlet.poll_write_to(&mut this.socket, cx)?.is_pending() {
+        if this.connection.interim_writer.poll_write_to(&mut this.socket, cx)?.is_pending() {
             return this.poll_stalled(cx).map(Err);
         }
         let flushed = Pin::new(&mut this.socket).poll_flush(cx);

@@ -1,4 +1,4 @@
-//! Clients that fall silent, or end, at every point of a request.
+//! Tests of clients that stall or disconnect at each point of a request.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -16,13 +16,13 @@ async fn connected(sent: &str) -> (TcpStream, Socket) {
 
 async fn open(socket: Socket, config: &EdgeConfig) -> io::Result<ClientStream> {
     let limit = Duration::from_millis(config.head_ms);
-    let (parked, is_http2) = Parked::open(socket, limit).await?;
+    let (parked, is_http2) = ParkedConnection::open(socket, limit).await?;
     assert!(!is_http2);
-    Ok(ClientStream::new(parked, config, &Mark::draw(|_| Ok(()))))
+    Ok(ClientStream::new(parked, config, &RawTargetMark::generate(|_| Ok(()))))
 }
 
 #[tokio::test]
-async fn silence_parks_after_a_head() {
+async fn idle_connection_is_parked_after_a_complete_head() {
     let config = EdgeConfig { park_ms: 20, head_ms: 400, ..EdgeConfig::default() };
     let sent = "GET / HTTP/1.1\r\n\r\n";
     let (_client, socket) = connected(sent).await;
@@ -30,20 +30,20 @@ async fn silence_parks_after_a_head() {
     let connection = Arc::clone(&stream.connection);
     let mut bytes = [0; 64];
     assert_eq!(stream.read(&mut bytes).await.unwrap(), sent.len());
-    let turn = connection.turn();
+    let in_flight = connection.begin_request();
     let early = tokio::time::timeout(Duration::from_millis(100), stream.read(&mut bytes));
-    assert!(early.await.is_err(), "parked while it is answered");
-    drop(turn);
+    assert!(early.await.is_err(), "parked while a request is in flight");
+    drop(in_flight);
     stream.write_all(b"HTTP/1.1 204").await.unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), stream.read(&mut bytes));
-    assert!(early.await.is_err(), "parked before all is sent");
+    assert!(early.await.is_err(), "parked before the response was flushed");
     stream.flush().await.unwrap();
     assert_eq!(stream.read(&mut bytes).await.unwrap(), 0);
     assert!(connection.parked.lock().is_some());
 }
 
 #[tokio::test]
-async fn silence_within_a_head_ends_the_connection() {
+async fn incomplete_head_times_out() {
     let config = EdgeConfig { park_ms: 20, head_ms: 400, ..EdgeConfig::default() };
     for sent in ["GET / HTTP/1.1\r\nHo", "P", "PRI * HTTP/2.0\r\n\r\n"] {
         let (_client, socket) = connected(sent).await;
@@ -60,7 +60,7 @@ async fn silence_within_a_head_ends_the_connection() {
 }
 
 #[tokio::test]
-async fn bytes_that_came_before_an_end_are_read() {
+async fn bytes_sent_before_a_disconnect_are_read() {
     for sent in ["GET / HTTP/1.1\r\nHo", "P", "PRI * HTTP/2.0\r\n\r\n"] {
         let (client, socket) = connected(sent).await;
         drop(client);

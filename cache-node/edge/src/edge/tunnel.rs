@@ -1,10 +1,10 @@
-//! Connections that switch to another protocol, where their site allows it: bytes are carried both
-//! ways, unread, until either side ends, both are silent for too long, or the node leaves.
+//! Tunnels for upgraded connections. Bytes are copied both ways, uninspected, until either side
+//! closes, the tunnel is idle for too long, or the node shuts down.
 //!
-//! Invariants: off unless a site names the protocol; over HTTP/1.1 alone, by a `GET` without a body;
-//! the number of a site's tunnels on a node is bounded; none outlives the edge. Without permission
-//! the request goes on without its `Upgrade`, which RFC 9110 section 7.8 lets a server do. WebSockets
-//! over HTTP/2 (RFC 8441) are not supported.
+//! Invariants: tunnels are off unless a site lists the protocol; only an HTTP/1.1 `GET` without a
+//! body opens one; the number of tunnels per site and node is bounded; none outlives the edge. If
+//! the upgrade is not allowed, the request proceeds without `Upgrade`, as RFC 9110 section 7.8
+//! permits. WebSockets over HTTP/2 (RFC 8441) are not supported.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,39 +21,39 @@ use prometheus::IntGauge;
 use tokio::io::copy_bidirectional;
 use tokio_util::io::InspectReader;
 
-use super::connection::Turn;
+use super::connection::InFlightRequest;
 use super::request::ClientRequest;
 use super::respond::{self, Reply};
 use super::{Edge, ReadPath};
 use crate::clock;
-use crate::fetch::{Duplex, Fetched, Switched};
+use crate::fetch::{Duplex, Fetched, UpgradeOutcome};
 use crate::tasks::Tasks;
 
 /// Longest wait for the client's side of the switch.
-const SWITCH: Duration = Duration::from_secs(5);
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two checks whether a tunnel is still needed.
-const LOOK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long tunnels may take to notice that they are closed.
-const CLOSE: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Open tunnels by site.
-type Open = Arc<Mutex<HashMap<String, u32>>>;
+type TunnelCounts = Arc<Mutex<HashMap<String, u32>>>;
 
 /// All tunnels of an edge.
 pub(super) struct Tunnels {
     tasks: Tasks,
-    open: Open,
+    open: TunnelCounts,
     gauge: IntGauge,
 }
 
-/// A tunnel's place among its site's.
-struct Place {
+/// Counts one tunnel against its site's limit until it is dropped.
+struct TunnelPermit {
     site: String,
-    open: Open,
+    open: TunnelCounts,
     gauge: IntGauge,
 }
 
-impl Drop for Place {
+impl Drop for TunnelPermit {
     fn drop(&mut self) {
         self.gauge.dec();
         let mut open = self.open.lock();
@@ -69,7 +69,7 @@ impl Tunnels {
         Self { tasks: Tasks::new(), open: Arc::default(), gauge }
     }
 
-    fn place(&self, site: &str, max: u32) -> Option<Place> {
+    fn try_acquire(&self, site: &str, max: u32) -> Option<TunnelPermit> {
         let mut open = self.open.lock();
         let count = open.get(site).copied().unwrap_or(0);
         if count >= max {
@@ -78,55 +78,55 @@ impl Tunnels {
         open.insert(site.to_owned(), count + 1);
         self.gauge.inc();
         let (open, gauge) = (Arc::clone(&self.open), self.gauge.clone());
-        Some(Place { site: site.to_owned(), open, gauge })
+        Some(TunnelPermit { site: site.to_owned(), open, gauge })
     }
 
-    /// Closes all of them; no more are opened.
+    /// Closes all tunnels and refuses new ones.
     pub(super) async fn close(&self) {
-        self.tasks.shutdown(CLOSE).await;
+        self.tasks.shutdown(CLOSE_TIMEOUT).await;
     }
 }
 
 /// The protocol that the request may switch its connection to.
-pub(super) fn wanted(request: &ClientRequest, body: &impl Body) -> Option<String> {
+pub(super) fn requested_protocol(request: &ClientRequest, body: &impl Body) -> Option<String> {
     let ClientRequest { site, method, headers, version, .. } = request;
     let plain = *version == Version::HTTP_11
         && *method == Method::GET
         && body.is_end_stream()
         && !headers.contains_key(TRANSFER_ENCODING);
-    site.upgrade.wanted(headers).filter(|_| plain).map(str::to_owned)
+    site.upgrade.requested_protocol(headers).filter(|_| plain).map(str::to_owned)
 }
 
-/// Requests that the origin switches; when it does, the client's connection does.
+/// Asks the origin to switch protocols and, if it does, upgrades the client's connection too.
 pub(super) async fn open<R: ReadPath>(
     edge: &Edge<R>,
     request: &ClientRequest,
     protocol: String,
-    (client, turn): (OnUpgrade, Turn),
+    (client, in_flight): (OnUpgrade, InFlightRequest),
 ) -> Reply {
     if edge.leaving.load(Ordering::Relaxed) || edge.tunnels.tasks.is_stopped() {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "leaving");
     }
     let site = &request.site;
-    let Some(place) = edge.tunnels.place(site.name(), site.upgrade.max) else {
+    let Some(permit) = edge.tunnels.try_acquire(site.name(), site.upgrade.max) else {
         return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "too many tunnels");
     };
     let switching = edge.read_path.origin().switch(site, request.for_origin(), &protocol);
     let (headers, origin) = match switching.await {
-        Ok(Switched::To { headers, stream }) => (headers, stream),
-        Ok(Switched::Not(response)) => {
+        Ok(UpgradeOutcome::Upgraded { headers, stream }) => (headers, stream),
+        Ok(UpgradeOutcome::Declined(response)) => {
             return respond::fetched(request, Fetched::Pass(response), "bypass");
         }
         Err(error) => return Reply::failed(site, &error.into(), "bypass"),
     };
-    request.connection.following.body(None);
+    request.connection.next_body.set(None);
     let idle = Duration::from_millis(site.upgrade.idle_ms);
     let leaving = Arc::clone(&edge.leaving);
     edge.tunnels.tasks.spawn_until_stopped("tunnel", async move {
-        if let Ok(Ok(client)) = tokio::time::timeout(SWITCH, client).await {
-            carry(TokioIo::new(client), origin, idle, &leaving).await;
+        if let Ok(Ok(client)) = tokio::time::timeout(UPGRADE_TIMEOUT, client).await {
+            relay(TokioIo::new(client), origin, idle, &leaving).await;
         }
-        drop((place, turn));
+        drop((permit, in_flight));
     });
     let mut reply = Reply::switched(headers);
     let headers = reply.response.headers_mut();
@@ -137,7 +137,7 @@ pub(super) async fn open<R: ReadPath>(
 }
 
 /// Carries bytes until either side ends or the tunnel is no longer needed.
-async fn carry(client: impl Duplex, origin: Box<dyn Duplex>, idle: Duration, leaving: &AtomicBool) {
+async fn relay(client: impl Duplex, origin: Box<dyn Duplex>, idle: Duration, leaving: &AtomicBool) {
     let moved = AtomicU64::new(0);
     let count = |read: &[u8]| {
         moved.fetch_add(read.len() as u64, Ordering::Relaxed);
@@ -150,15 +150,19 @@ async fn carry(client: impl Duplex, origin: Box<dyn Duplex>, idle: Duration, lea
                 tracing::debug!(%error, "a tunnel broke off");
             }
         }
-        why = useless(&moved, idle, leaving) => tracing::debug!(why, "a tunnel was closed"),
+        why = wait_until_unneeded(&moved, idle, leaving) => tracing::debug!(why, "a tunnel was closed"),
     }
 }
 
 /// Waits until a tunnel is no longer needed.
-async fn useless(moved: &AtomicU64, idle: Duration, leaving: &AtomicBool) -> &'static str {
+async fn wait_until_unneeded(
+    moved: &AtomicU64,
+    idle: Duration,
+    leaving: &AtomicBool,
+) -> &'static str {
     let (mut seen, mut since) = (0, clock::monotonic());
     loop {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let now = moved.load(Ordering::Relaxed);
         if leaving.load(Ordering::Relaxed) {
             return "leaving";

@@ -1,8 +1,10 @@
-//! Obtains a client's permission from the origin, and keeps it while the client's request is served.
+//! Obtains a client's permission from the origin, and keeps it while the client's request is
+//! served.
 //!
-//! Invariants: a permission comes only from the final answer to a request with the client's own URL and
-//! credentials. Requests of one identity that arrive together share one probe; for those that arrive after
-//! it was sent, its permission counts as remembered. A refusal goes to the client as the origin sent it.
+//! Invariants: a permission comes only from the final response to a request with the client's own
+//! URL and credentials. Requests of one identity that arrive together share one probe; for those
+//! that arrive after it was sent, its permission counts as remembered. A refusal goes to the client
+//! as the origin sent it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,35 +14,35 @@ use http::{HeaderMap, Method, StatusCode};
 use parking_lot::Mutex;
 use shoal_proto::Header;
 
-use super::Inner;
-use super::judgement::OriginAnswer;
+use super::FetcherState;
+use super::origin_response::ClassifiedResponse;
 use super::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::clock;
 use crate::origin::OriginError;
 use crate::policy::rights::{
-    Basis, Claim, Permission, Probe, ProbeResult, Unreachable, shared_basis,
+    AccessClaim, AuthProbe, OutagePolicy, Permission, PermissionBasis, ProbeResult, shared_basis,
 };
 
-/// How long a permission counts while the origin cannot decide, if the site allows that.
+/// How long a permission stays valid during an origin outage, if the site allows that.
 const OUTAGE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
 
 /// A permission, as one request holds it.
 #[derive(Clone)]
-pub(super) struct Grant {
+pub(super) struct HeldPermission {
     pub(super) permission: Arc<Permission>,
-    pub(super) basis: Basis,
-    /// The headers of the origin's answer that no other request may get.
+    pub(super) basis: PermissionBasis,
+    /// Headers of the origin's response that only this request may receive.
     pub(super) once: Vec<Header>,
 }
 
-/// The state of one client request's right. All requests that are made for it share this.
+/// The authorisation state of one client request, shared by all requests made on its behalf.
 pub(crate) struct Authorization {
-    claim: Claim,
+    claim: AccessClaim,
     arrived: Instant,
     /// The latest permission.
-    grant: Mutex<Option<Grant>>,
-    /// The answer to the probe, if it has the body that the client wants.
-    answer: Mutex<Option<OriginAnswer>>,
+    grant: Mutex<Option<HeldPermission>>,
+    /// The probe's response, if it contains the body that the client wants.
+    probe_response: Mutex<Option<ClassifiedResponse>>,
 }
 
 impl std::fmt::Debug for Authorization {
@@ -49,7 +51,8 @@ impl std::fmt::Debug for Authorization {
     }
 }
 
-/// The result of a probe and the time from its request to its answer, for the requests that waited for it.
+/// The result of a probe and the time from its request to its response, for the requests that
+/// waited for it.
 pub(super) type SharedProbe = Option<(Range<Instant>, ProbeOutcome)>;
 
 /// How a probe ended.
@@ -64,46 +67,52 @@ pub(super) enum ProbeOutcome {
 
 impl Authorization {
     /// Starts with the client's remembered permission, if there is one.
-    pub(super) fn new(inner: &Inner, request: &FetchRequest) -> Self {
+    pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Self {
         let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
         let sent = (method, request.own_target(), headers);
-        let claim = Claim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        let claim = AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
         let (period, arrived) = (Duration::from_secs(site.rights.remember_s), clock::monotonic());
         let remembered = inner.permissions.find((&claim, policy), period, arrived);
-        let this = Self { claim, arrived, grant: Mutex::default(), answer: Mutex::default() };
-        this.hold(remembered, Basis::Remembered);
+        let this =
+            Self { claim, arrived, grant: Mutex::default(), probe_response: Mutex::default() };
+        this.set_permission(remembered, PermissionBasis::Remembered);
         this
     }
 
     /// Replaces the latest permission.
-    pub(super) fn hold(&self, permission: Option<Arc<Permission>>, basis: Basis) {
+    pub(super) fn set_permission(
+        &self,
+        permission: Option<Arc<Permission>>,
+        basis: PermissionBasis,
+    ) {
         *self.grant.lock() =
-            permission.map(|permission| Grant { permission, basis, once: Vec::new() });
+            permission.map(|permission| HeldPermission { permission, basis, once: Vec::new() });
     }
 
     /// The latest permission.
-    pub(super) fn grant(&self) -> Option<Grant> {
+    pub(super) fn grant(&self) -> Option<HeldPermission> {
         self.grant.lock().clone()
     }
 }
 
 impl FetchRequest {
     /// The latest permission of the request's client.
-    pub(super) fn grant(&self) -> Option<Grant> {
+    pub(super) fn grant(&self) -> Option<HeldPermission> {
         self.authorization.as_ref()?.grant()
     }
 
-    /// Takes the answer to the probe, if it has the body that the client wants.
-    pub(super) fn take_answer(&self) -> Option<OriginAnswer> {
+    /// Takes the probe's response, if it has the body that the client wants.
+    pub(super) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
         let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
-        let OriginAnswer { response, times, position, .. } = authorization.answer.lock().take()?;
-        Some(self.judge(response, times, position))
+        let ClassifiedResponse { response, times, position, .. } =
+            authorization.probe_response.lock().take()?;
+        Some(self.classify(response, times, position))
     }
 }
 
-impl Inner {
-    /// Records the origin's answer to a request with the client's own credentials and with `conditions`
-    /// as that client's permission.
+impl FetcherState {
+    /// Records the origin's response to a request with the client's own credentials and with
+    /// `conditions` as that client's permission.
     pub(super) fn record_permission(
         &self,
         request: &FetchRequest,
@@ -111,24 +120,27 @@ impl Inner {
         response: &OriginResponse,
     ) -> Arc<Permission> {
         let (permission, once) =
-            Permission::from_answer(response.head(), response.source, conditions);
+            Permission::from_response(response.head(), response.source, conditions);
         let permission = Arc::new(permission);
         let Some(authorization) = &request.authorization else { return permission };
         let mut grant = authorization.grant.lock();
-        // A blob may arrive without the length that its probe has named.
+        // A blob response may lack the length that its probe reported.
         let adds_nothing =
-            request.policy.digest.is_some() && !permission.names_any(&request.policy);
+            request.policy.digest.is_some() && !permission.covers_any(&request.policy);
         if !adds_nothing || grant.is_none() {
             let period = Duration::from_secs(request.site.rights.remember_s);
             self.permissions.grant(&authorization.claim, &permission, (sent, period));
-            *grant =
-                Some(Grant { permission: Arc::clone(&permission), basis: Basis::Current, once });
+            *grant = Some(HeldPermission {
+                permission: Arc::clone(&permission),
+                basis: PermissionBasis::Current,
+                once,
+            });
         }
         permission
     }
 
-    /// Applies the origin's answer to any request with the client's own credentials: content renews the
-    /// permission, and a refusal ends it.
+    /// Applies the origin's response to any request with the client's own credentials: content
+    /// renews the permission, and a refusal revokes it.
     pub(super) fn update_permission(
         &self,
         request: &FetchRequest,
@@ -148,21 +160,22 @@ impl Inner {
         }
     }
 
-    /// Asks the origin for the client's permission. Returns the origin's response if that is what the
-    /// client gets; otherwise the request holds a permission, unless the origin has given none.
+    /// Asks the origin for the client's permission. Returns the origin's response if it should be
+    /// sent to the client. Otherwise the request now holds a permission, unless the origin gave
+    /// none.
     ///
-    /// # Errors
-    /// When the origin gives no usable answer, and no earlier permission counts.
+    /// # Errors When the origin gives no usable response and no earlier permission applies.
     pub(super) async fn authorize(
         &self,
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Result<Option<OriginResponse>> {
-        // A request that holds a permission is here because a remembered one was not enough.
+        // If the request already holds a permission, that was a remembered one and proved
+        // insufficient.
         let may_remember = authorization.grant().is_none() && request.site.rights.remember_s > 0;
-        authorization.hold(None, Basis::Current);
-        let turn = self.probes.lock_for(authorization.claim.own);
-        let mut shared = turn.lock().await;
+        authorization.set_permission(None, PermissionBasis::Current);
+        let probe_lock = self.probes.lock_for(authorization.claim.own);
+        let mut shared = probe_lock.lock().await;
         let reused = shared.clone().and_then(|(time, outcome)| {
             let may_precede = may_remember || !matches!(outcome, ProbeOutcome::Allowed(_));
             Some((outcome, shared_basis(&time, &authorization.arrived, may_precede)?))
@@ -173,13 +186,13 @@ impl Inner {
                 let sent = clock::monotonic();
                 let (outcome, response) = self.probe(request, authorization).await;
                 *shared = Some((sent..clock::monotonic(), outcome.clone()));
-                (outcome, response, Basis::Current)
+                (outcome, response, PermissionBasis::Current)
             }
         };
         drop(shared);
         let is_outage = match &outcome {
             ProbeOutcome::Allowed(permission) if authorization.grant().is_none() => {
-                authorization.hold(Some(Arc::clone(permission)), basis);
+                authorization.set_permission(Some(Arc::clone(permission)), basis);
                 false
             }
             ProbeOutcome::Unavailable
@@ -192,7 +205,7 @@ impl Inner {
         };
         if is_outage && let Some(earlier) = self.find_earlier_permission(request, authorization) {
             tracing::debug!(site = request.site.name(), "using a permission from before an outage");
-            authorization.hold(Some(earlier), Basis::Outage);
+            authorization.set_permission(Some(earlier), PermissionBasis::Outage);
             return Ok(None);
         }
         match outcome {
@@ -201,18 +214,18 @@ impl Inner {
         }
     }
 
-    /// The client's permission from before an outage, if the site lets that count.
+    /// The client's permission from before an outage, if the site accepts those.
     pub(super) fn find_earlier_permission(
         &self,
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Option<Arc<Permission>> {
-        if request.site.rights.unreachable != Unreachable::Allow {
+        if request.site.rights.unreachable != OutagePolicy::Allow {
             return None;
         }
         let claim = (&authorization.claim, &*request.policy);
         let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
-        earlier.filter(|earlier| earlier.names_any(&request.policy))
+        earlier.filter(|earlier| earlier.covers_any(&request.policy))
     }
 
     /// Sends the probes. Also returns the last response if it answers the client's request.
@@ -223,13 +236,13 @@ impl Inner {
     ) -> (ProbeOutcome, Option<OriginResponse>) {
         let stored = self.store.get(&request.key).await;
         let stored = stored.as_ref().map(|stored| stored.manifest().head());
-        let own = (&request.method, request.target.as_str(), &request.conditions);
+        let client_request = (&request.method, request.target.as_str(), &request.conditions);
         let mut refusal = None;
-        for probe in Probe::plan(&request.policy, own, stored) {
+        for probe in AuthProbe::plan(&request.policy, client_request, stored) {
             let sent = clock::monotonic();
             let probing = FetchRequest { is_probe: !probe.is_unchanged, ..request.clone() };
             let answer =
-                self.fetch_own_answer(probe.method.clone(), &probing, probe.conditions.clone());
+                self.fetch_as_client(probe.method.clone(), &probing, probe.conditions.clone());
             let answer = match answer.await {
                 Ok(answer) => answer,
                 Err(error) => return (ProbeOutcome::Failed(error), None),
@@ -250,7 +263,7 @@ impl Inner {
                     let outcome = ProbeOutcome::Allowed(permission);
                     // The body may be stored, if the cluster turns out not to have it.
                     if fits && status.is_success() && probe.method == Method::GET {
-                        *authorization.answer.lock() = Some(answer);
+                        *authorization.probe_response.lock() = Some(answer);
                         return (outcome, None);
                     }
                     return (outcome, fits.then_some(answer.response));

@@ -1,5 +1,5 @@
-//! Body streams: of stored objects and of growing ones. A stream that cannot reach its end ends in
-//! an error, and never looks finished.
+//! Body streams of stored and growing objects. A stream that cannot be completed ends in an error,
+//! so it never looks complete.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tokio::sync::watch;
 
-use super::missing::Backup;
-use super::types::{BodyError, BodyStream, Piece};
+use super::missing_chunks::ChunkFetcher;
+use super::types::{BodyError, BodyPiece, BodyStream};
 use crate::splice::PartQueue;
 use crate::store::{Position, Slices, StoreError, StoredObject};
-use crate::transfer::{End, Live, Progress, Reading};
+use crate::transfer::{Live, LiveEnd, LiveProgress, ReaderGuard};
 
 /// Chunks read ahead of the client.
 const READ_AHEAD_CHUNKS: usize = 2;
@@ -20,7 +20,7 @@ const READ_AHEAD_CHUNKS: usize = 2;
 /// A stored object, and the source of its missing and damaged chunks.
 pub(super) struct StoredBody {
     pub(super) object: Arc<StoredObject>,
-    pub(super) backup: Backup,
+    pub(super) chunk_fetcher: ChunkFetcher,
 }
 
 impl StoredBody {
@@ -44,8 +44,8 @@ impl StoredBody {
                 if let Some(parts) = parts
                     && let Some(pages) = body.object.pages(index as u32).await
                 {
-                    let part = within(index * size, pages.bytes().len(), &range);
-                    // Queued when it is its turn, since chunks are read ahead.
+                    let part = overlap(index * size, pages.bytes().len(), &range);
+                    // Chunks are read ahead, so the part is queued only when it is polled.
                     let send = async move { Ok(parts.push(pages, part)) };
                     return Ok::<BodyStream, BodyError>(Box::pin(stream::once(send)));
                 }
@@ -54,7 +54,7 @@ impl StoredBody {
                     return Ok(body.stream_chunk(wanted, bytes));
                 }
                 let data = body.read_chunk(wanted).await?;
-                Ok(Box::pin(stream::iter([Ok(cut(&data, index * size, &range))])))
+                Ok(Box::pin(stream::iter([Ok(slice_to_range(&data, index * size, &range))])))
             }
         });
         Box::pin(pieces.buffered(READ_AHEAD_CHUNKS).try_flatten())
@@ -72,9 +72,9 @@ impl StoredBody {
                 }
                 let within = (range.start - start) as usize;
                 let data = match body.object.read_slice(wanted.start, within, &mut slices).await {
-                    Ok(slice) => cut(&slice, range.start, &range),
+                    Ok(slice) => slice_to_range(&slice, range.start, &range),
                     // Damaged or missing: the whole chunk is fetched.
-                    Err(_) => cut(&body.read_chunk(wanted).await?, start, &range),
+                    Err(_) => slice_to_range(&body.read_chunk(wanted).await?, start, &range),
                 };
                 if data.is_empty() {
                     return Err(BodyError::new("a chunk is shorter than its manifest says"));
@@ -85,64 +85,66 @@ impl StoredBody {
         }))
     }
 
-    /// The first chunk of `wanted`, for a reader who goes on to the last one at most.
-    async fn read_chunk(&self, wanted: Range<u32>) -> Piece {
+    /// Reads the first chunk of `wanted`. The rest of the range is how far the reader may continue.
+    async fn read_chunk(&self, wanted: Range<u32>) -> BodyPiece {
         match self.object.read_chunk(wanted.start).await {
             Ok((data, _)) => Ok(data),
-            Err(StoreError::NoChunk { .. }) => self.backup.fetch_chunk(&self.object, wanted).await,
+            Err(StoreError::NoChunk { .. }) => {
+                self.chunk_fetcher.fetch_chunk(&self.object, wanted).await
+            }
             Err(damage @ StoreError::Corrupt { .. }) => {
-                self.backup.replace_chunk(self.object.manifest(), wanted.start, damage).await
+                self.chunk_fetcher.replace_chunk(self.object.manifest(), wanted.start, damage).await
             }
             Err(error) => Err(BodyError::new(error)),
         }
     }
 }
 
-/// The bytes `range` of a growing object, as they come; all of them for `None`.
-pub(super) fn live(live: Arc<Live>, range: Option<Range<u64>>) -> BodyStream {
+/// Streams the bytes `range` of a growing object as they arrive; all of them for `None`.
+pub(super) fn stream_growing(live: Arc<Live>, range: Option<Range<u64>>) -> BodyStream {
     let range = range.unwrap_or(0..u64::MAX);
     let first = range.start / u64::from(live.head().chunk_size);
     let position = live.begin_reading(u32::try_from(first).unwrap_or(u32::MAX));
     let (watched, slices, reading) = (live.watch(), Slices::default(), live.read());
     let (offset, end) = (range.start, range.end);
-    let reader = Reader { watched, offset, end, position, slices, live, _reading: reading };
+    let reader = GrowingReader { watched, offset, end, position, slices, live, _reading: reading };
     Box::pin(stream::try_unfold(reader, |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     }))
 }
 
-struct Reader {
+struct GrowingReader {
     live: Arc<Live>,
-    watched: watch::Receiver<Progress>,
+    watched: watch::Receiver<LiveProgress>,
     offset: u64,
     end: u64,
-    _reading: Reading,
+    _reading: ReaderGuard,
     position: Position,
     slices: Slices,
 }
 
-impl Reader {
+impl GrowingReader {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
-            // The end is read first: whatever it finished is seen by the checks below it.
+            // Read the end state first, so that the checks below see every chunk written before it.
             let end = self.watched.borrow_and_update().end.clone();
             match &end {
-                Some(End::Done(object)) => self.end = self.end.min(object.manifest().length()),
-                Some(End::Passed(manifest)) => self.end = self.end.min(manifest.length()),
-                Some(End::Failed(_)) | None => {}
+                Some(LiveEnd::Done(object)) => self.end = self.end.min(object.manifest().length()),
+                Some(LiveEnd::Passed(manifest)) => self.end = self.end.min(manifest.length()),
+                Some(LiveEnd::Failed(_)) | None => {}
             }
             if self.offset >= self.end {
                 return Ok(None);
             }
-            if let Some(bytes) = self.available().await? {
+            if let Some(bytes) = self.read_available().await? {
                 self.offset += bytes.len() as u64;
                 return Ok(Some(bytes));
             }
             match end {
-                Some(End::Done(_) | End::Passed(_)) => {
+                Some(LiveEnd::Done(_) | LiveEnd::Passed(_)) => {
                     return Err(BodyError::new("chunks are missing"));
                 }
-                Some(End::Failed(reason)) => return Err(BodyError(reason)),
+                Some(LiveEnd::Failed(reason)) => return Err(BodyError(reason)),
                 None => {}
             }
             if self.watched.changed().await.is_err() {
@@ -151,7 +153,7 @@ impl Reader {
         }
     }
 
-    async fn available(&mut self) -> Result<Option<Bytes>, BodyError> {
+    async fn read_available(&mut self) -> Result<Option<Bytes>, BodyError> {
         let size = u64::from(self.live.head().chunk_size);
         let index = (self.offset / size) as u32;
         let from = (self.offset % size) as usize;
@@ -160,20 +162,22 @@ impl Reader {
         if self.live.has_chunk(index) {
             let data = self.live.read_slice(index, from, &mut self.slices).await;
             let data = data.map_err(BodyError::new)?;
-            return Ok(Some(cut(&data, self.offset, &wanted)).filter(|bytes| !bytes.is_empty()));
+            return Ok(
+                Some(slice_to_range(&data, self.offset, &wanted)).filter(|bytes| !bytes.is_empty())
+            );
         }
-        self.live.reads(index);
-        Ok(self.live.tail_from(index, from).map(|tail| cut(&tail, self.offset, &wanted)))
+        self.live.note_read_position(index);
+        Ok(self.live.tail_from(index, from).map(|tail| slice_to_range(&tail, self.offset, &wanted)))
     }
 }
 
 /// The part of `data`, which begins at `start`, that lies within `range`.
-fn cut(data: &Bytes, start: u64, range: &Range<u64>) -> Bytes {
-    data.slice(within(start, data.len(), range))
+fn slice_to_range(data: &Bytes, start: u64, range: &Range<u64>) -> Bytes {
+    data.slice(overlap(start, data.len(), range))
 }
 
-/// The same part of `length` bytes, counted from `start`.
-fn within(start: u64, length: usize, range: &Range<u64>) -> Range<usize> {
+/// The indices within `range` of a buffer of `length` bytes that begins at `start`.
+fn overlap(start: u64, length: usize, range: &Range<u64>) -> Range<usize> {
     let at = |offset: u64| offset.saturating_sub(start).min(length as u64) as usize;
     at(range.start)..at(range.end).max(at(range.start))
 }
@@ -185,9 +189,9 @@ mod tests {
     #[test]
     fn pieces_are_cut_to_the_range() {
         let data = Bytes::from_static(b"0123456789");
-        assert_eq!(cut(&data, 100, &(0..1000)), "0123456789");
-        assert_eq!(cut(&data, 100, &(103..106)), "345");
-        assert_eq!(cut(&data, 100, &(95..101)), "0");
-        assert_eq!(cut(&data, 100, &(200..300)), "");
+        assert_eq!(slice_to_range(&data, 100, &(0..1000)), "0123456789");
+        assert_eq!(slice_to_range(&data, 100, &(103..106)), "345");
+        assert_eq!(slice_to_range(&data, 100, &(95..101)), "0");
+        assert_eq!(slice_to_range(&data, 100, &(200..300)), "");
     }
 }

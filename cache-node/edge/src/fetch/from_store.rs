@@ -7,14 +7,14 @@
 use http::HeaderMap;
 use shoal_proto::{Header, Labels, ObjectHead, ObjectKey};
 
-use super::found::Found;
-use super::job::Job;
-use super::types::{FetchRequest, Lookup, Question, StaleReason};
-use super::{FetchParts, Fetcher, Hit, Inner};
+use super::found::FoundObject;
+use super::job::FlightJob;
+use super::types::{FetchRequest, HitQuery, Lookup, StaleReason};
+use super::{FetchParts, Fetcher, FetcherState, Hit};
 use crate::clock;
-use crate::directory::Verdict;
-use crate::policy::choices::SetCookie;
+use crate::directory::FenceVerdict;
 use crate::policy::key::keys_of_all_versions;
+use crate::policy::options::SetCookie;
 use crate::policy::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
 use crate::policy::{hop, label, parts, rights, vary};
 use crate::store::StoredObject;
@@ -23,15 +23,15 @@ use crate::store::StoredObject;
 /// that a response varies by have changed.
 const VARIANTS_MAX: u32 = 4;
 
-/// What the store has for a request.
-pub(super) enum Local {
+/// The result of looking a request up in the local store.
+pub(super) enum LocalLookup {
     /// A response that may be served, or another variant.
-    Found(Found),
+    Found(FoundObject),
     /// A stale response that may be served while it is validated in the background (RFC 5861 section
     /// 3).
-    Stale(Found),
+    Stale(FoundObject),
     /// A response that has to be validated for every use.
-    Unconfirmed(Found),
+    Unconfirmed(FoundObject),
     /// No response that could be served now.
     Nothing,
 }
@@ -39,24 +39,24 @@ pub(super) enum Local {
 impl Fetcher {
     /// The response to a request if it is whole in memory and fresh, found without waiting. For `None`,
     /// call [`Fetcher::get`].
-    pub fn hit(&self, asked: &Question<'_>) -> Option<Hit> {
-        if wants_origin(asked.client) {
+    pub fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
+        if wants_origin(query.client) {
             return None;
         }
         let FetchParts { store, secret, .. } = &self.inner.parts;
         let mut filled = None;
-        let mut key = asked.key;
+        let mut key = query.key;
         for _ in 0..VARIANTS_MAX {
             let mut variant = None;
             let hit = store.hit(&key, |head| {
-                let answers = self.inner.answers(head, asked);
+                let answers = self.inner.can_serve_now(head, query);
                 if !answers || head.header("vary").is_none() {
                     return answers;
                 }
-                let headers = filled.get_or_insert_with(|| hop::fill_headers(asked.headers));
+                let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
                 let selected = vary::selects(head, secret, headers);
                 if !selected {
-                    variant = vary::key(secret, &asked.key, head, headers);
+                    variant = vary::key(secret, &query.key, head, headers);
                 }
                 selected
             });
@@ -69,58 +69,63 @@ impl Fetcher {
     }
 
     /// Finds what is stored under the request's key.
-    pub(super) async fn find_stored(&self, request: &FetchRequest) -> Local {
-        let Some(stored) = self.inner.store.get(&request.key).await else { return Local::Nothing };
+    pub(super) async fn find_stored(&self, request: &FetchRequest) -> LocalLookup {
+        let Some(stored) = self.inner.store.get(&request.key).await else {
+            return LocalLookup::Nothing;
+        };
         if request.avoid == Some(stored.manifest_id()) {
-            return Local::Nothing;
+            return LocalLookup::Nothing;
         }
         let head = stored.manifest().head();
         let verdict = self.inner.directory.verdict(head);
-        if verdict != Verdict::Gone && !self.inner.selects(head, request) {
-            return Local::Found(Found::stored(stored, Lookup::Hit));
+        if verdict != FenceVerdict::Gone && !self.inner.selects(head, request) {
+            return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
         }
-        if verdict != Verdict::Gone && !is_ever_fresh(&head.freshness) {
+        if verdict != FenceVerdict::Gone && !is_ever_fresh(&head.freshness) {
             let error = self.inner.find_error(request).await;
             return error.map_or_else(
-                || Local::Unconfirmed(Found::stored(stored, Lookup::Hit)),
-                Local::Found,
+                || LocalLookup::Unconfirmed(FoundObject::stored(stored, Lookup::Hit)),
+                LocalLookup::Found,
             );
         }
-        if verdict != Verdict::Clear || !self.inner.directory.session_holds() {
-            return Local::Nothing;
+        if verdict != FenceVerdict::Clear || !self.inner.directory.has_session_lease() {
+            return LocalLookup::Nothing;
         }
         match on_hit(&head.freshness, &request.client, clock::unix_ms()) {
-            OnHit::Serve => Local::Found(Found::stored(stored, Lookup::Hit)),
+            OnHit::Serve => LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit)),
             OnHit::ServeStale => {
-                Local::Found(Found::stored(stored, Lookup::Stale(StaleReason::Client)))
+                LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(StaleReason::Client)))
             }
-            OnHit::ServeAndRefresh => {
-                Local::Stale(Found::stored(stored, Lookup::Stale(StaleReason::Revalidating)))
-            }
-            OnHit::Validate => {
-                self.inner.find_error(request).await.map_or(Local::Nothing, Local::Found)
-            }
+            OnHit::ServeAndRefresh => LocalLookup::Stale(FoundObject::stored(
+                stored,
+                Lookup::Stale(StaleReason::Revalidating),
+            )),
+            OnHit::Validate => self
+                .inner
+                .find_error(request)
+                .await
+                .map_or(LocalLookup::Nothing, LocalLookup::Found),
         }
     }
 }
 
-impl Inner {
+impl FetcherState {
     /// Whether a stored object may be served without a request to another node or the origin.
     pub(super) fn may_serve(&self, object: &StoredObject) -> bool {
         let head = object.manifest().head();
         head.freshness.is_fresh(clock::unix_ms())
-            && self.directory.session_holds()
-            && self.directory.verdict(head) == Verdict::Clear
+            && self.directory.has_session_lease()
+            && self.directory.verdict(head) == FenceVerdict::Clear
     }
 
     /// Whether a stored response may be served at once, provided that the request selects it.
-    fn answers(&self, head: &ObjectHead, asked: &Question<'_>) -> bool {
-        let Question { client, headers, now_ms, .. } = *asked;
+    fn can_serve_now(&self, head: &ObjectHead, query: &HitQuery<'_>) -> bool {
+        let HitQuery { client, headers, now_ms, .. } = *query;
         on_hit(&head.freshness, client, now_ms) == OnHit::Serve
             && is_accepted(head, (client, headers), now_ms)
             && parts::total(head).is_none()
-            && self.directory.verdict(head) == Verdict::Clear
-            && self.directory.session_holds()
+            && self.directory.verdict(head) == FenceVerdict::Clear
+            && self.directory.has_session_lease()
     }
 
     /// Whether the request selects a response, by `Vary`.
@@ -128,13 +133,14 @@ impl Inner {
         vary::selects(head, &self.secret, &request.headers)
     }
 
-    /// Whether the origin may confirm a response to the request: no purge covers it.
+    /// Whether the origin may confirm a stored response for the request: the request selects it,
+    /// and no purge covers it.
     pub(super) fn is_usable(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
-        self.selects(head, request) && !self.directory.fenced(head)
+        self.selects(head, request) && !self.directory.is_purged(head)
     }
 
     /// The key of the variant for a request that `other` does not answer.
-    pub(super) fn variant(
+    pub(super) fn variant_key(
         &self,
         url: &ObjectKey,
         other: &ObjectHead,
@@ -145,17 +151,17 @@ impl Inner {
     }
 }
 
-impl Job {
+impl FlightJob {
     /// The headers of a response to this flight's request, as they are stored.
-    pub(super) fn stored(&self, headers: Vec<Header>) -> Vec<Header> {
+    pub(super) fn headers_to_store(&self, headers: Vec<Header>) -> Vec<Header> {
         let rules = &self.request.site.rules;
         let mut headers = parts::marked(label::without_tags(headers, &rules.tags), None);
         if rules.set_cookie != SetCookie::Store {
             headers.retain(|header| header.name != "set-cookie");
         }
         let FetchRequest { site, policy, .. } = &self.request;
-        if site.asks_origin() {
-            // A digest leaves no choice between variants.
+        if site.origin_authorizes() {
+            // Content addressed by a digest has no variants.
             let is_variant = |name: &str| name == "vary" && policy.digest.is_some();
             headers
                 .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));

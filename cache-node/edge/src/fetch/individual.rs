@@ -1,10 +1,11 @@
-//! Requests that need a response of their own: each goes to the origin at once, with its own headers.
+//! Handles requests that cannot share a response. Each goes to the origin immediately, with its own
+//! headers.
 //!
-//! A response that has to be validated for every use is one case: the stored copy, or the one that
-//! grows here, is confirmed for this request and for no other. What cannot be stored is the other case.
+//! There are two cases. A response that must be validated on every use: the stored or growing copy
+//! is confirmed for this request only. And a response that cannot be stored.
 //!
-//! Invariants: no request waits for another; a `304` about the client's own copy goes to the client; a
-//! response that turns out to be shareable is stored while it is sent.
+//! Invariants: no request waits for another; a `304` about the client's own copy goes to the
+//! client; a response that turns out to be shareable is stored while it is sent.
 
 use bytes::Bytes;
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
@@ -12,54 +13,54 @@ use http::{Method, StatusCode};
 use shoal_proto::{Header, ObjectHead};
 
 use super::Fetcher;
-use super::flight::Outcome;
-use super::found::{Answer, Found};
-use super::job::Job;
-use super::judgement::OriginAnswer;
+use super::flight::FlightOutcome;
+use super::found::{FoundObject, LookupResult};
+use super::job::FlightJob;
+use super::origin_response::ClassifiedResponse;
 use super::types::{FetchError, FetchRequest, OriginResponse, Result};
 use crate::policy::freshness::freshness;
-use crate::policy::validation::{Confirmed, Validation};
+use crate::policy::validation::{ConfirmedCopy, Validation};
 use crate::policy::{conditional, hop, parts};
 
 impl Fetcher {
-    /// Fetches the response to one request alone. `known` is what is here under its key.
+    /// Fetches a response for this request only. `known` is the local object under its key.
     ///
     /// # Errors
-    /// When the origin gives no usable answer.
+    /// When the origin gives no usable response.
     pub(super) async fn fetch_individually(
         &self,
         request: &FetchRequest,
-        known: Option<Found>,
-    ) -> Result<Answer> {
+        known: Option<FoundObject>,
+    ) -> Result<LookupResult> {
         if request.part().is_some() {
-            // A part is of use only as long as everybody can have it.
+            // Parts are usable only if they can be shared.
             return Err(FetchError::OtherVersion { origin: request.site.origin() });
         }
         let known = known.filter(|known| self.inner.is_usable(known.head(), request));
         let head = known.as_ref().map(|known| parts::whole(known.head()));
         let validation = Validation::new(&request.conditions, head.as_ref());
         let headers = validation.headers.clone();
-        let answer = match request.take_answer() {
+        let classified = match request.take_probe_response() {
             Some(answer) => answer,
-            None => self.inner.fetch_own_answer(request.method.clone(), request, headers).await?,
+            None => self.inner.fetch_as_client(request.method.clone(), request, headers).await?,
         };
-        let (Some(head), StatusCode::NOT_MODIFIED) = (head, answer.response.status) else {
-            return self.store_or_pass(request, known, answer).await;
+        let (Some(head), StatusCode::NOT_MODIFIED) = (head, classified.response.status) else {
+            return self.store_or_pass(request, known, classified).await;
         };
-        match (validation.confirms(&head, &answer.response.headers), known) {
-            (Confirmed::Stored, Some(known)) => {
-                let head = confirmed_head(&known, head, &answer, request);
-                Ok(Answer::Object(known.confirmed(head)))
+        match (validation.confirms(&head, &classified.response.headers), known) {
+            (ConfirmedCopy::Stored, Some(known)) => {
+                let head = confirmed_head(&known, head, &classified, request);
+                Ok(LookupResult::Object(known.confirmed(head)))
             }
-            (Confirmed::Unclear, _) => {
-                let own = self.inner.fetch_own_answer(
+            (ConfirmedCopy::Unclear, _) => {
+                let own = self.inner.fetch_as_client(
                     request.method.clone(),
                     request,
                     request.conditions.clone(),
                 );
                 self.store_or_pass(request, None, own.await?).await
             }
-            _ => self.store_or_pass(request, None, answer).await,
+            _ => self.store_or_pass(request, None, classified).await,
         }
     }
 
@@ -67,56 +68,56 @@ impl Fetcher {
     async fn store_or_pass(
         &self,
         request: &FetchRequest,
-        known: Option<Found>,
-        answer: OriginAnswer,
-    ) -> Result<Answer> {
-        self.inner.note_use(request, answer.response.status, answer.used);
-        // The origin has judged these conditions. The edge must not judge them again.
-        let is_judged = [IF_MATCH, IF_UNMODIFIED_SINCE]
+        known: Option<FoundObject>,
+        classified: ClassifiedResponse,
+    ) -> Result<LookupResult> {
+        self.inner.record_sharing(request, classified.response.status, classified.sharing);
+        // The origin has evaluated these conditions, so the edge must not evaluate them again.
+        let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
             .iter()
             .any(|name| request.conditions.contains_key(name));
-        if request.method != Method::GET || answer.storable.is_err() || is_judged {
-            return Ok(Answer::Origin(answer.response));
+        if request.method != Method::GET || classified.storable.is_err() || has_preconditions {
+            return Ok(LookupResult::Origin(classified.response));
         }
         let (mut outcome, flight) = self.inner.flights.join(request.key, true);
-        let Some(flight) = flight else { return Ok(Answer::Origin(answer.response)) };
-        let mut job = Job::new(&self.inner, request.clone(), flight);
-        job.stale = known.and_then(Found::into_stored);
-        match job.store(answer, &mut outcome).await {
-            (_, Some(response)) => Ok(Answer::Origin(response)),
-            (Outcome::Found(found), None) => Ok(Answer::Object(found)),
-            (Outcome::Failed(error), None) => Err(error),
-            _ => self.pass_request(request).await.map(Answer::Origin),
+        let Some(flight) = flight else { return Ok(LookupResult::Origin(classified.response)) };
+        let mut job = FlightJob::new(&self.inner, request.clone(), flight);
+        job.stale = known.and_then(FoundObject::into_stored);
+        match job.store(classified, &mut outcome).await {
+            (_, Some(response)) => Ok(LookupResult::Origin(response)),
+            (FlightOutcome::Found(found), None) => Ok(LookupResult::Object(found)),
+            (FlightOutcome::Failed(error), None) => Err(error),
+            _ => self.pass_request(request).await.map(LookupResult::Origin),
         }
     }
 
-    /// The origin's answer to the client's own request.
+    /// Sends the client's own request to the origin, or reuses the response to its probe.
     pub(super) async fn pass_request(&self, request: &FetchRequest) -> Result<OriginResponse> {
-        if let Some(answer) = request.take_answer() {
+        if let Some(answer) = request.take_probe_response() {
             return Ok(answer.response);
         }
-        self.inner.send_own(request.method.clone(), request, request.conditions.clone()).await
+        self.inner.send_as_client(request.method.clone(), request, request.conditions.clone()).await
     }
 }
 
-/// The head, with the headers of the `304` that confirmed `known` to this request; `None` where it
-/// stays as it is.
+/// The head of `known`, updated by the `304` that confirmed it for this request; `None` if it stays
+/// unchanged.
 fn confirmed_head(
-    known: &Found,
+    known: &FoundObject,
     head: ObjectHead,
-    answer: &OriginAnswer,
+    classified: &ClassifiedResponse,
     request: &FetchRequest,
 ) -> Option<ObjectHead> {
     if known.is_outline() {
         return None;
     }
-    let mut headers = conditional::refreshed(&head.headers, &answer.response.headers)?;
-    let cookies = answer.response.headers.get_all(SET_COOKIE).iter();
+    let mut headers = conditional::merge_not_modified(&head.headers, &classified.response.headers)?;
+    let cookies = classified.response.headers.get_all(SET_COOKIE).iter();
     headers.extend(cookies.map(|cookie| Header {
         name: SET_COOKIE.as_str().to_owned(),
         value: Bytes::copy_from_slice(cookie.as_bytes()),
     }));
     let rules = request.rules_of(&head);
-    let freshness = freshness(&hop::from_stored(&headers), answer.times, &rules);
+    let freshness = freshness(&hop::from_stored(&headers), classified.times, &rules);
     Some(ObjectHead { headers, freshness, ..head })
 }

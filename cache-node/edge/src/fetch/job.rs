@@ -1,4 +1,5 @@
-//! The state of one flight, and what all sources do with it. [`super::read`] runs its steps.
+//! The state of one flight, and the operations that all sources share. [`super::read`] runs its
+//! steps.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -8,43 +9,43 @@ use parking_lot::Mutex;
 use shoal_proto::{LeaseId, NodeId, ObjectKey};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
-use super::Inner;
-use super::flight::{Flight, Outcome, landed};
-use super::found::Found;
-use super::from_peers::{Filler, Holders};
-use super::judgement::OriginAnswer;
+use super::FetcherState;
+use super::flight::{Flight, FlightOutcome, wait_for_outcome};
+use super::found::FoundObject;
+use super::from_peers::{ObjectHolders, RemoteFill};
+use super::origin_response::ClassifiedResponse;
 use super::slow_peers::SlowHolders;
 use super::types::{FetchError, FetchRequest, Lookup, OriginResponse};
 use crate::clock;
-use crate::directory::{Known, Lease, Verdict};
-use crate::metrics::Tier;
+use crate::directory::{AcquireHints, FenceVerdict, GrantedLease};
+use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::store::{StoreError, StoredObject};
 use crate::trace;
 use crate::transfer::{CopyRequest, FillEntry, Live};
 
-/// What a flight does next.
-pub(super) enum Step {
-    /// Find out who has the object or fetches it.
+/// The next step of a flight.
+pub(super) enum FlightStep {
+    /// Find out which node holds or is filling the object.
     Locate,
     /// Take a copy that another node requested.
     Copy(Box<CopyRequest>),
     /// Pull the object from nodes that have it.
-    Pull(Holders),
+    Pull(ObjectHolders),
     /// Follow the fill that runs on another node.
-    Follow(Filler),
+    Follow(RemoteFill),
     /// Fetch it from its origin, under a lease if the key's home gave one.
-    Fill(Option<Lease>),
-    /// Fetch what is missing from the origin, for those who read: the disk takes no more.
+    Fill(Option<GrantedLease>),
+    /// Fetch the rest from the origin for the current readers, because the disk rejects writes.
     FetchRest(Arc<Live>),
     /// Find another source: this one could not help.
-    Again,
+    NextSource,
     /// The flight has its outcome.
     Landed,
 }
 
-/// Whom a flight fetches for.
-pub(super) enum Purpose {
+/// On whose behalf a flight fetches.
+pub(super) enum FlightPurpose {
     /// The client that started it. A response that may not be stored is sent to it.
     Client(oneshot::Sender<OriginResponse>),
     /// The store: no client waits for a validation in the background, or for a part of a response.
@@ -53,16 +54,16 @@ pub(super) enum Purpose {
     Copy(Box<CopyRequest>),
 }
 
-/// A flight and what it knows.
-pub(super) struct Job {
-    /// Where other nodes find what is filled here.
+/// A running flight and its state.
+pub(super) struct FlightJob {
+    /// The entry through which other nodes follow this fill.
     pub(super) entry: FillEntry,
-    pub(super) inner: Arc<Inner>,
+    pub(super) inner: Arc<FetcherState>,
     pub(super) request: FetchRequest,
     pub(super) flight: Flight,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: FlightPurpose,
     /// The right to fill, while this node fills.
-    pub(super) lease: Option<Lease>,
+    pub(super) lease: Option<GrantedLease>,
     /// A stored object that may be validated, or served when the origin fails.
     pub(super) stale: Option<Arc<StoredObject>>,
     /// The growing object, once others may read it.
@@ -73,44 +74,44 @@ pub(super) struct Job {
     pub(super) gained_reader: bool,
     /// The flight begins by looking for a stale copy on other nodes.
     pub(super) seeks_stale: bool,
-    /// It is pulling that copy.
+    /// The flight is pulling that stale copy.
     pub(super) takes_stale: bool,
-    pub(super) known: Known,
+    pub(super) known: AcquireHints,
     pub(super) slow_holders: SlowHolders,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(super) tierless: bool,
-    /// The origin's answer, if the origin was asked before it was clear which node fills. Never locked:
-    /// the mutex only makes the job `Sync`, which a body that streams is not.
-    answer: Mutex<Option<OriginAnswer>>,
-    /// The key's turn, from before the origin is asked until others can see what came of it.
-    pub(super) turn: Option<OwnedMutexGuard<()>>,
-    /// The range that this node has requested of its own accord.
+    /// The origin's response, if the origin was contacted before it was clear which node fills.
+    /// Never locked: the mutex only makes the job `Sync`, which a streaming body is not.
+    answer: Mutex<Option<ClassifiedResponse>>,
+    /// The key's validation lock, held from before the origin request until its result is visible.
+    pub(super) validation_lock: Option<OwnedMutexGuard<()>>,
+    /// The range that this node chose to request, as opposed to the client's.
     pub(super) requested: Option<Range<u64>>,
     /// The position up to which the index has checked the holders' object.
-    pub(super) vouched: u64,
+    pub(super) checked_position: u64,
     /// When the flight began, in Unix milliseconds.
     pub(super) started_ms: u64,
     /// The first followed fill whose response was not shared, and how often this flight has met one.
     pub(super) unshared_fill: Option<(LeaseId, u32)>,
 }
 
-impl Inner {
+impl FetcherState {
     /// Fetches an object for the store, unless a flight for it is under way.
     pub(super) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
         if let (_, Some(flight)) = self.flights.join(request.key, true) {
-            Job::new(self, request.in_background(), flight).spawn(name);
+            FlightJob::new(self, request.in_background(), flight).spawn(name);
         }
     }
 }
 
-impl Job {
-    pub(super) fn new(inner: &Arc<Inner>, request: FetchRequest, flight: Flight) -> Self {
+impl FlightJob {
+    pub(super) fn new(inner: &Arc<FetcherState>, request: FetchRequest, flight: Flight) -> Self {
         Self {
             entry: inner.fills.expect(request.key),
             inner: Arc::clone(inner),
             request,
             flight,
-            purpose: Purpose::Store,
+            purpose: FlightPurpose::Store,
             lease: None,
             stale: None,
             live: None,
@@ -118,13 +119,13 @@ impl Job {
             gained_reader: false,
             seeks_stale: false,
             takes_stale: false,
-            known: Known::default(),
+            known: AcquireHints::default(),
             slow_holders: SlowHolders::default(),
             tierless: false,
             answer: Mutex::default(),
-            turn: None,
+            validation_lock: None,
             requested: None,
-            vouched: 0,
+            checked_position: 0,
             started_ms: clock::unix_ms(),
             unshared_fill: None,
         }
@@ -137,17 +138,17 @@ impl Job {
         tasks.spawn(name, trace::carried(self.run().boxed()));
     }
 
-    /// Stores the origin's answer at hand in a task of its own. Returns the outcome, and the response for
-    /// this client if it is not shared.
+    /// Stores an origin response in a new task. Returns the outcome, and the response for this
+    /// client if it is not shared.
     pub(super) async fn store(
         mut self,
-        answer: OriginAnswer,
-        outcome: &mut watch::Receiver<Outcome>,
-    ) -> (Outcome, Option<OriginResponse>) {
-        *self.answer() = Some(answer);
+        answer: ClassifiedResponse,
+        outcome: &mut watch::Receiver<FlightOutcome>,
+    ) -> (FlightOutcome, Option<OriginResponse>) {
+        *self.pending_response() = Some(answer);
         let mut own = self.begin_serving();
         self.spawn_fill();
-        let outcome = landed(outcome).await;
+        let outcome = wait_for_outcome(outcome).await;
         (outcome, own.try_recv().ok())
     }
 
@@ -164,30 +165,30 @@ impl Job {
         self.request.key
     }
 
-    /// The origin's answer, if it is at hand.
-    pub(super) fn answer(&mut self) -> &mut Option<OriginAnswer> {
+    /// The origin's response, if one has already been received.
+    pub(super) fn pending_response(&mut self) -> &mut Option<ClassifiedResponse> {
         self.answer.get_mut()
     }
 
-    /// Makes this a flight for a client, which gets a response that may not be stored from the
-    /// receiver.
+    /// Marks the flight as serving a client. The returned receiver gets the response if it cannot
+    /// be stored.
     pub(super) fn begin_serving(&mut self) -> oneshot::Receiver<OriginResponse> {
         let (client, response) = oneshot::channel();
-        self.purpose = Purpose::Client(client);
+        self.purpose = FlightPurpose::Client(client);
         response
     }
 
     /// Sends a response to the client that started the flight; drops it if the client is gone.
     pub(super) fn send_to_client(&mut self, response: OriginResponse) {
-        match std::mem::replace(&mut self.purpose, Purpose::Store) {
-            Purpose::Client(client) => drop(client.send(response)),
+        match std::mem::replace(&mut self.purpose, FlightPurpose::Store) {
+            FlightPurpose::Client(client) => drop(client.send(response)),
             other => self.purpose = other,
         }
     }
 
     /// Whether a client started the flight.
     pub(super) fn serves_client(&self) -> bool {
-        matches!(self.purpose, Purpose::Client(_))
+        matches!(self.purpose, FlightPurpose::Client(_))
     }
 
     /// Whether another flight has stored the object since the request looked in the store.
@@ -198,26 +199,26 @@ impl Job {
             return false;
         }
         if self.inner.may_serve(&found) {
-            self.flight.set(Outcome::Found(Found::stored(found, Lookup::Hit)));
+            self.flight.set(FlightOutcome::Found(FoundObject::stored(found, Lookup::Hit)));
             return true;
         }
         let head = found.manifest().head();
         // Another variant's validator says nothing about this one.
-        if self.inner.directory.verdict(head) != Verdict::Gone && self.selects(head) {
+        if self.inner.directory.verdict(head) != FenceVerdict::Gone && self.selects(head) {
             self.known.stale = Some(found.manifest_id());
             self.stale = Some(found);
         }
         false
     }
 
-    /// Ends the flight without a response; a growing object breaks off.
-    pub(super) fn fail(&self, error: FetchError) -> Step {
+    /// Ends the flight with an error, and fails the growing object if there is one.
+    pub(super) fn fail(&self, error: FetchError) -> FlightStep {
         self.flight.land_unfilled();
         match &self.live {
             Some(live) => live.fail(error.to_string()),
-            None => self.flight.set(Outcome::Failed(error)),
+            None => self.flight.set(FlightOutcome::Failed(error)),
         }
-        Step::Landed
+        FlightStep::Landed
     }
 
     /// The error of an origin that cannot be reached.
@@ -225,37 +226,38 @@ impl Job {
         OriginError::Unreachable { origin: self.request.site.origin(), reason }.into()
     }
 
-    /// Ends the flight when what was received cannot be continued: its readers are cut off.
-    pub(super) fn break_off(&self, reason: &str) -> Step {
+    /// Ends the flight when the received data cannot be continued; its readers get an error.
+    pub(super) fn abort(&self, reason: &str) -> FlightStep {
         self.flight.land_unfilled();
         if let Some(live) = &self.live {
             live.fail(reason);
         }
-        Step::Landed
+        FlightStep::Landed
     }
 
-    /// How an object that is fetched now was found.
+    /// The lookup result for an object that is being fetched: a miss, or the replacement of a stale
+    /// object.
     pub(super) fn lookup(&self) -> Lookup {
         if self.stale.is_some() { Lookup::Replaced } else { Lookup::Miss }
     }
 
     /// Lets clients read the growing object from now on.
-    pub(super) fn show(&mut self, live: Arc<Live>, tier: Tier) {
+    pub(super) fn expose_to_readers(&mut self, live: Arc<Live>, tier: ResponseSource) {
         self.live = Some(live.clone());
-        self.flight.grows(&live, tier);
-        self.flight.set(Outcome::Found(Found::growing_from(tier, live, self.lookup())));
-        self.turn = None;
+        self.flight.register_growing(&live, tier);
+        self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, self.lookup())));
+        self.validation_lock = None;
     }
 
     /// Ends the flight with a stored object; later requests find it in the store.
-    pub(super) fn land_with(&mut self, found: Found) {
-        self.flight.set(Outcome::Found(found));
+    pub(super) fn land_with(&mut self, found: FoundObject) {
+        self.flight.set(FlightOutcome::Found(found));
         self.flight.land();
-        self.turn = None;
+        self.validation_lock = None;
     }
 
     /// Completes a growing object of `length` bytes; `None` when purges keep it out of the store.
-    /// `vouched` is the position up to which the index has checked it.
+    /// `checked_position` is the position up to which the index has checked it.
     pub(super) async fn store_whole(
         &self,
         live: &Live,
@@ -264,24 +266,27 @@ impl Job {
     ) -> Option<Result<Arc<StoredObject>, StoreError>> {
         let admission = self.inner.admit(live.head(), vouched).await;
         if live.is_storing() && admission.is_none() {
-            self.break_off("it is older than the purges that this node remembers");
+            self.abort("it is older than the purges that this node remembers");
             return None;
         }
         let finished = live.finish(length).await;
         drop(admission);
         if let Ok(stored) = &finished {
-            self.inner.fills.grown(self.key(), live.growth(), stored.object_id());
+            self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id());
         }
         Some(finished)
     }
 
-    /// Tries another source than these holders.
-    pub(super) fn go_on_without(&mut self, holders: impl IntoIterator<Item = NodeId>) -> Step {
+    /// Excludes these holders and tries another source.
+    pub(super) fn exclude_holders(
+        &mut self,
+        holders: impl IntoIterator<Item = NodeId>,
+    ) -> FlightStep {
         for holder in holders {
             if !self.known.failed.contains(&holder) {
                 self.known.failed.push(holder);
             }
         }
-        Step::Again
+        FlightStep::NextSource
     }
 }

@@ -1,54 +1,56 @@
-//! The read path. Its steps are in [`read`]: begin there, and go on with the source in question.
+//! The read path: finds a response in the store, on peers or at the origin. Start with [`read`],
+//! then continue with the source you need.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `read` | the path: the states of a request, and the steps of the flight that it waits for |
-//! | `flight` | one flight per key and node; who waits for it |
-//! | `job` | the state of a flight, and what all sources do with it |
+//! | `read` | the states of a request, and the steps of the flight that it waits for |
+//! | `flight` | one flight per key and node, and its waiters |
+//! | `job` | a flight's state, and operations shared by all sources |
 //! | `priority` | a flight's priority while it waits for its site's budget |
 //! | **private content** | for sites whose origin authorises each client |
-//! | `private` | reads under a permission, and releases only what that names |
+//! | `private` | serves only the content that a permission covers |
 //! | `authorization` | obtains a client's permission from the origin |
-//! | `permissions` | the permissions that this node remembers |
+//! | `permissions` | this node's cache of permissions |
 //! | `outage` | keeps public content available while the origin cannot authorise |
-//! | `records` | what the origin has shown to everybody, for all nodes |
-//! | **sources** | each takes a flight one step further |
-//! | `from_store` | what is stored here, variants and stale answers included |
-//! | `from_peers` | whole objects on other nodes, and fills that run there |
-//! | `stale_copies` | stale objects on other nodes, for validations and outages |
-//! | `slow_peers` | leaves holders that are silent or slow |
+//! | `records` | cluster-wide records of content that the origin served publicly |
+//! | **sources** | each advances a flight by one step |
+//! | `from_store` | the local store, including variants and stale responses |
+//! | `from_peers` | complete objects and running fills on other nodes |
+//! | `stale_copies` | stale objects on other nodes, for revalidation and outages |
+//! | `slow_peers` | abandons slow or unresponsive holders |
 //! | `from_origin` | the origin |
-//! | `copies` | copies on other nodes: requested, taken, given away |
-//! | **the origin's answers** | |
-//! | `judgement` | one request to an origin, and what its response may be used for |
-//! | `validate` | whether objects are still current |
+//! | `copies` | requests, accepts and hands off copies |
+//! | **origin responses** | |
+//! | `judgement` | sends one origin request and classifies the response |
+//! | `validate` | revalidation |
 //! | `failure` | what clients get while the origin fails or is slow |
-//! | `individual` | requests that no other request's response answers |
-//! | `recent` | PURE: which keys' responses could not be shared lately |
+//! | `individual` | requests that cannot share another request's response |
+//! | `recent` | PURE: keys whose responses were recently unshareable |
 //! | `verify` | compares bodies with the digests in their URLs |
-//! | `pour` | moves a body from the origin into a growing object, while it is read |
-//! | `rest` | continues bodies that broke off, and objects whose filler was lost |
+//! | `pour` | streams an origin body into a growing object that clients can read |
+//! | `rest` | resumes interrupted bodies, and fills whose node was lost |
 //! | **ranges and parts** | |
-//! | `outline` | what is kept of the response to a range |
-//! | `stretch` | one response of the origin that brings many parts |
+//! | `outline` | the metadata kept from a range response |
+//! | `stretch` | fills many parts from one origin response |
 //! | `signed_range` | ranges that only their clients can request |
-//! | `cuts` | the ends of such ranges, which fill no whole part |
-//! | `parts` | responses that are put together out of parts |
+//! | `cuts` | the ends of such ranges, which cover no whole part |
+//! | `parts` | assembles responses from parts |
 //! | **responses** | |
-//! | `found` | what answers a request |
+//! | `found` | the result of a lookup |
 //! | `body` | body streams of stored and growing objects |
-//! | `missing` | chunks that are not here, or damaged, while a response is sent |
-//! | **beside requests** | |
-//! | `prefetch` | fetches objects that nobody has requested yet |
-//! | `purges` | purges: what may be served, what may come into the store, what has to leave it |
+//! | `missing` | fetches missing or damaged chunks while a response is sent |
+//! | **background work** | |
+//! | `prefetch` | fetches objects before they are requested |
+//! | `purges` | applies purges to serving, storing and stored objects |
 //!
-//! Must not know HTTP's wire form, RPCs, or who is home to a key.
+//! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
+//! home.
 
 mod authorization;
 mod body;
 mod copies;
-mod cuts;
 mod failure;
+mod fill_body;
 mod flight;
 mod found;
 mod from_origin;
@@ -56,25 +58,25 @@ mod from_peers;
 mod from_store;
 mod individual;
 mod job;
-mod judgement;
-mod missing;
+mod missing_chunks;
+mod origin_response;
 mod outage;
 mod outline;
+mod partial_parts;
 mod parts;
 mod permissions;
-mod pour;
 mod prefetch;
 mod priority;
 mod private;
 mod purges;
+mod range_fill;
 mod read;
-mod recent;
 mod records;
 mod rest;
+mod sharing_history;
 mod signed_range;
 mod slow_peers;
 mod stale_copies;
-mod stretch;
 mod types;
 mod validate;
 mod verify;
@@ -85,13 +87,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use shoal_proto::ObjectId;
 
-pub use copies::Given;
+pub use copies::HandoffResult;
 pub use prefetch::PREFETCH_QUEUE_MAX;
-pub use purges::Purged;
+pub use purges::PurgeResult;
 pub use types::{
-    BodyError, BodyStream, Duplex, Extent, FetchError, FetchRequest, Fetched, FetchedObject,
-    Interim, Interims, Lookup, OriginRequest, OriginResponse, Piece, Question, Reads, RequestBody,
-    Result, StaleReason, Switched, Trailers,
+    BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest, Fetched,
+    FetchedObject, HitQuery, Interim, Interims, Lookup, OriginRequest, OriginResponse,
+    ReadProgress, RequestBody, Result, StaleReason, Trailers, UpgradeOutcome,
 };
 
 pub use crate::store::Hit;
@@ -101,7 +103,7 @@ use crate::directory::Directory;
 use crate::locks::Locks;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
-use crate::policy::rights::Right;
+use crate::policy::rights::PermissionKey;
 use crate::policy::site::Sites;
 use crate::store::Store;
 use crate::tasks::Tasks;
@@ -110,22 +112,22 @@ use authorization::SharedProbe;
 use failure::SlowOrigins;
 use flight::Flights;
 use permissions::Permissions;
-use purges::Gate;
-use recent::Recent;
-use records::Recorder;
+use purges::AdmissionLock;
+use records::FindingRecorder;
+use sharing_history::SharingHistory;
 
-/// Requests for copies that wait.
+/// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
 
-/// What the read path consists of.
+/// The dependencies of the read path.
 pub struct FetchParts {
     /// The local store.
     pub store: Arc<Store>,
-    /// The tier, as this node sees it.
+    /// This node's client for the super-node tier.
     pub directory: Arc<Directory>,
-    /// Origins.
+    /// The client for origins.
     pub origin: OriginClient,
-    /// Other nodes.
+    /// The client for other nodes.
     pub peers: Peers,
     /// This node's fills, for followers.
     pub fills: Arc<Fills>,
@@ -142,26 +144,26 @@ pub struct FetchParts {
 /// The read path. Cheap to clone.
 #[derive(Clone)]
 pub struct Fetcher {
-    inner: Arc<Inner>,
+    inner: Arc<FetcherState>,
 }
 
-struct Inner {
+struct FetcherState {
     parts: FetchParts,
     gatherer: Gatherer,
     flights: Arc<Flights>,
-    recent: Mutex<Recent>,
-    /// Let one reader at a time fetch missing chunks of an object.
-    pages: Locks<ObjectId>,
+    recent: Mutex<SharingHistory>,
+    /// Ensure that only one reader at a time fetches an object's missing chunks.
+    chunk_locks: Locks<ObjectId>,
     permissions: Permissions,
-    /// Let one request at a time ask the origin for a permission.
-    probes: Locks<Right, SharedProbe>,
-    recorder: Recorder,
+    /// Ensure that only one request at a time asks the origin for a given permission.
+    probes: Locks<PermissionKey, SharedProbe>,
+    recorder: FindingRecorder,
     slow_origins: SlowOrigins,
     tasks: Tasks,
-    gate: Gate,
+    admission_lock: AdmissionLock,
 }
 
-impl Deref for Inner {
+impl Deref for FetcherState {
     type Target = FetchParts;
 
     fn deref(&self) -> &FetchParts {
@@ -173,18 +175,18 @@ impl Fetcher {
     /// A read path whose flights belong to `tasks`.
     pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
         let (me, view) = (parts.directory.node_id(), parts.directory.watch_view());
-        let inner = Inner {
+        let inner = FetcherState {
             gatherer: Gatherer { peers: parts.peers.clone(), me, view },
             parts,
             flights: Arc::default(),
             recent: Mutex::default(),
-            pages: Locks::default(),
+            chunk_locks: Locks::default(),
             permissions: Permissions::default(),
             probes: Locks::default(),
-            recorder: Recorder::default(),
+            recorder: FindingRecorder::default(),
             slow_origins: SlowOrigins::default(),
             tasks,
-            gate: Gate::default(),
+            admission_lock: AdmissionLock::default(),
         };
         Self { inner: Arc::new(inner) }
     }

@@ -1,12 +1,12 @@
-//! Keeps public content available at sites whose origin authorises each client, while that origin is
-//! down, throttles or hangs.
+//! Keeps public content available while an origin that authorises each client is down, throttling
+//! or hanging.
 //!
-//! A request takes the path of [`super::private`], and what the origin shows to everybody is recorded
-//! for all nodes by [`super::records`]. A record replaces the origin's permission for `ttl.min_s`, and
-//! for `ttl.stale_if_error_s` when the origin fails.
+//! Requests go through [`super::private`], and [`super::records`] records for all nodes what the
+//! origin serves publicly. A record stands in for the origin's permission for `ttl.min_s`, and for
+//! `ttl.stale_if_error_s` when the origin fails.
 //!
-//! Invariant: a refusal is never replaced. Only a temporary failure or silence is, and a registry's
-//! request for a token that its token server cannot issue.
+//! Invariant: a record never overrides a refusal. It replaces only a transient failure, a timeout,
+//! or a registry's challenge for a token that its token server cannot issue.
 
 use std::sync::Arc;
 
@@ -17,21 +17,21 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, Header, Labels, ObjectHead};
 
 use super::Fetcher;
-use super::authorization::{Authorization, Grant};
-use super::records::{Arrival, Finding, RecordKeys};
+use super::authorization::{Authorization, HeldPermission};
+use super::records::{Finding, RecordKeys, RequestArrival};
 use super::types::{
-    BodyStream, FetchError, FetchRequest, Fetched, FetchedObject, Lookup, Result, Source,
+    BodySource, BodyStream, FetchError, FetchRequest, Fetched, FetchedObject, Lookup, Result,
     StaleReason,
 };
 use crate::clock;
-use crate::metrics::Tier;
+use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 use crate::policy::resume::is_transient;
 use crate::policy::rights::public::{
     PublicRecord, RECORD_BYTES_MAX, fresh_period_ms, is_recordable_document, outage_period_ms,
 };
-use crate::policy::rights::{Basis, Permission, ProbeResult};
-use crate::policy::upstream::Resource;
+use crate::policy::rights::{Permission, PermissionBasis, ProbeResult};
+use crate::policy::upstream::ResourceKind;
 use crate::policy::{hop, parts, serve, upstream};
 
 impl Fetcher {
@@ -44,16 +44,17 @@ impl Fetcher {
         if outage_period_ms(&request.site).is_none() || serve::wants_origin(&request.client) {
             return Box::pin(self.get_private(request, authorization)).await;
         }
-        if let Some(fetched) = Box::pin(self.read_recently_shown(&request)).await {
+        if let Some(fetched) = Box::pin(self.read_by_fresh_record(&request)).await {
             return Ok(fetched);
         }
         let arrival = self.inner.note_arrival();
         let fetched = tokio::select! {
             biased;
-            own = Box::pin(self.get_private(request.clone(), Arc::clone(&authorization))) => own,
+            from_origin = Box::pin(self.get_private(request.clone(), Arc::clone(&authorization))) => from_origin,
             earlier = Box::pin(self.wait_for_earlier(&request, &authorization)) => {
-                // The probe is dropped here. Without another, a slow origin would never be heard.
-                self.inner.record(&request, arrival, Finding::Silence).await;
+                // The client's probe is dropped here, so send another; otherwise a slow origin's
+                // response would never be seen.
+                self.inner.record(&request, arrival, Finding::Timeout).await;
                 return Ok(earlier);
             }
         };
@@ -61,8 +62,10 @@ impl Fetcher {
             let earlier = self.read_earlier(&request, &authorization, StaleReason::OriginError);
             return Box::pin(earlier).await.map_or(fetched, Ok);
         }
-        let finding =
-            fetched.as_ref().ok().and_then(|it| find(&request, authorization.grant(), it));
+        let finding = fetched
+            .as_ref()
+            .ok()
+            .and_then(|it| origin_decision(&request, authorization.grant(), it));
         if let Some(finding) = finding {
             let is_challenge = request.user().is_none()
                 && matches!(&fetched, Ok(Fetched::Pass(it)) if it.status == StatusCode::UNAUTHORIZED);
@@ -82,12 +85,12 @@ impl Fetcher {
     fn record_document(
         &self,
         request: FetchRequest,
-        arrival: Arrival,
+        arrival: RequestArrival,
         fetched: Fetched,
     ) -> Fetched {
         let Fetched::Pass(mut response) = fetched else { return fetched };
         let FetchRequest { site, policy, method, headers, .. } = &request;
-        let is_recordable = (policy.resource, &policy.scope) == (Resource::Content, &None)
+        let is_recordable = (policy.resource, &policy.scope) == (ResourceKind::Content, &None)
             && site.identity.is_anonymous(request.own_target(), headers)
             && is_recordable_document(site, method, response.head());
         if !is_recordable {
@@ -109,13 +112,13 @@ impl Fetcher {
         Fetched::Pass(response)
     }
 
-    /// Answers by a record that is younger than `ttl.min_s`. Content with a digest needs none, since its
-    /// permissions are remembered.
-    async fn read_recently_shown(&self, request: &FetchRequest) -> Option<Fetched> {
+    /// Serves the request from a record that is younger than `ttl.min_s`. Content with a digest
+    /// needs none, since its permissions are remembered.
+    async fn read_by_fresh_record(&self, request: &FetchRequest) -> Option<Fetched> {
         let period_ms = fresh_period_ms(&request.site);
         if period_ms == 0
             || request.policy.digest.is_some()
-            || !self.inner.directory.session_holds()
+            || !self.inner.directory.has_session_lease()
         {
             return None;
         }
@@ -124,23 +127,25 @@ impl Fetcher {
         self.read_record(request, &record).await
     }
 
-    /// Returns what the origin has shown earlier, once it has not answered the probe for
-    /// `ttl.stale_after_ms`. Never returns if there is no such setting or content.
+    /// Returns earlier content once the origin has not answered the probe for `ttl.stale_after_ms`.
+    /// Never returns if that option is unset or there is no such content.
     async fn wait_for_earlier(
         &self,
         request: &FetchRequest,
         authorization: &Authorization,
     ) -> Fetched {
-        while let Some(patience) = self.inner.slow_origins.patience(&request.site) {
-            tokio::time::sleep(patience).await;
-            // A remembered permission that names no bytes leaves the request to the origin.
-            let is_settled = |grant: Grant| {
-                grant.basis == Basis::Current || grant.permission.names_any(&request.policy)
+        while let Some(wait_limit) = self.inner.slow_origins.wait_limit(&request.site) {
+            tokio::time::sleep(wait_limit).await;
+            // A remembered permission that identifies no content still leaves the request waiting
+            // for the origin.
+            let is_settled = |grant: HeldPermission| {
+                grant.basis == PermissionBasis::Current
+                    || grant.permission.covers_any(&request.policy)
             };
             if authorization.grant().is_some_and(is_settled) {
                 continue;
             }
-            self.inner.slow_origins.note(&request.site);
+            self.inner.slow_origins.mark_slow(&request.site);
             match self.read_earlier(request, authorization, StaleReason::OriginSlow).await {
                 Some(earlier) => return earlier,
                 None => break,
@@ -149,7 +154,8 @@ impl Fetcher {
         std::future::pending().await
     }
 
-    /// Answers with what the origin has shown to everybody, or to this client if the site allows that.
+    /// Serves content that the origin served publicly before, or to this client if the site allows
+    /// that.
     async fn read_earlier(
         &self,
         request: &FetchRequest,
@@ -163,8 +169,10 @@ impl Fetcher {
         };
         let fetched = match (record, self.inner.find_earlier_permission(request, authorization)) {
             (Some(record), _) => self.read_record(request, &record).await?,
-            (None, Some(permission)) => self.read_shown(request, permission, now_ms).await?,
-            (None, None) => greet(request, now_ms)?,
+            (None, Some(permission)) => {
+                self.read_by_permission(request, permission, now_ms).await?
+            }
+            (None, None) => ping_response(request, now_ms)?,
         };
         let Fetched::Object(mut object) = fetched else { return None };
         object.lookup = Lookup::Stale(reason);
@@ -173,7 +181,7 @@ impl Fetcher {
 
     async fn read_record(&self, request: &FetchRequest, record: &PublicRecord) -> Option<Fetched> {
         let Some((headers, body)) = record.document() else {
-            return self.read_shown(request, record.permission(), record.at_ms).await;
+            return self.read_by_permission(request, record.permission(), record.at_ms).await;
         };
         let status = if record.is_missing { StatusCode::NOT_FOUND } else { StatusCode::OK };
         let bare = bare_head(request, body.len() as u64, record.at_ms);
@@ -181,8 +189,8 @@ impl Fetcher {
         Some(with_body(head, Bytes::copy_from_slice(body.as_bytes())))
     }
 
-    /// Answers with what a permission of `at_ms` names, if the cluster has it.
-    async fn read_shown(
+    /// Serves the content identified by a permission granted at `at_ms`, if the cluster has it.
+    async fn read_by_permission(
         &self,
         request: &FetchRequest,
         permission: Arc<Permission>,
@@ -194,7 +202,7 @@ impl Fetcher {
                 permission.head(&request.policy, &bare_head(request, length, at_ms), Vec::new());
             return Some(without_body(head));
         }
-        let key = request.at_place(&self.inner.secret, permission.place(&request.policy)).key;
+        let key = request.with_locator(&self.inner.secret, permission.locator(&request.policy)).key;
         if !self.is_known(&request.site, key).await {
             return None;
         }
@@ -217,9 +225,14 @@ fn is_outage(fetched: &Result<Fetched>) -> bool {
     }
 }
 
-/// What the origin has just decided about a request, if anything.
-fn find(request: &FetchRequest, grant: Option<Grant>, fetched: &Fetched) -> Option<Finding> {
-    let current = grant.filter(|grant| grant.basis == Basis::Current).map(|grant| grant.permission);
+/// Extracts the origin's decision about a request from its response, if there is one.
+fn origin_decision(
+    request: &FetchRequest,
+    grant: Option<HeldPermission>,
+    fetched: &Fetched,
+) -> Option<Finding> {
+    let current =
+        grant.filter(|grant| grant.basis == PermissionBasis::Current).map(|grant| grant.permission);
     let record = match fetched {
         Fetched::Object(FetchedObject { head, .. }) => {
             let permission = current?;
@@ -240,13 +253,14 @@ fn find(request: &FetchRequest, grant: Option<Grant>, fetched: &Fetched) -> Opti
     Some(Finding::Content(record))
 }
 
-/// The success by which a client tests its connection, if the upstream's protocol has one.
-fn greet(request: &FetchRequest, now_ms: u64) -> Option<Fetched> {
+/// The response to a client's connectivity check, if the upstream's protocol has one.
+fn ping_response(request: &FetchRequest, now_ms: u64) -> Option<Fetched> {
     let header = |(name, value): &(&str, &'static str)| Header {
         name: (*name).to_owned(),
         value: Bytes::from_static(value.as_bytes()),
     };
-    let headers = upstream::greeting(&request.site, &request.target)?.iter().map(header).collect();
+    let headers =
+        upstream::ping_headers(&request.site, &request.target)?.iter().map(header).collect();
     Some(without_body(ObjectHead { headers, ..bare_head(request, 0, now_ms) }))
 }
 
@@ -266,13 +280,13 @@ fn bare_head(request: &FetchRequest, length: u64, at_ms: u64) -> ObjectHead {
 }
 
 fn with_body(head: ObjectHead, body: Bytes) -> Fetched {
-    let (tier, lookup, body) = (Tier::Memory, Lookup::Hit, Source::Whole(body));
+    let (tier, lookup, body) = (ResponseSource::Memory, Lookup::Hit, BodySource::Whole(body));
     Fetched::Object(FetchedObject { head: head.into(), tier, lookup, body, parts: None })
 }
 
 fn without_body(head: ObjectHead) -> Fetched {
     let empty = |_| Box::pin(stream::empty()) as BodyStream;
-    Fetched::Object(FetchedObject::new(head.into(), Tier::Memory, Lookup::Hit, empty))
+    Fetched::Object(FetchedObject::new(head.into(), ResponseSource::Memory, Lookup::Hit, empty))
 }
 
 /// Passes a body on, and calls `done` with its bytes if it is complete and fits into a record.
@@ -289,7 +303,7 @@ fn collect_while_sent(
                 if bytes.len() + piece.len() <= RECORD_BYTES_MAX =>
             {
                 bytes.extend_from_slice(piece);
-                // Nobody reads on after the last byte of a declared length.
+                // The stream is not polled again after the last byte of a declared length.
                 length == Some(bytes.len() as u64)
             }
             (Some(_), pending) => {

@@ -1,9 +1,8 @@
-//! Responses that are put together out of parts. What is stored under the URL's key of a large object
-//! may be its outline ([`parts`]) alone; each part is looked up, pulled, followed or filled like any
-//! object.
+//! Assembles responses from parts. For a large object, the URL's key may hold only an outline
+//! ([`parts`]); each part is looked up, pulled, followed or filled like any other object.
 //!
-//! A response whose first part belongs to another version begins anew before its client has seen
-//! anything; one that meets another version later breaks off.
+//! If the first part belongs to another version, the response restarts before the client has
+//! received anything. If a later part does, the response is aborted.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -14,45 +13,50 @@ use http::Method;
 use shoal_proto::ObjectHead;
 use tokio::sync::watch;
 
-use super::found::{Answer, Found};
+use super::found::{FoundObject, LookupResult};
 use super::read::ATTEMPTS_MAX;
-use super::rest::Rest;
+use super::rest::RemainingRange;
 use super::types::{
-    BodyError, BodyStream, Extent, FetchError, FetchRequest, Fetched, FetchedObject, Lookup, Reads,
-    Result,
+    BodyError, BodyStream, Extent, FetchError, FetchRequest, Fetched, FetchedObject, Lookup,
+    ReadProgress, Result,
 };
-use super::{FetchParts, Fetcher, Inner};
+use super::{FetchParts, Fetcher, FetcherState};
 use crate::membership::placement;
 use crate::policy::directives::RequestDirectives;
-use crate::policy::parts::{self, InParts, Part};
+use crate::policy::parts::{self, InParts, ObjectPart};
 use crate::policy::range;
 use crate::trace;
 
 /// Parts that are looked up ahead of the client.
 pub(super) const PARTS_AHEAD: usize = 4;
-/// Parts that a node fetches at a time of those that it fetches for the cluster.
+/// How many of the parts assigned to this node it fetches concurrently.
 const OWN_PARTS_AT_ONCE: usize = 2;
 
 impl FetchRequest {
     /// The ranges that the client wants of an object of that length; `None` for the whole.
-    pub(super) fn wanted(&self, length: u64) -> Option<Vec<Range<u64>>> {
-        let asked = self.range.as_ref().map(|range| range.as_bytes());
-        match range::select(asked, Some(length)) {
-            range::Part::Whole => None,
-            range::Part::Bytes(range) if range == (0..length) => None,
-            range::Part::Bytes(range) => Some(vec![range]),
-            range::Part::Several(ranges) => Some(ranges),
-            range::Part::Unsatisfiable => Some(Vec::new()),
+    pub(super) fn requested_ranges(&self, length: u64) -> Option<Vec<Range<u64>>> {
+        let header = self.range.as_ref().map(|range| range.as_bytes());
+        match range::select(header, Some(length)) {
+            range::RangeSelection::Whole => None,
+            range::RangeSelection::Bytes(range) if range == (0..length) => None,
+            range::RangeSelection::Bytes(range) => Some(vec![range]),
+            range::RangeSelection::Several(ranges) => Some(ranges),
+            range::RangeSelection::Unsatisfiable => Some(Vec::new()),
         }
     }
 
-    /// The same ranges, with one range for the whole.
+    /// The requested ranges, or a single range for the whole object.
     pub(super) fn ranges(&self, length: u64) -> Vec<Range<u64>> {
-        self.wanted(length).unwrap_or_else(|| vec![0..length; 1])
+        self.requested_ranges(length).unwrap_or_else(|| vec![0..length; 1])
     }
 
     /// A request for one part of the object.
-    pub(super) fn for_part(&self, inner: &Inner, part: Part, reads: Option<Reads>) -> Self {
+    pub(super) fn for_part(
+        &self,
+        inner: &FetcherState,
+        part: ObjectPart,
+        reads: Option<ReadProgress>,
+    ) -> Self {
         let only_if_cached = self.client.only_if_cached;
         Self {
             key: part.key(&inner.secret, &self.key),
@@ -62,31 +66,35 @@ impl FetchRequest {
             avoid: None,
             // The client's other directives were applied to the outline.
             client: RequestDirectives { only_if_cached, ..RequestDirectives::default() },
-            ..self.clone().for_nobody()
+            ..self.clone().without_client()
         }
     }
 }
 
-/// An object that is put together out of parts for one client.
+/// Assembles an object from its parts for one client.
 #[derive(Clone)]
 pub(super) struct Assembly {
     pub(super) fetcher: Fetcher,
     /// The request for the whole.
     pub(super) request: FetchRequest,
-    /// The whole's head.
+    /// The head of the whole object.
     pub(super) head: Arc<ObjectHead>,
-    /// The part that the client has reached.
-    pub(super) at: Arc<watch::Sender<u32>>,
+    /// The part that the client is currently reading.
+    pub(super) current_part: Arc<watch::Sender<u32>>,
 }
 
 impl Fetcher {
-    /// The response that an outline stands for.
+    /// Assembles the response for an outline.
     ///
-    /// # Errors
-    /// [`FetchError::OtherVersion`] when the first part that the client wants is no longer available.
-    pub(super) async fn combine(&self, outline: &Found, request: &FetchRequest) -> Result<Fetched> {
+    /// # Errors [`FetchError::OtherVersion`] when the first part that the client wants is no longer
+    /// available.
+    pub(super) async fn assemble(
+        &self,
+        outline: &FoundObject,
+        request: &FetchRequest,
+    ) -> Result<Fetched> {
         if request.has_digest(outline.head()) {
-            // Release 0.1 stored such content in parts, which nobody has verified.
+            // Release 0.1 stored such content in parts without verifying it.
             return Err(FetchError::OtherVersion { origin: request.site.origin() });
         }
         let head = Arc::new(parts::whole(outline.head()));
@@ -95,8 +103,9 @@ impl Fetcher {
         let whole = Assembly::new(self, request, head.clone());
         if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
             let numbers = parts::covering(first);
-            whole.at.send_replace(numbers.start);
-            let (_, part) = whole.find_part(numbers.start, first, whole.reads(numbers.end)).await?;
+            whole.current_part.send_replace(numbers.start);
+            let (_, part) =
+                whole.find_part(numbers.start, first, whole.read_progress(numbers.end)).await?;
             if lookup == Lookup::Hit {
                 (tier, lookup) = (part.tier, part.lookup);
             }
@@ -107,27 +116,31 @@ impl Fetcher {
 }
 
 impl Assembly {
-    /// For a client that has reached no part yet.
+    /// Creates an assembly for a client that has not read any part yet.
     pub(super) fn new(fetcher: &Fetcher, request: &FetchRequest, head: Arc<ObjectHead>) -> Self {
         let (fetcher, request) = (fetcher.clone(), request.clone());
-        Self { fetcher, request, head, at: Arc::default() }
+        Self { fetcher, request, head, current_part: Arc::default() }
     }
 
-    /// How far the client reads; `end` is the number after its last part. `None` where nodes fill an
-    /// object together: there each part is requested alone.
-    fn reads(&self, end: u32) -> Option<Reads> {
+    /// How far the client reads; `end` is one past its last part. Returns `None` if nodes fill the
+    /// object together, since each part is then requested separately.
+    fn read_progress(&self, end: u32) -> Option<ReadProgress> {
         let together = self.request.site.parts == InParts::All;
-        (!together).then(|| Reads { whole: self.request.key, end, at: self.at.subscribe() })
+        (!together).then(|| ReadProgress {
+            whole: self.request.key,
+            end,
+            at: self.current_part.subscribe(),
+        })
     }
 
     /// Whether the part with this number is stored here, whole or cut to `wanted`.
     pub(super) fn has_part(&self, number: u32, wanted: &Range<u64>) -> bool {
-        Part::of(&self.head, number).is_some_and(|part| {
-            self.is_here(&part) || part.cut_to(wanted).is_some_and(|cut| self.is_here(&cut))
+        ObjectPart::from_head(&self.head, number).is_some_and(|part| {
+            self.is_stored(&part) || part.cut_to(wanted).is_some_and(|cut| self.is_stored(&cut))
         })
     }
 
-    fn is_here(&self, part: &Part) -> bool {
+    fn is_stored(&self, part: &ObjectPart) -> bool {
         let inner = &self.fetcher.inner;
         inner.has_part(&part.key(&inner.secret, &self.request.key))
     }
@@ -137,12 +150,12 @@ impl Assembly {
         &self,
         number: u32,
         wanted: &Range<u64>,
-        reads: Option<Reads>,
-    ) -> Result<(Part, Found)> {
+        reads: Option<ReadProgress>,
+    ) -> Result<(ObjectPart, FoundObject)> {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
-        let part = Part::of(&self.head, number).ok_or_else(other)?;
+        let part = ObjectPart::from_head(&self.head, number).ok_or_else(other)?;
         if self.request.signed_range.is_some()
-            && let Some(cut) = part.cut_to(wanted).filter(|_| !self.is_here(&part))
+            && let Some(cut) = part.cut_to(wanted).filter(|_| !self.is_stored(&part))
             && let Ok(found) = self.find_exactly(cut, None).await
         {
             return Ok(found);
@@ -150,14 +163,18 @@ impl Assembly {
         self.find_exactly(part, reads).await
     }
 
-    async fn find_exactly(&self, part: Part, reads: Option<Reads>) -> Result<(Part, Found)> {
+    async fn find_exactly(
+        &self,
+        part: ObjectPart,
+        reads: Option<ReadProgress>,
+    ) -> Result<(ObjectPart, FoundObject)> {
         let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
         let length = part.range().end - part.range().start;
         let mut request = self.request.for_part(&self.fetcher.inner, part.clone(), reads);
         match self.fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await? {
             // Nothing else is ever stored under a part's key.
-            Answer::Object(found) if found.head().length == Some(length) => Ok((part, found)),
-            Answer::Object(_) | Answer::Origin(_) => Err(other()),
+            LookupResult::Object(found) if found.head().length == Some(length) => Ok((part, found)),
+            LookupResult::Object(_) | LookupResult::Origin(_) => Err(other()),
         }
     }
 
@@ -166,7 +183,7 @@ impl Assembly {
     pub(super) fn stream(self, range: Range<u64>) -> BodyStream {
         let numbers = parts::covering(&range);
         let (inner, whole) = (self.fetcher.inner.clone(), ObjectHead::clone(&self.head));
-        let rest = Rest::new(&inner, &self.request, whole, range.clone());
+        let rest = RemainingRange::new(&inner, &self.request, whole, range.clone());
         // Dropped with the stream.
         let read = Arc::new(());
         let together = self.request.site.parts == InParts::All;
@@ -174,26 +191,27 @@ impl Assembly {
             let ahead = self.clone().fetch_own_parts(numbers.clone(), Arc::downgrade(&read));
             inner.tasks.spawn("parts-ahead", trace::carried(ahead));
         }
-        let reads = self.reads(numbers.end);
+        let reads = self.read_progress(numbers.end);
         let body_of = move |number| {
             let _read = &read;
-            self.at.send_replace(number);
+            self.current_part.send_replace(number);
             let (whole, reads, range) = (self.clone(), reads.clone(), range.clone());
             async move { whole.part_body(number, reads, range).await }
         };
         let bodies: BoxStream<'static, _> = match together {
             true => stream::iter(numbers).map(body_of).buffered(PARTS_AHEAD).boxed(),
-            // One after the other: the request for the first missing part brings those after it.
+            // Sequential, because the request for the first missing part also fetches the following
+            // ones.
             false => stream::iter(numbers).then(body_of).map(ready).buffered(2).boxed(),
         };
-        rest.unbroken(Box::pin(bodies.try_flatten()), None)
+        rest.resumable(Box::pin(bodies.try_flatten()), None)
     }
 
     /// The bytes of a part that lie within `range` of the whole.
     async fn part_body(
         &self,
         number: u32,
-        reads: Option<Reads>,
+        reads: Option<ReadProgress>,
         range: Range<u64>,
     ) -> Result<BodyStream, BodyError> {
         let (part, found) = self.find_part(number, &range, reads).await.map_err(BodyError::new)?;
@@ -204,8 +222,8 @@ impl Assembly {
         Ok(object.body(Some(within(range.start)..within(range.end))))
     }
 
-    /// Fetches, ahead of the reader and for as long as it reads, those parts that this node fetches for
-    /// the cluster.
+    /// Fetches the parts assigned to this node ahead of the reader, for as long as it keeps
+    /// reading.
     fn fetch_own_parts(self, numbers: Range<u32>, read: Weak<()>) -> BoxFuture<'static, ()> {
         let FetchParts { directory, secret, .. } = &self.fetcher.inner.parts;
         let me = directory.node_id();
@@ -213,7 +231,7 @@ impl Assembly {
         let (secret, whole) = (*secret, self.clone());
         // Looked up as the download goes on, since large clusters have many nodes for each part.
         let own = numbers.filter(move |number| {
-            Part::of(&whole.head, *number).is_some_and(|part| {
+            ObjectPart::from_head(&whole.head, *number).is_some_and(|part| {
                 let key = part.key(&secret, &whole.request.key);
                 placement::first(&key, nodes.iter().copied()) == Some(me)
             })

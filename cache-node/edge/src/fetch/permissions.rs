@@ -1,8 +1,9 @@
-//! The permissions that origins have given to this node's clients, for sites with `access = "origin"`.
+//! Caches the permissions that origins have granted to this node's clients, for sites with `access
+//! = "origin"`.
 //!
-//! Invariants: a permission counts from the moment its request was sent, and ends with the first
-//! refusal. Clients and URLs are known by keyed hashes only. The number and size of permissions are
-//! bounded, and none leaves this node.
+//! Invariants: a permission's age counts from when its request was sent, and the first refusal
+//! revokes it. Clients and URLs are identified only by keyed hashes. The number and size of
+//! permissions are bounded, and they never leave this node.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,10 +12,10 @@ use http::StatusCode;
 use parking_lot::Mutex;
 
 use crate::generations::Generations;
-use crate::policy::rights::{Claim, Permission, Right};
+use crate::policy::rights::{AccessClaim, Permission, PermissionKey};
 use crate::policy::upstream::RequestPolicy;
 
-/// Most permissions in one of two generations. A usual one takes less than a kilobyte.
+/// Maximum number of permissions per generation. A typical one takes less than a kilobyte.
 const PERMISSIONS_MAX: usize = 32_768;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
@@ -24,19 +25,19 @@ type PermissionEntry = (Instant, Arc<Permission>, Duration);
 
 /// The remembered permissions.
 #[derive(Default)]
-pub(super) struct Permissions(Mutex<Generations<Right, PermissionEntry, PERMISSIONS_MAX>>);
+pub(super) struct Permissions(Mutex<Generations<PermissionKey, PermissionEntry, PERMISSIONS_MAX>>);
 
 impl Permissions {
     /// Finds a permission for the claim that is younger than `period`.
     pub(super) fn find(
         &self,
-        (claim, policy): (&Claim, &RequestPolicy),
+        (claim, policy): (&AccessClaim, &RequestPolicy),
         period: Duration,
         now: Instant,
     ) -> Option<Arc<Permission>> {
         let granted = self.0.lock();
-        let valid = |right: &Right| {
-            let (at, permission, _) = granted.get(right)?;
+        let valid = |key: &PermissionKey| {
+            let (at, permission, _) = granted.get(key)?;
             (now.saturating_duration_since(*at) < period).then_some(permission)
         };
         if let Some(own) = valid(&claim.own) {
@@ -51,10 +52,11 @@ impl Permissions {
         other?.for_readers(policy).map(Arc::new)
     }
 
-    /// Remembers the answer to a request that was sent at `sent`. Permissions last for `period`.
+    /// Remembers the permission from a request that was sent at `sent`. Permissions last for
+    /// `period`.
     pub(super) fn grant(
         &self,
-        claim: &Claim,
+        claim: &AccessClaim,
         permission: &Arc<Permission>,
         (sent, period): (Instant, Duration),
     ) {
@@ -64,26 +66,28 @@ impl Permissions {
         }
         let scope = claim.scope.as_ref();
         let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
-        // A stranger's success may be a login page, so only a reader shows what the scope contains.
+        // A success for an unknown client may be a login page, so only a known reader proves what
+        // the scope contains.
         let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
         let is_reader = reader.is_some()
             || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);
         let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
         granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
-        for right in [Some(claim.own), reader, presence].into_iter().flatten() {
-            granted.insert(right, (sent, Arc::clone(permission), period));
+        for key in [Some(claim.own), reader, presence].into_iter().flatten() {
+            granted.insert(key, (sent, Arc::clone(permission), period));
         }
     }
 
-    /// Forgets all that would let the client read, since the origin has refused it with `status`.
-    pub(super) fn revoke(&self, claim: &Claim, status: StatusCode) {
+    /// Removes every permission that would let the client read, after the origin refused it with
+    /// `status`.
+    pub(super) fn revoke(&self, claim: &AccessClaim, status: StatusCode) {
         let mut granted = self.0.lock();
         granted.remove(&claim.own);
         let Some(scope) = &claim.scope else { return };
-        // A missing tag says nothing about the right to its repository.
+        // A missing tag says nothing about the permission for its repository.
         let readers = scope.readers.iter().filter(|_| status != StatusCode::NOT_FOUND);
-        for right in readers.chain([&scope.anonymous]).chain(&scope.presence) {
-            granted.remove(right);
+        for key in readers.chain([&scope.anonymous]).chain(&scope.presence) {
+            granted.remove(key);
         }
     }
 }
@@ -100,29 +104,29 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// The claim of a client, anonymous if it is 0, for a URL of one repository. URL 1 is a tag.
-    fn claim(client: u8, url: u8) -> Claim {
-        let right = |kind, client, url| *blake3::hash(&[kind, client, url]).as_bytes();
+    fn claim(client: u8, url: u8) -> AccessClaim {
+        let key = |kind, client, url| *blake3::hash(&[kind, client, url]).as_bytes();
         let scope = ScopeClaim {
-            anonymous: right(0, 0, url),
-            readers: [right(1, client, 0), right(1, 0, 0)],
-            presence: (url > 1).then(|| right(2, 0, url)),
+            anonymous: key(0, 0, url),
+            readers: [key(1, client, 0), key(1, 0, 0)],
+            presence: (url > 1).then(|| key(2, 0, url)),
         };
-        Claim { own: right(0, client, url), scope: Some(scope) }
+        AccessClaim { own: key(0, client, url), scope: Some(scope) }
     }
 
     fn permission(name: &'static str, value: &str) -> Arc<Permission> {
         let mut headers = HeaderMap::new();
         headers.insert(name, value.parse().unwrap());
         let answer = (StatusCode::OK, &headers, Some(1));
-        Arc::new(Permission::from_answer(answer, ContentSource::Requested, &HeaderMap::new()).0)
+        Arc::new(Permission::from_response(answer, ContentSource::Requested, &HeaderMap::new()).0)
     }
 
-    fn has(permissions: &Permissions, claim: &Claim, now: Instant) -> bool {
+    fn has(permissions: &Permissions, claim: &AccessClaim, now: Instant) -> bool {
         permissions.find((claim, &RequestPolicy::default()), MINUTE, now).is_some()
     }
 
     #[test]
-    fn permissions_end_in_time_and_with_a_refusal() {
+    fn permissions_expire_and_are_revoked_by_a_refusal() {
         let (permissions, start) = (Permissions::default(), clock::monotonic());
         let tagged = permission("etag", "\"1\"");
         permissions.grant(&claim(1, 1), &tagged, (start, MINUTE));
@@ -132,9 +136,15 @@ mod tests {
         permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
         assert!(!has(&permissions, &claim(1, 1), start));
         permissions.grant(&claim(0, 1), &tagged, (start, MINUTE));
-        assert!(has(&permissions, &claim(2, 1), start), "anybody may");
+        assert!(
+            has(&permissions, &claim(2, 1), start),
+            "an anonymous permission covers every client"
+        );
         permissions.revoke(&claim(2, 1), StatusCode::FORBIDDEN);
-        assert!(!has(&permissions, &claim(1, 1), start), "somebody may not");
+        assert!(
+            !has(&permissions, &claim(1, 1), start),
+            "any refusal revokes the anonymous permission"
+        );
         permissions.grant(
             &claim(1, 1),
             &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
@@ -165,9 +175,12 @@ mod tests {
         permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), (now, MINUTE));
         assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
         permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE));
-        assert!(!has(&permissions, &claim(1, 7), now), "only a stranger has seen it");
+        assert!(
+            !has(&permissions, &claim(1, 7), now),
+            "only a client without access to the scope has seen it"
+        );
         permissions.revoke(&claim(1, 6), StatusCode::NOT_FOUND);
-        assert!(has(&permissions, &claim(1, 5), now), "something else is missing");
+        assert!(has(&permissions, &claim(1, 5), now), "a 404 for another URL revokes nothing else");
         permissions.revoke(&claim(1, 6), StatusCode::UNAUTHORIZED);
         assert!(!has(&permissions, &claim(1, 5), now));
     }

@@ -9,22 +9,22 @@ use shoal_proto::{ObjectId, ObjectKey};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{FetchRequest, Fetched, Fetcher, Lookup};
-use crate::policy::forwarded::Front;
+use crate::policy::forwarded::ClientEndpoint;
 use crate::policy::key::object_key;
-use crate::policy::parts::{self, Part};
+use crate::policy::parts::{self, ObjectPart};
 use crate::policy::upstream;
-use crate::transfer::{PrefetchWish, Source};
+use crate::transfer::{PrefetchJob, Source};
 
-/// Prefetches under way at a time.
-const AT_ONCE_MAX: usize = 16;
-/// Requests for prefetches that wait.
+/// Maximum number of concurrent prefetches.
+const PREFETCHES_MAX: usize = 16;
+/// Maximum number of queued prefetch requests.
 pub const PREFETCH_QUEUE_MAX: usize = 256;
 
 impl Fetcher {
     /// Fetches the objects that other nodes request, for as long as it is polled.
-    pub async fn take_prefetches(self, mut wishes: mpsc::Receiver<PrefetchWish>) {
-        let slots = Arc::new(Semaphore::new(AT_ONCE_MAX));
-        while let Some(PrefetchWish { source, done }) = wishes.recv().await {
+    pub async fn take_prefetches(self, mut requests: mpsc::Receiver<PrefetchJob>) {
+        let slots = Arc::new(Semaphore::new(PREFETCHES_MAX));
+        while let Some(PrefetchJob { source, done }) = requests.recv().await {
             let Ok(slot) = slots.clone().acquire_owned().await else { return };
             let fetcher = self.clone();
             self.inner.tasks.spawn("prefetch", async move {
@@ -35,14 +35,13 @@ impl Fetcher {
         }
     }
 
-    /// Fetches an object with all of its parts; returns how many bytes of its body were fetched, 0 when
-    /// it was stored already.
+    /// Fetches an object with all its parts. Returns the number of body bytes fetched, or 0 if it
+    /// was already stored.
     ///
-    /// # Errors
-    /// Why there is no object.
+    /// # Errors When the object cannot be fetched or stored.
     pub async fn prefetch(&self, source: Source) -> Result<u64, String> {
         let site = self.inner.sites.with(|sites| sites.get(&source.site));
-        let site = site.map(|site| site.at(&source.target));
+        let site = site.map(|site| site.for_target(&source.target));
         let site = site.ok_or_else(|| "the node does not know the site".to_owned())?;
         if site.bypass {
             return Err("the site does not cache it".to_owned());
@@ -51,7 +50,8 @@ impl Fetcher {
         let secret = &self.inner.secret;
         let url = object_key(secret, &site, &source.authority, &target);
         let none = HeaderMap::new();
-        let front = Front { address: None, secure: source.secure, authority: &source.authority };
+        let front =
+            ClientEndpoint { address: None, secure: source.secure, authority: &source.authority };
         let headers = site.forwarded.headers(HeaderMap::new(), &none, front, true);
         let key = site.key.key(secret, url, &none, source.secure);
         let policy = upstream::classify(&site, &target, &none).into();
@@ -59,9 +59,9 @@ impl Fetcher {
             headers,
             ..FetchRequest::new((site, policy), key, target, source.authority).in_background()
         };
-        let place = self.inner.find_place(&request).await.map_err(|error| error.to_string())?;
-        let request = request.at_place(secret, place);
-        let before = self.absent(&request.key).await;
+        let locator = self.inner.find_locator(&request).await.map_err(|error| error.to_string())?;
+        let request = request.with_locator(secret, locator);
+        let before = self.missing_bytes(&request.key).await;
         // No client gets these bytes, so none needs a permission.
         let object = match self.read(request).await.map_err(|error| error.to_string())? {
             Fetched::Object(object) => object,
@@ -73,9 +73,9 @@ impl Fetcher {
             return Err(format!("the origin answers {}", object.head.status));
         }
         let key = object.head.key;
-        let same = |of: &(ObjectId, u64)| self.inner.store.locate(&key) == Some(of.0);
+        let same = |missing: &(ObjectId, u64)| self.inner.store.locate(&key) == Some(missing.0);
         let absent = match object.lookup {
-            Lookup::Hit | Lookup::Stale(_) => self.absent(&key).await,
+            Lookup::Hit | Lookup::Stale(_) => self.missing_bytes(&key).await,
             _ => before.filter(same),
         };
         let absent = absent.map(|(_, bytes)| bytes);
@@ -90,7 +90,7 @@ impl Fetcher {
     }
 
     /// The object that is stored under a key, and how many bytes of its chunks or parts are missing.
-    async fn absent(&self, key: &ObjectKey) -> Option<(ObjectId, u64)> {
+    async fn missing_bytes(&self, key: &ObjectKey) -> Option<(ObjectId, u64)> {
         let stored = self.inner.store.get(key).await?;
         let (manifest, id) = (stored.manifest(), stored.object_id());
         if parts::total(manifest.head()).is_none() {
@@ -100,7 +100,7 @@ impl Fetcher {
         let whole = parts::whole(manifest.head());
         let numbers = parts::covering(&(0..whole.length.unwrap_or(0)));
         let absent = numbers
-            .filter_map(|number| Part::of(&whole, number))
+            .filter_map(|number| ObjectPart::from_head(&whole, number))
             .filter(|part| !self.inner.has_part(&part.key(&self.inner.secret, key)));
         let bytes = absent.map(|part| part.range()).map(|range| range.end - range.start).sum();
         Some((id, bytes))

@@ -1,13 +1,15 @@
-//! A flight's priority while it waits for its site's budget, and how it ends without a request.
+//! A flight's priority while it waits for its site's budget, and how it ends if its request is
+//! never sent.
 //!
-//! Invariants: a background flight that a client joins gets that client's priority. A flight is abandoned
-//! only before its request was sent, and whoever joins it in that moment starts another.
+//! Invariants: a background flight that a client joins gets that client's priority. A flight is
+//! abandoned only before its request is sent, and a request that joins at that moment starts a new
+//! flight.
 
 use std::borrow::Cow;
 
 use shoal_proto::wire::v1::follow_failed::Reason;
 
-use super::job::{Job, Step};
+use super::job::{FlightJob, FlightStep};
 use super::types::{FetchError, FetchRequest};
 use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
 
@@ -25,7 +27,7 @@ impl FetchError {
     }
 }
 
-impl Job {
+impl FlightJob {
     /// The flight's request, with a priority that follows the requests that wait for the flight.
     pub(super) fn prioritised_request(&self) -> Cow<'_, FetchRequest> {
         if !self.request.site.budget.is_cluster_wide() {
@@ -45,16 +47,16 @@ impl Job {
     }
 
     /// Ends a flight whose clients have left. Followers on other nodes fetch the object themselves.
-    pub(super) fn end_abandoned(&mut self) -> Step {
+    pub(super) fn end_abandoned(&mut self) -> FlightStep {
         const REASON: &str = "the clients of this fill have left";
         self.entry.ended(Reason::Gone, REASON);
-        self.break_off(REASON)
+        self.abort(REASON)
     }
 
-    /// Ends a flight that followed a fill which a limit refused on the filling node.
-    pub(super) fn end_limited_at_filler(&mut self) -> Step {
+    /// Ends a flight whose followed fill was rejected by a limit on the filling node.
+    pub(super) fn end_limited_at_filler(&mut self) -> FlightStep {
         let retry_after_s = self.request.site.budget.wait_limit_ms().div_ceil(1_000);
         let error = OriginError::Limited { limit: OriginLimit::Budget, retry_after_s };
-        self.end_unanswered(error.into())
+        self.end_with_origin_error(error.into())
     }
 }

@@ -1,9 +1,10 @@
-//! Purges on the read path: which objects may be served, which may enter the store, and which have to
-//! leave it; and purges of one URL by clients. The directory knows the fences; the store does not.
+//! Applies purges on the read path: decides which objects may be served, admitted to the store, or
+//! must be removed. Also handles clients' purges of a single URL. The directory knows the fences;
+//! the store does not.
 //!
-//! Invariant: no pass over the store begins between the check that admits an object and the moment when
-//! the object can be found in the store: a fence is forgotten only after everything it covers was seen.
-//! Before an object enters that a fence covers, the store's mark is set back to before that fence.
+//! Invariants: no pass over the store begins between an object's admission check and its becoming
+//! visible in the store, so a fence is dropped only after every object it covers has been checked.
+//! Before a fenced object is admitted, the store's mark is lowered to before that fence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,88 +14,93 @@ use shoal_proto::wire::v1::PurgeReply;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::flight::Outcome;
-use super::{Fetcher, Inner};
-use crate::directory::{FenceTable, Fenced, Pass, Url, Verdict};
+use super::flight::FlightOutcome;
+use super::{Fetcher, FetcherState};
+use crate::directory::{FenceRule, FenceTable, FenceVerdict, PurgePass, UrlPurge};
 use crate::policy::label;
 use crate::policy::site::Site;
 
-/// Keys looked at together in a pass.
-const PAGE: usize = 256;
+/// Number of keys checked per batch in a pass.
+const PASS_BATCH_KEYS: usize = 256;
 /// How long fences are collected before a pass over the whole store.
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Locked for reading while an object enters the store.
-pub(super) type Gate = Arc<RwLock<()>>;
+pub(super) type AdmissionLock = Arc<RwLock<()>>;
 
 /// Held while one object enters the store.
 pub(super) type Admission = OwnedRwLockReadGuard<()>;
 
-impl Inner {
+impl FetcherState {
     /// A URL with all its variants, as purges name it.
-    fn url(&self, site: &Site, key: ObjectKey) -> Url {
-        let variants = label::of_variants(&self.secret, site.name(), &key);
-        Url { key, site: site.name().to_owned(), variants }
+    fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
+        let variants = label::variants_label(&self.secret, site.name(), &key);
+        UrlPurge { key, site: site.name().to_owned(), variants }
     }
 
-    /// Whether a flight's object may not answer a request that has just arrived.
-    pub(super) fn is_past(&self, outcome: &Outcome) -> bool {
-        let Outcome::Found(found) = outcome else { return false };
+    /// Whether a purge prevents a flight's object from serving a request that has just arrived.
+    pub(super) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
+        let FlightOutcome::Found(found) = outcome else { return false };
         match self.directory.verdict(found.head()) {
-            Verdict::Clear => false,
-            // The policy allows to serve it stale; or the origin has confirmed it, as it confirms
-            // everything while the tier cannot be reached.
-            Verdict::Stale => !found.is_stale() && self.directory.session_holds(),
-            Verdict::Gone => true,
+            FenceVerdict::Clear => false,
+            // Usable if the policy allows serving it stale, or if the origin confirmed it, which is
+            // always required while the tier is unreachable.
+            FenceVerdict::Stale => !found.is_stale() && self.directory.has_session_lease(),
+            FenceVerdict::Gone => true,
         }
     }
 
-    /// Admits an object to the store; `None` when fences against it may have been forgotten. `vouched`
-    /// is the position up to which the index has checked it. An object that a fence covers is admitted
-    /// too: it is not served, and [`Inner::expel`] removes it.
-    pub(super) async fn admit(&self, head: &ObjectHead, vouched: u64) -> Option<Admission> {
-        let admission = self.gate.clone().read_owned().await;
-        if self.directory.verdict(head) != Verdict::Gone {
-            let admits = |fences: &FenceTable| fences.admits(&head.into(), vouched);
+    /// Admits an object to the store. Returns `None` if fences that cover it may already have been
+    /// dropped. `checked_position` is the position up to which the index has checked it. A fenced
+    /// object is admitted too: it is not served, and [`FetcherState::remove_if_purged`] removes it.
+    pub(super) async fn admit(
+        &self,
+        head: &ObjectHead,
+        checked_position: u64,
+    ) -> Option<Admission> {
+        let admission = self.admission_lock.clone().read_owned().await;
+        if self.directory.verdict(head) != FenceVerdict::Gone {
+            let admits = |fences: &FenceTable| fences.admits(&head.into(), checked_position);
             return self.directory.fences(admits).then_some(admission);
         }
-        // It may still be stored when the process ends: the next one has to learn of that fence.
-        let mark = self.directory.fences_mut(|fences| fences.let_in(&head.into()));
+        // The object may still be stored when the process exits, so the next process must learn of
+        // the fence.
+        let mark = self.directory.fences_mut(|fences| fences.record_admitted(&head.into()));
         match self.store.lower_mark(mark).await {
             Ok(()) => Some(admission),
             Err(error) => {
-                tracing::warn!(%error, "how far purges were carried out was not noted");
+                tracing::warn!(%error, "could not save the purge position");
                 None
             }
         }
     }
 
     /// Removes a stored object that a fence covers; true when it did.
-    pub(super) async fn expel(&self, head: &ObjectHead) -> bool {
-        let gone = self.directory.verdict(head) == Verdict::Gone;
+    pub(super) async fn remove_if_purged(&self, head: &ObjectHead) -> bool {
+        let gone = self.directory.verdict(head) == FenceVerdict::Gone;
         if gone {
             let directory = Arc::clone(&self.directory);
-            self.remove(head.key, move |head| directory.verdict(head) == Verdict::Gone).await;
+            self.remove(head.key, move |head| directory.verdict(head) == FenceVerdict::Gone).await;
         }
         gone
     }
 
-    /// Removes the key's stored object if `which` accepts its head.
+    /// Removes the key's stored object if `should_remove` accepts its head.
     pub(super) async fn remove(
         &self,
         key: ObjectKey,
-        which: impl Fn(&ObjectHead) -> bool + Send + 'static,
+        should_remove: impl Fn(&ObjectHead) -> bool + Send + 'static,
     ) {
-        if let Err(error) = self.store.remove_where(vec![key], which).await {
+        if let Err(error) = self.store.remove_where(vec![key], should_remove).await {
             tracing::warn!(%error, "an object that is no longer valid could not be removed");
         }
     }
 }
 
 impl Fetcher {
-    /// Applies new fences to the store, for as long as it is polled: objects whose keys are named leave
-    /// at once, the others in passes over the whole store.
-    pub async fn hold_fences(self) {
+    /// Applies new fences to the store for as long as it is polled. Objects named by key are
+    /// removed immediately, others in passes over the whole store.
+    pub async fn apply_fences(self) {
         let directory = &self.inner.directory;
         let mut fences = directory.watch_fences();
         let (mut keys_upto, mut passed_upto) = (0, 0);
@@ -102,7 +108,7 @@ impl Fetcher {
         while fences.changed().await.is_ok() {
             let position = *fences.borrow_and_update();
             for key in directory.fences(|fences| fences.keys_after(keys_upto)) {
-                self.remove_doomed(vec![key]).await;
+                self.remove_fenced(vec![key]).await;
             }
             keys_upto = position;
             if !directory.fences(|fences| fences.wants_pass(passed_upto)) {
@@ -110,56 +116,57 @@ impl Fetcher {
             }
             tokio::time::sleep(PASS_PAUSE).await;
             let pass = {
-                let _shut = self.inner.gate.write().await;
+                let _admissions_blocked = self.inner.admission_lock.write().await;
                 directory.fences_mut(FenceTable::begin_pass)
             };
             if let Some(pass) = pass {
                 passed_upto = pass.upto;
-                self.hold_all(pass).await;
+                self.run_purge_pass(pass).await;
             }
         }
     }
 
-    async fn hold_all(&self, pass: Pass) {
+    async fn run_purge_pass(&self, pass: PurgePass) {
         let mut after: Option<ObjectKey> = None;
         let mut removed = 0;
         loop {
-            let page = self.inner.store.list(after, PAGE);
+            let page = self.inner.store.list(after, PASS_BATCH_KEYS);
             let keys: Vec<_> = page.into_iter().map(|(key, _)| key).collect();
             let Some(last) = keys.last().copied() else { break };
-            match self.remove_doomed(keys).await {
+            match self.remove_fenced(keys).await {
                 Some(count) => removed += count,
-                // Not everything was seen: the fences stay, and the next pass begins anew.
+                // Some objects were not checked: keep the fences, so that the next pass starts
+                // over.
                 None => return,
             }
             after = Some(last);
         }
         // No object enters between the moment when the mark is computed and when it is written.
-        let _shut = self.inner.gate.write().await;
+        let _admissions_blocked = self.inner.admission_lock.write().await;
         let mark = self.inner.directory.fences_mut(|fences| fences.end_pass(pass));
         if let Err(error) = self.inner.store.set_mark(mark).await {
-            tracing::warn!(%error, "how far purges were carried out was not noted");
+            tracing::warn!(%error, "could not save the purge position");
         }
         if removed > 0 {
-            tracing::info!(removed, upto = pass.upto, "purged objects have left the store");
+            tracing::info!(removed, upto = pass.upto, "removed purged objects from the store");
         }
     }
 
     /// Removes those of the keys' objects that fences cover; returns how many, or `None` when some
     /// could not be read or removed.
-    async fn remove_doomed(&self, keys: Vec<ObjectKey>) -> Option<u64> {
+    async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
         let directory = Arc::clone(&self.inner.directory);
         // A newer object under the same key is not covered, and stays.
-        let doomed =
-            move |head: &ObjectHead| directory.fences(|fences| fences.doomed(&head.into()));
-        let removed = self.inner.store.remove_where(keys, doomed).await;
+        let is_purged =
+            move |head: &ObjectHead| directory.fences(|fences| fences.should_remove(&head.into()));
+        let removed = self.inner.store.remove_where(keys, is_purged).await;
         removed.inspect_err(|error| tracing::warn!(%error, "purged objects were not removed")).ok()
     }
 }
 
 /// The result of a purge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Purged {
+pub struct PurgeResult {
     /// Whether any node had the URL's object, or was fetching it. Always true if the site's keys
     /// contain more than the URL, since the keys are not known then.
     pub found: bool,
@@ -171,9 +178,9 @@ pub struct Purged {
     pub nodes_expired: u64,
 }
 
-impl Purged {
+impl PurgeResult {
     /// Combines the results of several purges.
-    pub fn together(all: impl IntoIterator<Item = Self>) -> Self {
+    pub fn merge(all: impl IntoIterator<Item = Self>) -> Self {
         all.into_iter().fold(Self::default(), |sum, one| Self {
             found: sum.found || one.found,
             position: sum.position.max(one.position),
@@ -183,7 +190,7 @@ impl Purged {
     }
 }
 
-impl From<PurgeReply> for Purged {
+impl From<PurgeReply> for PurgeResult {
     fn from(reply: PurgeReply) -> Self {
         Self {
             found: true,
@@ -199,13 +206,18 @@ impl Fetcher {
     ///
     /// # Errors
     /// When the tier could not commit it in time.
-    pub async fn purge(&self, site: &Site, key: ObjectKey, soft: bool) -> Result<Purged, RpcError> {
-        let found = !site.key.is_of_url() || self.is_known(site, key).await;
-        let purges = self.inner.url(site, key).matchers().map(|matcher| async move {
-            self.inner.directory.purge(&Fenced { matcher, soft }).await
+    pub async fn purge(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+        soft: bool,
+    ) -> Result<PurgeResult, RpcError> {
+        let found = !site.key.depends_only_on_url() || self.is_known(site, key).await;
+        let purges = self.inner.purge_target(site, key).matchers().map(|matcher| async move {
+            self.inner.directory.purge(&FenceRule { matcher, soft }).await
         });
         let replies = try_join_all(purges).await?;
-        Ok(Purged { found, ..Purged::together(replies.into_iter().map(Purged::from)) })
+        Ok(PurgeResult { found, ..PurgeResult::merge(replies.into_iter().map(PurgeResult::from)) })
     }
 
     /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4): no node serves its
@@ -214,7 +226,9 @@ impl Fetcher {
         if let Err(error) = self.inner.store.remove(&key).await {
             tracing::warn!(%error, "an invalidated object could not be removed");
         }
-        if let Err(error) = self.inner.directory.invalidate(self.inner.url(site, key)).await {
+        if let Err(error) =
+            self.inner.directory.invalidate(self.inner.purge_target(site, key)).await
+        {
             tracing::warn!(%error, "an invalidation did not reach the tier");
         }
     }

@@ -18,12 +18,12 @@ use shoal_proto::manifest::chunk_size_for;
 use shoal_proto::{Freshness, ObjectHead, ObjectKey};
 use tokio::sync::{Semaphore, oneshot};
 
-use super::from_peers::Holders;
-use super::job::Job;
+use super::from_peers::ObjectHolders;
+use super::job::FlightJob;
 use super::types::FetchRequest;
-use super::{Fetcher, Inner};
+use super::{Fetcher, FetcherState};
 use crate::clock;
-use crate::directory::Verdict;
+use crate::directory::FenceVerdict;
 use crate::generations::Generations;
 use crate::locks::Locks;
 use crate::policy::credentials::Credentials;
@@ -31,7 +31,7 @@ use crate::policy::parts;
 use crate::policy::rights::public::{
     PublicRecord, fresh_period_ms, guest_headers, outage_period_ms, record_key, renewal_period_ms,
 };
-use crate::policy::rights::{Claim, Probe, ProbeResult};
+use crate::policy::rights::{AccessClaim, AuthProbe, ProbeResult};
 use crate::policy::site::Site;
 
 /// Most findings that wait to be recorded. Further ones are dropped.
@@ -42,35 +42,35 @@ const RECORD_WAIT: Duration = Duration::from_secs(1);
 const HOLDERS_MAX: usize = 3;
 /// For how long a scope that has refused a guest is not probed again.
 const PRIVATE_PERIOD: Duration = Duration::from_secs(60);
-/// Most such scopes in one of two generations.
+/// Maximum number of such scopes per generation.
 const PRIVATE_SCOPES_MAX: usize = 4_096;
 
-/// What this node knows about the recording of findings.
-pub(super) struct Recorder {
-    places: Arc<Semaphore>,
-    /// Let one finding per scope, or else per URL, be recorded at a time.
-    turns: Locks<ObjectKey>,
+/// This node's state for recording findings.
+pub(super) struct FindingRecorder {
+    permits: Arc<Semaphore>,
+    /// Serialise recording per scope, or per URL if there is no scope.
+    locks: Locks<ObjectKey>,
     private_scopes: Mutex<Generations<ObjectKey, Instant, PRIVATE_SCOPES_MAX>>,
 }
 
-impl Default for Recorder {
+impl Default for FindingRecorder {
     fn default() -> Self {
         let places = Arc::new(Semaphore::new(FINDINGS_MAX));
-        Self { places, turns: Locks::default(), private_scopes: Mutex::default() }
+        Self { permits: places, locks: Locks::default(), private_scopes: Mutex::default() }
     }
 }
 
-/// How the origin has answered a client.
+/// The origin's response to a client, as far as records are concerned.
 pub(super) enum Finding {
     Content(PublicRecord),
     Refusal(StatusCode),
-    /// Not in time.
-    Silence,
+    /// The origin did not respond in time.
+    Timeout,
 }
 
-/// When a request arrived: all that its answer shows is newer than this.
+/// When a request arrived. Everything in its response is newer than this.
 #[derive(Clone, Copy)]
-pub(super) struct Arrival {
+pub(super) struct RequestArrival {
     at_ms: u64,
     fence_position: u64,
 }
@@ -84,26 +84,26 @@ pub(super) struct RecordKeys {
 }
 
 impl RecordKeys {
-    /// `None` if the client may get other content than everybody.
-    pub(super) fn new(inner: &Inner, request: &FetchRequest) -> Option<Self> {
+    /// Returns `None` if the client may get different content from the public.
+    pub(super) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
         let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
         let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
         // An origin that learns the addresses of clients may trust the node's own more.
-        let has_guests = policy.scope.is_some() && !site.forwarded.is_on();
+        let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
         if policy.is_signed || !(is_anonymous || has_guests) {
             return None;
         }
         let sent = (method, request.own_target(), &HeaderMap::new());
-        let claim = Claim::new(&inner.secret, (site, policy), (key, client_authority), sent);
+        let claim = AccessClaim::new(&inner.secret, (site, policy), (key, client_authority), sent);
         let scope = claim.scope.map(|scope| record_key(&inner.secret, &scope.readers[1]));
         Some(Self { url: record_key(&inner.secret, &claim.own), scope, is_anonymous })
     }
 }
 
-impl Inner {
+impl FetcherState {
     /// Notes the arrival of a request, before the origin gets it.
-    pub(super) fn note_arrival(&self) -> Arrival {
-        Arrival { at_ms: clock::unix_ms(), fence_position: self.directory.fence_position() }
+    pub(super) fn note_arrival(&self) -> RequestArrival {
+        RequestArrival { at_ms: clock::unix_ms(), fence_position: self.directory.fence_position() }
     }
 
     /// The record of a URL, if it is younger than `period_ms` and its scope is still public.
@@ -120,7 +120,7 @@ impl Inner {
 
     /// The newest record under a key, here or on another node.
     async fn find_record(&self, site: &Site, key: ObjectKey) -> Option<PublicRecord> {
-        let is_clear = |head: &ObjectHead| self.directory.verdict(head) == Verdict::Clear;
+        let is_clear = |head: &ObjectHead| self.directory.verdict(head) == FenceVerdict::Clear;
         let stored = self.store.get(&key).await.filter(|it| is_clear(it.manifest().head()));
         let own = match &stored {
             Some(stored) => stored.read_chunk(0).await.ok(),
@@ -130,7 +130,8 @@ impl Inner {
         if own.as_ref().is_some_and(|own| own.is_within(fresh_period_ms(site), clock::unix_ms())) {
             return own;
         }
-        let Some((_, Holders { object, nodes, .. }, vouched)) = self.find_holders(site, key).await
+        let Some((_, ObjectHolders { object, nodes, .. }, checked_position)) =
+            self.find_holders(site, key).await
         else {
             return own;
         };
@@ -140,7 +141,9 @@ impl Inner {
         for node in nodes.iter().take(HOLDERS_MAX) {
             if let Ok((manifest, Some(body))) = self.peers.manifest(node, key, object).await
                 && is_clear(manifest.head())
-                && self.directory.fences(|fences| fences.admits(&manifest.head().into(), vouched))
+                && self
+                    .directory
+                    .fences(|fences| fences.admits(&manifest.head().into(), checked_position))
             {
                 return own
                     .into_iter()
@@ -151,39 +154,39 @@ impl Inner {
         own
     }
 
-    /// Records a finding, and waits for that if the next request depends on it. Returns false if a guest
-    /// has checked a refusal, and has met an outage.
+    /// Records a finding, and waits for the write if the next request depends on it. Returns false
+    /// if the guest probe that checks a refusal hit an outage.
     pub(super) async fn record(
         self: &Arc<Self>,
         request: &FetchRequest,
-        arrival: Arrival,
+        arrival: RequestArrival,
         finding: Finding,
     ) -> bool {
         let is_urgent = match finding {
             Finding::Content(_) => answers_from_record(request) && request.user().is_none(),
             Finding::Refusal(_) => true,
-            Finding::Silence => false,
+            Finding::Timeout => false,
         };
         let recorded = self.begin_recording(request, arrival, finding).filter(|_| is_urgent);
         let Some(recorded) = recorded else { return true };
         !matches!(tokio::time::timeout(RECORD_WAIT, recorded).await, Ok(Ok(false)))
     }
 
-    /// Records a finding in a task of its own. The receiver gets the result of [`Recording::run`].
+    /// Records a finding in a new task. The receiver gets the result of [`RecordTask::run`].
     pub(super) fn begin_recording(
         self: &Arc<Self>,
         request: &FetchRequest,
-        arrival: Arrival,
+        arrival: RequestArrival,
         finding: Finding,
     ) -> Option<oneshot::Receiver<bool>> {
         let keys = RecordKeys::new(self, request)?;
-        let place = Arc::clone(&self.recorder.places).try_acquire_owned().ok()?;
-        let request = FetchRequest { authorization: None, ..request.clone() }.for_nobody();
-        let recording = Recording { inner: Arc::clone(self), request, keys, arrival };
+        let permit = Arc::clone(&self.recorder.permits).try_acquire_owned().ok()?;
+        let request = FetchRequest { authorization: None, ..request.clone() }.without_client();
+        let recording = RecordTask { inner: Arc::clone(self), request, keys, arrival };
         let (done, recorded) = oneshot::channel();
         self.tasks.spawn_until_stopped("record", async move {
             let _ = done.send(Box::pin(recording.run(finding)).await);
-            drop(place);
+            drop(permit);
         });
         Some(recorded)
     }
@@ -195,28 +198,28 @@ fn answers_from_record(request: &FetchRequest) -> bool {
 }
 
 /// Whether a response with this status confirms the record of a missing file.
-fn is_still_missing((record, _): Known<'_>, status: StatusCode) -> bool {
+fn is_still_missing((record, _): ExistingRecords<'_>, status: StatusCode) -> bool {
     status == StatusCode::NOT_FOUND && record.is_some_and(|record| record.is_missing)
 }
 
-/// The work on one finding.
-struct Recording {
-    inner: Arc<Inner>,
+/// The task that records one finding.
+struct RecordTask {
+    inner: Arc<FetcherState>,
     request: FetchRequest,
     keys: RecordKeys,
-    arrival: Arrival,
+    arrival: RequestArrival,
 }
 
-impl Recording {
-    /// Returns false if the probe after a refusal or silence has met an outage.
+impl RecordTask {
+    /// Returns false if the probe after a refusal or timeout hit an outage.
     async fn run(self, finding: Finding) -> bool {
-        let turn = self.inner.recorder.turns.lock_for(self.keys.scope.unwrap_or(self.keys.url));
-        let _turn = match finding {
-            Finding::Silence => match turn.try_lock() {
+        let lock = self.inner.recorder.locks.lock_for(self.keys.scope.unwrap_or(self.keys.url));
+        let _guard = match finding {
+            Finding::Timeout => match lock.try_lock() {
                 Ok(turn) => turn,
                 Err(_) => return true,
             },
-            _ => turn.lock().await,
+            _ => lock.lock().await,
         };
         let known = self.inner.find_record(&self.request.site, self.keys.url).await;
         let scope = match self.keys.scope {
@@ -225,19 +228,23 @@ impl Recording {
         };
         let known = (known.as_ref(), scope.as_ref());
         match finding {
-            Finding::Content(record) if self.keys.is_anonymous => self.keep(record, known).await,
-            Finding::Content(record) => self.keep_if_public(record, known).await,
+            Finding::Content(record) if self.keys.is_anonymous => {
+                self.record_public(record, known).await
+            }
+            Finding::Content(record) => self.record_if_public(record, known).await,
             _ if known == (None, None) => {}
             Finding::Refusal(status) if is_still_missing(known, status) => {}
-            Finding::Refusal(_) if self.keys.scope.is_none() => self.end(self.keys.url).await,
+            Finding::Refusal(_) if self.keys.scope.is_none() => {
+                self.invalidate(self.keys.url).await
+            }
             // A registry also refuses a client that has no token yet.
-            Finding::Refusal(_) | Finding::Silence => return self.probe_as_guest(known).await,
+            Finding::Refusal(_) | Finding::Timeout => return self.probe_as_guest(known).await,
         }
         true
     }
 
     /// Records what a client with credentials has read, if a guest may read it too.
-    async fn keep_if_public(&self, record: PublicRecord, known: Known<'_>) {
+    async fn record_if_public(&self, record: PublicRecord, known: ExistingRecords<'_>) {
         let FetchRequest { site, policy, .. } = &self.request;
         if record.permission().for_readers(policy).is_none() || self.is_private() {
             return;
@@ -253,9 +260,9 @@ impl Recording {
     }
 
     /// Records what a request without credentials has read.
-    async fn keep(&self, record: PublicRecord, (known, scope): Known<'_>) {
+    async fn record_public(&self, record: PublicRecord, (known, scope): ExistingRecords<'_>) {
         let permission = record.permission();
-        if !permission.names_any(&self.request.policy) && record.document().is_none() {
+        if !permission.covers_any(&self.request.policy) && record.document().is_none() {
             return;
         }
         let opened = self.keys.scope.filter(|_| permission.proves_scope());
@@ -271,28 +278,30 @@ impl Recording {
         self.write_if_due(self.keys.url, &record, known).await;
     }
 
-    /// Repeats the probe without the client's credentials, and records the answer; false if the origin
-    /// cannot decide.
-    async fn probe_as_guest(&self, known: Known<'_>) -> bool {
+    /// Repeats the probe without the client's credentials, and records the response; false if the
+    /// origin cannot decide.
+    async fn probe_as_guest(&self, known: ExistingRecords<'_>) -> bool {
         let FetchRequest { site, policy, method, target, headers, .. } = &self.request;
         let mut guest = Site::clone(site);
         if policy.scope.is_some() {
-            guest.credentials = Credentials::of_guest(site);
+            guest.credentials = Credentials::for_guest(site);
         }
         let (site, headers) = (Arc::new(guest), guest_headers(headers));
         let request =
             FetchRequest { site, headers, is_probe: true, ..self.request.clone() }.in_background();
         let method = if policy.scope.is_some() { &Method::GET } else { method };
         let mut refusal = None;
-        for probe in Probe::plan(policy, (method, target, &HeaderMap::new()), None) {
-            let Ok(answer) = self.inner.send_own(probe.method, &request, probe.conditions).await
+        for probe in AuthProbe::plan(policy, (method, target, &HeaderMap::new()), None) {
+            let Ok(response) =
+                self.inner.send_as_client(probe.method, &request, probe.conditions).await
             else {
                 return false;
             };
-            let length = match (answer.status, ProbeResult::from_status(answer.status)) {
-                (StatusCode::OK, _) => answer.length,
+            let length = match (response.status, ProbeResult::from_status(response.status)) {
+                (StatusCode::OK, _) => response.length,
                 (StatusCode::PARTIAL_CONTENT, _) => {
-                    parts::received(&answer.headers, answer.length).map(|(_, total)| total)
+                    parts::received_range(&response.headers, response.length)
+                        .map(|(_, total)| total)
                 }
                 (status, _) if is_still_missing(known, status) => return true,
                 (status, ProbeResult::Refused) => {
@@ -301,19 +310,19 @@ impl Recording {
                 }
                 _ => return false,
             };
-            let record = PublicRecord::new(&answer.headers, length, answer.source);
-            drop(answer);
-            self.keep(record, known).await;
+            let record = PublicRecord::new(&response.headers, length, response.source);
+            drop(response);
+            self.record_public(record, known).await;
             return true;
         }
         if known.0.is_some() {
-            self.end(self.keys.url).await;
+            self.invalidate(self.keys.url).await;
         }
         // A missing tag says nothing about its repository.
         if let Some(scope) = self.keys.scope.filter(|_| refusal != Some(StatusCode::NOT_FOUND)) {
             self.inner.recorder.private_scopes.lock().insert(scope, clock::monotonic());
             if known.1.is_some() {
-                self.end(scope).await;
+                self.invalidate(scope).await;
             }
         }
         true
@@ -328,7 +337,7 @@ impl Recording {
     fn is_due(&self, record: &PublicRecord, known: Option<&PublicRecord>) -> bool {
         let site = &self.request.site;
         known.is_none_or(|known| match self.request.policy.digest {
-            // Its headers differ from one server of a store to the next.
+            // The headers of content with a digest vary between the servers of a blob store.
             Some(_) => !known.is_within(renewal_period_ms(site), record.at_ms),
             None if answers_from_record(&self.request) => {
                 record.replaces(known, fresh_period_ms(site))
@@ -355,7 +364,7 @@ impl Recording {
         let (_, Some(flight)) = self.inner.flights.join(key, true) else { return };
         let plain = (Arc::clone(site), Arc::default());
         let request = FetchRequest::new(plain, key, target.clone(), client_authority.clone());
-        let mut job = Job::new(&self.inner, request, flight);
+        let mut job = FlightJob::new(&self.inner, request, flight);
         let length = Some(body.len() as u64);
         let head = ObjectHead {
             key,
@@ -374,16 +383,16 @@ impl Recording {
             labels: job.labels(&HeaderMap::new()),
         };
         let Ok(partial) = self.inner.store.begin(head).await else { return };
-        Box::pin(job.grow(partial, Box::pin(stream::iter([Ok(body)])))).await;
+        Box::pin(job.store_body(partial, Box::pin(stream::iter([Ok(body)])))).await;
         if let Some(stored) = self.inner.store.get(&key).await {
-            job.wish_for_copies(Some(stored.object_id()));
+            job.request_copies(Some(stored.object_id()));
         }
     }
 
-    async fn end(&self, key: ObjectKey) {
+    async fn invalidate(&self, key: ObjectKey) {
         Fetcher { inner: Arc::clone(&self.inner) }.invalidate(&self.request.site, key).await;
     }
 }
 
 /// The records that the cluster has: of the URL, and of its scope.
-type Known<'a> = (Option<&'a PublicRecord>, Option<&'a PublicRecord>);
+type ExistingRecords<'a> = (Option<&'a PublicRecord>, Option<&'a PublicRecord>);

@@ -1,9 +1,9 @@
-//! Goes on with what broke off: a body whose connection to the origin broke, and an object whose filler
+//! Resumes interrupted transfers: a body whose origin connection broke, or an object whose filler
 //! was lost. The rest is requested with `Range` and `If-Range`.
 //!
-//! Invariant: only the same version, by its strong validator or its URL's digest, continues a body. A body without one
-//! ends where its connection broke; an object without one is fetched again from its beginning, and each
-//! chunk compared with what is known of it.
+//! Invariant: a body is continued only by the same version, identified by a strong validator or the
+//! URL's digest. Without either, a body ends where its connection broke, and an object is fetched
+//! again from the start, with each chunk compared to its known hash.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -13,56 +13,57 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use shoal_proto::ObjectHead;
 
-use super::Inner;
-use super::job::{Job, Step};
-use super::pour::Poured;
+use super::FetcherState;
+use super::fill_body::BodyEnd;
+use super::job::{FlightJob, FlightStep};
 use super::types::{BodyError, BodyStream, FetchError, FetchRequest, OriginResponse, Result};
 use crate::policy::follow::ContentSource;
-use crate::policy::resume::{self, Attempts, Continues};
+use crate::policy::resume::{self, Continuation, ResumeAttempts};
 use crate::transfer::Live;
 
 /// How long a broken body waits for a reader. It may break before its first client has begun to read.
 const FIRST_READER_WAIT: Duration = Duration::from_millis(500);
 
-/// A range of a representation, and how the origin is asked for it.
+/// The remaining range of a representation, and the request that fetches it.
 #[derive(Clone)]
-pub(super) struct Rest {
-    pub(super) inner: Arc<Inner>,
-    /// A request for the whole.
+pub(super) struct RemainingRange {
+    pub(super) inner: Arc<FetcherState>,
+    /// The request for the whole object.
     pub(super) request: FetchRequest,
     /// The whole representation: its length and its validators.
     pub(super) whole: ObjectHead,
-    /// The bytes of the whole that have yet to come.
+    /// The range that has not been received yet.
     pub(super) range: Range<u64>,
 }
 
-/// A body that is continued wherever it breaks.
-struct Continued {
-    rest: Rest,
+/// A body that resumes after a failure.
+struct ResumableBody {
+    rest: RemainingRange,
     body: BodyStream,
-    attempts: Attempts,
+    attempts: ResumeAttempts,
     progressed: bool,
     /// The object that the body is for: without readers it is not continued.
     live: Option<Weak<Live>>,
 }
 
-impl Rest {
-    /// The bytes `range` of a representation that `request` requests.
+impl RemainingRange {
+    /// Creates the remaining `range` of the representation `whole`, which `request` fetches.
     pub(super) fn new(
-        inner: &Arc<Inner>,
+        inner: &Arc<FetcherState>,
         request: &FetchRequest,
         whole: ObjectHead,
         range: Range<u64>,
     ) -> Self {
-        // The request for a copy has a key, but no place.
-        let place = request.place.or_else(|| ContentSource::Linked.place(&request.policy, &whole));
-        let request = FetchRequest { place, ..request.clone() };
+        // The request for a copy has a key, but no locator.
+        let locator =
+            request.locator.or_else(|| ContentSource::Linked.locator(&request.policy, &whole));
+        let request = FetchRequest { locator, ..request.clone() };
         Self { inner: Arc::clone(inner), request, whole, range }
     }
 
-    /// The body of the range, continued wherever it breaks; a body for a growing object only while that
-    /// has readers.
-    pub(super) fn unbroken(mut self, body: BodyStream, live: Option<&Arc<Live>>) -> BodyStream {
+    /// Wraps the body so that it resumes after a failure. A body for a growing object resumes only
+    /// while that object has readers.
+    pub(super) fn resumable(mut self, body: BodyStream, live: Option<&Arc<Live>>) -> BodyStream {
         let Some(length) = self.whole.length else { return body };
         let is_named =
             resume::strong_tag(&self.whole).is_some() || self.request.policy.digest.is_some();
@@ -71,8 +72,8 @@ impl Rest {
         }
         self.range.end = self.range.end.min(length);
         self.request.interims = None;
-        let (attempts, live) = (Attempts::default(), live.map(Arc::downgrade));
-        let continued = Continued { rest: self, body, attempts, progressed: true, live };
+        let (attempts, live) = (ResumeAttempts::default(), live.map(Arc::downgrade));
+        let continued = ResumableBody { rest: self, body, attempts, progressed: true, live };
         Box::pin(stream::try_unfold(continued, |mut continued| async move {
             Ok(continued.next().await?.map(|piece| (piece, continued)))
         }))
@@ -83,8 +84,8 @@ impl Rest {
         self.request.signed_range.is_some() && self.request.part().is_some()
     }
 
-    /// Requests the range from the origin, and finds out whether the answer is of the same version.
-    pub(super) async fn request(&self) -> Result<(Continues, OriginResponse)> {
+    /// Requests the range from the origin, and checks whether the response has the same version.
+    pub(super) async fn request(&self) -> Result<(Continuation, OriginResponse)> {
         if self.is_part_of_signed_range() {
             return Err(FetchError::OtherVersion { origin: self.request.site.origin() });
         }
@@ -96,25 +97,27 @@ impl Rest {
             headers = resume::range_header(&self.whole, &self.range);
         }
         let response = self.inner.send_fill(&self.request, headers).await?;
-        Ok((resume::continues(&self.whole, &self.range, response.head()), response))
+        Ok((resume::check_continuation(&self.whole, &self.range, response.head()), response))
     }
 
-    /// The body of the answer to another request for the range.
+    /// Requests the range again and returns the new body.
     async fn request_again(&self) -> Result<BodyStream, String> {
         let all = self.range.start == 0 && Some(self.range.end) == self.whole.length;
         match self.request().await.map_err(|error| error.to_string())? {
-            (Continues::AtOffset, response) => Ok(response.body),
-            (Continues::FromStart, response) if all => Ok(response.body),
+            (Continuation::AtOffset, response) => Ok(response.body),
+            (Continuation::FromStart, response) if all => Ok(response.body),
             (_, response) => {
                 Err(format!("the origin answers {} with another version", response.status))
             }
         }
     }
 
-    /// Requests the range, and again when the origin fails in a way that may pass.
-    pub(super) async fn request_patiently(&self) -> Result<(Continues, OriginResponse), String> {
-        let mut attempts = Attempts::default();
-        attempts.next(false);
+    /// Requests the range, and retries transient failures.
+    pub(super) async fn request_with_retries(
+        &self,
+    ) -> Result<(Continuation, OriginResponse), String> {
+        let mut attempts = ResumeAttempts::default();
+        attempts.next_delay(false);
         loop {
             let failed = match self.request().await {
                 Ok((_, response)) if resume::is_transient(response.status) => {
@@ -124,21 +127,21 @@ impl Rest {
                 Err(error @ FetchError::OtherVersion { .. }) => return Err(error.to_string()),
                 Err(error) => error.to_string(),
             };
-            let Some(pause) = attempts.next(false) else { return Err(failed) };
+            let Some(pause) = attempts.next_delay(false) else { return Err(failed) };
             tokio::time::sleep(pause).await;
         }
     }
 }
 
-impl Continued {
+impl ResumableBody {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         let mut broken = match self.body.next().await.transpose() {
             Ok(piece) => return Ok(self.received(piece)),
             Err(error) => error,
         };
-        while !self.rest.range.is_empty() && is_read(self.live.as_ref()).await {
+        while !self.rest.range.is_empty() && has_reader(self.live.as_ref()).await {
             let progressed = std::mem::take(&mut self.progressed);
-            let Some(pause) = self.attempts.next(progressed) else { break };
+            let Some(pause) = self.attempts.next_delay(progressed) else { break };
             tracing::info!(%broken, at = self.rest.range.start, "requesting the rest of a body");
             tokio::time::sleep(pause).await;
             broken = match self.rest.request_again().await {
@@ -166,16 +169,17 @@ impl Continued {
     }
 }
 
-/// Whether a body is worth continuing: it is for no growing object, or that has a reader now or soon.
-async fn is_read(live: Option<&Weak<Live>>) -> bool {
+/// Whether a body is worth resuming: it does not fill a growing object, or that object has a reader
+/// now or soon.
+async fn has_reader(live: Option<&Weak<Live>>) -> bool {
     let Some(live) = live else { return true };
     let Some(live) = live.upgrade() else { return false };
     tokio::time::timeout(FIRST_READER_WAIT, live.wait_for_readers(true)).await.is_ok()
 }
 
-impl Job {
-    /// A range of a growing object, as one of the representation that the object belongs to.
-    pub(super) fn rest_of(&self, live: &Live, range: Range<u64>) -> Rest {
+impl FlightJob {
+    /// Converts a range of a growing object into a range of the representation that it belongs to.
+    pub(super) fn remaining_range(&self, live: &Live, range: Range<u64>) -> RemainingRange {
         let head = ObjectHead::clone(live.head());
         let (whole, range) = match self.request.part() {
             None => (head, range),
@@ -185,46 +189,47 @@ impl Job {
                 (part.whole(head), bytes.start + range.start..end)
             }
         };
-        Rest::new(&self.inner, &self.request, whole, range)
+        RemainingRange::new(&self.inner, &self.request, whole, range)
     }
 
-    /// Continues an object whose filler was lost. The origin sends what comes after the last chunk that
-    /// the filler named. Missing chunks before that come from other nodes that followed the filler or,
-    /// if none of them has a chunk, from the origin too.
-    pub(super) async fn resume(&mut self, live: Arc<Live>) -> Step {
+    /// Continues an object whose filler was lost. The origin sends the bytes after the last chunk
+    /// that the filler announced. Missing chunks before that come from other nodes that followed
+    /// the filler or, if none of them has a chunk, from the origin too.
+    pub(super) async fn resume(&mut self, live: Arc<Live>) -> FlightStep {
         self.inner.metrics.fills_resumed.inc();
         live.take_over(self.lease.map(|lease| lease.id));
         let end = live.head().length.unwrap_or(u64::MAX);
         let known = u64::from(live.known_in_order()) * u64::from(live.head().chunk_size);
         let known = known.min(end);
         self.entry.live(live.clone());
-        let (poured, mended) =
-            futures::join!(self.fetch_range(&live, known..end), self.mend(&live, known));
-        let poured = match mended.and(poured) {
+        let (body_end, holes_filled) =
+            futures::join!(self.fetch_range(&live, known..end), self.fill_holes(&live, known));
+        let poured = match holes_filled.and(body_end) {
             Ok(length) => self.verify(&live, length).await.map(|()| length),
             Err(reason) => Err(reason),
         };
         self.finish_fill(&live, poured).await
     }
 
-    /// Fetches what comes after the first chunks that are here, in order: it passes through memory.
-    pub(super) async fn fetch_rest(&mut self, live: &Arc<Live>) -> Step {
-        let here = (0..).take_while(|chunk| live.has_chunk(*chunk)).count() as u64;
+    /// Fetches the bytes after the leading chunks that this node has. They pass through memory
+    /// without being stored.
+    pub(super) async fn fetch_rest(&mut self, live: &Arc<Live>) -> FlightStep {
+        let stored_end = (0..).take_while(|chunk| live.has_chunk(*chunk)).count() as u64;
         let end = live.head().length.unwrap_or(u64::MAX);
-        let here = (here * u64::from(live.head().chunk_size)).min(end);
-        let poured = self.fetch_range(live, here..end).await;
-        self.finish_fill(live, poured).await
+        let here = (stored_end * u64::from(live.head().chunk_size)).min(end);
+        let body_end = self.fetch_range(live, here..end).await;
+        self.finish_fill(live, body_end).await
     }
 
-    /// Gathers what is missing before `known`.
-    async fn mend(&self, live: &Arc<Live>, known: u64) -> Result<(), String> {
+    /// Fetches the missing chunks before the offset `known`.
+    async fn fill_holes(&self, live: &Arc<Live>, known: u64) -> Result<(), String> {
         let size = u64::from(live.head().chunk_size);
         let chunks = u32::try_from(known.div_ceil(size)).unwrap_or(u32::MAX);
         if holes(live, chunks).is_empty() {
             return Ok(());
         }
         if let Err(error) = self.inner.gatherer.mend(live, chunks).await {
-            tracing::debug!(%error, "no mate has what the lost filler had");
+            tracing::debug!(%error, "no other follower has the lost filler's chunks");
         }
         for hole in holes(live, chunks) {
             let part = u64::from(hole.start) * size..(u64::from(hole.end) * size).min(known);
@@ -234,24 +239,25 @@ impl Job {
     }
 
     /// Fetches a range of the object from the origin; returns where the body ended.
-    pub(super) async fn fetch_range(&self, live: &Arc<Live>, range: Range<u64>) -> Poured {
+    pub(super) async fn fetch_range(&self, live: &Arc<Live>, range: Range<u64>) -> BodyEnd {
         if range.is_empty() {
             return Ok(range.end);
         }
-        let (continues, response) = self.rest_of(live, range.clone()).request_patiently().await?;
+        let (continues, response) =
+            self.remaining_range(live, range.clone()).request_with_retries().await?;
         let from = match continues {
-            Continues::AtOffset => range,
-            Continues::FromStart if self.request.part().is_none() => 0..u64::MAX,
-            Continues::FromStart | Continues::No => {
+            Continuation::AtOffset => range,
+            Continuation::FromStart if self.request.part().is_none() => 0..u64::MAX,
+            Continuation::FromStart | Continuation::Mismatch => {
                 return Err("the origin has another version of the object now".to_owned());
             }
         };
-        let body = self.rest_of(live, from.clone()).unbroken(response.body, Some(live));
-        self.pour(live, body, from).await
+        let body = self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
+        self.write_body(live, body, from).await
     }
 }
 
-/// Runs of chunks below `count` that are not here.
+/// The ranges of chunks below `count` that this node lacks.
 fn holes(live: &Live, count: u32) -> Vec<Range<u32>> {
     let mut holes: Vec<Range<u32>> = Vec::new();
     for chunk in (0..count).filter(|chunk| !live.has_chunk(*chunk)) {

@@ -1,13 +1,15 @@
-//! Ranges that only their clients can request. An S3 client signs its range and conditions, and the origin
-//! accepts the signature for no others. A slice, which the URL names, cannot be requested by a range either.
+//! Serves ranges that only their own client can request from the origin. An S3 client signs its
+//! range and conditions, and the origin accepts the signature for no others. A slice, which the URL
+//! names, cannot be requested by a range either.
 //!
-//! Each of these requests goes to the origin, with the entity-tag of what the cluster has in an
-//! `If-None-Match` that no signature covers. A `304` says that this client may read that version, and the
-//! cluster sends the range. Any other response is the client's own, and is stored while it passes. If a
-//! body breaks off, the client's request is sent again, and the bytes that the client has are skipped.
+//! Each of these requests goes to the origin with the cached entity-tag in an `If-None-Match`,
+//! which no signature covers. A `304` confirms that this client may read that version, and the
+//! cluster sends the range. Any other response goes to the client, and is stored while it streams.
+//! If a body breaks off, the client's request is sent again, and the bytes that the client has are
+//! skipped.
 //!
-//! Invariants: without an answer of the origin to this very request nothing is sent; a signature is sent
-//! with its own range only.
+//! Invariants: nothing is sent without the origin's response to this very request; a signature is
+//! sent only with its own range.
 
 use std::future::ready;
 use std::ops::Range;
@@ -19,27 +21,27 @@ use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
 use super::Fetcher;
-use super::flight::{Outcome, landed};
-use super::found::Found;
-use super::job::Job;
-use super::judgement::OriginAnswer;
+use super::flight::{FlightOutcome, wait_for_outcome};
+use super::found::FoundObject;
+use super::job::FlightJob;
+use super::origin_response::ClassifiedResponse;
 use super::outline::store_parts;
 use super::parts::{Assembly, PARTS_AHEAD};
-use super::rest::Rest;
+use super::rest::RemainingRange;
 use super::types::{
     BodyError, BodyStream, FetchError, FetchRequest, Fetched, FetchedObject, Lookup,
     OriginResponse, Result,
 };
 use crate::clock;
 use crate::policy::parts::{self, InParts};
-use crate::policy::resume::{Continues, is_transient, strong_tag};
+use crate::policy::resume::{Continuation, is_transient, strong_tag};
 use crate::policy::rights::validator;
-use crate::policy::upstream::Conditions;
+use crate::policy::upstream::AllowedConditions;
 
-/// Most parts of a range that are looked up on other nodes before the origin is asked to confirm them.
-/// If a later one is missing, the whole range leaves the origin again.
+/// Most parts of a range that are looked up on other nodes before the origin is asked to confirm
+/// them. If a later one is missing, the origin sends the whole range again.
 const PARTS_CHECKED_MAX: usize = 64;
-/// How often the outline that another request stores is waited for.
+/// Maximum number of waits for an outline that another request is storing.
 const OUTLINES_MAX: u32 = 3;
 
 impl FetchRequest {
@@ -47,20 +49,20 @@ impl FetchRequest {
     pub(super) fn is_signed_range(&self) -> bool {
         let is_bound = match self.policy.conditions {
             // Even if the site has a key, the probe has the client's range, and its body must be used.
-            Conditions::Signed => {
+            AllowedConditions::Signed => {
                 self.has_signed_conditions() || self.conditions.contains_key(RANGE)
             }
-            Conditions::Slice => true,
-            Conditions::Free | Conditions::Fixed => false,
+            AllowedConditions::Slice => true,
+            AllowedConditions::Free | AllowedConditions::Fixed => false,
         };
         is_bound && self.method == Method::GET && !self.conditions.contains_key(IF_NONE_MATCH)
     }
 
     /// Whether a response is a slice that is stored as a whole object, with the status `200`.
     fn is_slice(&self, response: &OriginResponse) -> bool {
-        self.policy.conditions == Conditions::Slice
+        self.policy.conditions == AllowedConditions::Slice
             && response.status == StatusCode::PARTIAL_CONTENT
-            && parts::received(&response.headers, response.length).is_some()
+            && parts::received_range(&response.headers, response.length).is_some()
             && !self.has_digest(&response.headers)
     }
 
@@ -76,13 +78,13 @@ impl Fetcher {
     /// The response to a request for a range that its signature covers.
     ///
     /// # Errors
-    /// When the origin gives no usable answer.
+    /// When the origin gives no usable response.
     pub(super) async fn get_signed_range(&self, mut request: FetchRequest) -> Result<Fetched> {
         request.signed_range = Some(Arc::new(request.conditions.clone()));
         let url = request.key;
         let mut known = self.find_in_cluster(&request).await;
         if let Some(other) = known.take_if(|found| !self.inner.selects(found.head(), &request))
-            && let Some(variant) = self.inner.variant(&url, other.head(), &request)
+            && let Some(variant) = self.inner.variant_key(&url, other.head(), &request)
         {
             request.key = variant;
             known = self.find_in_cluster(&request).await;
@@ -94,66 +96,72 @@ impl Fetcher {
         {
             let mut conditions = request.conditions.clone();
             conditions.insert(IF_NONE_MATCH, tag);
-            let answer = self.fetch_signed_answer(&request, conditions).await?;
-            if answer.response.status != StatusCode::NOT_MODIFIED {
-                return self.store_signed_range(&request, None, answer).await;
+            let classified = self.fetch_signed(&request, conditions).await?;
+            if classified.response.status != StatusCode::NOT_MODIFIED {
+                return self.store_signed_range(&request, None, classified).await;
             }
-            if !request.policy.is_rewritten(known.head(), &answer.response.headers) {
+            if !request.policy.is_rewritten(known.head(), &classified.response.headers) {
                 let confirmed = known.clone().confirmed(None);
                 if !confirmed.is_outline() {
                     return Ok(self.send_whole(confirmed, &request));
                 }
-                if let Ok(fetched) = self.combine(&confirmed, &read).await {
+                if let Ok(fetched) = self.assemble(&confirmed, &read).await {
                     return Ok(fetched);
                 }
             }
         }
-        let answer = self.fetch_signed_answer(&request, request.conditions.clone()).await?;
+        let answer = self.fetch_signed(&request, request.conditions.clone()).await?;
         self.store_signed_range(&request, known, answer).await
     }
 
-    /// Sends the client's request with these conditions. The answer becomes the client's permission.
-    async fn fetch_signed_answer(
+    /// Sends the client's request with these conditions. The response becomes the client's
+    /// permission.
+    async fn fetch_signed(
         &self,
         request: &FetchRequest,
         conditions: HeaderMap,
-    ) -> Result<OriginAnswer> {
+    ) -> Result<ClassifiedResponse> {
         let sent = clock::monotonic();
-        let mut answer =
-            self.inner.fetch_own_answer(Method::GET, request, conditions.clone()).await?;
-        let is_slice = request.is_slice(&answer.response);
+        let mut classified =
+            self.inner.fetch_as_client(Method::GET, request, conditions.clone()).await?;
+        let is_slice = request.is_slice(&classified.response);
         if is_slice {
-            let response = OriginResponse { status: StatusCode::OK, ..answer.response };
-            answer = request.judge(response, answer.times, answer.position);
+            let response = OriginResponse { status: StatusCode::OK, ..classified.response };
+            classified = request.classify(response, classified.times, classified.position);
         }
-        if is_slice || answer.response.status == StatusCode::NOT_MODIFIED {
-            self.inner.record_permission(request, (&conditions, sent), &answer.response);
+        if is_slice || classified.response.status == StatusCode::NOT_MODIFIED {
+            self.inner.record_permission(request, (&conditions, sent), &classified.response);
         }
-        Ok(answer)
+        Ok(classified)
     }
 
     /// What the cluster has under the request's key, whether the client may read it or not.
-    async fn find_in_cluster(&self, request: &FetchRequest) -> Option<Found> {
-        let is_kept = |found: &Found| !self.inner.directory.fenced(found.head());
+    async fn find_in_cluster(&self, request: &FetchRequest) -> Option<FoundObject> {
+        let is_kept = |found: &FoundObject| !self.inner.directory.is_purged(found.head());
         let stored = self.inner.store.get(&request.key).await;
-        let stored = stored.map(|stored| Found::stored(stored, Lookup::Hit)).filter(is_kept);
+        let stored = stored.map(|stored| FoundObject::stored(stored, Lookup::Hit)).filter(is_kept);
         if stored.is_some() || self.inner.directory.is_tierless().await {
             return stored;
         }
-        let session = self.inner.directory.session_holds();
+        let session = self.inner.directory.has_session_lease();
         let (mut outcome, flight) = self.inner.flights.join(request.key, session);
         if let Some(flight) = flight {
-            Job::new(&self.inner, request.clone().for_nobody(), flight).spawn("signed-range");
+            FlightJob::new(&self.inner, request.clone().without_client(), flight)
+                .spawn("signed-range");
         }
-        match landed(&mut outcome).await {
-            Outcome::Found(found) => Some(found),
+        match wait_for_outcome(&mut outcome).await {
+            FlightOutcome::Found(found) => Some(found),
             _ => None,
         }
     }
 
     /// The request by which the range is read once the origin has confirmed `known`; `None` if bytes are
     /// missing that only the client's signature can fetch. The site's own key can fetch missing parts.
-    async fn plan_read(&self, known: &Found, request: &FetchRequest) -> Option<Box<FetchRequest>> {
+    async fn plan_read(
+        &self,
+        known: &FoundObject,
+        request: &FetchRequest,
+    ) -> Option<Box<FetchRequest>> {
         if self.has_range(known, request).await {
             return Some(Box::new(request.clone()));
         }
@@ -162,7 +170,7 @@ impl Fetcher {
     }
 
     /// Whether the cluster has the range that the client wants.
-    async fn has_range(&self, known: &Found, request: &FetchRequest) -> bool {
+    async fn has_range(&self, known: &FoundObject, request: &FetchRequest) -> bool {
         if !known.is_outline() {
             let wanted = request.ranges(known.head().length.unwrap_or(0));
             return self.has_chunks(known, &wanted).await
@@ -174,7 +182,7 @@ impl Fetcher {
         for range in &wanted {
             let mut numbers =
                 parts::covering(range).filter(|number| !whole.has_part(*number, range));
-            // A download that was cancelled lacks its last part.
+            // A cancelled download lacks its last part, so that part is checked first.
             let last = numbers.next_back();
             let checked = last.into_iter().chain(numbers.take(PARTS_CHECKED_MAX));
             missing.extend(checked.map(|number| (number, range.clone())));
@@ -187,24 +195,26 @@ impl Fetcher {
     }
 
     /// Whether this node or others have the chunks of these ranges.
-    async fn has_chunks(&self, known: &Found, wanted: &[Range<u64>]) -> bool {
+    async fn has_chunks(&self, known: &FoundObject, wanted: &[Range<u64>]) -> bool {
         let missing = known.missing_chunks(wanted);
         let Some(stored) = known.clone().into_stored().filter(|_| !missing.is_empty()) else {
             return true;
         };
-        let holders = self.inner.directory.holders(&known.head().key, &stored.object_id()).await;
+        let holders =
+            self.inner.directory.find_chunk_holders(&known.head().key, &stored.object_id()).await;
         missing.iter().all(|chunk| holders.iter().any(|holder| holder.has(*chunk)))
     }
 
     /// Sends an object that is not kept in parts. Bytes that the cluster loses meanwhile come from the
     /// origin.
-    fn send_whole(&self, found: Found, request: &FetchRequest) -> Fetched {
+    fn send_whole(&self, found: FoundObject, request: &FetchRequest) -> Fetched {
         let object = found.with_body(&self.inner, request.clone(), false);
         let (head, tier, lookup) = (Arc::clone(&object.head), object.tier, object.lookup);
-        let all = Rest::new(&self.inner, request, ObjectHead::clone(&head), 0..u64::MAX);
+        let all = RemainingRange::new(&self.inner, request, ObjectHead::clone(&head), 0..u64::MAX);
         Fetched::Object(FetchedObject::new(head, tier, lookup, move |range| {
-            let rest = Rest { range: range.clone().unwrap_or(0..u64::MAX), ..all.clone() };
-            rest.unbroken(object.body(range), None)
+            let rest =
+                RemainingRange { range: range.clone().unwrap_or(0..u64::MAX), ..all.clone() };
+            rest.resumable(object.body(range), None)
         }))
     }
 
@@ -212,47 +222,48 @@ impl Fetcher {
     async fn store_signed_range(
         &self,
         request: &FetchRequest,
-        mut known: Option<Found>,
-        answer: OriginAnswer,
+        mut known: Option<FoundObject>,
+        classified: ClassifiedResponse,
     ) -> Result<Fetched> {
-        let in_parts = storable_range(request, &answer);
-        if in_parts.is_none() && !is_storable_whole(request, &answer) {
-            return Ok(request.pass(answer.response));
+        let in_parts = storable_range(request, &classified);
+        if in_parts.is_none() && !is_storable_whole(request, &classified) {
+            return Ok(request.pass(classified.response));
         }
         for _ in 0..OUTLINES_MAX {
             if let (Some(outline), Some((range, total))) = (known.take(), in_parts.clone())
-                && is_outline_of(request, outline.head(), (&answer.response.headers, total))
+                && is_outline_of(request, outline.head(), (&classified.response.headers, total))
             {
-                let rest = Rest::new(&self.inner, request, parts::whole(outline.head()), range);
-                return Ok(Fetched::Pass(store_parts(rest, answer).await));
+                let rest =
+                    RemainingRange::new(&self.inner, request, parts::whole(outline.head()), range);
+                return Ok(Fetched::Pass(store_parts(rest, classified).await));
             }
             let (mut outcome, flight) = self.inner.flights.join(request.key, true);
             if let Some(flight) = flight {
-                let job = Job::new(&self.inner, request.clone(), flight);
-                return match job.store(answer, &mut outcome).await {
+                let job = FlightJob::new(&self.inner, request.clone(), flight);
+                return match job.store(classified, &mut outcome).await {
                     (_, Some(response)) => Ok(request.pass(response)),
-                    (Outcome::Found(found), None) if !found.is_outline() => {
+                    (FlightOutcome::Found(found), None) if !found.is_outline() => {
                         Ok(self.send_whole(found, request))
                     }
                     _ => self.pass_request(request).await.map(Fetched::Pass),
                 };
             }
-            if let Outcome::Found(found) = landed(&mut outcome).await {
+            if let FlightOutcome::Found(found) = wait_for_outcome(&mut outcome).await {
                 known = Some(found);
             }
         }
-        Ok(request.pass(answer.response))
+        Ok(request.pass(classified.response))
     }
 }
 
-impl Rest {
+impl RemainingRange {
     /// Sends the client's request with its `conditions` again, and keeps only this range of the body.
     pub(super) async fn repeat_signed_range(
         &self,
         conditions: &HeaderMap,
-    ) -> Result<(Continues, OriginResponse)> {
+    ) -> Result<(Continuation, OriginResponse)> {
         let mut response =
-            self.inner.send_own(Method::GET, &self.request, conditions.clone()).await?;
+            self.inner.send_as_client(Method::GET, &self.request, conditions.clone()).await?;
         if self.request.is_slice(&response) {
             response.status = StatusCode::OK;
         }
@@ -260,9 +271,9 @@ impl Rest {
             Some(offset) => {
                 let end = self.range.end.min(self.whole.length.unwrap_or(0));
                 let body = window(response.body, offset, end.saturating_sub(self.range.start));
-                Ok((Continues::AtOffset, OriginResponse { body, ..response }))
+                Ok((Continuation::AtOffset, OriginResponse { body, ..response }))
             }
-            None if is_transient(response.status) => Ok((Continues::No, response)),
+            None if is_transient(response.status) => Ok((Continuation::Mismatch, response)),
             None => Err(FetchError::OtherVersion { origin: self.request.site.origin() }),
         }
     }
@@ -300,27 +311,33 @@ fn is_outline_of(
 }
 
 /// The range that a `206` contains, and the length of the whole, if that object may be stored.
-fn received_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Range<u64>, u64)> {
-    let (status, headers, length) = answer.response.head();
-    let (range, total) = parts::received(headers, length)?;
+fn received_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let (status, headers, length) = classified.response.head();
+    let (range, total) = parts::received_range(headers, length)?;
     let is_stored = status == StatusCode::PARTIAL_CONTENT
         && request.range.is_some()
         && request.ranges(total) == [range.clone()]
-        && answer.headers_of_whole(request, Some(total)).is_some();
+        && classified.headers_of_whole(request, Some(total)).is_some();
     is_stored.then_some((range, total))
 }
 
 /// Like [`received_range`], if the range can be stored in parts.
-fn storable_range(request: &FetchRequest, answer: &OriginAnswer) -> Option<(Range<u64>, u64)> {
-    let headers = &answer.response.headers;
+fn storable_range(
+    request: &FetchRequest,
+    classified: &ClassifiedResponse,
+) -> Option<(Range<u64>, u64)> {
+    let headers = &classified.response.headers;
     let has_parts = request.site.parts != InParts::Off
         && parts::has_strong_tag(headers)
         && !request.has_digest(headers);
-    received_range(request, answer).filter(|_| has_parts)
+    received_range(request, classified).filter(|_| has_parts)
 }
 
 /// Whether a response contains a whole object that may be stored.
-fn is_storable_whole(request: &FetchRequest, answer: &OriginAnswer) -> bool {
-    answer.storable.is_ok()
-        || received_range(request, answer).is_some_and(|(range, total)| range == (0..total))
+fn is_storable_whole(request: &FetchRequest, classified: &ClassifiedResponse) -> bool {
+    classified.storable.is_ok()
+        || received_range(request, classified).is_some_and(|(range, total)| range == (0..total))
 }

@@ -1,7 +1,7 @@
-//! Leaves holders that are silent or slow, for other holders or for the origin.
+//! Abandons slow or unresponsive holders in favour of other holders or the origin.
 //!
-//! Invariant: a response that has begun is never cut because its holders are slow. The origin continues
-//! it only with the same strong entity-tag; otherwise the flight returns to the holders.
+//! Invariant: a response that has begun is never aborted because its holders are slow. The origin
+//! continues it only with the same strong entity-tag; otherwise the flight returns to the holders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use futures::stream::FuturesUnordered;
 use shoal_proto::wire::v1::follow_failed::Reason;
 use shoal_proto::{Manifest, NodeId, ObjectHead};
 
-use super::Inner;
-use super::from_peers::Holders;
-use super::job::{Job, Step};
+use super::FetcherState;
+use super::from_peers::ObjectHolders;
+use super::job::{FlightJob, FlightStep};
 use crate::clock;
 use crate::membership::Member;
-use crate::policy::resume::{self, Continues};
+use crate::policy::resume::{self, Continuation};
 use crate::transfer::{Live, Pace};
 
 /// How long a holder has to send a manifest before the next holder is asked too.
@@ -32,16 +32,16 @@ const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);
 /// What a flight does about slow holders.
 #[derive(Default)]
 pub(super) enum SlowHolders {
-    /// It leaves them.
+    /// Abandon them when they are slow.
     #[default]
     Leave,
-    /// It has left these, and returns if the origin cannot replace them.
-    Left(Holders),
-    /// It waits for them.
+    /// These were abandoned; return to them if the origin cannot replace them.
+    Left(ObjectHolders),
+    /// Keep waiting for them.
     Stay,
 }
 
-impl Inner {
+impl FetcherState {
     /// Returns when `peer` sends too slowly.
     pub(super) async fn wait_until_slow(&self, peer: NodeId) {
         let mut pace = Pace::default();
@@ -51,7 +51,7 @@ impl Inner {
     }
 }
 
-impl Job {
+impl FlightJob {
     /// Whether a client waits, and the origin may be a faster source for it.
     fn may_leave_holders(&self) -> bool {
         let stays = matches!(self.slow_holders, SlowHolders::Stay);
@@ -68,9 +68,9 @@ impl Job {
     pub(super) async fn fetch_first_manifest(
         &mut self,
         order: Vec<&Member>,
-        holders: &Holders,
+        holders: &ObjectHolders,
     ) -> Option<(Manifest, Option<Bytes>)> {
-        let Holders { object, chunk_count, .. } = *holders;
+        let ObjectHolders { object, chunk_count, .. } = *holders;
         let (peers, key) = (self.inner.peers.clone(), self.key());
         let is_limited = self.may_leave_holders() && chunk_count <= SMALL_MANIFEST_CHUNKS_MAX;
         let (mut order, mut requests) = (order.into_iter(), FuturesUnordered::new());
@@ -85,8 +85,8 @@ impl Job {
                 waits += 1;
                 continue;
             };
-            let (holder, answer) = next?;
-            match answer {
+            let (holder, result) = next?;
+            match result {
                 Ok((manifest, _)) if self.is_outdated(manifest.head()) => {
                     // The home then names the fill of the new version, or grants the lease for it.
                     if holders.manifest == Some(manifest.id()) {
@@ -94,7 +94,7 @@ impl Job {
                         return None;
                     }
                 }
-                Ok((manifest, body)) if self.is_of_use(manifest.head(), clock::unix_ms()) => {
+                Ok((manifest, body)) if self.is_acceptable(manifest.head(), clock::unix_ms()) => {
                     return Some((manifest, body));
                 }
                 Ok(_) => {}
@@ -104,50 +104,50 @@ impl Job {
                 }
             }
             unanswered.retain(|id| *id != holder.id);
-            self.go_on_without([holder.id]);
+            self.exclude_holders([holder.id]);
         }
         peers.metrics().failures.inc_by(unanswered.len() as u64);
-        self.go_on_without(unanswered);
+        self.exclude_holders(unanswered);
         None
     }
 
-    /// Looks for another source than these slow holders.
-    pub(super) fn leave_slow_holders(&mut self, holders: Holders) -> Step {
+    /// Looks for a source other than these slow holders.
+    pub(super) fn leave_slow_holders(&mut self, holders: ObjectHolders) -> FlightStep {
         let names: Vec<&str> = holders.nodes.iter().map(|node| node.name.as_str()).collect();
         tracing::info!(holders = names.join(", "), "the holders are slow; trying another source");
         self.inner.peers.metrics().failures.inc();
-        let step = self.go_on_without(holders.ids());
+        let step = self.exclude_holders(holders.ids());
         self.slow_holders = SlowHolders::Left(holders);
         step
     }
 
     /// Fetches the rest of an object from the origin. If the flight has left slow holders, it returns to
     /// them unless the origin promptly sends the same version.
-    pub(super) async fn continue_at_origin(&mut self, live: Arc<Live>) -> Step {
+    pub(super) async fn continue_at_origin(&mut self, live: Arc<Live>) -> FlightStep {
         let before = std::mem::replace(&mut self.slow_holders, SlowHolders::Stay);
         let SlowHolders::Left(holders) = before else { return self.resume(live).await };
         let end = live.head().length.unwrap_or(u64::MAX);
-        let here = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
-        let rest = self.rest_of(&live, here.min(end)..end);
-        let answered = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
-        let (from, body) = match answered {
-            Ok(Ok((Continues::AtOffset, response))) => (here..end, response.body),
-            Ok(Ok((Continues::FromStart, response))) if self.request.part().is_none() => {
+        let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+        let rest = self.remaining_range(&live, stored_bytes.min(end)..end);
+        let result = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
+        let (from, body) = match result {
+            Ok(Ok((Continuation::AtOffset, response))) => (stored_bytes..end, response.body),
+            Ok(Ok((Continuation::FromStart, response))) if self.request.part().is_none() => {
                 (0..u64::MAX, response.body)
             }
             _ => {
                 self.entry.ended(Reason::Gone, "this node returns to the object's holders");
-                return Step::Pull(holders);
+                return FlightStep::Pull(holders);
             }
         };
         self.inner.metrics.fills_resumed.inc();
         live.take_over(self.lease.map(|lease| lease.id));
         self.entry.live(live.clone());
-        let body = self.rest_of(&live, from.clone()).unbroken(body, Some(&live));
-        let poured = match self.pour(&live, body, from).await {
+        let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
+        let body_end = match self.write_body(&live, body, from).await {
             Ok(length) => self.verify(&live, length).await.map(|()| length),
             Err(reason) => Err(reason),
         };
-        self.finish_fill(&live, poured).await
+        self.finish_fill(&live, body_end).await
     }
 }

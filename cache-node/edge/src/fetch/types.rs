@@ -12,19 +12,19 @@ use tokio::sync::watch;
 
 use super::authorization::Authorization;
 use super::body::StoredBody;
+use crate::metrics::ResponseSource;
 pub use crate::metrics::StaleReason;
-use crate::metrics::Tier;
 use crate::origin::OriginError;
 use crate::origin::PrioritySource;
 pub use crate::origin::{
-    BodyError, BodyStream, Duplex, Interim, Interims, OriginRequest, OriginResponse, Piece,
-    RequestBody, Switched, Trailers,
+    BodyError, BodyPiece, BodyStream, Duplex, Interim, Interims, OriginRequest, OriginResponse,
+    RequestBody, Trailers, UpgradeOutcome,
 };
 use crate::policy::directives::RequestDirectives;
-use crate::policy::parts::Part;
-use crate::policy::rights::ContentPlace;
+use crate::policy::parts::ObjectPart;
+use crate::policy::rights::ContentLocator;
 use crate::policy::site::Site;
-use crate::policy::upstream::{Conditions, RequestPolicy};
+use crate::policy::upstream::{AllowedConditions, RequestPolicy};
 use crate::policy::vary;
 use crate::splice::PartQueue;
 use crate::store::Hit;
@@ -57,16 +57,18 @@ pub struct FetchRequest {
     pub range: Option<HeaderValue>,
     /// How much of the object is fetched.
     pub extent: Extent,
-    /// The object under this manifest is not used: it is another version than the origin's.
+    /// Skip the object with this manifest, because the origin has another version.
     pub avoid: Option<ManifestId>,
     /// Where the origin's informational responses go, if the client can receive them.
     pub interims: Option<Interims>,
-    /// Path and query as the client sent them, if it has signed them or added a token: for the origin alone.
+    /// Path and query as the client sent them, if it signed them or added a token. They are only
+    /// sent to the origin.
     pub signed: Option<String>,
-    /// The client's right, if the origin authorises each client.
+    /// The client's authorisation state, if the origin authorises each client.
     pub(crate) authorization: Option<Arc<Authorization>>,
-    /// The place that the key stands for. Only content from there is stored under the key.
-    pub(crate) place: Option<ContentPlace>,
+    /// The content locator that the key was derived from. Only content with this locator is stored
+    /// under the key.
+    pub(crate) locator: Option<ContentLocator>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
     /// The client's range and conditions, if the origin accepts no others. What is missing in the cluster
@@ -87,14 +89,14 @@ pub enum Extent {
     /// One part of what the URL names; the request's key is that of the part.
     Part {
         /// The part.
-        part: Arc<Part>,
-        /// How far the client goes on to read.
-        reads: Option<Reads>,
+        part: Arc<ObjectPart>,
+        /// How far the client will read.
+        reads: Option<ReadProgress>,
     },
 }
 
 impl FetchRequest {
-    /// A `GET` that no client has sent: it has no headers.
+    /// Creates an internal `GET` without headers.
     pub fn new(
         (site, policy): (Arc<Site>, Arc<RequestPolicy>),
         key: ObjectKey,
@@ -118,23 +120,23 @@ impl FetchRequest {
             interims: None,
             signed: None,
             authorization: None,
-            place: None,
+            locator: None,
             is_probe: false,
             signed_range: None,
             priority: PrioritySource::default(),
         }
     }
 
-    /// The same request without what only its client needs.
-    pub(super) fn for_nobody(self) -> Self {
+    /// The same request without the client's conditions and informational responses.
+    pub(super) fn without_client(self) -> Self {
         Self { conditions: HeaderMap::new(), interims: None, ..self }
     }
 
     /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
     /// not make the response private, so it has only the cookies that select `stored`.
     pub(super) fn for_refresh(&self, stored: &ObjectHead) -> Self {
-        let mut request = self.clone().for_nobody();
-        if !self.site.asks_origin() && !vary::names(stored, &COOKIE) {
+        let mut request = self.clone().without_client();
+        if !self.site.origin_authorizes() && !vary::varies_by(stored, &COOKIE) {
             self.site.key.keep_keyed_cookies(&mut request.headers);
         }
         request
@@ -148,22 +150,23 @@ impl FetchRequest {
     /// Whether fills use the site's credentials instead of the client's.
     pub(super) fn fills_as_site(&self) -> bool {
         let credentials = &self.site.credentials;
-        credentials.replace_clients() && credentials.may_read(&self.target, self.policy.resource)
+        credentials.replaces_client_credentials()
+            && credentials.may_read(&self.target, self.policy.resource)
     }
 
     /// Whether a fill would break the client's signature, which covers the range or the conditions.
     pub(super) fn has_signed_conditions(&self) -> bool {
         let is_covered = match self.policy.conditions {
-            Conditions::Free => false,
+            AllowedConditions::Free => false,
             // Requests for parts have none of the client's conditions.
-            Conditions::Signed | Conditions::Slice => !self.conditions.is_empty(),
-            Conditions::Fixed => true,
+            AllowedConditions::Signed | AllowedConditions::Slice => !self.conditions.is_empty(),
+            AllowedConditions::Fixed => true,
         };
         is_covered && !self.fills_as_site()
     }
 
     /// The part, if the request is for one.
-    pub(super) fn part(&self) -> Option<&Arc<Part>> {
+    pub(super) fn part(&self) -> Option<&Arc<ObjectPart>> {
         match &self.extent {
             Extent::Part { part, .. } => Some(part),
             Extent::Wanted | Extent::Whole => None,
@@ -173,10 +176,10 @@ impl FetchRequest {
 
 /// How far a client reads an object that is kept in parts.
 #[derive(Clone, Debug)]
-pub struct Reads {
-    /// The key of the whole.
+pub struct ReadProgress {
+    /// The key of the whole object.
     pub whole: ObjectKey,
-    /// The number after that of the last part that the client reads.
+    /// One past the number of the last part that the client reads.
     pub end: u32,
     /// The part that the client has reached; closed once the client has left.
     pub at: watch::Receiver<u32>,
@@ -184,7 +187,7 @@ pub struct Reads {
 
 /// A request for an object in memory, with the headers as the client sent them.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct HitQuery<'a> {
     /// The key.
     pub key: ObjectKey,
     /// The client's headers.
@@ -199,7 +202,7 @@ pub struct Question<'a> {
 pub enum Fetched {
     /// A stored object, or one being filled.
     Object(FetchedObject),
-    /// The origin's answer, passed through uncached.
+    /// The origin's response, passed through uncached.
     Pass(OriginResponse),
 }
 
@@ -208,7 +211,7 @@ pub enum Fetched {
 pub enum Lookup {
     /// Fresh here: `hit`.
     Hit,
-    /// Stale, served under `stale-if-error` or its like: `hit` with a negative `ttl`.
+    /// Stale, served under `stale-if-error` or a similar rule: `hit` with a negative `ttl`.
     Stale(StaleReason),
     /// Not here, found elsewhere in the cluster or at the origin: `fwd=uri-miss`.
     Miss,
@@ -218,25 +221,25 @@ pub enum Lookup {
     Revalidated,
     /// Stale here, replaced: `fwd=stale`.
     Replaced,
-    /// Fetched without being stored, since the disk does not take it: `fwd=miss`.
+    /// Fetched without being stored, because the disk rejects writes: `fwd=miss`.
     NotStored,
 }
 
-/// An object's head and the promise of its body.
+/// An object's head, and a way to stream its body.
 pub struct FetchedObject {
     /// Status, headers, length, freshness.
     pub head: Arc<ObjectHead>,
     /// Where the body comes from.
-    pub tier: Tier,
+    pub tier: ResponseSource,
     /// How it was found.
     pub lookup: Lookup,
-    pub(super) body: Source,
+    pub(super) body: BodySource,
     /// The client's connection, if the kernel can send parts of the body there. Then the body's bytes must
     /// not be inspected.
     pub(crate) parts: Option<PartQueue>,
 }
 
-pub(super) enum Source {
+pub(super) enum BodySource {
     Whole(Bytes),
     Stored(Arc<StoredBody>),
     Streams(Box<dyn Fn(Option<Range<u64>>) -> BodyStream + Send + Sync>),
@@ -245,29 +248,29 @@ pub(super) enum Source {
 impl From<Hit> for FetchedObject {
     fn from(hit: Hit) -> Self {
         let head = hit.manifest().shared_head();
-        let body = Source::Whole(hit.body().clone());
-        Self { head, tier: Tier::Memory, lookup: Lookup::Hit, body, parts: None }
+        let body = BodySource::Whole(hit.body().clone());
+        Self { head, tier: ResponseSource::Memory, lookup: Lookup::Hit, body, parts: None }
     }
 }
 
 impl FetchedObject {
-    /// An object whose body, or the given byte range of it, `body` will stream.
+    /// Creates an object whose body, or a byte range of it, is streamed by `body`.
     pub fn new(
         head: Arc<ObjectHead>,
-        tier: Tier,
+        tier: ResponseSource,
         lookup: Lookup,
         body: impl Fn(Option<Range<u64>>) -> BodyStream + Send + Sync + 'static,
     ) -> Self {
-        Self { head, tier, lookup, body: Source::Streams(Box::new(body)), parts: None }
+        Self { head, tier, lookup, body: BodySource::Streams(Box::new(body)), parts: None }
     }
 
     /// The body, or the bytes of `range` (half open, within the length). A stream that ends early
     /// always ends in an error: the client's connection is then cut.
     pub fn body(&self, range: Option<Range<u64>>) -> BodyStream {
         match &self.body {
-            Source::Streams(body) => body(range),
-            Source::Stored(body) => Arc::clone(body).stream(range, self.parts.clone()),
-            Source::Whole(whole) => {
+            BodySource::Streams(body) => body(range),
+            BodySource::Stored(body) => Arc::clone(body).stream(range, self.parts.clone()),
+            BodySource::Whole(whole) => {
                 let range = range.unwrap_or(0..whole.len() as u64);
                 let part = whole.slice(range.start as usize..range.end as usize);
                 Box::pin(stream::iter([Ok(part)]))
@@ -286,13 +289,13 @@ pub enum FetchError {
     #[error(transparent)]
     Origin(#[from] OriginError),
     /// The origin no longer has the version of which a part is needed: 502.
-    #[error("origin {origin} has another version by now, or no parts of it")]
+    #[error("origin {origin} has changed the object or does not serve ranges of it")]
     OtherVersion {
         /// The origin's base URL.
         origin: String,
     },
     /// No stored response answers the request, and the client accepts no other: 504.
-    #[error("nothing is stored here, and the client asked for nothing else")]
+    #[error("the response is not cached, and the client sent only-if-cached")]
     NotCached,
     /// The node is shutting down: 503.
     #[error("the node is shutting down")]

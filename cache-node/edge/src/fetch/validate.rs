@@ -1,24 +1,25 @@
-//! Validation: asks the origin whether an object is still current that is here or that a peer offers.
+//! Revalidation: asks the origin whether a local object, or one that a peer offers, is still
+//! current.
 //!
-//! While no super-node answers, no object counts as fresh, since this node may have missed a purge.
-//! Then a request is answered only after the origin has confirmed the object, in response to a
-//! question that was sent after the request arrived: no request joins the flight once it asks. The
-//! bytes come from this node's store, from an object that grows here, from peers or from running fills,
-//! in this order. Requests for one key take turns, so that those that wait share the next answer.
+//! While no super-node responds, no object counts as fresh, because this node may have missed a
+//! purge. A request is then served only after the origin has confirmed the object to a validation
+//! sent after the request arrived, so no request joins a flight once it has contacted the origin.
+//! The bytes come from the local store, a local growing object, peers or running fills, in that
+//! order. Validations of one key are serialised, so that waiting requests share the next one.
 
 use std::sync::Arc;
 
 use http::{HeaderMap, StatusCode};
 use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
 
-use super::flight::Outcome;
-use super::found::Found;
-use super::job::{Job, Step};
-use super::judgement::OriginAnswer;
+use super::flight::FlightOutcome;
+use super::found::FoundObject;
+use super::job::{FlightJob, FlightStep};
+use super::origin_response::ClassifiedResponse;
 use super::types::{FetchError, Lookup, Result, StaleReason};
 use crate::clock;
 use crate::policy::freshness::freshness;
-use crate::policy::serve::{OriginTrouble, may_serve_stale_on_error};
+use crate::policy::serve::{OriginFailure, may_serve_stale_on_error};
 use crate::policy::storable::NotStorable;
 use crate::policy::{conditional, hop, label, parts, resume};
 use crate::store::StoredObject;
@@ -26,37 +27,37 @@ use crate::store::StoredObject;
 /// Whether an object is current.
 enum Validity {
     /// The origin confirms the object.
-    Current(OriginAnswer),
-    /// The origin does not confirm it; the answer may hold another version.
-    Changed(OriginAnswer),
-    /// The origin cannot be asked.
+    Current(ClassifiedResponse),
+    /// The origin does not confirm it; the response may contain another version.
+    Changed(ClassifiedResponse),
+    /// The request to the origin failed.
     Unknown(FetchError),
 }
 
-/// Whether an object may be served although the origin cannot be asked.
+/// Whether an object may be served although the origin is unreachable.
 fn may_serve_unconfirmed(head: &ObjectHead) -> bool {
-    may_serve_stale_on_error(&head.freshness, OriginTrouble::Unreachable, clock::unix_ms())
+    may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, clock::unix_ms())
 }
 
-impl Job {
-    /// Answers with the object that grows or is stored here, if the origin confirms it; `None` when
-    /// another node has to be asked.
-    pub(super) async fn validate_local(&mut self) -> Option<Step> {
-        if self.live.is_some() || self.answer().is_some() {
+impl FlightJob {
+    /// Serves the local object, growing or stored, if the origin confirms it; `None` if another
+    /// node has to be queried.
+    pub(super) async fn validate_local(&mut self) -> Option<FlightStep> {
+        if self.live.is_some() || self.pending_response().is_some() {
             return None;
         }
-        if self.turn.is_none() {
-            let turn = self.inner.flights.turns.lock_for(self.key());
-            self.turn = Some(turn.lock_owned().await);
+        if self.validation_lock.is_none() {
+            let lock = self.inner.flights.validation_locks.lock_for(self.key());
+            self.validation_lock = Some(lock.lock_owned().await);
         }
         if self.inner.is_unshared(&self.request) {
-            return Some(self.pass_on());
+            return Some(self.pass_through());
         }
         let Some((live, tier)) = self.inner.flights.growing(&self.key()) else {
             return self.validate_stored().await;
         };
-        if self.inner.directory.fenced(live.head()) {
-            return Some(self.pass_on());
+        if self.inner.directory.is_purged(live.head()) {
+            return Some(self.pass_through());
         }
         Some(match self.confirm(live.head()).await {
             Ok(confirmed) => {
@@ -65,14 +66,15 @@ impl Job {
                 } else {
                     Lookup::Stale(StaleReason::OriginError)
                 };
-                self.flight.set(Outcome::Found(Found::growing_from(tier, live, lookup)));
-                Step::Landed
+                self.flight
+                    .set(FlightOutcome::Found(FoundObject::growing_from(tier, live, lookup)));
+                FlightStep::Landed
             }
             Err(step) => step,
         })
     }
 
-    async fn validate_stored(&mut self) -> Option<Step> {
+    async fn validate_stored(&mut self) -> Option<FlightStep> {
         let stored = self.inner.store.get(&self.key()).await?;
         if self.request.avoid == Some(stored.manifest_id()) {
             return None;
@@ -88,37 +90,39 @@ impl Job {
         match self.check_validity(&head).await {
             Validity::Current(answer) => Some(self.refresh_stale(answer).await),
             Validity::Changed(answer) if self.serves_stale_for(answer.response.status) => {
-                Some(Step::Landed)
+                Some(FlightStep::Landed)
             }
             Validity::Changed(answer) => {
-                *self.answer() = Some(answer);
+                *self.pending_response() = Some(answer);
                 None
             }
-            Validity::Unknown(error) => Some(self.end_unanswered(error)),
+            Validity::Unknown(error) => Some(self.end_with_origin_error(error)),
         }
     }
 
-    /// Requests the object from the origin. Without the tier no request joins the flight from here on.
-    pub(super) async fn fetch_answer(&mut self, extra: HeaderMap) -> Result<OriginAnswer> {
+    /// Requests the object from the origin. While the tier is unreachable, no further request joins
+    /// the flight.
+    pub(super) async fn fetch_for_fill(&mut self, extra: HeaderMap) -> Result<ClassifiedResponse> {
         if self.tierless {
             self.flight.land();
         }
         let request = self.prioritised_request();
-        self.inner.fetch_answer(&request, extra).await
+        self.inner.fetch_for_fill(&request, extra).await
     }
 
-    /// Whether an object is current, by the answer at hand or by a new one.
+    /// Checks whether an object is current, using the pending origin response or a new one.
     async fn check_validity(&mut self, head: &ObjectHead) -> Validity {
-        let answer = match self.answer().take() {
+        let answer = match self.pending_response().take() {
             Some(answer) => Ok(answer),
-            None => self.fetch_answer(conditional::validators(head)).await,
+            None => self.fetch_for_fill(conditional::validators(head)).await,
         };
-        let is_about_other = |answer: &OriginAnswer| {
+        let is_about_other = |answer: &ClassifiedResponse| {
             answer.response.status == StatusCode::NOT_MODIFIED
-                && conditional::refreshed(&head.headers, &answer.response.headers).is_none()
+                && conditional::merge_not_modified(&head.headers, &answer.response.headers)
+                    .is_none()
         };
         let answer = match answer {
-            Ok(answer) if is_about_other(&answer) => self.fetch_answer(HeaderMap::new()).await,
+            Ok(answer) if is_about_other(&answer) => self.fetch_for_fill(HeaderMap::new()).await,
             answer => answer,
         };
         match answer {
@@ -133,31 +137,32 @@ impl Job {
         }
     }
 
-    /// Whether an object that grows, here or on another node, may be served: true with the origin's
-    /// confirmation; false where the origin cannot confirm it and the policy allows to serve it stale.
-    /// Otherwise the step that ends this attempt.
-    pub(super) async fn confirm(&mut self, head: &ObjectHead) -> Result<bool, Step> {
+    /// Checks whether a growing object, here or on another node, may be served. Returns true if the
+    /// origin confirms it, and false if the origin cannot confirm it but the policy allows serving
+    /// it stale. Otherwise returns the step that ends this attempt.
+    pub(super) async fn confirm(&mut self, head: &ObjectHead) -> Result<bool, FlightStep> {
         match self.check_validity(head).await {
             Validity::Current(_) => Ok(true),
             Validity::Changed(answer) => {
-                let trouble = OriginTrouble::Status(answer.response.status.as_u16());
-                if may_serve_stale_on_error(&head.freshness, trouble, clock::unix_ms()) {
+                let failure = OriginFailure::Status(answer.response.status.as_u16());
+                if may_serve_stale_on_error(&head.freshness, failure, clock::unix_ms()) {
                     return Ok(false);
                 }
-                *self.answer() = Some(answer);
-                Err(self.pass_on())
+                *self.pending_response() = Some(answer);
+                Err(self.pass_through())
             }
             Validity::Unknown(_) if may_serve_unconfirmed(head) => Ok(false),
             Validity::Unknown(error) => Err(self.fail(error)),
         }
     }
 
-    /// A holder's manifest, renewed by the origin's answer; unchanged if the origin cannot be asked and
-    /// the policy allows to serve the object stale. `None` when the origin has another version.
+    /// A holder's manifest, renewed by the origin's response; unchanged if the origin is
+    /// unreachable and the policy allows serving the object stale. `None` when the origin has
+    /// another version.
     pub(super) async fn confirm_manifest(
         &mut self,
         manifest: Manifest,
-    ) -> Result<Option<Manifest>, Step> {
+    ) -> Result<Option<Manifest>, FlightStep> {
         let head = parts::whole(manifest.head());
         if !self.selects(&head) {
             return Ok(None);
@@ -165,7 +170,7 @@ impl Job {
         let answer = match self.check_validity(&head).await {
             Validity::Current(answer) => answer,
             Validity::Changed(answer) => {
-                *self.answer() = Some(answer);
+                *self.pending_response() = Some(answer);
                 return Ok(None);
             }
             Validity::Unknown(_) if may_serve_unconfirmed(&head) => return Ok(Some(manifest)),
@@ -173,7 +178,7 @@ impl Job {
         };
         let headers = match answer.response.status {
             StatusCode::NOT_MODIFIED => {
-                conditional::refreshed(&head.headers, &answer.response.headers)
+                conditional::merge_not_modified(&head.headers, &answer.response.headers)
             }
             _ => Some(hop::to_stored(&answer.response.headers)),
         };
@@ -181,84 +186,90 @@ impl Job {
             .map(|headers| manifest.refreshed(self.refresh(manifest.head(), headers, &answer))))
     }
 
-    /// Goes on when responses for this key are not stored now. This node asks the origin itself if that
-    /// can complete what its clients read, or confirm what it has.
-    pub(super) fn pass_or_fill(&mut self) -> Step {
+    /// Continues when responses for this key are currently not stored. This node contacts the
+    /// origin itself if that can complete a growing object or confirm a stale one.
+    pub(super) fn pass_or_fill(&mut self) -> FlightStep {
         match self.live.is_some() || self.stale.is_some() {
-            true => Step::Fill(None),
-            false => self.pass_on(),
+            true => FlightStep::Fill(None),
+            false => self.pass_through(),
         }
     }
 
-    /// Lets every request go to the origin itself; the answer at hand goes to the first client.
-    pub(super) fn pass_on(&mut self) -> Step {
+    /// Lets every request go to the origin itself. The pending response, if any, goes to the first
+    /// client.
+    pub(super) fn pass_through(&mut self) -> FlightStep {
         self.flight.land();
         // A `304` answers this node's conditions and not the client's.
-        let answer = self.answer().take().map(|answer| answer.response);
+        let answer = self.pending_response().take().map(|answer| answer.response);
         if let Some(response) = answer.filter(|it| it.status != StatusCode::NOT_MODIFIED) {
             self.send_to_client(response);
         }
-        self.flight.set(Outcome::Pass);
-        self.turn = None;
-        Step::Landed
+        self.flight.set(FlightOutcome::Pass);
+        self.validation_lock = None;
+        FlightStep::Landed
     }
 
-    /// The changes to an object that the origin has confirmed; `headers` are the object's, as updated
-    /// by the answer.
-    fn refresh(&self, head: &ObjectHead, headers: Vec<Header>, answer: &OriginAnswer) -> Refresh {
+    /// The changes to an object that the origin has confirmed; `headers` are the object's, as
+    /// updated by the response.
+    fn refresh(
+        &self,
+        head: &ObjectHead,
+        headers: Vec<Header>,
+        classified: &ClassifiedResponse,
+    ) -> Refresh {
         let rules = self.request.rules_of(head);
-        let tagged = (&answer.response.headers, &self.request.site.rules.tags[..]);
+        let tagged = (&classified.response.headers, &self.request.site.rules.tags[..]);
         Refresh {
-            freshness: freshness(&hop::from_stored(&headers), answer.times, &rules),
-            headers: parts::marked(self.stored(headers), parts::total(head)),
-            fence_position: answer.position,
+            freshness: freshness(&hop::from_stored(&headers), classified.times, &rules),
+            headers: parts::marked(self.headers_to_store(headers), parts::total(head)),
+            fence_position: classified.position,
             labels: label::validated(&head.labels, &self.inner.secret, &head.site, tagged),
         }
     }
 
     /// Gives the stored object, which the origin has confirmed, the headers and the freshness of the
     /// `304`.
-    pub(super) async fn refresh_stale(&mut self, answer: OriginAnswer) -> Step {
-        let Some(stale) = self.stale.take() else { return Step::Again };
+    pub(super) async fn refresh_stale(&mut self, classified: ClassifiedResponse) -> FlightStep {
+        let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
         let manifest = stale.manifest();
         let head = manifest.head();
-        let headers = conditional::refreshed(&head.headers, &answer.response.headers);
+        let headers = conditional::merge_not_modified(&head.headers, &classified.response.headers);
         let Some(headers) = headers else {
-            return self.go_on_without_stale("the origin validated another version");
+            return self.continue_without_stale("the origin validated another version");
         };
         let renewed = hop::from_stored(&headers);
         let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
-        let storable = self.request.may_store(answer.facts(status, &renewed, head.length));
+        let storable = self.request.may_store(classified.facts(status, &renewed, head.length));
         if let Err(reason) = storable {
             return self.confirm_once(stale, reason).await;
         }
-        let manifest = manifest.refreshed(self.refresh(head, headers, &answer));
+        let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
         let refreshed = match self.inner.admit(manifest.head(), 0).await {
             Some(_admission) => self.inner.store.refresh(manifest).await,
-            None => return self.go_on_without_stale("purges came meanwhile"),
+            None => return self.continue_without_stale("a purge arrived in the meantime"),
         };
         match refreshed {
             Ok(stored) => {
                 if let Some(lease) = self.lease {
-                    self.inner.fills.grown(self.key(), lease.id.0, stored.object_id());
+                    self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
                 }
-                self.land_with(Found::stored(stored.clone(), Lookup::Revalidated));
+                self.land_with(FoundObject::stored(stored.clone(), Lookup::Revalidated));
                 self.publish(stored.manifest()).await;
                 if !stored.is_whole() {
-                    // The tier takes a publisher to have all chunks.
+                    // The tier assumes that a publisher has all chunks.
                     self.inner.announce(self.key(), stored.object_id()).await;
                 }
-                Step::Landed
+                FlightStep::Landed
             }
-            Err(error) => self.go_on_without_stale(&error.to_string()),
+            Err(error) => self.continue_without_stale(&error.to_string()),
         }
     }
 
     /// Answers this request with the confirmed object, which may no longer be stored, or not for
     /// requests like this one.
-    async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> Step {
+    async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> FlightStep {
         tracing::debug!(%reason, "a response was confirmed for one request");
-        let found = Found::stored(stale.clone(), Lookup::Revalidated);
+        let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
         if self.request.user().is_none() {
             self.stale = Some(stale);
             self.remove_stale().await;
@@ -266,14 +277,14 @@ impl Job {
         self.flight.land_unfilled();
         self.land_with(found);
         self.inner.directory.release(self.key(), self.lease, 0).await;
-        Step::Landed
+        FlightStep::Landed
     }
 
-    fn go_on_without_stale(&mut self, reason: &str) -> Step {
-        tracing::info!(reason, "a stale object is of no use, fetching it anew");
+    fn continue_without_stale(&mut self, reason: &str) -> FlightStep {
+        tracing::info!(reason, "the stale object is unusable; fetching it again");
         self.stale = None;
         self.known.stale = None;
-        Step::Again
+        FlightStep::NextSource
     }
 
     /// Removes the stale object: the origin's newer response replaces it, although that is not stored.

@@ -1,8 +1,8 @@
-//! Compares what an origin sends with the SHA-256 digests that its URL and its headers name.
+//! Verifies origin bodies against the SHA-256 digests in their URLs and headers.
 //!
-//! Invariants: the last bytes of a body are handed on only once all of it has proved right, so that a
-//! wrong body is never stored, published or complete at a client. Parts cannot be verified, so content
-//! with a digest is never stored in parts.
+//! Invariants: the last bytes of a body are forwarded only after the whole body has been verified,
+//! so a wrong body is never stored, published or delivered completely. Parts cannot be verified, so
+//! content with a digest is never stored in parts.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use ring::digest::{Context, SHA256};
 use shoal_proto::ObjectHead;
 
 use super::body;
-use super::job::Job;
+use super::job::FlightJob;
 use super::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
 use crate::origin::OriginError;
 use crate::policy::digest::{self, Sha256};
@@ -22,7 +22,7 @@ use crate::policy::site::Site;
 use crate::policy::upstream::RequestPolicy;
 use crate::transfer::Live;
 
-struct Verified {
+struct VerifyingBody {
     body: BodyStream,
     digests: Vec<Sha256>,
     site: String,
@@ -30,12 +30,12 @@ struct Verified {
     hash: Option<Context>,
     /// Bytes that have yet to come, if that is known.
     left: Option<u64>,
-    /// What may be the last piece.
+    /// The most recent piece, held back because it may be the last.
     held: Option<Bytes>,
 }
 
 /// The digests that the whole body of such a response must have.
-fn expected(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Vec<Sha256> {
+fn expected_digests(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Vec<Sha256> {
     if status != 200 || !policy.verifies_headers {
         return Vec::new();
     }
@@ -43,40 +43,44 @@ fn expected(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Ve
     named.into_iter().chain(digest::stated(head)).collect()
 }
 
-/// A whole body, which breaks off before its end if it does not have these digests.
+/// Wraps a whole body so that it fails before its end if it does not match `digests`.
 fn verified(site: &Site, digests: Vec<Sha256>, body: BodyStream, left: Option<u64>) -> BodyStream {
     if digests.is_empty() {
         return body;
     }
     let (site, hash) = (site.name().to_owned(), Some(Context::new(&SHA256)));
-    let verified = Verified { body, digests, site, hash, left, held: None };
+    let verified = VerifyingBody { body, digests, site, hash, left, held: None };
     Box::pin(stream::try_unfold(verified, |mut verified| async move {
         Ok(verified.next().await?.map(|piece| (piece, verified)))
     }))
 }
 
 /// Verifies the response to a `GET` that passes through.
-pub(super) fn passed(
+pub(super) fn verify_passed(
     (site, policy): (&Site, &RequestPolicy),
     response: OriginResponse,
 ) -> OriginResponse {
-    let digests = expected(policy, response.status.as_u16(), &response.headers);
+    let digests = expected_digests(policy, response.status.as_u16(), &response.headers);
     OriginResponse { body: verified(site, digests, response.body, response.length), ..response }
 }
 
 impl FetchRequest {
     /// The digests that a whole body with this head must have.
     fn digests(&self, head: &ObjectHead) -> Vec<Sha256> {
-        if self.part().is_some() { Vec::new() } else { expected(&self.policy, head.status, head) }
+        if self.part().is_some() {
+            Vec::new()
+        } else {
+            expected_digests(&self.policy, head.status, head)
+        }
     }
 
     /// Whether content with these headers must be verified, and so be stored whole.
     pub(super) fn has_digest(&self, head: &impl HeaderLookup) -> bool {
-        !expected(&self.policy, 200, head).is_empty()
+        !expected_digests(&self.policy, 200, head).is_empty()
     }
 
-    /// A whole body with this head; it breaks off before its end if it does not have the digests that
-    /// the URL and the head name.
+    /// Wraps a whole body so that it fails before its end if it does not match the digests in the
+    /// URL and the head.
     pub(super) fn verified(&self, body: BodyStream, head: &ObjectHead) -> BodyStream {
         verified(&self.site, self.digests(head), body, head.length)
     }
@@ -86,13 +90,13 @@ impl FetchRequest {
         if response.length != Some(0) {
             return Ok(());
         }
-        let digests = expected(&self.policy, response.status.as_u16(), &response.headers);
+        let digests = expected_digests(&self.policy, response.status.as_u16(), &response.headers);
         check(&digests, self.site.name(), Context::new(&SHA256))
             .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
     }
 }
 
-impl Verified {
+impl VerifyingBody {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
             // With a known length the last piece is verified without waiting for the end after it.
@@ -138,7 +142,7 @@ fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError>
     Err(BodyError::new("the content does not have the digest that its URL or headers name"))
 }
 
-impl Job {
+impl FlightJob {
     /// Verifies a growing object that came from several sources.
     pub(super) async fn verify(&self, live: &Arc<Live>, length: u64) -> Result<(), String> {
         let digests = self.request.digests(live.head());
@@ -146,7 +150,7 @@ impl Job {
             return Ok(());
         }
         let mut hash = Context::new(&SHA256);
-        let mut body = body::live(Arc::clone(live), Some(0..length));
+        let mut body = body::stream_growing(Arc::clone(live), Some(0..length));
         while let Some(piece) = body.next().await {
             hash.update(&piece.map_err(|error| error.to_string())?);
         }
@@ -166,7 +170,7 @@ mod tests {
     const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
 
     #[tokio::test]
-    async fn a_wrong_body_never_ends() {
+    async fn body_with_a_wrong_digest_fails_before_its_end() {
         let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\ndigests = true";
         let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
         let key = ObjectKey::new([1; 32]);
@@ -196,7 +200,7 @@ mod tests {
         let digest = format!("sha256:{HELLO}");
         let by_url = (request(&format!("/v2/a/blobs/{digest}")), "");
         let by_header = (request("/v2/a/manifests/latest"), digest.as_str());
-        for (pieces, length, right) in [
+        for (pieces, length, is_valid) in [
             (&["hello"][..], Some(5), true),
             (&["hello"], None, true),
             (&["he", "", "l", "lo"], Some(5), true),
@@ -220,8 +224,8 @@ mod tests {
                     }
                 }
                 let whole: usize = pieces.iter().map(|piece| piece.len()).sum();
-                assert_eq!(failed, !right, "{pieces:?} {length:?} {digest}");
-                assert_eq!(sent == whole, right || whole == 0, "{pieces:?} {length:?} {digest}");
+                assert_eq!(failed, !is_valid, "{pieces:?} {length:?} {digest}");
+                assert_eq!(sent == whole, is_valid || whole == 0, "{pieces:?} {length:?} {digest}");
             }
         }
     }

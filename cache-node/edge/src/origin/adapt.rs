@@ -14,26 +14,31 @@ use http::header::{
 };
 use http::{HeaderMap, Method, StatusCode};
 
-use super::{Answered, OriginClient, OriginRequest, OriginResponse, Result};
-use crate::policy::blank::Blanker;
-use crate::policy::bounds::LifetimeBounds;
+use super::{OriginClient, OriginRequest, OriginResponse, OriginResult, Result};
+use crate::policy::json_filter::Blanker;
 use crate::policy::links::DIGESTS;
 use crate::policy::site::Site;
-use crate::policy::upstream::{AdaptedRequest, ProbeMethod, Resource, packages};
+use crate::policy::ttl_bounds::LifetimeBounds;
+use crate::policy::upstream::{AdaptedRequest, ProbeMethod, ResourceKind, packages};
 use crate::policy::{conditional, follow, hop};
 
 impl OriginClient {
-    /// Sends a request like [`OriginClient::send`], by its policy. With `follows`, redirects of reads to
-    /// hosts that the site lists are followed.
+    /// Sends a request like [`OriginClient::send`], and applies its policy. With `follows`,
+    /// redirects of reads to hosts that the site lists are followed.
     ///
     /// # Errors
-    /// When there is no response that can be trusted, or redirects lead in a circle or too far.
-    pub async fn fetch(&self, site: &Site, mut request: OriginRequest, follows: bool) -> Answered {
+    /// When there is no valid response, or redirects form a loop or are too many.
+    pub async fn fetch(
+        &self,
+        site: &Site,
+        mut request: OriginRequest,
+        follows: bool,
+    ) -> OriginResult {
         let policy = Arc::clone(&request.policy);
         policy.prepare(&request.target, &mut request.headers);
         // With the site's secret, nothing of the client's identity is sent.
         let is_as_site =
-            site.credentials.are_open() && site.credentials.are_for(request.login_facts());
+            site.credentials.is_open_to_all() && site.credentials.applies_to(request.login_facts());
         let adapted = policy.adapter.map(|adapter| {
             let is_anonymous =
                 is_as_site || site.identity.is_anonymous(&request.target, &request.headers);
@@ -47,7 +52,7 @@ impl OriginClient {
         if let Some(mut again) = again
             && policy.is_hidden_listing(response.status, &response.headers)
         {
-            Arc::make_mut(&mut again.policy).resource = Resource::Listing;
+            Arc::make_mut(&mut again.policy).resource = ResourceKind::Listing;
             // The first response must return its part of the budget.
             drop(response);
             response = Box::pin(self.exchange(site, again, follows)).await?;
@@ -66,7 +71,7 @@ impl OriginClient {
         Ok(if members.is_empty() { response } else { without_members(response, members) })
     }
 
-    async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> Answered {
+    async fn exchange(&self, site: &Site, request: OriginRequest, follows: bool) -> OriginResult {
         let is_get = request.method == Method::GET;
         let follows =
             follows && (is_get || request.method == Method::HEAD) && request.body.is_none();
@@ -76,7 +81,7 @@ impl OriginClient {
                 return Ok(not_modified);
             }
         }
-        let response = match follows && follow::is_on(site) {
+        let response = match follows && follow::is_enabled(site) {
             true => self.send_following(site, request).await?,
             false => self.send(site, request).await?,
         };
@@ -116,7 +121,7 @@ impl OriginRequest {
     }
 }
 
-/// Removes what names the exact bytes of a body that is changed here.
+/// Weakens the entity-tag and removes the digests of a body that is modified here.
 pub(super) fn mark_as_changed(headers: &mut HeaderMap) {
     DIGESTS.iter().for_each(|name| drop(headers.remove(name)));
     if let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/")) {
@@ -134,8 +139,8 @@ fn without_members(
     let mut blanker = Blanker::new(members);
     let pieces = response.body.map(Some).chain(stream::iter([None]));
     let body = Box::pin(pieces.map(move |piece| match piece {
-        Some(piece) => piece.map(|piece| Bytes::from(blanker.next(&piece))),
-        None => Ok(Bytes::from(blanker.end())),
+        Some(piece) => piece.map(|piece| Bytes::from(blanker.push(&piece))),
+        None => Ok(Bytes::from(blanker.finish())),
     }));
     OriginResponse { body, ..response }
 }

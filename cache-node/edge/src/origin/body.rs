@@ -1,8 +1,8 @@
-//! Bodies from and to origins, and the trailers after them (RFC 9110 section 6.5).
+//! Request and response bodies of origin connections, and their trailers (RFC 9110 section 6.5).
 //!
-//! Invariants: a received body ends without an error only if it is as long as declared; silence is
-//! limited; nothing is read ahead of the reader. Trailers are kept only for what passes through: nothing
-//! stored has them.
+//! Invariants: a received body ends without an error only if it has the declared length; bodies
+//! have an idle timeout; nothing is read ahead of the reader. Trailers are kept only for
+//! passed-through messages and are never stored.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,20 +17,20 @@ use http_body_util::combinators::UnsyncBoxBody;
 use parking_lot::Mutex;
 
 use super::connect::BoxError;
-use super::slots::Slot;
+use super::slots::RequestSlot;
 use crate::clock;
+use crate::idle_timer::IdleTimer;
 use crate::metrics::OriginMetrics;
 use crate::policy::hop;
-use crate::silence::Silence;
 use crate::trace::Span;
 
-/// Bytes of a body, or why it broke off.
-pub type Piece = Result<Bytes, BodyError>;
+/// The next bytes of a body, or why it failed.
+pub type BodyPiece = Result<Bytes, BodyError>;
 /// A body's bytes, in order.
-pub type BodyStream = Pin<Box<dyn Stream<Item = Piece> + Send>>;
+pub type BodyStream = Pin<Box<dyn Stream<Item = BodyPiece> + Send>>;
 
 /// A response's body as its connection returns it.
-pub(super) type Received = UnsyncBoxBody<Bytes, BoxError>;
+pub(super) type ReceivedBody = UnsyncBoxBody<Bytes, BoxError>;
 
 /// Why a body broke off.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub struct Trailers {
 }
 
 impl Trailers {
-    /// None yet; `declared` is the message's `Trailer`.
+    /// Creates an empty set of trailers; `declared` is the message's `Trailer`.
     pub(crate) fn new(declared: Option<HeaderValue>) -> Self {
         Self { declared, arrived: Arc::default() }
     }
@@ -84,25 +84,24 @@ pub struct RequestBody {
     pub trailers: Trailers,
 }
 
-/// The bytes that a connection receives of a body. The stream ends in an error if the sender is silent
-/// for too long.
+/// A body being received on a connection. The stream fails if the sender is idle for too long.
 pub(crate) struct IncomingBody<B> {
     /// `None` once the body has ended.
     body: Option<B>,
     sender: &'static str,
-    silence: Silence,
+    silence: IdleTimer,
     trailers: Trailers,
 }
 
 impl<B> IncomingBody<B> {
     /// A body that `sender` sends; `trailers` receives what follows it.
     pub(crate) fn new(body: B, sender: &'static str, limit: Duration, trailers: Trailers) -> Self {
-        Self { body: Some(body), sender, silence: Silence::new(limit), trailers }
+        Self { body: Some(body), sender, silence: IdleTimer::new(limit), trailers }
     }
 }
 
 impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Stream for IncomingBody<B> {
-    type Item = Piece;
+    type Item = BodyPiece;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = &mut *self;
@@ -112,7 +111,7 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Stream for IncomingBo
                 Some(Some(Ok(frame))) => frame,
                 Some(Some(Err(error))) => {
                     let error: BoxError = error.into();
-                    break Some(crate::text::chain(&*error));
+                    break Some(crate::text::error_chain(&*error));
                 }
                 Some(None) => break None,
                 None => {
@@ -135,19 +134,19 @@ impl<B: Body<Data = Bytes, Error: Into<BoxError>> + Unpin> Stream for IncomingBo
 
 /// A response's body, with its length verified.
 pub(super) struct OriginBody {
-    pub(super) incoming: IncomingBody<Received>,
+    pub(super) incoming: IncomingBody<ReceivedBody>,
     /// Bytes that must still arrive, if known.
     pub(super) left: Option<u64>,
-    pub(super) held: Held,
+    pub(super) held: BodyResources,
 }
 
-/// What a response's body holds until it ends.
-pub(super) struct Held {
+/// Resources that a response body holds until it ends.
+pub(super) struct BodyResources {
     pub(super) metrics: OriginMetrics,
-    /// Its place among its site's requests.
-    pub(super) slot: Slot,
+    /// The request's slot in its site's concurrency limit.
+    pub(super) slot: RequestSlot,
     /// The upload of its request, which may still go on.
-    pub(super) upload: Progress,
+    pub(super) upload: UploadProgress,
     pub(super) _span: Option<Span>,
 }
 
@@ -159,16 +158,18 @@ impl OriginBody {
                 .checked_sub(length)
                 .ok_or_else(|| BodyError::new("the origin sent more than it declared"))?;
             if piece.is_none() && *left > 0 {
-                return Err(BodyError::new(format!("the origin left {left} bytes out")));
+                return Err(BodyError::new(format!(
+                    "the origin sent {left} bytes fewer than it declared"
+                )));
             }
         }
-        self.held.metrics.received(length);
+        self.held.metrics.count_received_bytes(length);
         Ok(piece)
     }
 }
 
 impl Stream for OriginBody {
-    type Item = Piece;
+    type Item = BodyPiece;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let piece = ready!(self.incoming.poll_next_unpin(cx)).transpose();
@@ -176,7 +177,7 @@ impl Stream for OriginBody {
         if piece.is_err() {
             (self.incoming.body, self.left) = (None, None);
             if self.held.upload.lock().error.is_none() {
-                self.held.metrics.failed();
+                self.held.metrics.count_failure();
             }
         }
         Poll::Ready(piece.transpose())
@@ -187,7 +188,7 @@ impl Stream for OriginBody {
 #[derive(Default)]
 pub(super) struct UploadState {
     /// When it last made progress.
-    pub(super) moved_at: Option<Instant>,
+    pub(super) progressed_at: Option<Instant>,
     /// The connection could send more, but the client has not delivered it yet.
     pub(super) awaits_client: bool,
     /// The request failed before any byte of it was sent.
@@ -197,7 +198,7 @@ pub(super) struct UploadState {
 }
 
 /// An upload's state, shared between its body and its request.
-pub(super) type Progress = Arc<Mutex<UploadState>>;
+pub(super) type UploadProgress = Arc<Mutex<UploadState>>;
 
 /// A request's body as it is sent.
 #[derive(Default)]
@@ -206,7 +207,7 @@ pub(super) struct SendBody {
     /// Bytes that must still be sent, if known.
     left: Option<u64>,
     trailers: Trailers,
-    pub(super) progress: Progress,
+    pub(super) progress: UploadProgress,
     /// What was sent, and how many more bytes are kept; `None` if the body cannot be sent again.
     kept: Option<(Vec<Bytes>, usize)>,
 }
@@ -222,13 +223,13 @@ impl SendBody {
         }
     }
 
-    /// Keeps up to `bytes_max` of what is sent from now on, for [`SendBody::again`].
+    /// Keeps up to `bytes_max` of the bytes sent from now on, for [`SendBody::rewind`].
     pub(super) fn keep(&mut self, bytes_max: usize) {
         self.kept = Some((Vec::new(), bytes_max));
     }
 
     /// The same body from its start; `None` if more of it was sent than is kept.
-    pub(super) fn again(mut self) -> Option<Box<Self>> {
+    pub(super) fn rewind(mut self) -> Option<Box<Self>> {
         let (sent, room) = self.kept.take()?;
         let length: usize = sent.iter().map(Bytes::len).sum();
         self.left = self.left.map(|left| left + length as u64);
@@ -253,7 +254,7 @@ impl Body for SendBody {
         let polled = stream.as_mut().poll_next(cx);
         self.progress.lock().awaits_client = polled.is_pending();
         let piece = ready!(polled);
-        self.progress.lock().moved_at = Some(clock::monotonic());
+        self.progress.lock().progressed_at = Some(clock::monotonic());
         let Some(piece) = piece else {
             self.stream = None;
             let trailers = self.trailers.take();

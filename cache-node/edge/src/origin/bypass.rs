@@ -10,7 +10,7 @@ use crate::generations::Generations;
 use crate::policy::follow;
 use crate::policy::site::Site;
 
-/// Most pairs of site and host in one of two generations.
+/// Maximum number of site and host pairs per generation.
 const REPORTED_MAX: usize = 1_024;
 
 /// The sites and hosts that were logged.
@@ -23,7 +23,7 @@ impl OriginClient {
         let Some(origin) = follow::find_bypass(site, response.status, &response.headers) else {
             return;
         };
-        self.metrics.of(site.label()).count_unfollowed_redirect();
+        self.metrics.for_site(site.label()).count_unfollowed_redirect();
         let (mut reported, pair) =
             (self.bypasses.0.lock(), (site.name().into(), origin.to_string()));
         if reported.get(&pair).is_some() {

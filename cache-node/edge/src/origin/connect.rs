@@ -28,27 +28,28 @@ use tokio_rustls::TlsConnector;
 use tower_service::Service;
 
 use super::proxy;
-use super::tracked::Tracked;
+use super::tracked::TrackedConnection;
 use crate::clock;
 use crate::policy::address::may_be_origin;
 use crate::policy::egress::{Egress, Proxy};
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 use crate::socket::Socket;
 use crate::tasks::Tasks;
 
 /// Addresses tried for one connection.
 const ADDRESSES_MAX: usize = 8;
-/// Between the starts of two attempts, unless one fails sooner, in milliseconds (RFC 8305 section 8).
+/// Delay between connection attempts unless one fails sooner, in milliseconds (RFC 8305 section 8).
 const ATTEMPT_MS: u64 = 250;
 
 pub(super) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Why there is no client.
+/// Why the origin client could not be created.
 #[derive(Debug, thiserror::Error)]
 #[error("TLS towards origins cannot be set up: {0}")]
 pub struct OriginSetupError(#[from] rustls::Error);
 
-/// The system's root certificates. To have none is no fault by itself: origins may all be plain HTTP.
+/// Loads the system's root certificates. Finding none is not an error, since all origins may use
+/// plain HTTP.
 pub(super) fn load_system_roots() -> RootCertStore {
     let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
     roots.add_parsable_certificates(found.certs);
@@ -63,7 +64,7 @@ pub(super) fn load_system_roots() -> RootCertStore {
 }
 
 /// Begins a TLS configuration that trusts `roots`.
-pub(super) fn trusting(
+pub(super) fn tls_builder(
     roots: Arc<RootCertStore>,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, OriginSetupError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -74,9 +75,9 @@ pub(super) fn trusting(
 
 /// Spawns the tasks of connections.
 #[derive(Clone, Debug)]
-pub(super) struct Connections(pub(super) Tasks);
+pub(super) struct ConnectionExecutor(pub(super) Tasks);
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Connections {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for ConnectionExecutor {
     fn execute(&self, connection: F) {
         self.0.spawn_until_stopped("origin-connection", connection);
     }
@@ -84,17 +85,17 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Connect
 
 /// Opens connections.
 #[derive(Clone, Debug)]
-pub(super) struct Connector {
+pub(super) struct OriginConnector {
     tls: Arc<ClientConfig>,
     /// Replaces the host in TLS.
     server_name: Option<ServerName<'static>>,
     egress: Arc<Egress>,
-    mark: Option<Mark>,
+    mark: Option<RawTargetMark>,
     /// Which addresses may be connected to.
     allows_address: fn(IpAddr) -> bool,
 }
 
-impl Connector {
+impl OriginConnector {
     /// Connects directly.
     pub(super) fn new(tls: ClientConfig) -> Self {
         Self {
@@ -110,17 +111,17 @@ impl Connector {
     /// this machine, so only `https://` goes through a proxy.
     pub(super) fn for_identity_endpoints(&self) -> Self {
         let egress = Egress { http: None, ..Egress::clone(&self.egress) };
-        Self { allows_address: |_| true, ..self.through(egress) }
+        Self { allows_address: |_| true, ..self.with_egress(egress) }
     }
 
-    /// The same, offering these protocols by ALPN.
-    pub(super) fn offering(&self, alpn: &[&[u8]]) -> Self {
+    /// Returns a copy that offers these ALPN protocols.
+    pub(super) fn with_alpn(&self, alpn: &[&[u8]]) -> Self {
         let mut tls = ClientConfig::clone(&self.tls);
         tls.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
         Self { tls: Arc::new(tls), ..self.clone() }
     }
 
-    /// The same, with other TLS settings.
+    /// Returns a copy with other TLS settings.
     pub(super) fn with_tls(
         &self,
         tls: ClientConfig,
@@ -129,8 +130,8 @@ impl Connector {
         Self { tls: Arc::new(tls), server_name, ..self.clone() }
     }
 
-    /// The same, through the proxies of `egress`.
-    pub(super) fn through(&self, egress: Egress) -> Self {
+    /// Returns a copy that connects through the proxies of `egress`.
+    pub(super) fn with_egress(&self, egress: Egress) -> Self {
         Self { egress: Arc::new(egress), ..self.clone() }
     }
 
@@ -139,13 +140,13 @@ impl Connector {
         self.egress.find_proxy(uri).filter(|_| uri.scheme() != Some(&Scheme::HTTPS))
     }
 
-    /// The same, for requests whose targets are hidden by `mark`.
-    pub(super) fn revealing(&self, mark: &Mark) -> Self {
+    /// Returns a copy that restores targets hidden by `mark`.
+    pub(super) fn with_mark(&self, mark: &RawTargetMark) -> Self {
         Self { mark: Some(mark.clone()), ..self.clone() }
     }
 
     /// Connects to the URI's host.
-    pub(super) async fn open(&self, uri: &Uri) -> Result<Tracked, BoxError> {
+    pub(super) async fn open(&self, uri: &Uri) -> Result<TrackedConnection, BoxError> {
         let host = uri.host().unwrap_or("").trim_start_matches('[').trim_end_matches(']');
         let is_https = uri.scheme() == Some(&Scheme::HTTPS);
         let port = uri.port_u16().unwrap_or(if is_https { 443 } else { 80 });
@@ -166,14 +167,14 @@ impl Connector {
         } else {
             Socket::Left(tcp)
         };
-        let mut tracked = Tracked::new(socket, round_trip, self.mark.clone());
+        let mut tracked = TrackedConnection::new(socket, round_trip, self.mark.clone());
         tracked.ends_at_proxy = proxy.is_some() && !is_https;
         Ok(tracked)
     }
 }
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Tracked>;
+impl Service<Uri> for OriginConnector {
+    type Response = TokioIo<TrackedConnection>;
     type Error = BoxError;
     type Future = Pin<Box<dyn Future<Output = Result<Self::Response, BoxError>> + Send>>;
 
@@ -188,16 +189,16 @@ impl Service<Uri> for Connector {
 }
 
 /// An open connection, and how long its handshake took: one round trip.
-type Open = (TcpStream, Duration);
+type Dialed = (TcpStream, Duration);
 
 /// Connects to a port of a host, by name or address.
-async fn dial(host: &str, port: u16, allows_address: fn(IpAddr) -> bool) -> io::Result<Open> {
+async fn dial(host: &str, port: u16, allows_address: fn(IpAddr) -> bool) -> io::Result<Dialed> {
     let found = tokio::net::lookup_host((host, port)).await?;
-    race(take_turns(found.filter(|address| allows_address(address.ip())).collect())).await
+    race(interleave_families(found.filter(|address| allows_address(address.ip())).collect())).await
 }
 
 /// Connects to the proxy for `host`.
-async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Open> {
+async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Dialed> {
     if host.parse().is_ok_and(|address| !may_be_origin(address)) {
         return Err(io::Error::other("no origin may have this address"));
     }
@@ -210,9 +211,9 @@ async fn dial_proxy(proxy: &Proxy, host: &str) -> io::Result<Open> {
     opened.await.map_err(|error| io::Error::other(format!("the proxy {}: {error}", proxy.url)))
 }
 
-/// PURE. The first addresses, the families in turns, beginning with that of the first one (RFC 8305
-/// section 4).
-fn take_turns(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
+/// PURE. Interleaves the address families, starting with that of the first address, and keeps the
+/// first few (RFC 8305 section 4).
+fn interleave_families(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let (mut v4, mut v6) = (0, 0);
     let with_turn = addresses.into_iter().map(|address| {
         let turn = if address.is_ipv6() { &mut v6 } else { &mut v4 };
@@ -225,7 +226,7 @@ fn take_turns(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 }
 
 /// Connects to whichever address answers first (RFC 8305 section 5).
-async fn race(addresses: Vec<SocketAddr>) -> io::Result<Open> {
+async fn race(addresses: Vec<SocketAddr>) -> io::Result<Dialed> {
     let none = "the name has no address, or none that an origin may have";
     let mut failure = io::Error::new(io::ErrorKind::NotFound, none);
     let mut waiting = addresses.into_iter();
@@ -250,7 +251,7 @@ async fn race(addresses: Vec<SocketAddr>) -> io::Result<Open> {
     }
 }
 
-async fn open(address: SocketAddr) -> io::Result<Open> {
+async fn open(address: SocketAddr) -> io::Result<Dialed> {
     let start = clock::monotonic();
     let tcp = TcpStream::connect(address).await?;
     let round_trip = clock::since(start);
@@ -271,10 +272,10 @@ mod tests {
     /// No connection is opened: only the decisions are compared.
     #[test]
     fn only_identity_endpoints_may_have_metadata_addresses_and_these_get_no_proxy() {
-        let tls = trusting(Arc::new(RootCertStore::empty())).unwrap().with_no_client_auth();
+        let tls = tls_builder(Arc::new(RootCertStore::empty())).unwrap().with_no_client_auth();
         let proxy = Proxy::parse("proxy.test:3128");
         let egress = Egress { http: proxy.clone(), https: proxy, exemptions: Vec::new() };
-        let origins = Connector::new(tls).through(egress);
+        let origins = OriginConnector::new(tls).with_egress(egress);
         let endpoints = origins.for_identity_endpoints();
         for address in ["169.254.169.254", "169.254.170.23", "fd00:ec2::23", "fd20:ce::254"] {
             let address = address.parse().unwrap();
@@ -285,29 +286,31 @@ mod tests {
     }
 
     #[test]
-    fn families_take_turns() {
+    fn address_families_are_interleaved() {
         let all = addresses(&["[::1]:1", "[::2]:1", "[::3]:1", "127.0.0.1:1", "127.0.0.2:1"]);
         let turns = addresses(&["[::1]:1", "127.0.0.1:1", "[::2]:1", "127.0.0.2:1", "[::3]:1"]);
-        assert_eq!(take_turns(all), turns);
+        assert_eq!(interleave_families(all), turns);
         let v4_first = addresses(&["127.0.0.1:1", "127.0.0.2:1", "[::1]:1"]);
-        assert_eq!(take_turns(v4_first), addresses(&["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"]));
-        assert_eq!(take_turns(Vec::new()), []);
-        // The other family has its turn however many the first one has.
+        assert_eq!(
+            interleave_families(v4_first),
+            addresses(&["127.0.0.1:1", "[::1]:1", "127.0.0.2:1"])
+        );
+        assert_eq!(interleave_families(Vec::new()), []);
+        // The second family comes second, however many addresses the first has.
         let mut many = addresses(&["[::1]:1"; 20]);
         many.extend(addresses(&["127.0.0.1:1"]));
-        let turns = take_turns(many);
+        let turns = interleave_families(many);
         assert_eq!((turns.len(), turns[1]), (ADDRESSES_MAX, "127.0.0.1:1".parse().unwrap()));
     }
 
-    /// A listener that never accepts, with as many connections as fit: what comes now is not
-    /// answered.
-    struct Dead {
+    /// A listener with a full backlog, so that new connection attempts get no response.
+    struct UnresponsiveListener {
         address: SocketAddr,
         _listener: socket2::Socket,
         _queued: Vec<socket2::Socket>,
     }
 
-    fn dead() -> Dead {
+    fn unresponsive_listener() -> UnresponsiveListener {
         use socket2::{Domain, Socket, Type};
         let listener = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
@@ -318,7 +321,7 @@ mod tests {
         for _ in 0..16 {
             let one = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
             if one.connect_timeout(&address.into(), Duration::from_millis(100)).is_err() {
-                return Dead { address, _listener: listener, _queued: queued };
+                return UnresponsiveListener { address, _listener: listener, _queued: queued };
             }
             queued.push(one);
         }
@@ -326,19 +329,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn dead_addresses_cost_a_moment_each() {
-        let (one, other) = (dead(), dead());
-        let living = TcpListener::bind("127.0.0.1:0").unwrap();
-        let there = living.local_addr().unwrap();
+    async fn unresponsive_addresses_cause_only_a_short_delay() {
+        let (one, other) = (unresponsive_listener(), unresponsive_listener());
+        let working = TcpListener::bind("127.0.0.1:0").unwrap();
+        let working_address = working.local_addr().unwrap();
         let refused: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        // Both attempts before it go on while the living address is tried.
-        let raced = race(vec![one.address, refused, other.address, there]);
+        // The two unresponsive attempts are still pending when the working address is tried.
+        let raced = race(vec![one.address, refused, other.address, working_address]);
         let (tcp, _) = tokio::time::timeout(Duration::from_secs(3), raced).await.unwrap().unwrap();
-        assert_eq!(tcp.peer_addr().unwrap(), there);
+        assert_eq!(tcp.peer_addr().unwrap(), working_address);
     }
 
     #[tokio::test]
-    async fn the_last_failure_is_told() {
+    async fn last_failure_is_returned() {
         let refused: SocketAddr = "127.0.0.1:1".parse().unwrap();
         let error = race(vec![refused, refused]).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);

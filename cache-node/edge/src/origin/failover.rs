@@ -6,11 +6,11 @@
 
 use http::StatusCode;
 
-use super::body::{Held, Progress, SendBody};
+use super::body::{BodyResources, SendBody, UploadProgress};
 use super::replay::ReplayableBody;
 use super::{
-    Answered, Destination, OriginClient, OriginError, OriginRequest, failure, head, interim,
-    is_repeatable, step, timeout,
+    Destination, OriginClient, OriginError, OriginRequest, OriginResult, failure, head, interim,
+    is_repeatable, spans, timeout,
 };
 use crate::clock;
 use crate::policy::site::Site;
@@ -20,12 +20,16 @@ const UNAVAILABLE: [StatusCode; 3] =
     [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
 
 impl OriginClient {
-    /// Tries the origins in the order of [`super::health::Health::order`]. If all fail, the result is
-    /// the last response, or the last error if there was no response.
-    pub(super) async fn try_origins(&self, site: &Site, mut request: OriginRequest) -> Answered {
+    /// Tries the origins in the order of [`super::health::OriginHealth::order`]. If all fail, the
+    /// result is the last response, or the last error if there was no response.
+    pub(super) async fn try_origins(
+        &self,
+        site: &Site,
+        mut request: OriginRequest,
+    ) -> OriginResult {
         let login = self.login(site, &mut request).await?;
         let permit = self.admit(site, &mut request).await?;
-        let slot = self.slot(site).await?;
+        let slot = self.acquire_slot(site).await?;
         let origins = permit.skip_paused(self.health.order(clock::monotonic(), site));
         let is_idempotent = is_repeatable(&request.method, true);
         let keeps_copy = is_idempotent && origins.len() > 1;
@@ -38,11 +42,11 @@ impl OriginClient {
             }
             let (to, next_body) = (Destination { site, origin }, next_body.flatten());
             // Created before anything is awaited: a request with a body is not `Sync`.
-            let mut head = head::head(&self.mark, to, &request, next_body.as_ref())?;
+            let mut head = head::build_head(&self.mark, to, &request, next_body.as_ref())?;
             if let Some(target) = request.policy.redirected_from.clone() {
                 head.extensions_mut().insert(super::follow::RedirectedFrom(target));
             }
-            let mut span = step::begin(to, &request);
+            let mut span = spans::start_span(to, &request);
             if let Some(span) = &span {
                 span.trace().write(head.headers_mut());
             }
@@ -53,14 +57,14 @@ impl OriginClient {
             let upload = next_body.progress.clone();
             let sent = self.send_as(login.as_ref(), to, head, next_body).await;
             let sent = sent.map_err(|error| failure::attribute_error(error, &upload));
-            step::end(span.as_mut(), &sent);
+            spans::record_result(span.as_mut(), &sent);
             let fails_over = match sent {
                 Ok(checked) => {
                     permit.apply_retry_after(to, &checked.parts);
                     let is_unavailable = UNAVAILABLE.contains(&checked.parts.status);
                     match is_unavailable {
-                        true => self.health.failed(clock::monotonic(), to, 1),
-                        false => self.health.answered(clock::monotonic(), to),
+                        true => self.health.record_failures(clock::monotonic(), to, 1),
+                        false => self.health.record_success(clock::monotonic(), to),
                     };
                     outcome = Ok((checked, upload, span));
                     is_unavailable && is_idempotent
@@ -80,16 +84,16 @@ impl OriginClient {
             }
         }
         let (checked, upload, span) = outcome?;
-        let metrics = self.metrics.of(site.label());
-        let held = Held { metrics, slot, upload, _span: span };
+        let metrics = self.metrics.for_site(site.label());
+        let held = BodyResources { metrics, slot, upload, _span: span };
         Ok(permit.attach(checked.into_response(site, held)))
     }
 
-    fn record_failure(&self, to: Destination<'_>, error: &OriginError, upload: &Progress) {
+    fn record_failure(&self, to: Destination<'_>, error: &OriginError, upload: &UploadProgress) {
         tracing::debug!(site = to.site.name(), %error, "an origin gave no response");
         // A healthy origin may close the connection of a client that is too slow.
         if !matches!(error, OriginError::Malformed { .. }) && !upload.lock().awaits_client {
-            self.health.failed(clock::monotonic(), to, 1);
+            self.health.record_failures(clock::monotonic(), to, 1);
         }
     }
 }

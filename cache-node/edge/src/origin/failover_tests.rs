@@ -5,7 +5,7 @@ use futures::{StreamExt, stream};
 use tokio::net::TcpSocket;
 
 use super::replay::ReplayableBody;
-use super::tests::{HELLO, Rig, Then, collect, site, upload};
+use super::tests::{AfterResponse, HELLO, OriginRig, collect, site, upload};
 use super::*;
 
 const BUSY: &str = "HTTP/1.1 503 Busy\r\nRetry-After: 7\r\nContent-Length: 4\r\n\r\nbusy";
@@ -18,7 +18,7 @@ fn refusing_origin() -> (TcpSocket, String) {
     (socket, url)
 }
 
-fn url(rig: &Rig) -> String {
+fn url(rig: &OriginRig) -> String {
     rig.site("").origin()
 }
 
@@ -30,7 +30,7 @@ fn site_with(first: &str, more: &[&str], keys: &str) -> Arc<Site> {
 async fn an_unsent_request_goes_to_the_next_origin_with_its_body() {
     let (_socket, dead) = refusing_origin();
     for (first, keys) in [(dead.clone(), ""), (dead.replace("http:", "https:"), "http2 = true")] {
-        let next = Rig::new(&[(HELLO, Then::Keep)]).await;
+        let next = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
         let site = site_with(&first, &[&url(&next)], keys);
         for body in [upload(Some(4), &["ab", "cd"]), None] {
             assert_eq!(collect(next.send_to(&site, "POST", body).await).await.unwrap(), "hello");
@@ -41,8 +41,9 @@ async fn an_unsent_request_goes_to_the_next_origin_with_its_body() {
 
 #[tokio::test]
 async fn a_post_that_was_sent_goes_to_no_other_origin() {
-    for script in [&[("", Then::Close)], &[(BUSY, Then::Keep)]] {
-        let (first, next) = (Rig::new(script).await, Rig::new(&[(HELLO, Then::Keep)]).await);
+    for script in [&[("", AfterResponse::Close)], &[(BUSY, AfterResponse::Keep)]] {
+        let (first, next) =
+            (OriginRig::new(script).await, OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await);
         let site = site_with(&url(&first), &[&url(&next)], "");
         for body in [upload(Some(2), &["ab"]), None] {
             let sent = first.send_to(&site, "POST", body).await;
@@ -54,14 +55,14 @@ async fn a_post_that_was_sent_goes_to_no_other_origin() {
 
 #[tokio::test]
 async fn idempotent_requests_go_to_the_next_origin_after_502_503_and_504() {
-    let first = Rig::new(&[
-        ("HTTP/1.1 500 X\r\nContent-Length: 0\r\n\r\n", Then::Keep),
-        ("HTTP/1.1 502 X\r\nContent-Length: 0\r\n\r\n", Then::Keep),
-        (BUSY, Then::Keep),
-        ("HTTP/1.1 504 X\r\nContent-Length: 0\r\n\r\n", Then::Keep),
+    let first = OriginRig::new(&[
+        ("HTTP/1.1 500 X\r\nContent-Length: 0\r\n\r\n", AfterResponse::Keep),
+        ("HTTP/1.1 502 X\r\nContent-Length: 0\r\n\r\n", AfterResponse::Keep),
+        (BUSY, AfterResponse::Keep),
+        ("HTTP/1.1 504 X\r\nContent-Length: 0\r\n\r\n", AfterResponse::Keep),
     ])
     .await;
-    let next = Rig::new(&[(HELLO, Then::Keep)]).await;
+    let next = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     let site = site_with(&url(&first), &[&url(&next)], "health = { retry_ms = 600000 }");
     assert_eq!(first.send_to(&site, "GET", None).await.unwrap().status, 500);
     for (method, body) in [("GET", None), ("PUT", upload(Some(4), &["ab", "cd"])), ("DELETE", None)]
@@ -77,7 +78,8 @@ async fn idempotent_requests_go_to_the_next_origin_after_502_503_and_504() {
 
 #[tokio::test]
 async fn a_503_is_returned_if_no_other_origin_responds() {
-    let (first, (_socket, dead)) = (Rig::new(&[(BUSY, Then::Keep)]).await, refusing_origin());
+    let (first, (_socket, dead)) =
+        (OriginRig::new(&[(BUSY, AfterResponse::Keep)]).await, refusing_origin());
     let site = site_with(&url(&first), &[&dead], "");
     let response = first.send_to(&site, "GET", None).await.unwrap();
     assert_eq!(response.headers["retry-after"], "7");
@@ -86,8 +88,8 @@ async fn a_503_is_returned_if_no_other_origin_responds() {
 
 #[tokio::test]
 async fn round_robin_shares_requests_among_the_origins_that_are_up() {
-    let one = Rig::new(&[(HELLO, Then::Keep)]).await;
-    let two = Rig::new(&[(HELLO, Then::Keep)]).await;
+    let one = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
+    let two = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     let (_socket, dead) = refusing_origin();
     let keys = "balance = \"round-robin\"\nhealth = { failures = 1, retry_ms = 600000 }";
     let site = site_with(&dead, &[&url(&one), &url(&two)], keys);

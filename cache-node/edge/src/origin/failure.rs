@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use hyper_util::client::legacy::Error as ClientError;
 
-use super::body::Progress;
+use super::body::UploadProgress;
 use super::connect::BoxError;
 use super::{Destination, OriginError};
 use crate::clock;
-use crate::text::chain;
+use crate::text::error_chain;
 
-/// Parts of a time limit that are waited for one by one.
-const PATIENCE_STEPS: u32 = 30;
+/// Number of separate sleeps that a connect timeout is split into.
+const TIMEOUT_STEPS: u32 = 30;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum SendFailure {
     /// The origin had closed a pooled connection before the request reached it.
     #[error("it closed the connection")]
     Race,
@@ -25,8 +25,8 @@ pub(super) enum Failure {
     Connection(BoxError),
     /// A connection, but no head in time.
     #[error("no response head in time")]
-    Silent,
-    /// A connection over which nothing arrived any more, not even an answer to a ping.
+    HeadTimeout,
+    /// The connection stopped receiving anything, including ping replies.
     #[error("its connection fell silent")]
     ConnectionSilent,
     #[error("a malformed Content-Length or Transfer-Encoding")]
@@ -37,7 +37,7 @@ pub(super) enum Failure {
     Http2(h2::Error),
 }
 
-impl Failure {
+impl SendFailure {
     /// Whether there was no connection, so that the origin has received no byte of the request.
     pub(super) fn is_before_sending(&self) -> bool {
         match self {
@@ -49,7 +49,7 @@ impl Failure {
 
     pub(super) fn into_error(self, to: Destination<'_>) -> OriginError {
         let is_malformed = match &self {
-            Self::Silent => return to.timeout(),
+            Self::HeadTimeout => return to.timeout(),
             Self::Framing => true,
             Self::Client(error) => {
                 let hyper = error.source().and_then(|source| source.downcast_ref::<hyper::Error>());
@@ -58,14 +58,14 @@ impl Failure {
             Self::Http2(error) => error.is_library(),
             _ => false,
         };
-        let reason = chain(&self);
+        let reason = error_chain(&self);
         if is_malformed { to.malformed(reason) } else { to.unreachable(reason) }
     }
 }
 
 /// Replaces `error` by [`OriginError::Upload`] if the client caused it: its body broke off, or the time
 /// limit expired while the origin waited for more of it.
-pub(super) fn attribute_error(error: OriginError, upload: &Progress) -> OriginError {
+pub(super) fn attribute_error(error: OriginError, upload: &UploadProgress) -> OriginError {
     let upload = upload.lock();
     let reason = match (&upload.error, &error) {
         (Some(cause), _) => cause.to_string(),
@@ -77,26 +77,30 @@ pub(super) fn attribute_error(error: OriginError, upload: &Progress) -> OriginEr
     OriginError::Upload { reason }
 }
 
-/// The outcome of `connecting`, unless [`patience`] ends first.
-pub(super) async fn within<F: Future>(limit: Duration, connecting: F) -> Option<F::Output> {
+/// Awaits `connecting`, or returns `None` if [`sleep_in_steps`] finishes first.
+pub(super) async fn with_connect_timeout<F: Future>(
+    limit: Duration,
+    connecting: F,
+) -> Option<F::Output> {
     tokio::select! {
         biased;
         outcome = connecting => Some(outcome),
-        () = patience(limit) => None,
+        () = sleep_in_steps(limit) => None,
     }
 }
 
-/// Lasts for `limit`, and longer on a busy machine: the origin is not to blame for delays of this node.
-pub(super) async fn patience(limit: Duration) {
-    for _ in 0..PATIENCE_STEPS {
-        tokio::time::sleep(limit / PATIENCE_STEPS).await;
+/// Sleeps for `limit`, and longer on an overloaded machine, so that this node's own delays do not
+/// count against the origin.
+pub(super) async fn sleep_in_steps(limit: Duration) {
+    for _ in 0..TIMEOUT_STEPS {
+        tokio::time::sleep(limit / TIMEOUT_STEPS).await;
     }
 }
 
-/// Waits for the head; an upload that makes progress does not count as silence.
-pub(super) async fn wait<F: Future + Unpin>(
-    mut answer: F,
-    progress: &Progress,
+/// Waits for the response head. Progress of the upload restarts the timeout.
+pub(super) async fn wait_for_head<F: Future + Unpin>(
+    mut response: F,
+    progress: &UploadProgress,
     limit: Duration,
 ) -> Option<F::Output> {
     let mut since = clock::monotonic();
@@ -105,9 +109,9 @@ pub(super) async fn wait<F: Future + Unpin>(
         if left.is_zero() {
             return None;
         }
-        match tokio::time::timeout(left, &mut answer).await {
-            Ok(answered) => return Some(answered),
-            Err(_) => since = progress.lock().moved_at.filter(|last| *last > since)?,
+        match tokio::time::timeout(left, &mut response).await {
+            Ok(result) => return Some(result),
+            Err(_) => since = progress.lock().progressed_at.filter(|last| *last > since)?,
         }
     }
 }

@@ -1,9 +1,9 @@
-//! Requests whose redirects are followed here, so that the content is stored under the URL that the client
-//! requested. [`crate::policy::follow`] decides where to go and what to send there.
+//! Follows redirects on this node, so that the content is stored under the URL that the client
+//! requested. [`crate::policy::follow`] decides where to go and what to send.
 //!
-//! Invariants: each request begins at the site's origin, so that no signed target is kept and none expires
-//! between two requests; what another host says when it refuses stays here, since it may quote the signed
-//! request. Requests to other hosts have the site's time-outs, places and metrics.
+//! Invariants: every request starts at the site's origin, so no signed target is kept or expires
+//! between requests; another host's error text is never forwarded, since it may quote the signed
+//! request. Requests to other hosts use the site's timeouts, slots and metrics.
 
 use std::sync::Arc;
 
@@ -11,10 +11,12 @@ use futures::stream;
 use http::header::{CONTENT_RANGE, CONTENT_TYPE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 
-use super::{Answered, OriginClient, OriginError, OriginRequest, OriginResponse, Result, Trailers};
-use crate::policy::bounds::LifetimeBounds;
-use crate::policy::follow::{self, ContentSource, Leads, Place};
+use super::{
+    OriginClient, OriginError, OriginRequest, OriginResponse, OriginResult, Result, Trailers,
+};
+use crate::policy::follow::{self, ContentSource, RedirectOutcome, RequestDestination};
 use crate::policy::site::Site;
+use crate::policy::ttl_bounds::LifetimeBounds;
 use crate::policy::upstream::describe_error;
 
 /// [`crate::policy::upstream::RequestPolicy::redirected_from`], as an extension of a request's head.
@@ -28,7 +30,7 @@ pub(super) fn find_token_target(head: &Request<()>) -> String {
 }
 
 impl OriginRequest {
-    /// The same request without a body, to be sent to one of several places.
+    /// Copies the request without its body.
     pub(super) fn copy(&self) -> Self {
         Self {
             method: self.method.clone(),
@@ -46,107 +48,121 @@ impl OriginRequest {
 }
 
 impl OriginClient {
-    /// Follows redirects, and once more from the start if the host that they lead to refuses the request,
-    /// as it does when a signature has expired.
-    pub(super) async fn send_following(&self, site: &Site, request: OriginRequest) -> Answered {
-        let mut answered = self.follow(site, request.copy()).await?;
-        if let Err(error) = &answered {
+    /// Follows redirects, and starts over once if the final host refuses the request, as it does
+    /// when a signature has expired.
+    pub(super) async fn send_following(&self, site: &Site, request: OriginRequest) -> OriginResult {
+        let mut result = self.follow(site, request.copy()).await?;
+        if let Err(error) = &result {
             tracing::debug!(site = site.name(), %error, "resolving a redirect again");
-            answered = self.follow(site, request).await?;
+            result = self.follow(site, request).await?;
         }
-        answered.inspect_err(|_| self.metrics.of(site.label()).failed())
+        result.inspect_err(|_| self.metrics.for_site(site.label()).count_failure())
     }
 
-    /// Follows redirects to their end. The inner error says that the last host does not accept what a
-    /// redirect promised: then the next attempt may succeed.
-    async fn follow(&self, site: &Site, mut request: OriginRequest) -> Result<Answered> {
-        let misled = |reason| OriginError::Malformed { origin: site.origin(), reason };
-        let mut place = Place { elsewhere: None, target: request.target.clone() };
+    /// Follows redirects to the end. The inner error means that the final host refused the
+    /// redirected request, so a new attempt may succeed.
+    async fn follow(&self, site: &Site, mut request: OriginRequest) -> Result<OriginResult> {
+        let bad_redirect = |reason| OriginError::Malformed { origin: site.origin(), reason };
+        let mut destination =
+            RequestDestination { other_host: None, target: request.target.clone() };
         let mut headers = request.headers.clone();
         let mut redirects: Vec<(StatusCode, HeaderMap)> = Vec::new();
-        let (mut seen, mut linked) = (Vec::new(), None);
+        let (mut visited, mut linked) = (Vec::new(), None);
         let mut response = loop {
-            let (target, headers_here) = (place.target.clone(), headers.clone());
-            let mut sent = OriginRequest { target, headers: headers_here, ..request.copy() };
+            let (target, hop_headers) = (destination.target.clone(), headers.clone());
+            let mut sent = OriginRequest { target, headers: hop_headers, ..request.copy() };
             if sent.is_probe && linked.is_some() {
                 // The origin has allowed the `GET` and named the content. Only the length is missing.
                 sent.method = Method::HEAD;
                 sent.headers.remove(RANGE);
             }
-            let response = match &place.elsewhere {
+            let response = match &destination.other_host {
                 None => self.send(site, sent).await?,
-                Some(origin) => self.send_elsewhere(&site.elsewhere(origin.clone()), sent).await?,
+                Some(origin) => {
+                    self.send_elsewhere(&site.for_other_host(origin.clone()), sent).await?
+                }
             };
-            let next = match follow::leads(site, &place, response.status, &response.headers) {
-                Leads::Here => break response,
-                Leads::Unlisted(host) if redirects.is_empty() => {
+            let next = match follow::resolve_redirect(
+                site,
+                &destination,
+                response.status,
+                &response.headers,
+            ) {
+                RedirectOutcome::NotRedirect => break response,
+                RedirectOutcome::Unlisted(host) if redirects.is_empty() => {
                     tracing::debug!(site = site.name(), host, "a client follows a redirect itself");
                     return Ok(Ok(response));
                 }
-                Leads::Unlisted(host) => {
-                    return Err(misled(format!(
+                RedirectOutcome::Unlisted(host) => {
+                    return Err(bad_redirect(format!(
                         "a redirect that was followed leads on to {host}, which the site does not \
                          follow: add its host to follow"
                     )));
                 }
-                Leads::To(next) => next,
+                RedirectOutcome::Follow(next) => next,
             };
-            if next == place || seen.contains(&next) || seen.len() == follow::REDIRECTS_MAX {
+            if next == destination
+                || visited.contains(&next)
+                || visited.len() == follow::REDIRECTS_MAX
+            {
                 let reason = "redirects that were followed lead in a circle or too far";
-                return Err(misled(reason.to_owned()));
+                return Err(bad_redirect(reason.to_owned()));
             }
-            let leaves = next.elsewhere != place.elsewhere;
-            if place.elsewhere.is_none() {
+            let changes_host = next.other_host != destination.other_host;
+            if destination.other_host.is_none() {
                 linked = linked.or_else(|| follow::linked_tag(&response.headers));
                 Arc::make_mut(&mut request.policy).follow_redirect(
                     site,
-                    &place.target,
+                    &destination.target,
                     &next.target,
                 );
             }
-            seen.push(std::mem::replace(&mut place, next));
+            visited.push(std::mem::replace(&mut destination, next));
             let OriginResponse { status, headers: redirect, .. } = response;
-            let answer = follow::answer_of_redirect(&request.method, &headers, &redirect);
-            headers = follow::next_headers(&headers, &redirect, leaves);
+            let direct_response =
+                follow::response_from_redirect(&request.method, &headers, &redirect);
+            headers = follow::next_headers(&headers, &redirect, changes_host);
             redirects.push((status, redirect));
-            if let Some((status, length)) = answer {
+            if let Some((status, length)) = direct_response {
                 break without_body(status, HeaderMap::new(), length);
             }
         };
-        if let Some(origin) = &place.elsewhere
+        if let Some(origin) = &destination.other_host
             && follow::is_refusal(response.status)
         {
             let reason = format!("its redirect to {origin} is answered with {}", response.status);
-            return Ok(Err(misled(reason)));
+            return Ok(Err(bad_redirect(reason)));
         }
         let mut pages = Vec::new();
         if !redirects.is_empty() {
-            pages = follow::page_links(&place, &response.headers);
-            response.source = ContentSource::new(site, &place, linked.as_ref(), &response.headers);
+            pages = follow::page_links(&destination, &response.headers);
+            response.source =
+                ContentSource::new(site, &destination, linked.as_ref(), &response.headers);
             let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
-            bounds.apply_behind_redirect(site, &place, &mut response.headers);
+            bounds.apply_behind_redirect(site, &destination, &mut response.headers);
         }
         for (status, redirect) in redirects.iter().rev() {
-            response.headers = follow::joined((*status, redirect), &response.headers, &site.rules);
+            response.headers =
+                follow::merge_headers((*status, redirect), &response.headers, &site.rules);
         }
         follow::add_links(&mut response.headers, &pages);
         Ok(Ok(response))
     }
 
     /// Sends a request to another host, to which a redirect leads.
-    async fn send_elsewhere(&self, there: &Site, request: OriginRequest) -> Answered {
+    async fn send_elsewhere(&self, other_host: &Site, request: OriginRequest) -> OriginResult {
         let request = OriginRequest { interims: None, confirmed: false, ..request };
-        let response = self.send(there, request.copy()).await?;
+        let response = self.send(other_host, request.copy()).await?;
         let status = response.status;
         let refuses = follow::is_refusal(status) || status == StatusCode::METHOD_NOT_ALLOWED;
         if request.method == Method::HEAD && refuses {
             // Many signatures are for `GET` alone.
             let mut first_byte = OriginRequest { method: Method::GET, ..request };
             first_byte.headers.insert(RANGE, HeaderValue::from_static("bytes=0-0"));
-            return Ok(head_of(self.send(there, first_byte).await?));
+            return Ok(to_head_response(self.send(other_host, first_byte).await?));
         }
         Ok(match is_error(status) {
-            true => replace_error(there, &request.method, &response),
+            true => replace_error(other_host, &request.method, &response),
             false => response,
         })
     }
@@ -155,7 +171,7 @@ impl OriginClient {
 /// Another host's error without its text, which may quote the signed request.
 fn replace_error(site: &Site, method: &Method, error: &OriginResponse) -> OriginResponse {
     const DETAIL: &str = "the host that the origin redirects to answered with an error";
-    let headers = follow::headers_of_error(&error.headers);
+    let headers = follow::error_headers(&error.headers);
     let mut response = without_body(error.status, headers, Some(0));
     if let Some(document) =
         describe_error(site, error.status, DETAIL).filter(|_| method == Method::GET)
@@ -167,19 +183,19 @@ fn replace_error(site: &Site, method: &Method, error: &OriginResponse) -> Origin
     response
 }
 
-/// The response to `HEAD`, by the response to a `GET` for the first byte.
-fn head_of(response: OriginResponse) -> OriginResponse {
+/// Derives the response to `HEAD` from the response to a `GET` for the first byte.
+fn to_head_response(response: OriginResponse) -> OriginResponse {
     let OriginResponse { status, mut headers, length, .. } = response;
     let range = headers.remove(CONTENT_RANGE);
     let total = range.and_then(|range| range.to_str().ok()?.rsplit('/').next()?.parse().ok());
-    let of_error = follow::headers_of_error(&headers);
+    let error_headers = follow::error_headers(&headers);
     match (status, total) {
         (StatusCode::PARTIAL_CONTENT, _) => without_body(StatusCode::OK, headers, total),
-        // There is no first byte.
+        // The object is empty.
         (StatusCode::RANGE_NOT_SATISFIABLE, Some(0)) => {
-            without_body(StatusCode::OK, of_error, total)
+            without_body(StatusCode::OK, error_headers, total)
         }
-        _ if is_error(status) => without_body(status, of_error, Some(0)),
+        _ if is_error(status) => without_body(status, error_headers, Some(0)),
         _ => without_body(status, headers, length),
     }
 }

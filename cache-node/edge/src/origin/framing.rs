@@ -1,19 +1,19 @@
-//! PURE. Watches the response heads on a connection of HTTP/1.1 for what hyper leaves out: malformed
-//! header lines. Most do no harm, but one that was to say how long the body is does: who reads it
-//! otherwise sees another end.
+//! PURE. Scans HTTP/1.1 response heads for the malformed header lines that hyper drops. Most are
+//! harmless, but a malformed line about the body length is not: another parser could see the body
+//! end elsewhere.
 //!
-//! A head begins with the first byte after a request line was written. Should the body of an upload
-//! look like one, no more comes of it than a refusal of the response to that very upload.
+//! A head begins with the first byte received after a request line was written. If an upload's body
+//! looks like a request line, the worst result is that the response to that upload is rejected.
 
-/// Bytes of a line that are looked at: names and what may stand before them.
+/// Number of leading bytes inspected per line: enough for a header name and anything before it.
 const START_BYTES_MAX: usize = 64;
 /// The headers that say how long a body is.
 const FRAMING: [&[u8]; 2] = [b"content-length", b"transfer-encoding"];
 
-/// What comes next on a connection.
+/// Scans the response heads of one connection.
 #[derive(Debug, Default)]
 pub(super) struct HeadWatch {
-    stage: Stage,
+    stage: ScanStage,
     /// The current line's first bytes.
     start: Vec<u8>,
     /// The current line has a character that no header line may have.
@@ -23,7 +23,7 @@ pub(super) struct HeadWatch {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum ScanStage {
     /// No head.
     #[default]
     Body,
@@ -36,23 +36,23 @@ enum Stage {
 }
 
 impl HeadWatch {
-    /// These bytes were written in one piece.
-    pub(super) fn wrote(&mut self, bytes: &[u8]) {
-        if self.stage != Stage::Body {
+    /// Observes bytes that were written in one piece.
+    pub(super) fn on_write(&mut self, bytes: &[u8]) {
+        if self.stage != ScanStage::Body {
             return;
         }
         let line = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
         if line.ends_with(b" HTTP/1.1\r") {
-            self.stage = Stage::StatusLine;
+            self.stage = ScanStage::StatusLine;
         }
     }
 
-    /// These bytes came; whether a malformed line about framing is among them.
-    pub(super) fn read(&mut self, bytes: &[u8]) -> bool {
+    /// Observes received bytes; returns whether they contain a malformed framing header.
+    pub(super) fn on_read(&mut self, bytes: &[u8]) -> bool {
         let mut is_bad = false;
         for byte in bytes {
             match (self.stage, byte) {
-                (Stage::Body | Stage::Switched, _) => break,
+                (ScanStage::Body | ScanStage::Switched, _) => break,
                 (_, b'\n') => is_bad |= self.end_line(),
                 (_, b'\r') => {}
                 (_, byte) => {
@@ -70,24 +70,24 @@ impl HeadWatch {
         let line = std::mem::take(&mut self.start);
         let has_control = std::mem::take(&mut self.has_control);
         match self.stage {
-            Stage::StatusLine if !line.is_empty() => {
+            ScanStage::StatusLine if !line.is_empty() => {
                 let status = line.get(9..12).unwrap_or_default();
                 self.stage = match status {
-                    b"101" => Stage::Switched,
-                    _ => Stage::Headers { interim: status.starts_with(b"1") },
+                    b"101" => ScanStage::Switched,
+                    _ => ScanStage::Headers { interim: status.starts_with(b"1") },
                 };
                 false
             }
-            Stage::Headers { interim } if line.is_empty() => {
+            ScanStage::Headers { interim } if line.is_empty() => {
                 self.after_framing = false;
-                self.stage = if interim { Stage::StatusLine } else { Stage::Body };
+                self.stage = if interim { ScanStage::StatusLine } else { ScanStage::Body };
                 false
             }
-            Stage::Headers { .. } => {
+            ScanStage::Headers { .. } => {
                 let about = is_about_framing(&line);
                 let folded = line.starts_with(b" ") || line.starts_with(b"\t");
-                let is_bad =
-                    folded && self.after_framing || about && (has_control || !is_well_named(&line));
+                let is_bad = folded && self.after_framing
+                    || about && (has_control || !has_valid_name(&line));
                 self.after_framing = about || folded && self.after_framing;
                 is_bad
             }
@@ -96,11 +96,11 @@ impl HeadWatch {
     }
 }
 
-/// Whether a line may be taken for one about framing, whatever stands before, within or after the
-/// name.
+/// Whether a line could be read as a framing header, ignoring stray characters before, within or
+/// after the name.
 fn is_about_framing(line: &[u8]) -> bool {
     let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
-    if is_well_named(line) {
+    if has_valid_name(line) {
         return FRAMING.iter().any(|framing| name.eq_ignore_ascii_case(framing));
     }
     let plain = name.iter().filter(|byte| byte.is_ascii_alphanumeric() || **byte == b'-');
@@ -109,7 +109,7 @@ fn is_about_framing(line: &[u8]) -> bool {
 }
 
 /// Whether a line begins with a token (RFC 9110 section 5.6.2) and a colon.
-fn is_well_named(line: &[u8]) -> bool {
+fn has_valid_name(line: &[u8]) -> bool {
     let Some(end) = line.iter().position(|byte| *byte == b':') else {
         // Longer than any name that matters here.
         return line.len() == START_BYTES_MAX && line.iter().all(is_token);
@@ -131,8 +131,8 @@ mod tests {
     fn refused(response: &str) -> bool {
         let found = [1, 3, response.len()].map(|piece| {
             let mut watch = HeadWatch::default();
-            watch.wrote(REQUEST);
-            response.as_bytes().chunks(piece).fold(false, |bad, bytes| bad | watch.read(bytes))
+            watch.on_write(REQUEST);
+            response.as_bytes().chunks(piece).fold(false, |bad, bytes| bad | watch.on_read(bytes))
         });
         assert!(found.iter().all(|other| *other == found[0]), "{response}");
         found[0]
@@ -172,12 +172,12 @@ mod tests {
         let second = "HTTP/1.1 103 Early\r\nX: 1\r\n\r\nHTTP/1.1 200 OK\r\n";
         assert!(refused(&format!("{second}{LOOKS_BAD}\r\n")));
         let mut watch = HeadWatch::default();
-        watch.wrote(b"a body");
-        assert!(!watch.read(format!("HTTP/1.1 200 OK\r\n{LOOKS_BAD}").as_bytes()));
+        watch.on_write(b"a body");
+        assert!(!watch.on_read(format!("HTTP/1.1 200 OK\r\n{LOOKS_BAD}").as_bytes()));
         // The next request on the same connection.
-        watch.wrote(REQUEST);
-        assert!(!watch.read(b"HTTP/1.1 200 OK\r\n\r\n"));
-        watch.wrote(REQUEST);
-        assert!(watch.read(format!("HTTP/1.1 200 OK\r\n{LOOKS_BAD}").as_bytes()));
+        watch.on_write(REQUEST);
+        assert!(!watch.on_read(b"HTTP/1.1 200 OK\r\n\r\n"));
+        watch.on_write(REQUEST);
+        assert!(watch.on_read(format!("HTTP/1.1 200 OK\r\n{LOOKS_BAD}").as_bytes()));
     }
 }

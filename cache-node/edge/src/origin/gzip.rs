@@ -17,7 +17,7 @@ use super::{BodyError, BodyStream, OriginResponse};
 
 /// Most encoded bytes that are decoded at a time. They grow to about 1 MiB at most.
 const STEP_BYTES_MAX: usize = 1_024;
-/// Decoded bytes from which a piece is sent on.
+/// Number of decoded bytes at which a piece is emitted.
 const PIECE_BYTES: usize = 64 * 1_024;
 
 /// The response without its gzip encoding, if it has one.

@@ -1,7 +1,7 @@
-//! The head of a request as it is sent.
+//! Builds the head of an origin request.
 //!
-//! Invariants: an origin sees `Host` as its site says, `Via`, no hop-by-hop header but those added
-//! here, and nothing that names the client, unless the site asks for it.
+//! Invariants: an origin receives `Host` as its site configures it, `Via`, no hop-by-hop headers
+//! except those added here, and nothing that identifies the client unless the site asks for it.
 
 use http::header::{
     ACCEPT_ENCODING, CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, VIA,
@@ -9,8 +9,8 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 
 use super::{Destination, OriginRequest, RequestBody, Result};
-use crate::policy::doors::takes_trailers;
-use crate::policy::raw::Mark;
+use crate::policy::client_features::accepts_trailers;
+use crate::policy::raw_target::RawTargetMark;
 use crate::policy::site::{HostHeader, Site};
 use crate::policy::{hop, links, surrogate};
 use crate::trace;
@@ -27,11 +27,12 @@ impl OriginRequest {
     }
 }
 
-/// The head of a request as it is sent; the connection adds only `Content-Length`.
+/// Builds the request head; the connection adds only `Content-Length`.
 ///
-/// A target that is no URI is hidden by `mark`, and must be sent on a connection that reveals it.
-pub(super) fn head(
-    mark: &Mark,
+/// A target that is not a valid URI is hidden by `mark`, and must be sent on a connection that
+/// reveals it.
+pub(super) fn build_head(
+    mark: &RawTargetMark,
     to: Destination<'_>,
     request: &OriginRequest,
     body: Option<&RequestBody>,
@@ -40,7 +41,7 @@ pub(super) fn head(
     let unusable =
         |error: http::Error| to.unreachable(format!("the request cannot be sent: {error}"));
     let target = site.sent_target(&request.target);
-    let hidden = mark.hide(target.as_bytes());
+    let hidden = mark.encode(target.as_bytes());
     let uri = Uri::builder()
         .scheme(origin.scheme.clone())
         .authority(origin.authority.clone())
@@ -50,7 +51,7 @@ pub(super) fn head(
         HostHeader::Client => HeaderValue::from_str(&site.host_for(&request.client_authority)),
     };
     let mut headers = hop::pass_headers(&request.headers);
-    site.forwarded.keep(&request.headers, &mut headers);
+    site.forwarded.restore(&request.headers, &mut headers);
     site.request_headers.apply(&mut headers);
     if links::rewrites_documents(site) {
         // Links are rewritten in decoded documents, and this node decodes only gzip.
@@ -69,13 +70,14 @@ pub(super) fn head(
             headers.extend(zero.map(|zero| (CONTENT_LENGTH, zero.clone())));
         }
         Some(body) if body.length.is_none() => {
-            // Otherwise hyper takes an unsized body of a GET for none. HTTP/2 drops it again.
+            // Otherwise hyper sends no body for a GET of unknown length. HTTP/2 removes the header
+            // again.
             headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
             headers.extend(request.headers.get(TRAILER).map(|names| (TRAILER, names.clone())));
         }
         Some(_) => {}
     }
-    if takes_trailers(&request.headers) {
+    if accepts_trailers(&request.headers) {
         headers.insert(TE, HeaderValue::from_static("trailers"));
         // RFC 9110 section 10.1.4. HTTP/2 has no such header, and drops it again.
         headers.insert(CONNECTION, HeaderValue::from_static("te"));

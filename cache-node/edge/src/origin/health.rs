@@ -1,8 +1,8 @@
-//! Which origins of a site are away: if there are several, requests go to the first that is not, or to
-//! all of those in turn.
+//! Tracks unhealthy origins. If a site has several origins, requests go to the first healthy one,
+//! or to all healthy ones in turn.
 //!
-//! Invariants: an origin that failed often enough in a row is tried last for a while, and never left
-//! out; one that answers is back at once. Sites with one origin are not recorded.
+//! Invariants: an origin with too many consecutive failures is tried last for a while, but never
+//! skipped; one response makes it healthy again. Sites with one origin are not tracked.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,47 +18,47 @@ use super::http1::Reuse;
 use super::{Destination, OriginClient, OriginRequest, head};
 use crate::clock;
 use crate::current::Current;
-use crate::policy::choices::HealthConfig;
+use crate::policy::options::HealthConfig;
 use crate::policy::site::{Balance, OriginUrl, Site, Sites};
 
-/// Interval between two looks for origins to check, in milliseconds.
-const LOOK_EVERY_MS: u64 = 500;
+/// Interval at which due health checks are started, in milliseconds.
+const POLL_INTERVAL_MS: u64 = 500;
 /// Most origins that are remembered; beyond that, all are forgotten.
 const ORIGINS_MAX: usize = 16 * SITES_MAX;
 
-/// What is known of origins.
+/// The health of each origin, by site name and origin URL.
 #[derive(Default)]
-pub(super) struct Health(Mutex<HashMap<(String, String), State>>);
+pub(super) struct OriginHealth(Mutex<HashMap<(String, String), OriginHealthState>>);
 
 #[derive(Clone, Copy, Default)]
-struct State {
-    /// In a row.
+struct OriginHealthState {
+    /// Consecutive failures.
     failures: u32,
-    away_until: Option<Instant>,
+    down_until: Option<Instant>,
     checked: Option<Instant>,
     /// A check is under way.
-    is_checked: bool,
+    is_checking: bool,
     /// Requests that were balanced over the site's origins; only its first origin counts them.
     turns: usize,
 }
 
-impl Health {
-    fn with<T>(&self, to: Destination<'_>, note: impl FnOnce(&mut State) -> T) -> T {
+impl OriginHealth {
+    fn with<T>(&self, to: Destination<'_>, update: impl FnOnce(&mut OriginHealthState) -> T) -> T {
         let mut known = self.0.lock();
         if known.len() >= ORIGINS_MAX {
             known.clear();
         }
-        note(known.entry((to.site.name().to_owned(), to.origin.to_string())).or_default())
+        update(known.entry((to.site.name().to_owned(), to.origin.to_string())).or_default())
     }
 
     /// A site's origins in the order in which they are tried.
     pub(super) fn order(&self, now: Instant, site: &Site) -> Vec<OriginUrl> {
         let mut all: Vec<OriginUrl> = site.origins().cloned().collect();
         if all.len() > 1 {
-            let is_away = |state: &mut State| state.away_until > Some(now);
+            let is_down = |state: &mut OriginHealthState| state.down_until > Some(now);
             let (down, mut up): (Vec<_>, Vec<_>) = all
                 .into_iter()
-                .partition(|origin| self.with(Destination { site, origin }, is_away));
+                .partition(|origin| self.with(Destination { site, origin }, is_down));
             if let Some(turn) = self.take_turn(site).and_then(|turn| turn.checked_rem(up.len())) {
                 up.rotate_left(turn);
             }
@@ -76,46 +76,46 @@ impl Health {
         }))
     }
 
-    /// Notes that an origin answered; returns whether it was away.
-    pub(super) fn answered(&self, now: Instant, to: Destination<'_>) -> bool {
-        let note = |state: &mut State| {
+    /// Records a response from an origin; returns whether the origin was down.
+    pub(super) fn record_success(&self, now: Instant, to: Destination<'_>) -> bool {
+        let update = |state: &mut OriginHealthState| {
             state.failures = 0;
-            state.away_until.take() > Some(now)
+            state.down_until.take() > Some(now)
         };
-        let is_back = to.site.origins().count() > 1 && self.with(to, note);
+        let is_back = to.site.origins().count() > 1 && self.with(to, update);
         if is_back {
             tracing::info!(site = to.site.name(), origin = %to.origin, "an origin is back");
         }
         is_back
     }
 
-    /// Notes so many failures of an origin; returns whether it counts as away from now on.
-    pub(super) fn failed(&self, now: Instant, to: Destination<'_>, times: u32) -> bool {
+    /// Records `times` failures of an origin; returns whether that marked it as down.
+    pub(super) fn record_failures(&self, now: Instant, to: Destination<'_>, times: u32) -> bool {
         let HealthConfig { failures, retry_ms, .. } = to.site.health;
-        let note = |state: &mut State| {
+        let update = |state: &mut OriginHealthState| {
             state.failures = state.failures.saturating_add(times);
-            let was_away = state.away_until > Some(now);
-            let is_away = state.failures >= failures;
-            if is_away {
-                state.away_until = Some(now + Duration::from_millis(retry_ms));
+            let was_down = state.down_until > Some(now);
+            let is_down = state.failures >= failures;
+            if is_down {
+                state.down_until = Some(now + Duration::from_millis(retry_ms));
             }
-            is_away && !was_away
+            is_down && !was_down
         };
-        let is_gone = to.site.origins().count() > 1 && self.with(to, note);
-        if is_gone {
+        let went_down = to.site.origins().count() > 1 && self.with(to, update);
+        if went_down {
             let (site, origin) = (to.site.name(), to.origin);
-            tracing::warn!(site, %origin, "an origin is away: others go first");
+            tracing::warn!(site, %origin, "an origin is down; trying the others first");
         }
-        is_gone
+        went_down
     }
 
     /// Whether an origin is to be checked now.
     fn is_due(&self, now: Instant, to: Destination<'_>) -> bool {
         let every = Duration::from_millis(to.site.health.every_ms);
         self.with(to, |state| {
-            let is_due = !state.is_checked && state.checked.is_none_or(|at| now >= at + every);
+            let is_due = !state.is_checking && state.checked.is_none_or(|at| now >= at + every);
             if is_due {
-                (state.checked, state.is_checked) = (Some(now), true);
+                (state.checked, state.is_checking) = (Some(now), true);
             }
             is_due
         })
@@ -125,12 +125,12 @@ impl Health {
 impl OriginClient {
     /// Checks the health of the origins of sites that want it, for as long as it is polled.
     pub async fn check_health(self, sites: Arc<Current<Sites>>) {
-        let mut looks = tokio::time::interval(Duration::from_millis(LOOK_EVERY_MS));
+        let mut ticks = tokio::time::interval(Duration::from_millis(POLL_INTERVAL_MS));
         // A silent origin must not delay the checks of the others.
         let mut checks = FuturesUnordered::new();
         loop {
             tokio::select! {
-                _ = looks.tick() => {}
+                _ = ticks.tick() => {}
                 Some(()) = checks.next() => continue,
             }
             let (sites, now) = (sites.get(), clock::monotonic());
@@ -148,19 +148,21 @@ impl OriginClient {
 
     async fn check(&self, site: Arc<Site>, origin: OriginUrl, path: String) {
         let to = Destination { site: &site, origin: &origin };
-        self.ask_for_health(to, path).await;
-        self.health.with(to, |state| state.is_checked = false);
+        self.send_health_check(to, path).await;
+        self.health.with(to, |state| state.is_checking = false);
     }
 
-    async fn ask_for_health(&self, to: Destination<'_>, target: String) {
+    async fn send_health_check(&self, to: Destination<'_>, target: String) {
         let client_authority = to.origin.authority.to_string();
         let request = OriginRequest { target, client_authority, ..OriginRequest::default() };
-        let Ok(head) = head::head(&self.mark, to, &request, None) else { return };
-        let answer = self.attempt(Reuse::Fresh, to.site, head, SendBody::new(None)).await;
+        let Ok(head) = head::build_head(&self.mark, to, &request, None) else { return };
+        let result = self.attempt(Reuse::Fresh, to.site, head, SendBody::new(None)).await;
         let now = clock::monotonic();
-        match answer {
-            Ok(response) if !response.status().is_server_error() => self.health.answered(now, to),
-            _ => self.health.failed(now, to, to.site.health.failures),
+        match result {
+            Ok(response) if !response.status().is_server_error() => {
+                self.health.record_success(now, to)
+            }
+            _ => self.health.record_failures(now, to, to.site.health.failures),
         };
     }
 }
@@ -177,35 +179,35 @@ mod tests {
     }
 
     #[test]
-    fn who_failed_in_a_row_is_tried_last_for_a_while() {
-        let (site, health, start) = (site(), Health::default(), clock::monotonic());
+    fn failing_origin_is_tried_last_for_a_while() {
+        let (site, health, start) = (site(), OriginHealth::default(), clock::monotonic());
         let at = |ms| start + Duration::from_millis(ms);
         let one = Destination { site: &site, origin: site.origins().next().unwrap() };
         let order = |ms| {
             let order = health.order(at(ms), &site);
-            order.iter().map(|of| of.authority.to_string()).collect::<Vec<_>>()
+            order.iter().map(|url| url.authority.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(order(0), ["one", "two", "three"]);
-        assert!(!health.failed(at(0), one, 1));
-        assert!(!health.answered(at(5), one), "it was never away");
-        assert!(!health.failed(at(10), one, 1));
-        assert!(health.failed(at(20), one, 1));
-        assert!(!health.failed(at(30), one, 1), "told once");
+        assert!(!health.record_failures(at(0), one, 1));
+        assert!(!health.record_success(at(5), one), "it was never down");
+        assert!(!health.record_failures(at(10), one, 1));
+        assert!(health.record_failures(at(20), one, 1));
+        assert!(!health.record_failures(at(30), one, 1), "reported only once");
         assert_eq!(order(40), ["two", "three", "one"]);
         assert_eq!(order(1_030), ["one", "two", "three"], "it is tried again");
-        assert!(health.failed(at(1_031), one, 1), "and away again at its first failure");
-        assert!(health.answered(at(1_050), one));
+        assert!(health.record_failures(at(1_031), one, 1), "one more failure marks it down again");
+        assert!(health.record_success(at(1_050), one));
         assert_eq!(order(1_051), ["one", "two", "three"]);
     }
 
     #[test]
-    fn checks_are_due_now_and_then() {
-        let (site, health, start) = (site(), Health::default(), clock::monotonic());
+    fn health_checks_are_periodic_and_do_not_overlap() {
+        let (site, health, start) = (site(), OriginHealth::default(), clock::monotonic());
         let one = Destination { site: &site, origin: site.origins().next().unwrap() };
         let is_due = |ms| health.is_due(start + Duration::from_millis(ms), one);
         assert!(is_due(7));
         assert!(!is_due(5_007), "the last one is still under way");
-        health.with(one, |state| state.is_checked = false);
+        health.with(one, |state| state.is_checking = false);
         assert!(!is_due(5_006));
         assert!(is_due(5_007));
     }

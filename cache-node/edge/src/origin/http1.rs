@@ -15,12 +15,12 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::capture_connection;
 use hyper_util::rt::TokioTimer;
 
-use super::body::{Received, SendBody};
-use super::connect::{Connections, Connector};
-use super::failure::{Failure, patience, wait};
-use super::tracked::Facts;
+use super::body::{ReceivedBody, SendBody};
+use super::connect::{ConnectionExecutor, OriginConnector};
+use super::failure::{SendFailure, sleep_in_steps, wait_for_head};
+use super::tracked::ConnectionState;
 use super::{IDLE_MS, OriginClient, proxy};
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 use crate::policy::site::Site;
 use crate::tasks::Tasks;
 
@@ -31,7 +31,7 @@ const HEAD_BYTES_MAX: usize = 256 * 1024;
 /// Most response headers accepted.
 const RESPONSE_HEADERS_MAX: usize = 256;
 
-type Pool = Client<Connector, SendBody>;
+type Pool = Client<OriginConnector, SendBody>;
 
 /// The connections of all origins.
 #[derive(Clone, Debug)]
@@ -51,8 +51,8 @@ pub(super) enum Reuse {
 }
 
 impl Http1 {
-    pub(super) fn new(connector: Connector, mark: &Mark, tasks: Tasks) -> Self {
-        let mut builder = Client::builder(Connections(tasks));
+    pub(super) fn new(connector: OriginConnector, mark: &RawTargetMark, tasks: Tasks) -> Self {
+        let mut builder = Client::builder(ConnectionExecutor(tasks));
         builder
             .pool_timer(TokioTimer::new())
             .timer(TokioTimer::new())
@@ -61,7 +61,7 @@ impl Http1 {
             .http1_ignore_invalid_headers_in_responses(true)
             .http1_max_buf_size(HEAD_BYTES_MAX)
             .http1_max_headers(RESPONSE_HEADERS_MAX);
-        let revealing = connector.revealing(mark);
+        let revealing = connector.with_mark(mark);
         let pooled = builder.build(connector);
         let raw = builder.build(revealing.clone());
         let fresh = builder.pool_max_idle_per_host(0).build(revealing);
@@ -71,7 +71,7 @@ impl Http1 {
 
 impl OriginClient {
     /// Whether a request's target is hidden: only HTTP/1.1 can send it.
-    pub(super) fn hides(&self, head: &Request<()>) -> bool {
+    pub(super) fn has_hidden_target(&self, head: &Request<()>) -> bool {
         self.mark.find(head.uri().path().as_bytes()) == Some(0)
     }
 
@@ -82,58 +82,58 @@ impl OriginClient {
         site: &Site,
         mut head: Request<()>,
         body: SendBody,
-    ) -> Result<Response<Incoming>, Failure> {
+    ) -> Result<Response<Incoming>, SendFailure> {
         let pools = self.select_pools(site, head.uri()).await?;
         let proxy = pools.connector.find_plain_proxy(head.uri());
         let login = proxy.and_then(proxy::authorization);
         head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
-        self.metrics.of(site.label()).asked();
+        self.metrics.for_site(site.label()).count_request();
         let client = match reuse {
-            Reuse::Pooled if self.hides(&head) => &pools.http1.raw,
+            Reuse::Pooled if self.has_hidden_target(&head) => &pools.http1.raw,
             Reuse::Pooled => &pools.http1.pooled,
             Reuse::Fresh => &pools.http1.fresh,
         };
         let progress = body.progress.clone();
         let mut request = head.map(|()| body);
         let mut captured = capture_connection(&mut request);
-        let mut answer = std::pin::pin!(client.request(request));
+        let mut response_future = std::pin::pin!(client.request(request));
         let connected = tokio::select! {
             biased;
-            answered = &mut answer => Some(answered),
+            answered = &mut response_future => Some(answered),
             _ = captured.wait_for_connection_metadata() => None,
-            () = patience(site.connect_timeout) => {
-                return Err(Failure::Connect(site.connect_timeout));
+            () = sleep_in_steps(site.connect_timeout) => {
+                return Err(SendFailure::Connect(site.connect_timeout));
             }
         };
         let answered = match connected {
-            None => wait(answer, &progress, site.first_byte_timeout).await,
+            None => wait_for_head(response_future, &progress, site.first_byte_timeout).await,
             answered => answered,
         };
-        let answered = answered.ok_or(Failure::Silent)?;
+        let answered = answered.ok_or(SendFailure::HeadTimeout)?;
         let mut extras = http::Extensions::new();
         if let Some(connected) = &*captured.connection_metadata() {
             connected.get_extras(&mut extras);
         }
-        let facts = extras.remove::<Arc<Facts>>().unwrap_or_default();
+        let facts = extras.remove::<Arc<ConnectionState>>().unwrap_or_default();
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
         if let (Some(proxy), Ok(response)) = (proxy, &answered)
             && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
         {
-            return Err(Failure::Connection(proxy::refusal(proxy, 407).into()));
+            return Err(SendFailure::Connection(proxy::refusal(proxy, 407).into()));
         }
         answered.map_err(|error| {
             if facts.bad_framing.load(Ordering::Relaxed) {
-                Failure::Framing
+                SendFailure::Framing
             } else if facts.lost_the_race() {
-                Failure::Race
+                SendFailure::Race
             } else {
-                Failure::Client(error)
+                SendFailure::Client(error)
             }
         })
     }
 }
 
-/// The body of a response, as that of any protocol.
-pub(super) fn received(incoming: Incoming) -> Received {
+/// Converts a hyper body into the protocol-independent body type.
+pub(super) fn box_body(incoming: Incoming) -> ReceivedBody {
     incoming.map_err(Into::into).boxed_unsync()
 }

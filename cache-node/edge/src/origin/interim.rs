@@ -1,5 +1,5 @@
-//! Informational responses (RFC 9110 section 15.2) from origins: handed on at once, with end-to-end
-//! headers only, and never taken for a response.
+//! Informational responses (RFC 9110 section 15.2) from origins. They are forwarded immediately,
+//! with end-to-end headers only, and never treated as the final response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use crate::policy::hop;
 
-/// Informational responses of one request that wait; more are dropped.
+/// Maximum queued informational responses per request; further ones are dropped.
 const INTERIMS_MAX: usize = 8;
 
 /// An informational response.
@@ -27,7 +27,7 @@ pub struct Interim {
 pub struct Interims(Arc<(Mutex<VecDeque<Interim>>, Notify)>);
 
 impl Interims {
-    /// Adds one that has arrived.
+    /// Queues an informational response that has arrived.
     pub(super) fn put(&self, status: StatusCode, headers: &HeaderMap) {
         let (waiting, arrived) = &*self.0;
         let mut waiting = waiting.lock();
@@ -40,12 +40,12 @@ impl Interims {
         }
     }
 
-    /// The next one, if it is there.
+    /// Takes the next queued response, if there is one.
     pub fn take(&self) -> Option<Interim> {
         self.0.0.lock().pop_front()
     }
 
-    /// The next one, once it is there.
+    /// Waits for the next informational response.
     pub async fn next(&self) -> Interim {
         loop {
             if let Some(interim) = self.take() {
@@ -56,8 +56,8 @@ impl Interims {
     }
 }
 
-/// Sends what arrives before the response to `request` to `interims`: hyper does it over HTTP/1.1,
-/// [`super::http2`] finds them there.
+/// Routes the informational responses for `request` to `interims`: through hyper's callback over
+/// HTTP/1.1, and through the request's extensions for [`super::http2`].
 pub(super) fn listen(request: &mut Request<()>, interims: Interims) {
     request.extensions_mut().insert(interims.clone());
     hyper::ext::on_informational(request, move |response| {

@@ -1,41 +1,42 @@
-//! Requests to origins: connections, time limits, one retry where it is harmless, and bodies that end in
-//! an error unless they are whole.
+//! The HTTP client for origins: connections, timeouts, safe retries, and bodies that fail unless
+//! they are complete.
 //!
-//! Invariants: an origin sees `Host` as its site says, `Via`, no hop-by-hop header and nothing that
-//! names the client; redirects are followed by `follow` alone; a body that is short, too long, reset or
-//! silent ends in an error. This module must not know what is cached or why a request is made.
+//! Invariants: an origin receives `Host` as its site configures it, `Via`, no hop-by-hop header and
+//! nothing that identifies the client; only `follow` follows redirects; a body that is short, too
+//! long, reset or stalled ends in an error. This module must not know what is cached or why a
+//! request is made.
 //!
-//! What is retried over HTTP/1.1: requests that were never sent, by hyper-util, on other pooled
-//! connections and at last a new one, since a request that was not written cannot be a duplicate. Sent
-//! ones: once, on a new connection, when [`tracked::Facts::lost_the_race`] shows that the origin had
-//! closed the pooled connection before it could have read the request; idempotent methods without a body
-//! only. [`http2`] says what is retried there.
+//! Retries over HTTP/1.1: hyper-util retries unsent requests on other pooled connections and
+//! finally on a new one, since an unwritten request cannot be a duplicate. A sent request is
+//! retried once, on a new connection, if [`tracked::ConnectionState::lost_the_race`] shows that the
+//! origin closed the pooled connection before it could have read the request; this applies only to
+//! idempotent methods without a body. [`http2`] describes its own retries.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `http1` | requests over HTTP/1.1, the default |
-//! | `http2` | requests over HTTP/2, for sites that want it |
-//! | `connect` | opens connections: TCP to addresses that an origin may have, and TLS |
-//! | `pools` | the connections for each set of TLS settings |
+//! | `http2` | requests over HTTP/2, for sites that enable it |
+//! | `connect` | opens TCP connections to permitted addresses, and TLS |
+//! | `pools` | connection pools for each set of TLS settings |
 //! | `proxy` | tunnels through an egress proxy |
-//! | `tracked` | a connection, and what is known of it |
-//! | `targets` | targets that the parser of URIs refuses |
-//! | `head` | a request's head as it is sent |
+//! | `tracked` | tracks the state of a connection |
+//! | `targets` | sends targets that the URI parser rejects |
+//! | `head` | builds the request head |
 //! | `login` | a site's own credentials |
-//! | `response`, `framing` | what a response head must be to be trusted |
-//! | `follow` | requests whose redirects are followed here |
+//! | `response`, `framing` | validate response heads |
+//! | `follow` | follows redirects |
 //! | `bypass` | reports redirects that are not followed |
 //! | `adapt` | applies a request's policy |
 //! | `gzip` | decodes documents whose links are rewritten |
 //! | `failure` | why there was no response |
-//! | `body` | bodies, and the trailers after them |
-//! | `upgrade` | connections that switch to another protocol |
+//! | `body` | bodies and trailers |
+//! | `upgrade` | protocol upgrades |
 //! | `interim` | informational responses |
-//! | `failover`, `replay` | when a request goes to a further origin, and its body for that |
-//! | `health` | which of several origins gets a request |
-//! | `slots` | the limit of one node for its requests to a site's origin |
-//! | `budget` | the limits of all nodes together, and pauses after `Retry-After` |
-//! | `step` | spans of requests |
+//! | `failover`, `replay` | fail over to the next origin, and replay the request body |
+//! | `health` | chooses among a site's origins |
+//! | `slots` | the per-node limit on concurrent requests to a site's origin |
+//! | `budget` | cluster-wide limits, and pauses after `Retry-After` |
+//! | `step` | tracing spans of requests |
 
 mod adapt;
 mod body;
@@ -58,7 +59,7 @@ mod proxy;
 mod replay;
 mod response;
 mod slots;
-mod step;
+mod spans;
 mod targets;
 mod tracked;
 mod upgrade;
@@ -70,34 +71,35 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
 
 pub(crate) use body::IncomingBody;
-pub use body::{BodyError, BodyStream, Piece, RequestBody, Trailers};
+pub use body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
 pub use budget::{OriginLimit, PrioritySource, RequestPriority};
 pub use connect::OriginSetupError;
 pub(crate) use head::append_member;
 pub use interim::{Interim, Interims};
 pub use login::{IdentityConfig, IdentityHost};
-pub use upgrade::{Duplex, Switched};
+pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
 use crate::metrics::OriginMetrics;
 use crate::policy::follow::ContentSource;
 use crate::policy::links;
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 use crate::policy::site::{OriginUrl, Site};
 use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
 use body::SendBody;
-use budget::Budgets;
+use budget::SiteBudgets;
 use bypass::Bypasses;
-use connect::Connector;
-use failure::Failure;
-use health::Health;
+use connect::OriginConnector;
+use failure::SendFailure;
+use health::OriginHealth;
 use http1::Reuse;
 use login::{Logins, NodeIdentities};
 use pools::{Pools, SitePools};
-use slots::Slots;
+use slots::RequestSlots;
 
-/// An idle connection's life, in milliseconds: less than the 5 s after which common servers close.
+/// Idle timeout of pooled connections, in milliseconds. Shorter than the 5 s after which common
+/// servers close them.
 const IDLE_MS: u64 = 4_000;
 
 /// A request to an origin.
@@ -118,7 +120,7 @@ pub struct OriginRequest {
     /// The origin has confirmed that the client may read the target, so that the site's own
     /// credentials may replace the client's.
     pub confirmed: bool,
-    /// Nobody reads the body: the request only asks for a permission.
+    /// The request only checks a permission; its response body is not read.
     pub is_probe: bool,
     /// How the request is treated.
     pub policy: Arc<RequestPolicy>,
@@ -190,7 +192,7 @@ pub enum OriginError {
         /// What went wrong.
         reason: String,
     },
-    /// Its answer cannot be trusted (framing, lengths).
+    /// Its response cannot be trusted (framing, lengths).
     #[error("origin {origin} sent a malformed response: {reason}")]
     Malformed {
         /// The origin's base URL.
@@ -203,7 +205,7 @@ pub enum OriginError {
 /// A result, or why an origin gave no response.
 type Result<T, E = OriginError> = std::result::Result<T, E>;
 /// The response to a request, or why there is none.
-pub type Answered = Result<OriginResponse>;
+pub type OriginResult = Result<OriginResponse>;
 
 /// One of a site's origins.
 #[derive(Clone, Copy)]
@@ -233,12 +235,12 @@ pub struct OriginClient {
     pools: Arc<Pools>,
     site_pools: Arc<SitePools>,
     roots: Arc<rustls::RootCertStore>,
-    /// Hides targets that the parser of URIs refuses, until they are written.
-    mark: Mark,
+    /// Encodes targets that the URI parser rejects, until they are written.
+    mark: RawTargetMark,
     metrics: OriginMetrics,
-    slots: Arc<Slots>,
-    budgets: Option<Arc<Budgets>>,
-    health: Arc<Health>,
+    slots: Arc<RequestSlots>,
+    budgets: Option<Arc<SiteBudgets>>,
+    health: Arc<OriginHealth>,
     logins: Arc<Logins>,
     identities: Arc<NodeIdentities>,
     bypasses: Arc<Bypasses>,
@@ -263,10 +265,10 @@ impl OriginClient {
         roots: Option<rustls::RootCertStore>,
     ) -> Result<Self, OriginSetupError> {
         let roots = Arc::new(roots.unwrap_or_else(connect::load_system_roots));
-        let tls = connect::trusting(Arc::clone(&roots))?.with_no_client_auth();
-        let mark = Mark::draw(clock::random);
+        let tls = connect::tls_builder(Arc::clone(&roots))?.with_no_client_auth();
+        let mark = RawTargetMark::generate(clock::random);
         Ok(Self {
-            pools: Pools::new(Connector::new(tls), &mark, &tasks),
+            pools: Pools::new(OriginConnector::new(tls), &mark, &tasks),
             site_pools: Arc::default(),
             roots,
             mark,
@@ -281,27 +283,26 @@ impl OriginClient {
         })
     }
 
-    /// Sends a request and waits for the response head. A request by a link that leads through the cache
-    /// goes to the host that the link names.
+    /// Sends a request and waits for the response head. A request for a rewritten link goes to the
+    /// host that the link names.
     ///
-    /// # Errors
-    /// When there is none, or none that can be trusted.
-    pub async fn send(&self, site: &Site, request: OriginRequest) -> Answered {
+    /// # Errors When there is no valid response.
+    pub async fn send(&self, site: &Site, request: OriginRequest) -> OriginResult {
         let Some((origin, target)) = links::route(site, &request.target) else {
             return self.send_to_site(site, request).await;
         };
         let request = OriginRequest { target: target.into_owned(), ..request };
         // Boxed, so that other requests need no room for it.
         let sent = Box::pin(async {
-            let there = site.elsewhere(origin.clone());
-            self.send_to_site(&there, request).await
+            let linked_site = site.for_other_host(origin.clone());
+            self.send_to_site(&linked_site, request).await
         });
         let mut response = sent.await?;
-        links::complete(&origin, &mut response.headers);
+        links::make_location_absolute(&origin, &mut response.headers);
         Ok(response)
     }
 
-    async fn send_to_site(&self, site: &Site, request: OriginRequest) -> Answered {
+    async fn send_to_site(&self, site: &Site, request: OriginRequest) -> OriginResult {
         let decodes = request.requests_gzip(site);
         let sent = self.try_origins(site, request).await;
         let sent = if decodes { sent.map(gzip::decode) } else { sent };
@@ -310,7 +311,7 @@ impl OriginClient {
                 self.metrics.not_modified.inc();
             }
             Ok(_) | Err(OriginError::Upload { .. } | OriginError::Limited { .. }) => {}
-            Err(_) => self.metrics.of(site.label()).failed(),
+            Err(_) => self.metrics.for_site(site.label()).count_failure(),
         }
         sent
     }
@@ -320,38 +321,38 @@ impl OriginClient {
         to: Destination<'_>,
         mut head: Request<()>,
         mut body: SendBody,
-    ) -> Result<response::Checked> {
+    ) -> Result<response::CheckedResponse> {
         let Destination { site, origin } = to;
         let method = head.method().clone();
         let upload = body.progress.clone();
-        let fail = |failure: Failure| {
+        let fail = |failure: SendFailure| {
             upload.lock().is_unsent = failure.is_before_sending();
             failure.into_error(to)
         };
         let check = |response: http::Response<_>| {
-            self.metrics.of(site.label()).count_response(response.status().as_u16());
+            self.metrics.for_site(site.label()).count_response(response.status().as_u16());
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
-        if site.http2 && origin.scheme == Scheme::HTTPS && !self.hides(&head) {
+        if site.http2 && origin.scheme == Scheme::HTTPS && !self.has_hidden_target(&head) {
             let pools = self.select_pools(site, head.uri()).await.map_err(fail)?;
             let sent = pools.http2.send(site, head, body).await;
-            if !matches!(sent, Ok(http2::Sent::WantsHttp1(..))) {
-                self.metrics.of(site.label()).asked();
+            if !matches!(sent, Ok(http2::Http2Outcome::WantsHttp1(..))) {
+                self.metrics.for_site(site.label()).count_request();
             }
             match sent.map_err(fail)? {
-                http2::Sent::Answered(response) => return check(response),
-                http2::Sent::WantsHttp1(again) => (head, body) = *again,
+                http2::Http2Outcome::Answered(response) => return check(response),
+                http2::Http2Outcome::WantsHttp1(again) => (head, body) = *again,
             }
         }
         let again = is_repeatable(&method, body.is_end_stream()).then(|| head.clone());
         let sent = match (self.attempt(Reuse::Pooled, site, head, body).await, again) {
-            (Err(Failure::Race), Some(head)) => {
+            (Err(SendFailure::Race), Some(head)) => {
                 tracing::debug!(site = site.name(), "pooled connection had been closed, retrying");
                 self.attempt(Reuse::Fresh, site, head, SendBody::new(None)).await
             }
             (sent, _) => sent,
         };
-        check(sent.map_err(fail)?.map(http1::received))
+        check(sent.map_err(fail)?.map(http1::box_body))
     }
 }
 
@@ -360,7 +361,7 @@ fn timeout(site: &Site) -> OriginError {
     OriginError::Timeout { origin: site.origin(), waited_ms }
 }
 
-/// Whether a request may be sent twice (RFC 9110 section 9.2.2): its body could not be.
+/// Whether a request may be sent twice (RFC 9110 section 9.2.2). A body cannot be replayed.
 fn is_repeatable(method: &Method, bodyless: bool) -> bool {
     let idempotent = [Method::GET, Method::HEAD, Method::OPTIONS, Method::PUT, Method::DELETE];
     bodyless && idempotent.contains(method)

@@ -13,35 +13,39 @@ use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
 
 use super::OriginClient;
-use super::connect::{self, Connector};
-use super::failure::Failure;
+use super::connect::{self, OriginConnector};
+use super::failure::SendFailure;
 use super::http1::Http1;
 use super::http2::Http2;
 use super::login::check_hosts_file;
 use crate::clock;
 use crate::generations::Generations;
 use crate::policy::egress::Egress;
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 use crate::policy::site::{OriginTls, OriginUrl, Site};
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
 
 /// Time for which the files of a site are not read again.
 const READ_EVERY: Duration = Duration::from_secs(1);
-/// Most pairs of settings and origin in one of two generations.
+/// Maximum number of settings and origin pairs per generation.
 const POOLS_MAX: usize = 1_024;
 
 /// Connections that are opened in the same way.
 pub(super) struct Pools {
-    pub(super) connector: Connector,
+    pub(super) connector: OriginConnector,
     pub(super) http1: Http1,
     pub(super) http2: Http2,
 }
 
 impl Pools {
-    pub(super) fn new(connector: Connector, mark: &Mark, tasks: &Tasks) -> Arc<Self> {
-        let http1 = Http1::new(connector.offering(&[b"http/1.1"]), mark, tasks.clone());
-        let http2 = Http2::new(connector.offering(&[b"h2", b"http/1.1"]), tasks.clone());
+    pub(super) fn new(
+        connector: OriginConnector,
+        mark: &RawTargetMark,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
+        let http1 = Http1::new(connector.with_alpn(&[b"http/1.1"]), mark, tasks.clone());
+        let http2 = Http2::new(connector.with_alpn(&[b"h2", b"http/1.1"]), tasks.clone());
         Arc::new(Self { connector, http1, http2 })
     }
 }
@@ -55,22 +59,26 @@ struct TlsContent {
 }
 
 /// When the files were read, and the result.
-type Loaded = (Instant, Result<(TlsContent, Arc<Pools>), String>);
+type LoadedPools = (Instant, Result<(TlsContent, Arc<Pools>), String>);
 
 /// The pools of sites with TLS settings of their own.
 #[derive(Default)]
-pub(super) struct SitePools(Mutex<Generations<(OriginTls, String), Loaded, POOLS_MAX>>);
+pub(super) struct SitePools(Mutex<Generations<(OriginTls, String), LoadedPools, POOLS_MAX>>);
 
 impl OriginClient {
     /// Reaches origins through the proxies of `egress`.
     #[must_use]
     pub fn with_egress(self, egress: Egress) -> Self {
-        let connector = self.pools.connector.through(egress);
+        let connector = self.pools.connector.with_egress(egress);
         Self { pools: Pools::new(connector, &self.mark, &self.tasks), ..self }
     }
 
     /// The pools for a request of `site` to `uri`.
-    pub(super) async fn select_pools(&self, site: &Site, uri: &Uri) -> Result<Arc<Pools>, Failure> {
+    pub(super) async fn select_pools(
+        &self,
+        site: &Site,
+        uri: &Uri,
+    ) -> Result<Arc<Pools>, SendFailure> {
         let has_own = site.tls != OriginTls::default() && uri.scheme() == Some(&Scheme::HTTPS);
         let Some(authority) = uri.authority().filter(|_| has_own) else {
             return Ok(Arc::clone(&self.pools));
@@ -81,7 +89,7 @@ impl OriginClient {
         // Boxed, so that other requests need no room for it.
         Box::pin(self.load_pools(tls, origin)).await.map_err(|reason| {
             self.logins.report(site, &reason);
-            Failure::Connection(reason.into())
+            SendFailure::Connection(reason.into())
         })
     }
 
@@ -111,7 +119,7 @@ impl OriginClient {
         for ca in content.ca.iter().map(certificates).next().transpose()?.unwrap_or_default() {
             roots.add(ca).map_err(|_| "ca has an invalid certificate; write the file again")?;
         }
-        let builder = connect::trusting(Arc::new(roots)).map_err(|error| error.to_string())?;
+        let builder = connect::tls_builder(Arc::new(roots)).map_err(|error| error.to_string())?;
         let config = match &content.client {
             None => builder.with_no_client_auth(),
             Some((chain, key)) => {

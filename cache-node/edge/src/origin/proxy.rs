@@ -1,4 +1,4 @@
-//! What is sent to an egress proxy: `CONNECT` for `https://` URLs, and its login.
+//! Builds what is sent to an egress proxy: `CONNECT` for `https://` URLs, and the proxy's login.
 //!
 //! Invariant: the login goes only to the proxy, never into a tunnel.
 

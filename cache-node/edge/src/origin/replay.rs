@@ -1,7 +1,8 @@
-//! A request body that can be sent to a further origin.
+//! A request body that can be sent again to another origin.
 //!
-//! Invariants: a reader gets the body from its first byte, or is not created. Only the newest reader
-//! makes progress; earlier ones end in an error, so that no origin takes a part for the whole.
+//! Invariants: a reader gets the body from its first byte, or is not created. Only the newest
+//! reader makes progress; earlier ones end in an error, so that no origin mistakes a partial body
+//! for a complete one.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -11,7 +12,7 @@ use futures::stream::Fuse;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 
-use super::body::{BodyError, BodyStream, Piece, RequestBody, Trailers};
+use super::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
 
 /// Most bytes, and most pieces, of a body that are kept for a further attempt.
 const COPY_BYTES_MAX: usize = 1 << 20;
@@ -20,10 +21,10 @@ const COPY_PIECES_MAX: usize = 1_024;
 /// A request body, and a copy of what has been read from it.
 pub(super) struct ReplayableBody {
     length: Option<u64>,
-    shared: Arc<Mutex<Shared>>,
+    shared: Arc<Mutex<ReplayState>>,
 }
 
-struct Shared {
+struct ReplayState {
     unread: Fuse<BodyStream>,
     trailers: Trailers,
     /// All pieces read so far; `None` once the body cannot be repeated.
@@ -41,7 +42,7 @@ impl ReplayableBody {
     pub(super) fn new(body: RequestBody, keeps_copy: bool) -> Self {
         let RequestBody { length, stream, trailers } = body;
         let fits = length.is_none_or(|length| length <= COPY_BYTES_MAX as u64);
-        let shared = Shared {
+        let shared = ReplayState {
             unread: stream.fuse(),
             trailers,
             copy: Some(Vec::new()),
@@ -72,13 +73,13 @@ impl ReplayableBody {
     }
 }
 
-impl Shared {
+impl ReplayState {
     fn poll_piece(
         &mut self,
         reader: u32,
         position: usize,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Piece>> {
+    ) -> Poll<Option<BodyPiece>> {
         if reader != self.reader {
             return Poll::Ready(Some(Err(BodyError::new("the request went to another origin"))));
         }

@@ -1,8 +1,8 @@
-//! What an origin's response head must be to be trusted (RFC 9112 section 6.3).
+//! Validates the framing of origin responses (RFC 9112 section 6.3).
 //!
-//! Invariants: there is one answer to how long the body is; what two parsers could read differently is
-//! refused. Refused before: by hyper, `Content-Length` lines that differ or are no number, and
-//! `Transfer-Encoding` in HTTP/1.0; by [`super::framing`], malformed lines of both.
+//! Invariants: the body length is unambiguous; anything that two parsers could read differently is
+//! rejected. Earlier checks: hyper rejects differing or non-numeric `Content-Length` lines, and
+//! `Transfer-Encoding` in HTTP/1.0; [`super::framing`] rejects malformed lines of both.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -13,17 +13,17 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use http_body_util::{BodyExt, Limited};
 
 use super::OriginResponse;
-use super::body::{Held, IncomingBody, OriginBody, Received, Trailers};
+use super::body::{BodyResources, IncomingBody, OriginBody, ReceivedBody, Trailers};
 use crate::clock;
 use crate::policy::follow::ContentSource;
 use crate::policy::site::Site;
 use crate::policy::{date, hop};
 
-/// A response whose framing holds.
-pub(super) struct Checked {
+/// A response with valid framing.
+pub(super) struct CheckedResponse {
     /// Status and headers as they arrived.
     pub(super) parts: Parts,
-    incoming: Received,
+    incoming: ReceivedBody,
     declared: Option<u64>,
     /// Bytes that must arrive.
     expected: Option<u64>,
@@ -31,9 +31,9 @@ pub(super) struct Checked {
 
 /// Checks a response to `method`.
 pub(super) fn check(
-    response: Response<Received>,
+    response: Response<ReceivedBody>,
     method: &Method,
-) -> Result<Checked, &'static str> {
+) -> Result<CheckedResponse, &'static str> {
     let (parts, incoming) = response.into_parts();
     if parts.status.is_informational() {
         return Err("a protocol switch that was not asked for");
@@ -43,11 +43,11 @@ pub(super) fn check(
     let bodyless = *method == Method::HEAD
         || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     let expected = if bodyless { Some(0) } else { declared };
-    Ok(Checked { parts, incoming, declared, expected })
+    Ok(CheckedResponse { parts, incoming, declared, expected })
 }
 
-/// `Transfer-Encoding` is `chunked` alone, and not beside `Content-Length`: anything else smells of
-/// response smuggling.
+/// Accepts `Transfer-Encoding` only as a single `chunked` without `Content-Length`. Anything else
+/// may be response smuggling.
 fn check_coding(headers: &HeaderMap) -> Result<(), &'static str> {
     let mut codings = headers.get_all(TRANSFER_ENCODING).iter();
     let Some(coding) = codings.next() else { return Ok(()) };
@@ -66,16 +66,16 @@ fn declared_length(headers: &HeaderMap) -> Result<Option<u64>, &'static str> {
         let text = std::str::from_utf8(member.trim_ascii()).unwrap_or("");
         let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
         let length = text.parse::<u64>().ok().filter(|_| is_number);
-        let length = length.ok_or("a Content-Length that is no number")?;
+        let length = length.ok_or("a non-numeric Content-Length")?;
         if declared.is_some_and(|before| before != length) {
-            return Err("Content-Length twice, and different");
+            return Err("conflicting Content-Length values");
         }
         declared = Some(length);
     }
     Ok(declared)
 }
 
-impl Checked {
+impl CheckedResponse {
     /// The whole body; `None` if it breaks off or is longer than `bytes_max`.
     pub(super) fn read(self, bytes_max: usize) -> BoxFuture<'static, Option<Bytes>> {
         let read = Limited::new(self.incoming, bytes_max).collect();
@@ -83,18 +83,18 @@ impl Checked {
     }
 
     /// Wraps the body in one of the same length.
-    pub(super) fn map_body(self, wrap: impl FnOnce(Received) -> Received) -> Self {
+    pub(super) fn map_body(self, wrap: impl FnOnce(ReceivedBody) -> ReceivedBody) -> Self {
         Self { incoming: wrap(self.incoming), ..self }
     }
 
     /// Replaces the body by one of `length` bytes, and returns the previous body.
-    pub(super) fn replace_body(&mut self, body: Received, length: Option<u64>) -> Received {
+    pub(super) fn replace_body(&mut self, body: ReceivedBody, length: Option<u64>) -> ReceivedBody {
         (self.declared, self.expected) = (length, length);
         std::mem::replace(&mut self.incoming, body)
     }
 
     /// The response as the rest of Shoal sees it.
-    pub(super) fn into_response(self, site: &Site, mut held: Held) -> OriginResponse {
+    pub(super) fn into_response(self, site: &Site, mut held: BodyResources) -> OriginResponse {
         let Parts { status, mut headers, .. } = self.parts;
         let trailers = Trailers::new(headers.remove(TRAILER));
         hop::keep_end_to_end(&mut headers);
@@ -106,7 +106,7 @@ impl Checked {
         let length = self.declared.filter(|_| status != StatusCode::NOT_MODIFIED);
         let silence_max = site.between_bytes_timeout;
         let incoming = IncomingBody::new(self.incoming, "origin", silence_max, trailers.clone());
-        held.slot.release_place();
+        held.slot.release_head_permit();
         let body = Box::pin(OriginBody { incoming, left: self.expected, held });
         OriginResponse { status, headers, length, body, trailers, source: ContentSource::Requested }
     }
@@ -127,19 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn lengths_have_one_answer() {
+    fn content_length_must_be_unambiguous() {
         for (lines, expected) in [
             (&[][..], Ok(None)),
             (&["5"], Ok(Some(5))),
             (&["5", "5"], Ok(Some(5))),
             (&["5, 5"], Ok(Some(5))),
-            (&["5", "6"], Err("Content-Length twice, and different")),
-            (&["5, 6"], Err("Content-Length twice, and different")),
-            (&["-5"], Err("a Content-Length that is no number")),
-            (&["+5"], Err("a Content-Length that is no number")),
-            (&["5,"], Err("a Content-Length that is no number")),
-            (&["0x5"], Err("a Content-Length that is no number")),
-            (&["99999999999999999999"], Err("a Content-Length that is no number")),
+            (&["5", "6"], Err("conflicting Content-Length values")),
+            (&["5, 6"], Err("conflicting Content-Length values")),
+            (&["-5"], Err("a non-numeric Content-Length")),
+            (&["+5"], Err("a non-numeric Content-Length")),
+            (&["5,"], Err("a non-numeric Content-Length")),
+            (&["0x5"], Err("a non-numeric Content-Length")),
+            (&["99999999999999999999"], Err("a non-numeric Content-Length")),
         ] {
             let lines: Vec<_> = lines.iter().map(|value| ("content-length", *value)).collect();
             assert_eq!(declared_length(&headers(&lines)), expected, "{lines:?}");

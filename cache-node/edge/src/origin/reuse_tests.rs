@@ -1,4 +1,4 @@
-//! Connections: kept, closed by origins at bad moments, encrypted, multiplexed.
+//! Tests of origin connections: reuse, untimely closes, TLS and HTTP/2.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +23,7 @@ use crate::metrics::Metrics;
 
 #[tokio::test]
 async fn a_connection_is_used_again() {
-    let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     for _ in 0..3 {
         collect(rig.send("GET", None).await).await.unwrap();
     }
@@ -34,15 +34,15 @@ async fn a_connection_is_used_again() {
 async fn bytes_beyond_a_response_end_its_connection() {
     const BEYOND: &str =
         "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokHTTP/1.1 200 OK\r\n\r\nevil";
-    let rig = Rig::new(&[(BEYOND, Then::Keep), (HELLO, Then::Keep)]).await;
+    let rig = OriginRig::new(&[(BEYOND, AfterResponse::Keep), (HELLO, AfterResponse::Keep)]).await;
     assert_eq!(collect(rig.send("GET", None).await).await.unwrap(), "ok");
     assert_eq!(collect(rig.send("GET", None).await).await.unwrap(), "hello");
     assert_eq!(rig.connections(), 2);
 }
 
 #[tokio::test]
-async fn an_idle_connection_that_its_origin_closed_costs_nothing() {
-    let rig = Rig::new(&[(HELLO, Then::Close)]).await;
+async fn closed_idle_connection_causes_no_failure_or_duplicate() {
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Close)]).await;
     for method in ["GET", "POST", "GET"] {
         collect(rig.send(method, None).await).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -53,18 +53,18 @@ async fn an_idle_connection_that_its_origin_closed_costs_nothing() {
 
 /// What an origin does with the second request of its first connection.
 #[derive(Clone, Copy)]
-enum Second {
-    /// It is gone: the request stays unread, and is answered by a reset.
+enum SecondRequest {
+    /// Closes without reading the request, which causes a reset.
     Unread,
-    /// Reads it, thinks, closes.
+    /// Reads the request, waits, and closes.
     ReadAndClose,
-    /// Begins an answer, and resets.
+    /// Begins a response, and resets the connection.
     Begun,
 }
 
-async fn origin_that(second: Second) -> (Rig, Arc<Site>) {
+async fn start_origin(second: SecondRequest) -> (OriginRig, Arc<Site>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let rig = Rig::at(listener.local_addr().unwrap().to_string());
+    let rig = OriginRig::at(listener.local_addr().unwrap().to_string());
     let seen = Arc::clone(&rig.seen);
     rig.tasks.spawn_until_stopped("origin", async move {
         for first in [true, false, false] {
@@ -73,7 +73,7 @@ async fn origin_that(second: Second) -> (Rig, Arc<Site>) {
             seen.lock().push(request);
             stream.write_all(HELLO.as_bytes()).await.unwrap();
             if first {
-                end(stream, second, &seen).await;
+                end_connection(stream, second, &seen).await;
             }
         }
     });
@@ -81,16 +81,16 @@ async fn origin_that(second: Second) -> (Rig, Arc<Site>) {
     (rig, site)
 }
 
-async fn end(mut stream: TcpStream, second: Second, seen: &Mutex<Vec<String>>) {
+async fn end_connection(mut stream: TcpStream, second: SecondRequest, seen: &Mutex<Vec<String>>) {
     match second {
-        Second::Unread => drop(stream.peek(&mut [0]).await),
-        Second::ReadAndClose => {
+        SecondRequest::Unread => drop(stream.peek(&mut [0]).await),
+        SecondRequest::ReadAndClose => {
             let request = read_request(&mut stream).await.unwrap();
             seen.lock().push(request);
-            // Longer than any round trip that could excuse it.
+            // Longer than a round trip, so the close cannot be mistaken for a race.
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
-        Second::Begun => {
+        SecondRequest::Begun => {
             stream.peek(&mut [0]).await.unwrap();
             stream.write_all(b"HTTP/1.1 200").await.unwrap();
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -99,59 +99,58 @@ async fn end(mut stream: TcpStream, second: Second, seen: &Mutex<Vec<String>>) {
 }
 
 #[tokio::test]
-async fn a_lost_race_is_run_again_once_if_that_is_harmless() {
-    for (method, again) in [("GET", true), ("HEAD", true), ("DELETE", true), ("POST", false)] {
-        let (rig, site) = origin_that(Second::Unread).await;
+async fn unread_idempotent_request_is_retried_once() {
+    for (method, is_retried) in [("GET", true), ("HEAD", true), ("DELETE", true), ("POST", false)] {
+        let (rig, site) = start_origin(SecondRequest::Unread).await;
         collect(rig.send_to(&site, "GET", None).await).await.unwrap();
         let sent = rig.send_to(&site, method, None).await;
-        assert_eq!(sent.is_ok(), again, "{method}: {sent:?}");
-        let read = if again { 2 } else { 1 };
+        assert_eq!(sent.is_ok(), is_retried, "{method}: {sent:?}");
+        let read = if is_retried { 2 } else { 1 };
         assert_eq!(rig.seen().len(), read, "{method} was read once at most");
-        assert_eq!(rig.client.metrics.failures.get(), u64::from(!again));
+        assert_eq!(rig.client.metrics.failures.get(), u64::from(!is_retried));
     }
-    let (rig, site) = origin_that(Second::Unread).await;
+    let (rig, site) = start_origin(SecondRequest::Unread).await;
     collect(rig.send_to(&site, "GET", None).await).await.unwrap();
     let put = rig.send_to(&site, "PUT", upload(Some(2), &["ok"])).await;
-    assert!(put.is_err(), "its body is gone");
+    assert!(put.is_err(), "the body cannot be replayed");
 }
 
 #[tokio::test]
-async fn an_origin_that_reads_and_closes_has_failed() {
-    for second in [Second::ReadAndClose, Second::Begun] {
-        let (rig, site) = origin_that(second).await;
+async fn request_is_not_retried_after_the_origin_read_it() {
+    for second in [SecondRequest::ReadAndClose, SecondRequest::Begun] {
+        let (rig, site) = start_origin(second).await;
         collect(rig.send_to(&site, "GET", None).await).await.unwrap();
         let failed = rig.send_to(&site, "GET", None).await.unwrap_err();
         assert!(matches!(failed, OriginError::Unreachable { .. }), "{failed}");
-        let read = if matches!(second, Second::ReadAndClose) { 2 } else { 1 };
+        let read = if matches!(second, SecondRequest::ReadAndClose) { 2 } else { 1 };
         assert_eq!(rig.seen().len(), read, "not sent again");
     }
 }
 
-/// An origin behind TLS that offers these protocols; it answers with the version it was asked in
-/// and the `Host` or authority it saw.
-struct Secure {
+/// A TLS origin that echoes the request's HTTP version and its `Host` or authority.
+struct TlsOrigin {
     roots: RootCertStore,
     url: String,
     connections: Arc<AtomicUsize>,
     tasks: Tasks,
 }
 
-impl Drop for Secure {
+impl Drop for TlsOrigin {
     fn drop(&mut self) {
         self.tasks.stop();
     }
 }
 
-/// What an origin behind TLS listens with.
-pub(super) struct Certified {
+/// A listener and certificate for a TLS origin.
+pub(super) struct TlsListener {
     pub(super) roots: RootCertStore,
     pub(super) acceptor: tokio_rustls::TlsAcceptor,
     pub(super) listener: TcpListener,
     pub(super) url: String,
 }
 
-/// Offers these protocols.
-pub(super) async fn certified(alpn: &[&[u8]]) -> Certified {
+/// Binds a TLS listener that offers these ALPN protocols.
+pub(super) async fn bind_tls(alpn: &[&[u8]]) -> TlsListener {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).unwrap();
@@ -167,16 +166,16 @@ pub(super) async fn certified(alpn: &[&[u8]]) -> Certified {
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(tls));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://localhost:{}", listener.local_addr().unwrap().port());
-    Certified { roots, acceptor, listener, url }
+    TlsListener { roots, acceptor, listener, url }
 }
 
-pub(super) fn client_of(tasks: &Tasks, roots: RootCertStore) -> OriginClient {
+pub(super) fn client_with_roots(tasks: &Tasks, roots: RootCertStore) -> OriginClient {
     let metrics = OriginMetrics::new(&Metrics::new().unwrap()).unwrap();
     OriginClient::with_roots(metrics, tasks.clone(), Some(roots)).unwrap()
 }
 
-async fn secure(alpn: &[&[u8]]) -> Secure {
-    let Certified { roots, acceptor, listener, url } = certified(alpn).await;
+async fn start_tls_origin(alpn: &[&[u8]]) -> TlsOrigin {
+    let TlsListener { roots, acceptor, listener, url } = bind_tls(alpn).await;
     let connections = Arc::new(AtomicUsize::new(0));
     let tasks = Tasks::new();
     let (count, inner) = (Arc::clone(&connections), tasks.clone());
@@ -189,23 +188,23 @@ async fn secure(alpn: &[&[u8]]) -> Secure {
                 let service = service_fn(|request: Request<Incoming>| async move {
                     let host = request.headers().get(HOST).map(|host| host.to_str().unwrap());
                     let named = request.uri().authority().map(|authority| authority.as_str());
-                    let said = format!("{:?} {}", request.version(), named.or(host).unwrap());
-                    Ok::<_, Infallible>(http::Response::new(Full::new(Bytes::from(said))))
+                    let echoed = format!("{:?} {}", request.version(), named.or(host).unwrap());
+                    Ok::<_, Infallible>(http::Response::new(Full::new(Bytes::from(echoed))))
                 });
                 let server = auto::Builder::new(TokioExecutor::new());
                 drop(server.serve_connection(TokioIo::new(stream), service).await);
             });
         }
     });
-    Secure { roots, url, connections, tasks }
+    TlsOrigin { roots, url, connections, tasks }
 }
 
-impl Secure {
+impl TlsOrigin {
     fn client(&self, roots: RootCertStore) -> OriginClient {
-        client_of(&self.tasks, roots)
+        client_with_roots(&self.tasks, roots)
     }
 
-    async fn ask(&self, client: &OriginClient, more: &str) -> Sent {
+    async fn get(&self, client: &OriginClient, more: &str) -> SendResult {
         let request = OriginRequest {
             method: Method::GET,
             target: "/".into(),
@@ -220,29 +219,29 @@ impl Secure {
 }
 
 #[tokio::test]
-async fn http2_is_spoken_where_the_site_asks_for_it_and_the_origin_offers_it() {
+async fn http2_is_used_if_the_site_enables_it_and_the_origin_offers_it() {
     for (alpn, version) in [
         (&[&b"h2"[..], b"http/1.1"][..], "HTTP/2.0"),
         (&[b"http/1.1"], "HTTP/1.1"),
         (&[], "HTTP/1.1"),
     ] {
-        let origin = secure(alpn).await;
+        let origin = start_tls_origin(alpn).await;
         let client = origin.client(origin.roots.clone());
-        let own = origin.url.strip_prefix("https://").unwrap();
+        let authority = origin.url.strip_prefix("https://").unwrap();
         for _ in 0..2 {
-            let said = collect(origin.ask(&client, "").await).await.unwrap();
-            assert_eq!(said, format!("HTTP/1.1 {own}"));
+            let said = collect(origin.get(&client, "").await).await.unwrap();
+            assert_eq!(said, format!("HTTP/1.1 {authority}"));
         }
         assert_eq!(origin.connections.load(Ordering::Relaxed), 1);
         for _ in 0..2 {
-            let said = collect(origin.ask(&client, "http2 = true").await).await.unwrap();
-            assert_eq!(said, format!("{version} {own}"));
+            let said = collect(origin.get(&client, "http2 = true").await).await.unwrap();
+            assert_eq!(said, format!("{version} {authority}"));
         }
-        // The one that offered HTTP/2, where the first goes on for HTTP/1.1.
+        // One more connection offered HTTP/2; HTTP/1.1 requests keep using the first.
         assert_eq!(origin.connections.load(Ordering::Relaxed), 2);
         for (more, version) in [("", "HTTP/1.1"), ("http2 = true", version)] {
             let more = format!("host_header = \"client\"\n{more}");
-            let sent = origin.ask(&client, &more).await;
+            let sent = origin.get(&client, &more).await;
             assert_eq!(collect(sent).await.unwrap(), format!("{version} client.test"));
         }
     }
@@ -250,10 +249,10 @@ async fn http2_is_spoken_where_the_site_asks_for_it_and_the_origin_offers_it() {
 
 #[tokio::test]
 async fn certificates_are_verified() {
-    let origin = secure(&[b"h2", b"http/1.1"]).await;
+    let origin = start_tls_origin(&[b"h2", b"http/1.1"]).await;
     let client = origin.client(RootCertStore::empty());
     for more in ["", "http2 = true"] {
-        let refused = origin.ask(&client, more).await.unwrap_err();
+        let refused = origin.get(&client, more).await.unwrap_err();
         assert!(refused.to_string().contains("certificate"), "{refused}");
     }
 }

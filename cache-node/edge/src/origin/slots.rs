@@ -1,8 +1,8 @@
-//! The limit of one node for its requests to one site's origin: `budget.node_requests`.
+//! Limits one node's concurrent requests to a site's origin: `budget.node_requests`.
 //!
-//! Invariants: a request needs a place only until its response head has arrived, so event streams and
-//! slow downloads never block other requests. [`OPEN_MAX`] bounds all requests, including those bodies.
-//! This module must not know what is requested.
+//! Invariants: a request holds its slot only until the response head arrives, so event streams and
+//! slow downloads never block other requests. [`OPEN_MAX`] bounds all requests, including those
+//! still receiving a body. This module must not know what is requested.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::policy::site::Site;
 /// Most open requests of a site: the default number of an edge's connections.
 const OPEN_MAX: usize = 16_384;
 
-/// The places of all sites, by their labels.
-pub(super) type Slots = Mutex<HashMap<String, SiteSlots>>;
+/// The slots of all sites, by label.
+pub(super) type RequestSlots = Mutex<HashMap<String, SiteSlots>>;
 
-/// The places of one site.
+/// The slots of one site.
 #[derive(Clone)]
 pub(super) struct SiteSlots {
     /// The setting for which `awaiting_head` was created.
@@ -28,26 +28,29 @@ pub(super) struct SiteSlots {
     open: Arc<Semaphore>,
 }
 
-/// A request's place, until it is dropped.
-pub(super) struct Slot {
+/// A request's slot, released on drop.
+pub(super) struct RequestSlot {
     awaiting_head: Option<OwnedSemaphorePermit>,
     _open: OwnedSemaphorePermit,
 }
 
-impl Slot {
-    /// Frees the place for the next request, because the response head has arrived.
-    pub(super) fn release_place(&mut self) {
+impl RequestSlot {
+    /// Frees the slot for the next request once the response head has arrived.
+    pub(super) fn release_head_permit(&mut self) {
         self.awaiting_head = None;
     }
 }
 
 impl OriginClient {
-    /// Waits for a place, for at most the site's `first_byte_timeout`.
-    pub(super) async fn slot(&self, site: &Site) -> Result<Slot> {
+    /// Waits for a slot, for at most the site's `first_byte_timeout`.
+    pub(super) async fn acquire_slot(&self, site: &Site) -> Result<RequestSlot> {
         let SiteSlots { awaiting_head, open, .. } = self.site_slots(site);
         let acquire = async {
             let _open = open.acquire_owned().await.ok()?;
-            Some(Slot { awaiting_head: Some(awaiting_head.acquire_owned().await.ok()?), _open })
+            Some(RequestSlot {
+                awaiting_head: Some(awaiting_head.acquire_owned().await.ok()?),
+                _open,
+            })
         };
         let slot = tokio::time::timeout(site.first_byte_timeout, acquire).await;
         slot.ok().flatten().ok_or_else(|| self.refuse(OriginLimit::Node, 0))
@@ -55,7 +58,7 @@ impl OriginClient {
 
     fn site_slots(&self, site: &Site) -> SiteSlots {
         let limit = site.budget.node_limit();
-        let semaphore = |places| Arc::new(Semaphore::new(places));
+        let semaphore = |permits| Arc::new(Semaphore::new(permits));
         let mut all = self.slots.lock();
         let slots = all.entry(site.label().to_owned()).or_insert_with(|| SiteSlots {
             limit,

@@ -1,8 +1,8 @@
-//! Targets that the parser of URIs refuses, on their way to an origin: hyper writes them hidden (see
-//! [`crate::policy::raw`]), and here they become again what the client wrote.
+//! Sends targets that the URI parser rejects. hyper writes them in hidden form (see
+//! [`crate::policy::raw`]), and this module restores the client's original bytes.
 //!
-//! Invariants: over HTTP/1.1 alone, since HTTP/2 compresses them; what has no mark passes unchanged,
-//! whatever a client sends.
+//! Invariants: this works only over HTTP/1.1, since HTTP/2 compresses targets; bytes without the
+//! mark pass unchanged, whatever a client sends.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -11,17 +11,17 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, Bytes};
 use tokio::io::AsyncWrite;
 
-use crate::policy::raw::Mark;
+use crate::policy::raw_target::RawTargetMark;
 
 /// Reveals hidden targets in what is written to a connection, if it has a mark.
 pub(super) struct Revealer {
-    pub(super) mark: Option<Mark>,
+    pub(super) mark: Option<RawTargetMark>,
     /// A revealed target that is not written yet.
     target: Bytes,
 }
 
 impl Revealer {
-    pub(super) fn new(mark: Option<Mark>) -> Self {
+    pub(super) fn new(mark: Option<RawTargetMark>) -> Self {
         Self { mark, target: Bytes::new() }
     }
 
@@ -42,7 +42,7 @@ impl Revealer {
         // hyper hands over a whole head at once.
         let end = buf.iter().position(|byte| *byte == b' ').unwrap_or(buf.len());
         let hidden = std::str::from_utf8(&buf[..end]).map_err(io::Error::other)?;
-        self.target = Bytes::from(mark.reveal(hidden).into_owned());
+        self.target = Bytes::from(mark.decode(hidden).into_owned());
         Poll::Ready(Ok(end))
     }
 
@@ -71,10 +71,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn targets_are_revealed_however_little_is_taken_at_a_time() {
-        let mark = Mark::draw(|_| Ok(()));
+    async fn targets_are_restored_at_any_write_size() {
+        let mark = RawTargetMark::generate(|_| Ok(()));
         let raw = ["/a<b?c=\"d\"", "/`"];
-        let hidden = raw.map(|target| mark.hide(target.as_bytes()).unwrap());
+        let hidden = raw.map(|target| mark.encode(target.as_bytes()).unwrap());
         let wrap = |first: &str, second: &str| {
             format!("PUT {first} HTTP/1.1\r\n\r\nbody / /0000 <{second} HTTP/1.1\r\n\r\n")
         };

@@ -1,4 +1,5 @@
-//! The client against real sockets: origins that speak raw bytes, well and badly.
+//! Tests of the origin client over real sockets, with origins that send valid and invalid raw
+//! bytes.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,13 +16,13 @@ use crate::policy::site::{SiteConfig, Sites};
 
 /// What an origin does after it has read a request and written its answer.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Then {
+pub(super) enum AfterResponse {
     Keep,
     Close,
     Stall,
 }
 
-pub(super) struct Rig {
+pub(super) struct OriginRig {
     pub(super) client: OriginClient,
     pub(super) tasks: Tasks,
     address: String,
@@ -30,15 +31,15 @@ pub(super) struct Rig {
     connections: Arc<AtomicUsize>,
 }
 
-impl Drop for Rig {
+impl Drop for OriginRig {
     fn drop(&mut self) {
         self.tasks.stop();
     }
 }
 
-impl Rig {
+impl OriginRig {
     /// An origin that gives the nth request the nth answer, and the last one from then on.
-    pub(super) async fn new(script: &'static [(&'static str, Then)]) -> Self {
+    pub(super) async fn new(script: &'static [(&'static str, AfterResponse)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let rig = Self::at(listener.local_addr().unwrap().to_string());
         let (seen, connections) = (Arc::clone(&rig.seen), Arc::clone(&rig.connections));
@@ -46,7 +47,8 @@ impl Rig {
         rig.tasks.spawn_until_stopped("origin", async move {
             while let Ok((stream, _)) = listener.accept().await {
                 connections.fetch_add(1, Ordering::Relaxed);
-                tasks.spawn_until_stopped("origin-conn", converse(stream, script, seen.clone()));
+                tasks
+                    .spawn_until_stopped("origin-conn", serve_script(stream, script, seen.clone()));
             }
         });
         rig
@@ -63,7 +65,7 @@ impl Rig {
         site(&format!("http://{}", self.address), more)
     }
 
-    pub(super) async fn send(&self, method: &str, body: Option<RequestBody>) -> Sent {
+    pub(super) async fn send(&self, method: &str, body: Option<RequestBody>) -> SendResult {
         self.send_to(&self.site(""), method, body).await
     }
 
@@ -72,7 +74,7 @@ impl Rig {
         site: &Site,
         method: &str,
         body: Option<RequestBody>,
-    ) -> Sent {
+    ) -> SendResult {
         let request = OriginRequest {
             method: Method::from_bytes(method.as_bytes()).unwrap(),
             target: "/x".into(),
@@ -94,7 +96,7 @@ impl Rig {
     }
 }
 
-pub(super) type Sent = Result<OriginResponse, OriginError>;
+pub(super) type SendResult = Result<OriginResponse, OriginError>;
 
 pub(super) fn site(origin: &str, more: &str) -> Arc<Site> {
     let text = format!("name = \"a\"\nhosts = [\"*\"]\norigin = {origin:?}\n{more}");
@@ -102,9 +104,9 @@ pub(super) fn site(origin: &str, more: &str) -> Arc<Site> {
     Sites::new(vec![config]).unwrap().get("a").unwrap()
 }
 
-async fn converse(
+async fn serve_script(
     mut stream: TcpStream,
-    script: &'static [(&'static str, Then)],
+    script: &'static [(&'static str, AfterResponse)],
     seen: Arc<Mutex<Vec<String>>>,
 ) {
     while let Some(request) = read_request(&mut stream).await {
@@ -116,14 +118,14 @@ async fn converse(
         let (answer, then) = script[at.min(script.len() - 1)];
         stream.write_all(answer.as_bytes()).await.unwrap();
         match then {
-            Then::Keep => {}
-            Then::Close => return,
-            Then::Stall => std::future::pending().await,
+            AfterResponse::Keep => {}
+            AfterResponse::Close => return,
+            AfterResponse::Stall => std::future::pending().await,
         }
     }
 }
 
-/// A head, and the body that its Content-Length or chunks say.
+/// Reads a head, and the body delimited by `Content-Length` or chunks.
 pub(super) async fn read_request(stream: &mut TcpStream) -> Option<String> {
     let mut text = String::new();
     loop {
@@ -146,7 +148,7 @@ pub(super) async fn read_request(stream: &mut TcpStream) -> Option<String> {
     }
 }
 
-pub(super) async fn collect(sent: Sent) -> Result<String, BodyError> {
+pub(super) async fn collect(sent: SendResult) -> Result<String, BodyError> {
     let mut body = sent.unwrap().body;
     let mut text = String::new();
     while let Some(read) = body.next().await {
@@ -164,8 +166,8 @@ pub(super) fn upload(length: Option<u64>, parts: &'static [&'static str]) -> Opt
 pub(super) const HELLO: &str = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
 
 #[tokio::test]
-async fn the_origin_sees_what_was_asked_and_no_more() {
-    let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
+async fn origin_receives_the_exact_target_and_filtered_headers() {
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     let lines = [
         ("host", "evil.test"),
         ("connection", "x-hop"),
@@ -218,10 +220,10 @@ async fn the_origin_sees_what_was_asked_and_no_more() {
 
 #[tokio::test]
 async fn responses_come_with_end_to_end_headers_length_and_date() {
-    let rig = Rig::new(&[(
+    let rig = OriginRig::new(&[(
         "HTTP/1.1 299 Odd reason\r\nContent-Length: 2\r\nConnection: x-hop\r\nX-Hop: 1\r\n\
          Keep-Alive: timeout=5\r\nX-Free: kept\r\nLocation: /elsewhere\r\n\r\nok",
-        Then::Keep,
+        AfterResponse::Keep,
     )])
     .await;
     let response = rig.send("GET", None).await.unwrap();
@@ -233,32 +235,40 @@ async fn responses_come_with_end_to_end_headers_length_and_date() {
 }
 
 #[tokio::test]
-async fn a_body_ends_well_only_when_it_is_whole() {
+async fn incomplete_body_ends_in_an_error() {
     for (answer, then, outcome) in [
-        (HELLO, Then::Close, Ok("hello")),
-        ("HTTP/1.1 200 OK\r\n\r\nuntil the end", Then::Close, Ok("until the end")),
+        (HELLO, AfterResponse::Close, Ok("hello")),
+        ("HTTP/1.1 200 OK\r\n\r\nuntil the end", AfterResponse::Close, Ok("until the end")),
         (
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\nT: 1\r\n\r\n",
-            Then::Keep,
+            AfterResponse::Keep,
             Ok("ok"),
         ),
         // What follows the declared length is no part of the body.
-        ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokay", Then::Keep, Ok("ok")),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello", Then::Close, Err("end of file")),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokay", AfterResponse::Keep, Ok("ok")),
+        (
+            "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello",
+            AfterResponse::Close,
+            Err("end of file"),
+        ),
         (
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n",
-            Then::Close,
+            AfterResponse::Close,
             Err("body"),
         ),
         (
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\nzz",
-            Then::Keep,
+            AfterResponse::Keep,
             Err("body"),
         ),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello", Then::Stall, Err("silent for 150")),
+        (
+            "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello",
+            AfterResponse::Stall,
+            Err("silent for 150"),
+        ),
     ] {
         let script: &'static [_] = Box::leak(Box::new([(answer, then)]));
-        let rig = Rig::new(script).await;
+        let rig = OriginRig::new(script).await;
         let site = rig.site("between_bytes_timeout_ms = 150");
         let found = collect(rig.send_to(&site, "GET", None).await).await;
         match (found, outcome) {
@@ -272,7 +282,7 @@ async fn a_body_ends_well_only_when_it_is_whole() {
 }
 
 #[tokio::test]
-async fn framing_that_two_could_read_differently_is_refused() {
+async fn ambiguous_framing_is_rejected() {
     for answer in [
         "HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n",
         "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\nhello",
@@ -287,8 +297,8 @@ async fn framing_that_two_could_read_differently_is_refused() {
         "HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\nConnection: upgrade\r\n\r\n",
         "nonsense\r\n\r\n",
     ] {
-        let script: &'static [_] = Box::leak(Box::new([(answer, Then::Close)]));
-        let refused = Rig::new(script).await.send("GET", None).await.unwrap_err();
+        let script: &'static [_] = Box::leak(Box::new([(answer, AfterResponse::Close)]));
+        let refused = OriginRig::new(script).await.send("GET", None).await.unwrap_err();
         assert!(matches!(refused, OriginError::Malformed { .. }), "{answer}: {refused}");
     }
 }
@@ -307,8 +317,8 @@ async fn a_malformed_header_line_is_left_out() {
     ] {
         let answer =
             format!("HTTP/1.1 200 OK\r\nX-Before: 1\r\n{line}\r\nContent-Length: 5\r\n\r\nhello");
-        let script: &'static [_] = Box::leak(Box::new([(&*answer.leak(), Then::Keep)]));
-        let rig = Rig::new(script).await;
+        let script: &'static [_] = Box::leak(Box::new([(&*answer.leak(), AfterResponse::Keep)]));
+        let rig = OriginRig::new(script).await;
         for _ in 0..2 {
             let response = rig.send("GET", None).await.unwrap();
             let mut names: Vec<_> = response.headers.keys().map(|name| name.as_str()).collect();
@@ -321,11 +331,11 @@ async fn a_malformed_header_line_is_left_out() {
 }
 
 #[tokio::test]
-async fn origins_that_do_not_answer_are_named() {
-    let closed = Rig::at("127.0.0.1:1".into()).send("GET", None).await.unwrap_err();
+async fn unresponsive_origins_give_descriptive_errors() {
+    let closed = OriginRig::at("127.0.0.1:1".into()).send("GET", None).await.unwrap_err();
     assert!(closed.to_string().starts_with("origin http://127.0.0.1:1 could not be"), "{closed}");
 
-    let rig = Rig::new(&[("", Then::Stall)]).await;
+    let rig = OriginRig::new(&[("", AfterResponse::Stall)]).await;
     let silent = rig.send_to(&rig.site("first_byte_timeout_ms = 100"), "GET", None).await;
     assert!(matches!(silent, Err(OriginError::Timeout { waited_ms: 100, .. })), "{silent:?}");
     assert_eq!(rig.client.metrics.failures.get(), 1);
@@ -337,11 +347,11 @@ async fn origins_that_do_not_answer_are_named() {
 }
 
 #[tokio::test]
-async fn informational_responses_are_no_answer() {
-    let rig = Rig::new(&[(
+async fn informational_responses_are_not_final() {
+    let rig = OriginRig::new(&[(
         "HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 102 Processing\r\n\r\n\
          HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello",
-        Then::Keep,
+        AfterResponse::Keep,
     )])
     .await;
     let response = rig.send("GET", None).await.unwrap();
@@ -352,10 +362,10 @@ async fn informational_responses_are_no_answer() {
 
 #[tokio::test]
 async fn heads_without_bodies_keep_their_length() {
-    let rig = Rig::new(&[
-        ("HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n", Then::Keep),
-        ("HTTP/1.1 304 Not Modified\r\nContent-Length: 500\r\n\r\n", Then::Keep),
-        ("HTTP/1.1 204 No Content\r\n\r\n", Then::Keep),
+    let rig = OriginRig::new(&[
+        ("HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n", AfterResponse::Keep),
+        ("HTTP/1.1 304 Not Modified\r\nContent-Length: 500\r\n\r\n", AfterResponse::Keep),
+        ("HTTP/1.1 204 No Content\r\n\r\n", AfterResponse::Keep),
     ])
     .await;
     for (method, length) in [("HEAD", Some(500)), ("GET", None), ("GET", None)] {
@@ -369,8 +379,8 @@ async fn heads_without_bodies_keep_their_length() {
 }
 
 #[tokio::test]
-async fn bodies_are_sent_with_the_framing_they_have() {
-    let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
+async fn request_bodies_keep_their_framing() {
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     for (method, length, parts) in [
         ("POST", Some(4), &["ab", "cd"][..]),
         ("POST", None, &["ab", "cd"]),
@@ -390,8 +400,8 @@ async fn bodies_are_sent_with_the_framing_they_have() {
 }
 
 #[tokio::test]
-async fn an_upload_that_makes_progress_is_not_silence() {
-    let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
+async fn upload_progress_restarts_the_timeout() {
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     let site = rig.site("first_byte_timeout_ms = 300");
     let slow = futures::stream::iter(0..6).then(|_| async {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -406,8 +416,8 @@ async fn an_upload_that_makes_progress_is_not_silence() {
 /// The name `0` resolves to a refused address, which would reach the test's own listener. The other
 /// refused addresses are tested without a connection, in `shoal-http`.
 #[tokio::test]
-async fn an_address_that_no_origin_may_have_is_not_connected_to() {
-    let rig = Rig::new(&[(HELLO, Then::Keep)]).await;
+async fn forbidden_addresses_are_not_connected_to() {
+    let rig = OriginRig::new(&[(HELLO, AfterResponse::Keep)]).await;
     let port = rig.address.rsplit(':').next().unwrap().to_owned();
     let there = site(&format!("http://0:{port}"), "connect_timeout_ms = 2000");
     let sent = rig.send_to(&there, "GET", None).await;

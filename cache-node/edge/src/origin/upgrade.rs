@@ -9,51 +9,61 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::body::{Held, SendBody};
+use super::body::{BodyResources, SendBody};
 use super::http1::{self, Reuse};
 use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result};
 use super::{head, response, timeout};
 use crate::clock;
 use crate::policy::hop;
 use crate::policy::site::Site;
-use crate::text::chain;
+use crate::text::error_chain;
 
-/// Bytes in both directions.
+/// A bidirectional byte stream.
 pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// How an origin answered.
-pub enum Switched {
-    /// It switched.
-    To {
+/// The origin's response to an upgrade request.
+pub enum UpgradeOutcome {
+    /// The origin switched protocols.
+    Upgraded {
         /// The end-to-end headers of its `101`.
         headers: HeaderMap,
         /// The connection from here on.
         stream: Box<dyn Duplex>,
     },
-    /// It did not switch, and sent a response.
-    Not(OriginResponse),
+    /// The origin did not switch, and sent an ordinary response.
+    Declined(OriginResponse),
 }
 
 impl OriginClient {
-    /// Requests that the site's origin switches to the protocol `to`.
+    /// Asks the site's origin to switch to the protocol `to`.
     ///
     /// # Errors
-    /// When it gives no answer, or none that can be trusted.
-    pub async fn switch(&self, site: &Site, request: OriginRequest, to: &str) -> Result<Switched> {
+    /// When there is no valid response.
+    pub async fn switch(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        to: &str,
+    ) -> Result<UpgradeOutcome> {
         let switched = self.try_switch(site, request, to).await;
-        switched.inspect_err(|_| self.metrics.of(site.label()).failed())
+        switched.inspect_err(|_| self.metrics.for_site(site.label()).count_failure())
     }
 
-    async fn try_switch(&self, site: &Site, request: OriginRequest, to: &str) -> Result<Switched> {
-        // Tunnels have limits of their own: they do not take the places of responses.
-        let slot = self.slot(site).await?;
+    async fn try_switch(
+        &self,
+        site: &Site,
+        request: OriginRequest,
+        to: &str,
+    ) -> Result<UpgradeOutcome> {
+        // Tunnels have their own limits, and hold a request slot only during the handshake.
+        let slot = self.acquire_slot(site).await?;
         let mut origins = self.health.order(clock::monotonic(), site).into_iter();
         let origin = origins.next().ok_or_else(|| timeout(site))?;
-        let there = Destination { site, origin: &origin };
-        let malformed = |reason: &str| there.malformed(reason.to_owned());
-        let mut head = head::head(&self.mark, there, &request, None)?;
+        let destination = Destination { site, origin: &origin };
+        let malformed = |reason: &str| destination.malformed(reason.to_owned());
+        let mut head = head::build_head(&self.mark, destination, &request, None)?;
         let headers = head.headers_mut();
         headers.remove(TE);
         headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -61,16 +71,18 @@ impl OriginClient {
         headers.insert(UPGRADE, named);
         let answered = self.attempt(Reuse::Fresh, site, head, SendBody::new(None)).await;
         let mut answered = answered.map_err(|failure| {
-            self.health.failed(clock::monotonic(), there, 1);
-            failure.into_error(there)
+            self.health.record_failures(clock::monotonic(), destination, 1);
+            failure.into_error(destination)
         })?;
-        self.health.answered(clock::monotonic(), there);
-        self.metrics.of(site.label()).count_response(answered.status().as_u16());
+        self.health.record_success(clock::monotonic(), destination);
+        self.metrics.for_site(site.label()).count_response(answered.status().as_u16());
         if answered.status() != StatusCode::SWITCHING_PROTOCOLS {
-            let checked = response::check(answered.map(http1::received), &request.method);
-            let metrics = self.metrics.of(site.label());
-            let held = Held { metrics, slot, upload: Default::default(), _span: None };
-            return Ok(Switched::Not(checked.map_err(malformed)?.into_response(site, held)));
+            let checked = response::check(answered.map(http1::box_body), &request.method);
+            let metrics = self.metrics.for_site(site.label());
+            let held = BodyResources { metrics, slot, upload: Default::default(), _span: None };
+            return Ok(UpgradeOutcome::Declined(
+                checked.map_err(malformed)?.into_response(site, held),
+            ));
         }
         let named = answered.headers().get(UPGRADE).map(HeaderValue::as_bytes);
         if !named.is_some_and(|named| named.eq_ignore_ascii_case(to.as_bytes())) {
@@ -80,8 +92,8 @@ impl OriginClient {
         hop::keep_end_to_end(&mut headers);
         let opened = hyper::upgrade::on(&mut answered);
         let opened = tokio::time::timeout(site.connect_timeout, opened).await;
-        let stream = opened.map_err(|_| malformed("a protocol switch that never came"))?;
-        let stream = stream.map_err(|error| there.malformed(chain(&error)))?;
-        Ok(Switched::To { headers, stream: Box::new(TokioIo::new(stream)) })
+        let stream = opened.map_err(|_| malformed("a protocol switch that did not complete"))?;
+        let stream = stream.map_err(|error| destination.malformed(error_chain(&error)))?;
+        Ok(UpgradeOutcome::Upgraded { headers, stream: Box::new(TokioIo::new(stream)) })
     }
 }

@@ -1,4 +1,5 @@
-//! Uploads that fail, over HTTP/1.1 and HTTP/2: what a client causes does not count against the origin.
+//! Tests of failing uploads over HTTP/1.1 and HTTP/2: failures caused by the client do not count
+//! against the origin.
 
 use std::io;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 
-use super::reuse_tests::{Certified, certified, client_of};
+use super::reuse_tests::{TlsListener, bind_tls, client_with_roots};
 use super::tests::{collect, site, upload};
 use super::*;
 use crate::clock;
@@ -21,22 +22,22 @@ const PROTOCOLS: [&str; 2] = ["h2", "http/1.1"];
 /// How long a client or an impatient origin waits before it gives up.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// An origin that is the first of two, and counts as away after one failure.
-struct Rig {
+/// An origin that is the first of two, and is marked down after one failure.
+struct UploadRig {
     client: OriginClient,
     site: Arc<Site>,
     tasks: Tasks,
 }
 
-impl Drop for Rig {
+impl Drop for UploadRig {
     fn drop(&mut self) {
         self.tasks.stop();
     }
 }
 
-impl Rig {
+impl UploadRig {
     async fn new(protocol: &str) -> Self {
-        let Certified { roots, acceptor, listener, url } = certified(&[protocol.as_bytes()]).await;
+        let TlsListener { roots, acceptor, listener, url } = bind_tls(&[protocol.as_bytes()]).await;
         let tasks = Tasks::new();
         let inner = tasks.clone();
         tasks.spawn_until_stopped("origin", async move {
@@ -44,7 +45,9 @@ impl Rig {
                 let Ok(stream) = acceptor.accept(stream).await else { continue };
                 inner.spawn_until_stopped("origin-connection", async move {
                     let server = auto::Builder::new(TokioExecutor::new());
-                    let _ = server.serve_connection(TokioIo::new(stream), service_fn(answer)).await;
+                    let _ = server
+                        .serve_connection(TokioIo::new(stream), service_fn(handle_upload))
+                        .await;
                 });
             }
         });
@@ -54,16 +57,16 @@ impl Rig {
             protocol == "h2",
             url.replace("https://localhost", "http://127.0.0.1"),
         );
-        Self { client: client_of(&tasks, roots), site: site(&url, &keys), tasks }
+        Self { client: client_with_roots(&tasks, roots), site: site(&url, &keys), tasks }
     }
 
-    async fn post(&self, target: &str, body: Option<RequestBody>) -> Answered {
+    async fn post(&self, target: &str, body: Option<RequestBody>) -> OriginResult {
         let (method, target) = (Method::POST, target.to_owned());
         let request = OriginRequest { method, target, body, ..OriginRequest::default() };
         self.client.send(&self.site, request).await
     }
 
-    fn is_away(&self) -> bool {
+    fn is_down(&self) -> bool {
         self.client.health.order(clock::monotonic(), &self.site)[0].scheme != Scheme::HTTPS
     }
 
@@ -73,7 +76,7 @@ impl Rig {
 }
 
 /// Echoes the upload at `/echo`, gives up on it at `/impatient`, and otherwise never answers.
-async fn answer(request: Request<Incoming>) -> io::Result<Response<Incoming>> {
+async fn handle_upload(request: Request<Incoming>) -> io::Result<Response<Incoming>> {
     let (head, body) = request.into_parts();
     match head.uri.path() {
         "/echo" => Ok(Response::new(body)),
@@ -89,64 +92,64 @@ async fn answer(request: Request<Incoming>) -> io::Result<Response<Incoming>> {
 }
 
 /// A body with one byte, and then whatever `rest` returns.
-fn begin_upload(rest: impl Future<Output = Piece> + Send + 'static) -> Option<RequestBody> {
+fn begin_upload(rest: impl Future<Output = BodyPiece> + Send + 'static) -> Option<RequestBody> {
     let stream = Box::pin(stream::iter([Ok(Bytes::from_static(b"a"))]).chain(stream::once(rest)));
     Some(RequestBody { length: None, stream, trailers: Trailers::default() })
 }
 
-async fn break_off() -> Piece {
+async fn break_off() -> BodyPiece {
     tokio::time::sleep(PAUSE).await;
     Err(BodyError::new("the client left"))
 }
 
 #[tokio::test]
-async fn an_upload_that_breaks_off_is_no_failure_of_the_origin() {
+async fn aborted_upload_is_not_an_origin_failure() {
     for protocol in PROTOCOLS {
-        let rig = Rig::new(protocol).await;
+        let rig = UploadRig::new(protocol).await;
         let sent = rig.post("/", begin_upload(break_off())).await;
         assert!(matches!(sent, Err(OriginError::Upload { .. })), "{protocol}: {sent:?}");
-        assert_eq!((rig.is_away(), rig.failures()), (false, 0), "{protocol}");
+        assert_eq!((rig.is_down(), rig.failures()), (false, 0), "{protocol}");
     }
 }
 
 #[tokio::test]
-async fn an_upload_that_breaks_off_during_the_response_is_no_failure_of_the_origin() {
+async fn upload_aborted_during_the_response_is_not_an_origin_failure() {
     for protocol in PROTOCOLS {
-        let rig = Rig::new(protocol).await;
+        let rig = UploadRig::new(protocol).await;
         if let Ok(response) = rig.post("/echo", begin_upload(break_off())).await {
             collect(Ok(response)).await.unwrap_err();
         }
-        assert_eq!((rig.is_away(), rig.failures()), (false, 0), "{protocol}");
+        assert_eq!((rig.is_down(), rig.failures()), (false, 0), "{protocol}");
     }
 }
 
 #[tokio::test]
-async fn an_upload_that_stalls_is_no_failure_of_the_origin() {
+async fn stalled_upload_is_not_an_origin_failure() {
     for protocol in PROTOCOLS {
-        let rig = Rig::new(protocol).await;
+        let rig = UploadRig::new(protocol).await;
         let sent = rig.post("/", begin_upload(std::future::pending())).await;
         assert!(matches!(sent, Err(OriginError::Upload { .. })), "{protocol}: {sent:?}");
-        assert_eq!((rig.is_away(), rig.failures()), (false, 0), "{protocol}");
+        assert_eq!((rig.is_down(), rig.failures()), (false, 0), "{protocol}");
     }
 }
 
 #[tokio::test]
-async fn an_origin_that_gives_up_on_a_slow_client_is_not_away() {
+async fn origin_that_drops_a_slow_client_is_not_marked_down() {
     for protocol in PROTOCOLS {
-        let rig = Rig::new(protocol).await;
+        let rig = UploadRig::new(protocol).await;
         let sent = rig.post("/impatient", begin_upload(std::future::pending())).await;
         assert!(matches!(sent, Err(OriginError::Unreachable { .. })), "{protocol}: {sent:?}");
-        assert!(!rig.is_away(), "{protocol}");
+        assert!(!rig.is_down(), "{protocol}");
     }
 }
 
 #[tokio::test]
-async fn an_origin_that_fails_after_a_whole_upload_is_away() {
+async fn origin_that_fails_after_a_complete_upload_is_marked_down() {
     for protocol in PROTOCOLS {
         for target in ["/", "/impatient"] {
-            let rig = Rig::new(protocol).await;
+            let rig = UploadRig::new(protocol).await;
             rig.post(target, upload(Some(2), &["a", "b"])).await.unwrap_err();
-            assert_eq!((rig.is_away(), rig.failures()), (true, 1), "{protocol} {target}");
+            assert_eq!((rig.is_down(), rig.failures()), (true, 1), "{protocol} {target}");
         }
     }
 }

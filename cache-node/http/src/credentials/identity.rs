@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{CredentialsConfig, Scheme};
-use crate::choices::Wrong;
+use crate::options::InvalidSetting;
 use crate::site::{HostHeader, SiteConfig};
 
 /// The cloud whose workload identity a node uses.
@@ -34,7 +34,7 @@ impl CloudIdentity {
 }
 
 /// Checks that the site's identities agree with its scheme and its secrets.
-pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), Wrong> {
+pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), InvalidSetting> {
     let has_secret =
         |name: &&String| config.registries.keys().any(|other| other.eq_ignore_ascii_case(name));
     if let Some(name) = config.registry_identities.keys().find(has_secret) {
@@ -58,7 +58,7 @@ pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), Wrong> 
 
 /// Checks that requests with an identity name only the origin. Clouds route by `Host` and by the name in
 /// TLS, so either could lead from a listed address to somebody else's service.
-pub(crate) fn check_identity_routing(site: &SiteConfig) -> Result<(), Wrong> {
+pub(crate) fn check_identity_routing(site: &SiteConfig) -> Result<(), InvalidSetting> {
     let has_identity = site.credentials.identity.is_some();
     if has_identity && site.host_header == HostHeader::Client {
         let remedy = "with credentials.identity, set host_header = \"origin\"";
@@ -108,7 +108,7 @@ mod tests {
         ] {
             let text = format!("identity = \"{identity}\"\nscheme = \"{scheme}\"\n{more}");
             match read_site(&text) {
-                Ok(site) => assert!(part.is_empty() && site.credentials.are_open(), "{text}"),
+                Ok(site) => assert!(part.is_empty() && site.credentials.is_open_to_all(), "{text}"),
                 Err(error) => assert!(!part.is_empty() && error.contains(part), "{error}"),
             }
         }
@@ -143,7 +143,7 @@ mod tests {
             ("ns=b.acr.test", None, "key"),
             ("ns=other.test", None, ""),
         ] {
-            let there = site.clone().at(&format!("/v2/?{query}"));
+            let there = site.clone().for_target(&format!("/v2/?{query}"));
             assert_eq!(
                 (there.credentials.identity, &*there.credentials.secret),
                 (identity, secret)

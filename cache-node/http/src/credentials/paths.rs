@@ -5,7 +5,7 @@
 
 use percent_encoding::percent_decode_str;
 
-use crate::choices::{self, PathConfig, Paths, Wrong};
+use crate::options::{self, InvalidSetting, PathConfig, PathPattern};
 use crate::target;
 
 /// Most patterns of a site.
@@ -19,10 +19,10 @@ const AMBIGUOUS: &str = "\\;?#\u{37e}\u{2024}\u{2025}\u{2044}\u{2215}\u{2216}\u{
 
 /// Validated patterns. An empty list allows every path.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct AllowedPaths(Vec<Paths>);
+pub(super) struct AllowedPaths(Vec<PathPattern>);
 
 impl AllowedPaths {
-    pub(super) fn read(globs: &[String]) -> Result<Self, Wrong> {
+    pub(super) fn read(globs: &[String]) -> Result<Self, InvalidSetting> {
         const FORM: &str = "write each of credentials.paths as a glob of at most 1024 bytes that \
                             begins with '/' or '*' and has no query, such as \"/bucket/public/*\"";
         const NEVER: &str = "credentials.paths never match paths with dot segments, empty segments, \
@@ -32,7 +32,7 @@ impl AllowedPaths {
         }
         let read = |glob: &String| {
             let rule = PathConfig { glob: Some(glob.clone()), ..PathConfig::default() };
-            let paths = choices::read_paths(&rule).map_err(|(value, _)| (value, FORM))?;
+            let paths = options::read_paths(&rule).map_err(|(value, _)| (value, FORM))?;
             is_unambiguous(paths.pattern()).then_some(paths).ok_or_else(|| (glob.clone(), NEVER))
         };
         globs.iter().map(read).collect::<Result<_, _>>().map(Self)
@@ -42,8 +42,8 @@ impl AllowedPaths {
         if self.0.is_empty() {
             return true;
         }
-        let path = target::normal_path(target);
-        self.0.iter().any(|paths| paths.has(&path)) && is_unambiguous(&path)
+        let path = target::normalize_path(target);
+        self.0.iter().any(|paths| paths.matches(&path)) && is_unambiguous(&path)
     }
 }
 
@@ -73,7 +73,7 @@ fn is_unambiguous(path: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn read(globs: &[&str]) -> Result<AllowedPaths, Wrong> {
+    fn read(globs: &[&str]) -> Result<AllowedPaths, InvalidSetting> {
         AllowedPaths::read(&globs.iter().map(|glob| (*glob).to_owned()).collect::<Vec<_>>())
     }
 

@@ -91,7 +91,7 @@ pub fn headers_with_secret(site: &Site, client: &HeaderMap) -> HeaderMap {
             || is_keyed(name)
     });
     site.key.keep_keyed_cookies(&mut headers);
-    site.forwarded.keep(client, &mut headers);
+    site.forwarded.restore(client, &mut headers);
     headers
 }
 

@@ -1,7 +1,8 @@
-//! PURE. Whom and what a remembered permission covers, as keyed hashes.
+//! PURE. The keys of cached permissions: keyed hashes of the client's identity and the URLs that a
+//! permission covers.
 //!
-//! Invariants: a claim contains no credentials and no URL. A permission covers one upstream host, one
-//! URL, one method and one identity, unless the request's policy has a scope.
+//! Invariants: a claim contains no credentials and no URL. A permission covers one upstream host,
+//! one URL, one method and one identity, unless the request's policy has a scope.
 
 use http::{HeaderMap, Method};
 use shoal_proto::ObjectKey;
@@ -11,14 +12,14 @@ use crate::site::Site;
 use crate::target;
 use crate::upstream::RequestPolicy;
 
-/// The name under which a permission is remembered, as a keyed hash.
-pub type Right = [u8; 32];
+/// The keyed hash under which a permission is cached.
+pub type PermissionKey = [u8; 32];
 
 /// The permissions that would let a client read a URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct AccessClaim {
     /// For this client and this URL.
-    pub own: Right,
+    pub own: PermissionKey,
     /// The wider permissions, if the upstream's protocol has them.
     pub scope: Option<ScopeClaim>,
 }
@@ -27,15 +28,15 @@ pub struct Claim {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeClaim {
     /// For an anonymous client and this URL. It covers everybody, unless `presence` decides.
-    pub anonymous: Right,
+    pub anonymous: PermissionKey,
     /// For the whole scope: this client's, then an anonymous client's.
-    pub readers: [Right; 2],
-    /// That the URL, which names a digest, exists in the scope. It counts only together with one of
-    /// `readers`.
-    pub presence: Option<Right>,
+    pub readers: [PermissionKey; 2],
+    /// Records that the URL, which names a digest, exists in the scope. It is valid only together
+    /// with one of `readers`.
+    pub presence: Option<PermissionKey>,
 }
 
-impl Claim {
+impl AccessClaim {
     /// The claim of a request with the cache key `key`. `target` and `headers` are as the origin
     /// receives them, so nothing else can influence its decision.
     pub fn new(
@@ -46,7 +47,7 @@ impl Claim {
     ) -> Self {
         let identity = site.identity.headers(headers);
         let (origin, host) = (site.origin(), site.host_in_keys(authority));
-        let right = |what: &[&[u8]], identity: &[(&str, &[u8])]| {
+        let permission_key = |what: &[&[u8]], identity: &[(&str, &[u8])]| {
             let mut hasher = blake3::Hasher::new_keyed(secret);
             hasher.update(b"shoal right v2");
             let upstream = [site.label(), &origin, &host].map(str::as_bytes);
@@ -56,19 +57,21 @@ impl Claim {
             }
             *hasher.finalize().as_bytes()
         };
-        let url = target::normal(&site.identity.claimed(target)).into_owned();
-        // Rights to a scope hold for `GET` and `HEAD` alike.
+        let url = target::normalize(&site.identity.claimed(target)).into_owned();
+        // Permissions for a scope apply to `GET` and `HEAD` alike.
         let method = if policy.scope.is_some() { "read" } else { method.as_str() };
         let resource = [&b"url"[..], method.as_bytes(), key.as_bytes(), url.as_bytes()];
         let scope = policy.scope.as_ref().map(|scope| {
             let scope = [&b"scope"[..], scope.as_bytes()];
             ScopeClaim {
-                anonymous: right(&resource, &[]),
-                readers: [right(&scope, &identity), right(&scope, &[])],
-                presence: policy.digest.map(|_| right(&[b"presence", url.as_bytes()], &[])),
+                anonymous: permission_key(&resource, &[]),
+                readers: [permission_key(&scope, &identity), permission_key(&scope, &[])],
+                presence: policy
+                    .digest
+                    .map(|_| permission_key(&[b"presence", url.as_bytes()], &[])),
             }
         });
-        Self { own: right(&resource, &identity), scope }
+        Self { own: permission_key(&resource, &identity), scope }
     }
 }
 
@@ -81,15 +84,15 @@ mod tests {
 
     const MIRROR: &str = "digests = true\nregistries = [\"one.test\", \"two.test\"]";
 
-    fn claim(more: &str, method: &str, target: &str, lines: &str) -> Claim {
+    fn claim(more: &str, method: &str, target: &str, lines: &str) -> AccessClaim {
         let text = format!(
             "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\naccess = \"origin\"\n{more}"
         );
         let sites = Sites::new(vec![toml::from_str(&text).unwrap()]).unwrap();
-        let (site, headers) = (sites.get("a").unwrap().at(target), headers(lines));
+        let (site, headers) = (sites.get("a").unwrap().for_target(target), headers(lines));
         let (policy, key) = (classify(&site, target, &headers), ObjectKey::new([1; 32]));
         let request = (&method.parse().unwrap(), target, &headers);
-        Claim::new(&[7; 32], (&site, &policy), (&key, "a.test"), request)
+        AccessClaim::new(&[7; 32], (&site, &policy), (&key, "a.test"), request)
     }
 
     #[test]
@@ -125,7 +128,7 @@ mod tests {
         assert_eq!(one.anonymous, claim(MIRROR, "HEAD", &blob("app", "one.test"), "").own);
         for target in [blob("other", "one.test"), blob("app", "two.test")] {
             let other = scope(&target, "authorization: a");
-            assert!(other.readers.iter().all(|right| !one.readers.contains(right)), "{target}");
+            assert!(other.readers.iter().all(|key| !one.readers.contains(key)), "{target}");
             assert!(other.presence != one.presence && other.anonymous != one.anonymous, "{target}");
         }
     }

@@ -10,9 +10,9 @@ use http::header::{AUTHORIZATION, COOKIE};
 use http::{HeaderMap, HeaderName};
 
 use super::RightsConfig;
-use crate::choices::{Wrong, header_name, read_list};
 use crate::hash::add_part;
 use crate::hop::{self, retain};
+use crate::options::{InvalidSetting, header_name, read_list};
 use crate::target;
 
 /// Most names in each of a site's lists.
@@ -49,8 +49,8 @@ const BESIDE_SIGNATURE: [&str; 20] = [
     "spr", "sr", "srt", "ss", "st", "sv", "sdd", "saoid",
 ];
 
-/// Request headers that say nothing about who the client is. A dash at the end stands for all names
-/// that begin so.
+/// Request headers that do not identify the client. A trailing dash matches all names with that
+/// prefix.
 const HARMLESS: [&str; 44] = [
     "accept",
     "accept-charset",
@@ -99,7 +99,8 @@ const HARMLESS: [&str; 44] = [
     "x-request-id",
 ];
 
-/// The same for package managers and the hub's client, which describe themselves and their command.
+/// Harmless headers by which package managers and the hub's client describe themselves and their
+/// command.
 const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
     "cache-store",
     "cargo-protocol",
@@ -114,7 +115,8 @@ const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
     "x-hf-download-counter",
 ];
 
-/// Headers that belong to an identity, but that browsers and proxies also send for guests.
+/// Headers that belong to an identity, but that browsers and proxies also send for anonymous
+/// clients.
 const CONTEXT: [&str; 5] =
     ["forwarded", "origin", "referer", "x-forwarded-for", "x-requested-with"];
 
@@ -149,7 +151,7 @@ enum Parameter {
 
 impl IdentityRules {
     /// Validates the site's lists.
-    pub(crate) fn read(config: &RightsConfig) -> Result<Self, Wrong> {
+    pub(crate) fn read(config: &RightsConfig) -> Result<Self, InvalidSetting> {
         const HEADERS: &str = "in credential_headers and harmless_headers, write at most 64 whole \
                                names of headers each, without '*'";
         const PARAMETERS: &str = "in credential_parameters and harmless_parameters, write at most 64 \
@@ -182,7 +184,7 @@ impl IdentityRules {
         }
     }
 
-    /// Whether a header may say who the client is.
+    /// Whether a header may identify the client.
     fn is_identity(&self, name: &HeaderName) -> bool {
         let is_harmless = is_listed(&HARMLESS, name.as_str())
             || is_listed(&HARMLESS_OF_PACKAGE_MANAGERS, name.as_str())
@@ -191,7 +193,7 @@ impl IdentityRules {
         !is_harmless || self.credential_headers.contains(name)
     }
 
-    /// Removes all headers that may say who the client is.
+    /// Removes all headers that may identify the client.
     pub(crate) fn remove_headers(&self, headers: &mut HeaderMap) {
         retain(headers, |name| !self.is_identity(name));
     }
@@ -239,13 +241,13 @@ impl IdentityRules {
         self.parameters(query).any(|(_, kind)| kind == Parameter::Credential)
     }
 
-    /// Whether no header and no known parameter says who the client is.
+    /// Whether no header and no known parameter identifies the client.
     pub fn is_anonymous(&self, target: &str, headers: &HeaderMap) -> bool {
         !self.is_signed(target) && !headers.keys().any(|name| self.is_identity(name))
     }
 
-    /// A hash of the headers that may name a user; `None` without any. Those that only say where a
-    /// request comes from do not count.
+    /// A hash of the headers that may identify a user; `None` without any. Headers that only
+    /// describe where a request comes from are ignored.
     pub fn user(&self, headers: &HeaderMap) -> Option<[u8; 32]> {
         let mut lines = self.headers(headers);
         lines.retain(|(name, _)| !is_listed(&CONTEXT, name));
@@ -256,7 +258,7 @@ impl IdentityRules {
         (!lines.is_empty()).then(|| *hasher.finalize().as_bytes())
     }
 
-    /// The headers that may say who the client is, sorted by name.
+    /// The headers that may identify the client, sorted by name.
     pub(super) fn headers<'a>(&self, headers: &'a HeaderMap) -> Vec<(&'a str, &'a [u8])> {
         let identity = headers.iter().filter(|(name, _)| self.is_identity(name));
         let mut lines: Vec<_> =
@@ -267,11 +269,11 @@ impl IdentityRules {
 }
 
 fn name_of(pair: &str) -> String {
-    target::normal(pair.split('=').next().unwrap_or(pair)).to_ascii_lowercase()
+    target::normalize(pair.split('=').next().unwrap_or(pair)).to_ascii_lowercase()
 }
 
 /// The target without the known credentials in its query.
-pub fn without(target: &str) -> Cow<'_, str> {
+pub fn without_credentials(target: &str) -> Cow<'_, str> {
     IdentityRules::default().keep(target, |kind| kind != Parameter::Credential)
 }
 
@@ -280,7 +282,7 @@ mod tests {
     use super::*;
     use crate::headers_tests::headers;
 
-    fn read(text: &str) -> Result<IdentityRules, Wrong> {
+    fn read(text: &str) -> Result<IdentityRules, InvalidSetting> {
         IdentityRules::read(&toml::from_str(text).unwrap())
     }
 
@@ -296,15 +298,15 @@ mod tests {
             ("/a?token=x", "/a"),
             ("/a?", "/a?"),
         ] {
-            assert_eq!(without(target), bare, "{target}");
+            assert_eq!(without_credentials(target), bare, "{target}");
         }
     }
 
     #[test]
-    fn only_known_harmless_headers_leave_a_client_anonymous() {
+    fn client_is_anonymous_only_if_all_headers_are_known_to_be_harmless() {
         let own = read("credential_headers = [\"User-Agent\"]\nharmless_headers = [\"X-Build\"]");
         let (usual, own) = (IdentityRules::default(), own.unwrap());
-        for (lines, usually, here) in [
+        for (lines, by_default, with_site_rules) in [
             ("accept: */* | range: bytes=0- | x-amzn-trace-id: 1", true, true),
             ("x-forwarded-user: ann", false, false),
             ("x-forwarded-for: 10.0.0.1", false, false),
@@ -314,7 +316,7 @@ mod tests {
             ("x-build: 7", false, true),
         ] {
             let found = [&usual, &own].map(|rules| rules.is_anonymous("/a", &headers(lines)));
-            assert_eq!(found, [usually, here], "{lines}");
+            assert_eq!(found, [by_default, with_site_rules], "{lines}");
         }
     }
 

@@ -1,16 +1,17 @@
-//! PURE. Which headers of private content reach which client.
+//! PURE. Decides which headers of private content reach which client.
 //!
-//! Bytes are shared, headers are not: a client gets the headers of the origin's answer to its own
-//! request. Of a stored response it gets only headers that are known to describe the content.
+//! Bodies are shared, headers are not: a client gets the headers of the origin's response to its
+//! own request. From a stored response it gets only headers that are known to describe the content.
 
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};
 
 use crate::site::Site;
-use crate::upstream::{self, Conditions, RequestPolicy};
+use crate::upstream::{self, AllowedConditions, RequestPolicy};
 use crate::{hop, parts, vary};
 
-/// Headers about the stored bytes and their age. An answer about one byte cannot replace them.
+/// Headers that describe the stored bytes and their age. The response to a one-byte probe cannot
+/// replace them.
 const ABOUT_BYTES: &str = "accept-ranges age content-digest content-encoding content-md5 \
                            content-range date digest repr-digest vary x-goog-hash";
 /// Headers that describe the content, and how browsers must treat it.
@@ -27,7 +28,8 @@ const NEEDED_PER_CLIENT: [&str; 2] = ["content-disposition", "link"];
 enum Audience {
     /// All readers, from the stored response.
     Stored,
-    /// All readers. Each gets the value of its own answer, if that has one.
+    /// All readers. Each gets the value from the origin's response to its own request, if that has
+    /// one.
     Readers,
     /// The same identity, for as long as its permission is remembered.
     Identity,
@@ -57,34 +59,35 @@ pub fn is_stored(site: &Site, name: &str) -> bool {
         || site.rules.targeted.iter().any(|targeted| targeted == name)
 }
 
-/// Removes what is about the site's own account from a response to its credentials.
+/// Removes headers about the site's own account from a response that was fetched with the site's
+/// credentials.
 pub fn keep_stored(site: &Site, headers: &mut HeaderMap) {
     hop::retain(headers, |name| is_stored(site, name.as_str()) || site.rules.tags.contains(name));
 }
 
-/// Whether the client needs headers that a `304` would not bring.
+/// Whether the client needs headers that a `304` would not contain.
 pub(super) fn needs_own_headers(policy: &RequestPolicy, stored: &ObjectHead) -> bool {
     let has_metadata = !policy.write_headers.is_empty();
     !has_fixed_metadata(policy)
         && (has_metadata || NEEDED_PER_CLIENT.iter().any(|name| stored.header(name).is_some()))
 }
 
-/// Whether the request goes to an object store, where an object has the same headers for all readers. A
-/// signed range or a slice could not be made cheap by anything but a `304`.
+/// Whether the request goes to an object store, where an object has the same headers for all
+/// readers. For a signed range or a slice, a `304` is the only cheap response.
 fn has_fixed_metadata(policy: &RequestPolicy) -> bool {
-    policy.conditions == Conditions::Signed
-        || (policy.conditions == Conditions::Slice && !policy.write_headers.is_empty())
+    policy.conditions == AllowedConditions::Signed
+        || (policy.conditions == AllowedConditions::Slice && !policy.write_headers.is_empty())
 }
 
-/// Splits the headers of a client's own answer: those that are remembered with its permission, and
-/// those that only this request gets.
-pub(super) fn split(answer: &HeaderMap, is_complete: bool) -> (Vec<Header>, Vec<Header>) {
+/// Splits the headers of the origin's response to a client's own request: those that are cached
+/// with the client's permission, and those that only this request gets.
+pub(super) fn split(response: &HeaderMap, is_complete: bool) -> (Vec<Header>, Vec<Header>) {
     let is_taken = |header: &Header| match header.name.as_str() {
         // Some servers send their default type with a `304`.
         "content-type" => is_complete,
         name => audience(name) != Audience::Stored,
     };
-    let taken = hop::to_stored(answer).into_iter().filter(is_taken);
+    let taken = hop::to_stored(response).into_iter().filter(is_taken);
     taken.partition(|header| audience(&header.name) <= Audience::Identity)
 }
 
@@ -93,8 +96,8 @@ pub(super) fn is_for_readers(header: &Header) -> bool {
     audience(&header.name) == Audience::Readers
 }
 
-/// The headers of a response with stored bytes. `own` are from the client's own answer, which
-/// describes the content completely unless it was a `304`.
+/// The headers of a response with stored bytes. `own` come from the origin's response to the
+/// client's own request, which describes the content completely unless it was a `304`.
 pub(super) fn combine(
     policy: &RequestPolicy,
     stored: &[Header],

@@ -1,8 +1,8 @@
-//! PURE. What the origin's answer to a client's own request names, and whether that client may get a
-//! stored response.
+//! PURE. Extracts the content version from the origin's response to a client's own request, and
+//! decides whether that client may get a stored response.
 //!
-//! Invariant: [`may_serve`] is the only decision about stored private bytes. An answer that names no
-//! version confirms nothing.
+//! Invariant: [`may_serve`] is the only access decision for stored private bytes. A response that
+//! identifies no version grants nothing.
 
 use http::header::{IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -17,16 +17,16 @@ use crate::parts;
 use crate::resume::ResponseHead;
 use crate::upstream::RequestPolicy;
 
-/// What a response says about the identity of its bytes.
+/// The validators that identify the bytes of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Version {
+pub struct ContentVersion {
     /// The strong entity-tag, without its quotes: some servers send none.
     tag: Option<Vec<u8>>,
     digest: Option<Sha256>,
     /// The length of the whole body.
     length: Option<u64>,
-    /// It is HTML, as login pages are.
-    is_page: bool,
+    /// The response is HTML, so it may be a login page.
+    is_html: bool,
 }
 
 fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
@@ -40,30 +40,30 @@ fn equal<T: PartialEq>(one: Option<T>, other: Option<T>) -> Option<bool> {
     Some(one? == other?)
 }
 
-impl Version {
+impl ContentVersion {
     fn new(head: &impl HeaderLookup, length: Option<u64>) -> Self {
         let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
         Self {
             tag: head.value("etag").and_then(strong_tag),
             digest: digest::stated(head).first().copied(),
             length,
-            is_page: kind.starts_with(b"text/html"),
+            is_html: kind.starts_with(b"text/html"),
         }
     }
 
-    /// Whether a response with these headers names its bytes.
+    /// Whether these headers identify the body by a strong entity-tag or a digest.
     pub fn is_named_in(headers: &HeaderMap) -> bool {
         let version = Self::new(headers, None);
         version.tag.is_some() || version.digest.is_some()
     }
 
-    /// The version that an answer names; `sent` are the conditions of its request.
-    fn from_answer((status, headers, length): ResponseHead<'_>, sent: &HeaderMap) -> Self {
+    /// The version that a response identifies; `sent` are the conditions of its request.
+    fn from_response((status, headers, length): ResponseHead<'_>, sent: &HeaderMap) -> Self {
         match status {
             StatusCode::OK => Self::new(headers, length),
-            StatusCode::PARTIAL_CONTENT => parts::received(headers, length)
+            StatusCode::PARTIAL_CONTENT => parts::received_range(headers, length)
                 .map_or_else(Self::default, |(_, total)| Self::new(headers, Some(total))),
-            // A registry repeats the digest of the request in a `304`, without looking.
+            // A registry repeats the digest of the request in a `304` without checking it.
             StatusCode::NOT_MODIFIED => {
                 let only_tag =
                     sent.get(IF_NONE_MATCH).filter(|_| !sent.contains_key(IF_MODIFIED_SINCE));
@@ -76,134 +76,142 @@ impl Version {
     }
 }
 
-/// What the origin has shown to one client: its final answer to that client's own request.
+/// A client's permission, derived from the origin's final response to that client's own request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permission {
-    version: Version,
+    version: ContentVersion,
     source: ContentSource,
-    /// The headers of the answer that the same identity may get again.
+    /// The response headers that the same identity may get again.
     headers: Vec<Header>,
-    /// The answer was not a `304`.
+    /// The response was not a `304`.
     is_complete: bool,
 }
 
 /// When the origin gave a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Basis {
+pub enum PermissionBasis {
     /// For this request.
     Current,
     /// Within `rights.remember_s`.
     Remembered,
-    /// Earlier, and the site lets that count while the origin cannot decide.
+    /// Earlier; the site accepts that while the origin is unavailable.
     Outage,
 }
 
 /// Whether a client may get a stored response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Decision {
-    /// It may.
+pub enum AccessDecision {
+    /// The client may get the stored response.
     Serve,
-    /// Only the origin can say: the permission is too old for this response.
+    /// The origin must be probed: the cached permission does not suffice for this response.
     Probe,
-    /// The origin has shown other bytes to this client.
+    /// The origin served this client a different version.
     OtherBytes,
 }
 
 /// What identifies private content in its cache key, if the requested URL alone does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ContentPlace {
+pub enum ContentLocator {
     /// The hash of the URL that a redirect led to.
     Redirect([u8; 32]),
     /// The digest that the origin named. The content is stored once for the request's `digest_group`.
     Digest(Sha256),
 }
 
-/// Decides whether a client with this permission may get the `stored` response. `place` is the place
-/// under whose key it was found.
+/// Decides whether a client with this permission may get the `stored` response. `locator` is the
+/// locator under whose key the response was found.
 pub fn may_serve(
     policy: &RequestPolicy,
-    (permission, basis): (&Permission, Basis),
-    (stored, place): (&ObjectHead, Option<ContentPlace>),
-) -> Decision {
-    let version = Version::new(stored, parts::total(stored).or(stored.length));
+    (permission, basis): (&Permission, PermissionBasis),
+    (stored, place): (&ObjectHead, Option<ContentLocator>),
+) -> AccessDecision {
+    let version = ContentVersion::new(stored, parts::total(stored).or(stored.length));
     let is_named = stored.status == StatusCode::OK
-        && permission.place(policy) == place
-        && permission.names(policy, &version)
+        && permission.locator(policy) == place
+        && permission.covers(policy, &version)
         // Content with a digest in its URL is never replaced.
         && (policy.digest.is_some() || !policy.is_rewritten(stored, &permission.headers));
     // Content under its digest never expires, but the URL may stand for another digest by now.
-    let may_have_moved = matches!(place, Some(ContentPlace::Digest(_)))
+    let may_have_moved = matches!(place, Some(ContentLocator::Digest(_)))
         && !policy.digest_group.as_ref().is_some_and(|group| group.is_immutable);
     let needs_probe = may_have_moved || is_confirmed_per_use(&stored.freshness);
     match basis {
-        Basis::Remembered if !is_named || needs_probe => Decision::Probe,
-        _ if is_named => Decision::Serve,
-        _ => Decision::OtherBytes,
+        PermissionBasis::Remembered if !is_named || needs_probe => AccessDecision::Probe,
+        _ if is_named => AccessDecision::Serve,
+        _ => AccessDecision::OtherBytes,
     }
 }
 
 impl Permission {
-    /// Reads a final answer; `sent` are the conditions of its request. Also returns the headers that are
-    /// for this one request.
-    pub fn from_answer(
-        answer: ResponseHead<'_>,
+    /// Derives the permission from a final response; `sent` are the conditions of its request. Also
+    /// returns the headers that are only for this request.
+    pub fn from_response(
+        response: ResponseHead<'_>,
         source: ContentSource,
         sent: &HeaderMap,
     ) -> (Self, Vec<Header>) {
-        let is_complete = answer.0 != StatusCode::NOT_MODIFIED;
-        let (headers, once) = headers::split(answer.1, is_complete);
-        (Self { version: Version::from_answer(answer, sent), source, headers, is_complete }, once)
+        let is_complete = response.0 != StatusCode::NOT_MODIFIED;
+        let (headers, once) = headers::split(response.1, is_complete);
+        (
+            Self {
+                version: ContentVersion::from_response(response, sent),
+                source,
+                headers,
+                is_complete,
+            },
+            once,
+        )
     }
 
-    /// Whether the permission names the bytes of `stored`.
-    fn names(&self, policy: &RequestPolicy, stored: &Version) -> bool {
+    /// Whether the permission identifies the bytes of `stored`.
+    fn covers(&self, policy: &RequestPolicy, stored: &ContentVersion) -> bool {
         let own = &self.version;
         let same_length = equal(own.length, stored.length);
         let same_digest = equal(own.digest, policy.digest.or(stored.digest));
         let same_tag = equal(own.tag.as_ref(), stored.tag.as_ref());
         if same_length == Some(false)
             || same_digest == Some(false)
-            || (own.is_page && !stored.is_page)
+            || (own.is_html && !stored.is_html)
         {
             return false;
         }
         // After a redirect, tag and digest may be those of the redirect, and the body a login page.
         let is_vouched = self.source == ContentSource::Requested
-            || (same_length == Some(true) && own.is_page == stored.is_page);
+            || (same_length == Some(true) && own.is_html == stored.is_html);
         if policy.digest.is_some() {
             // The stored bytes were verified against the digest in the URL.
-            let by_length = same_length == Some(true) && !own.is_page;
+            let by_length = same_length == Some(true) && !own.is_html;
             // An entity-tag means nothing at another URL.
             let by_tag = same_tag == Some(true) && policy.shared_digest.is_none();
             return by_length || ((same_digest == Some(true) || by_tag) && is_vouched);
         }
-        // Content behind a redirect is stored under the key of its place.
+        // Content behind a redirect is stored under a key derived from the redirect's target.
         let is_vouched =
-            is_vouched || matches!(self.place(policy), Some(ContentPlace::Redirect(_)));
+            is_vouched || matches!(self.locator(policy), Some(ContentLocator::Redirect(_)));
         same_digest.or(same_tag) == Some(true) && is_vouched
     }
 
-    /// Whether the permission could open any stored response.
-    pub fn names_any(&self, policy: &RequestPolicy) -> bool {
-        self.names(policy, &self.version)
+    /// Whether the permission could cover any stored response.
+    pub fn covers_any(&self, policy: &RequestPolicy) -> bool {
+        self.covers(policy, &self.version)
     }
 
     /// Whether a response that was fetched with other credentials has the bytes that the permission
     /// names; `sent` are the conditions of its request.
-    pub fn names_answer(
+    pub fn covers_response(
         &self,
         policy: &RequestPolicy,
-        answer: ResponseHead<'_>,
+        response: ResponseHead<'_>,
         sent: &HeaderMap,
     ) -> bool {
-        if !matches!(answer.0.as_u16(), 200 | 206 | 304) {
+        if !matches!(response.0.as_u16(), 200 | 206 | 304) {
             return false;
         }
         // Content with a digest is verified while it arrives.
         let is_verified =
-            policy.digest.is_some() && answer.0 == StatusCode::OK && answer.2.is_none();
-        let version = Version::from_answer(answer, sent);
-        if version.is_page && self.is_complete && !self.version.is_page {
+            policy.digest.is_some() && response.0 == StatusCode::OK && response.2.is_none();
+        let version = ContentVersion::from_response(response, sent);
+        if version.is_html && self.is_complete && !self.version.is_html {
             return false;
         }
         let same_tag = equal(version.tag.as_ref(), self.version.tag.as_ref());
@@ -212,8 +220,8 @@ impl Permission {
             return false;
         }
         let length = version.length.or(self.version.length.filter(|_| is_verified));
-        let not_modified = answer.0 == StatusCode::NOT_MODIFIED;
-        self.names(policy, &Version { length, ..version })
+        let not_modified = response.0 == StatusCode::NOT_MODIFIED;
+        self.covers(policy, &ContentVersion { length, ..version })
             || (not_modified && same_tag == Some(true))
     }
 
@@ -228,37 +236,37 @@ impl Permission {
         }
     }
 
-    /// The place of the content that the client was shown.
-    pub fn place(&self, policy: &RequestPolicy) -> Option<ContentPlace> {
-        self.source.place(policy, &self.headers)
+    /// The locator of the content that the origin served to the client.
+    pub fn locator(&self, policy: &RequestPolicy) -> Option<ContentLocator> {
+        self.source.locator(policy, &self.headers)
     }
 
-    /// Whether the answer proves a right to the whole scope. A login page states no digest.
+    /// Whether the response proves a permission for the whole scope. A login page states no digest.
     pub fn proves_scope(&self) -> bool {
         self.version.digest.is_some()
-            && !self.version.is_page
+            && !self.version.is_html
             && self.source == ContentSource::Requested
     }
 
-    /// The same permission for other readers of its scope, without what was made for this client;
-    /// `None` if the answer may be no content at all.
+    /// The same permission for other readers of its scope, without this client's own headers;
+    /// `None` if the response may not be the content, for example a login page.
     pub fn for_readers(&self, policy: &RequestPolicy) -> Option<Self> {
         let headers = self.headers.iter().filter(|header| headers::is_for_readers(header));
-        let is_content = self.names_any(policy) && !self.version.is_page;
+        let is_content = self.covers_any(policy) && !self.version.is_html;
         is_content.then(|| Self { headers: headers.cloned().collect(), ..self.clone() })
     }
 
-    /// Where the answer came from.
+    /// Where the response came from.
     pub fn source(&self) -> ContentSource {
         self.source
     }
 
-    /// The length of the whole body, if the answer had all headers of a response to `HEAD`.
+    /// The length of the whole body, if the response had all headers of a response to `HEAD`.
     pub fn described_length(&self) -> Option<u64> {
         self.version.length.filter(|_| self.is_complete)
     }
 
-    /// The bytes of headers that remembering the permission takes.
+    /// The size of the cached headers, in bytes.
     pub fn header_bytes(&self) -> usize {
         self.headers.iter().map(|header| header.name.len() + header.value.len()).sum()
     }
@@ -280,13 +288,17 @@ impl Permission {
 }
 
 impl ContentSource {
-    /// The place of content from this source with the headers `head`.
-    pub fn place(self, policy: &RequestPolicy, head: &impl HeaderLookup) -> Option<ContentPlace> {
+    /// The locator of content from this source with the headers `head`.
+    pub fn locator(
+        self,
+        policy: &RequestPolicy,
+        head: &impl HeaderLookup,
+    ) -> Option<ContentLocator> {
         match self {
             _ if policy.digest.is_some() => None,
-            Self::Redirected(place) => Some(ContentPlace::Redirect(place)),
+            Self::Redirected(place) => Some(ContentLocator::Redirect(place)),
             Self::Requested | Self::Linked => {
-                policy.digest_group.as_ref().and(digest::linked(head)).map(ContentPlace::Digest)
+                policy.digest_group.as_ref().and(digest::linked(head)).map(ContentLocator::Digest)
             }
         }
     }

@@ -1,19 +1,19 @@
-//! Which answers open which stored responses, and with which headers.
+//! Tests which origin responses grant access to which stored responses, and with which headers.
 
 use super::*;
-use crate::digest::{Digest, Kind};
+use crate::digest::{DigestKind, UrlDigest};
 use crate::follow::ContentSource::{Linked, Redirected, Requested};
-use crate::freshness::{Times, freshness};
+use crate::freshness::{ExchangeTimes, freshness};
 use crate::headers_tests::{headers, stored};
 use crate::hop;
-use crate::rules::{Lifetimes, Rules};
+use crate::rules::{CachingRules, LifetimeMode};
 
 const TAG: &str = "etag: \"1\"";
 
-/// The permission from an answer with a body of `length` bytes to `If-None-Match: "1"`.
+/// The permission from a response with a body of `length` bytes to `If-None-Match: "1"`.
 fn permission(status: u16, lines: &str, length: Option<u64>, source: ContentSource) -> Permission {
-    let answer = (StatusCode::from_u16(status).unwrap(), &headers(lines), length);
-    Permission::from_answer(answer, source, &headers("if-none-match: \"1\"")).0
+    let response = (StatusCode::from_u16(status).unwrap(), &headers(lines), length);
+    Permission::from_response(response, source, &headers("if-none-match: \"1\"")).0
 }
 
 fn ten_bytes(lines: &[(&str, &str)]) -> ObjectHead {
@@ -21,10 +21,10 @@ fn ten_bytes(lines: &[(&str, &str)]) -> ObjectHead {
 }
 
 #[test]
-fn only_the_same_strong_tag_opens_a_response() {
+fn access_requires_the_same_strong_etag() {
     let (policy, stored) =
         (RequestPolicy::default(), ten_bytes(&[("etag", "\"1\""), ("last-modified", "x")]));
-    for (status, lines, length, source, opens) in [
+    for (status, lines, length, source, is_served) in [
         (200, TAG, Some(10), Requested, true),
         (200, "etag: 1", None, Requested, true),
         (206, "etag: \"1\" | content-range: bytes 0-0/10", Some(1), Requested, true),
@@ -47,23 +47,26 @@ fn only_the_same_strong_tag_opens_a_response() {
         (416, TAG, Some(10), Requested, false),
     ] {
         let permission = permission(status, lines, length, source);
-        let expected = if opens { Decision::Serve } else { Decision::OtherBytes };
-        let found =
-            may_serve(&policy, (&permission, Basis::Current), (&stored, permission.place(&policy)));
+        let expected = if is_served { AccessDecision::Serve } else { AccessDecision::OtherBytes };
+        let found = may_serve(
+            &policy,
+            (&permission, PermissionBasis::Current),
+            (&stored, permission.locator(&policy)),
+        );
         assert_eq!(found, expected, "{status} {lines} {length:?} {source:?}");
     }
     let bobs = permission(200, TAG, Some(10), Redirected([1; 32]));
-    for place in [None, Some(ContentPlace::Redirect([2; 32]))] {
+    for place in [None, Some(ContentLocator::Redirect([2; 32]))] {
         assert_eq!(
-            may_serve(&policy, (&bobs, Basis::Current), (&stored, place)),
-            Decision::OtherBytes
+            may_serve(&policy, (&bobs, PermissionBasis::Current), (&stored, place)),
+            AccessDecision::OtherBytes
         );
     }
 }
 
 #[test]
-fn a_blob_is_opened_by_its_digest_or_its_length() {
-    let digest = Digest { kind: Kind::Blob, sha256: [0xab; 32] };
+fn blob_access_requires_its_digest_or_length() {
+    let digest = UrlDigest { kind: DigestKind::Blob, sha256: [0xab; 32] };
     let policy = RequestPolicy {
         digest: Some(digest.sha256),
         shared_digest: Some(digest),
@@ -71,7 +74,7 @@ fn a_blob_is_opened_by_its_digest_or_its_length() {
     };
     let [right, wrong] =
         ["ab", "cd"].map(|hex| format!("docker-content-digest: sha256:{}", hex.repeat(32)));
-    for (status, lines, length, source, opens) in [
+    for (status, lines, length, source, is_served) in [
         (200, "", Some(10), Requested, true),
         (200, "", Some(10), Redirected([1; 32]), true),
         (200, &*right, None, Requested, true),
@@ -86,10 +89,14 @@ fn a_blob_is_opened_by_its_digest_or_its_length() {
         let permission = permission(status, lines, length, source);
         let found = may_serve(
             &policy,
-            (&permission, Basis::Current),
+            (&permission, PermissionBasis::Current),
             (&ten_bytes(&[("etag", "\"1\"")]), None),
         );
-        assert_eq!(found == Decision::Serve, opens, "{status} {lines} {length:?} {source:?}");
+        assert_eq!(
+            found == AccessDecision::Serve,
+            is_served,
+            "{status} {lines} {length:?} {source:?}"
+        );
     }
 }
 
@@ -100,47 +107,68 @@ fn content_under_a_digest_needs_its_length_and_a_branch_needs_a_probe() {
     let named = format!("etag: {tag} | x-linked-etag: {tag}");
     let (page, other) = (format!("{named} | content-type: text/html"), named.replace("ab", "cd"));
     for (lines, length, source, is_immutable, basis, expected) in [
-        (&named, Some(10), Linked, true, Basis::Remembered, Decision::Serve),
-        (&named, Some(10), Linked, false, Basis::Remembered, Decision::Probe),
-        (&named, Some(10), Linked, false, Basis::Current, Decision::Serve),
-        (&named, None, Linked, true, Basis::Current, Decision::OtherBytes),
-        (&page, Some(10), Linked, true, Basis::Current, Decision::OtherBytes),
-        (&other, Some(10), Linked, true, Basis::Current, Decision::OtherBytes),
-        (&named, Some(10), Redirected([1; 32]), true, Basis::Current, Decision::OtherBytes),
+        (&named, Some(10), Linked, true, PermissionBasis::Remembered, AccessDecision::Serve),
+        (&named, Some(10), Linked, false, PermissionBasis::Remembered, AccessDecision::Probe),
+        (&named, Some(10), Linked, false, PermissionBasis::Current, AccessDecision::Serve),
+        (&named, None, Linked, true, PermissionBasis::Current, AccessDecision::OtherBytes),
+        (&page, Some(10), Linked, true, PermissionBasis::Current, AccessDecision::OtherBytes),
+        (&other, Some(10), Linked, true, PermissionBasis::Current, AccessDecision::OtherBytes),
+        (
+            &named,
+            Some(10),
+            Redirected([1; 32]),
+            true,
+            PermissionBasis::Current,
+            AccessDecision::OtherBytes,
+        ),
     ] {
         let group = crate::upstream::DigestGroup { prefix: "/a/".to_owned(), is_immutable };
         let policy = RequestPolicy { digest_group: Some(group), ..Default::default() };
         let permission = permission(200, lines, length, source);
-        let place = Some(ContentPlace::Digest([0xab; 32]));
+        let place = Some(ContentLocator::Digest([0xab; 32]));
         let found = may_serve(&policy, (&permission, basis), (&stored, place));
         assert_eq!(found, expected, "{lines} {length:?} {source:?} {is_immutable} {basis:?}");
     }
 }
 
 #[test]
-fn an_error_to_the_sites_credentials_is_not_the_named_content() {
+fn error_response_to_site_credentials_is_not_covered() {
     let policy = RequestPolicy { digest: Some([0xab; 32]), ..Default::default() };
     let named = headers(&format!("docker-content-digest: sha256:{}", "ab".repeat(32)));
     let none = HeaderMap::new();
-    let shown = Permission::from_answer((StatusCode::OK, &named, Some(10)), Requested, &none).0;
-    assert!(shown.names_answer(&policy, (StatusCode::OK, &none, Some(10)), &none));
+    let permission =
+        Permission::from_response((StatusCode::OK, &named, Some(10)), Requested, &none).0;
+    assert!(permission.covers_response(&policy, (StatusCode::OK, &none, Some(10)), &none));
     let page = headers("content-type: text/html");
-    assert!(!shown.names_answer(&policy, (StatusCode::OK, &page, None), &none));
-    assert!(!shown.names_answer(&policy, (StatusCode::UNAUTHORIZED, &none, Some(10)), &none));
+    assert!(!permission.covers_response(&policy, (StatusCode::OK, &page, None), &none));
+    assert!(!permission.covers_response(
+        &policy,
+        (StatusCode::UNAUTHORIZED, &none, Some(10)),
+        &none
+    ));
 }
 
 #[test]
-fn a_remembered_permission_opens_only_responses_with_a_lifetime() {
-    let rules = Rules { lifetimes: Lifetimes::Confirmed, ..Rules::default() };
+fn cached_permission_covers_only_responses_with_a_lifetime() {
+    let rules = CachingRules { lifetimes: LifetimeMode::Confirmed, ..CachingRules::default() };
     let permission = permission(200, TAG, Some(10), Requested);
     for (lines, basis, expected) in [
-        ("etag: \"1\" | cache-control: max-age=9", Basis::Remembered, Decision::Serve),
-        ("etag: \"2\" | cache-control: max-age=9", Basis::Remembered, Decision::Probe),
-        (TAG, Basis::Remembered, Decision::Probe),
-        (TAG, Basis::Outage, Decision::Serve),
-        ("etag: \"2\"", Basis::Outage, Decision::OtherBytes),
+        (
+            "etag: \"1\" | cache-control: max-age=9",
+            PermissionBasis::Remembered,
+            AccessDecision::Serve,
+        ),
+        (
+            "etag: \"2\" | cache-control: max-age=9",
+            PermissionBasis::Remembered,
+            AccessDecision::Probe,
+        ),
+        (TAG, PermissionBasis::Remembered, AccessDecision::Probe),
+        (TAG, PermissionBasis::Outage, AccessDecision::Serve),
+        ("etag: \"2\"", PermissionBasis::Outage, AccessDecision::OtherBytes),
     ] {
-        let freshness = freshness(&headers(lines), Times { request_ms: 0, response_ms: 0 }, &rules);
+        let freshness =
+            freshness(&headers(lines), ExchangeTimes { request_ms: 0, response_ms: 0 }, &rules);
         let stored =
             ObjectHead { headers: hop::to_stored(&headers(lines)), freshness, ..ten_bytes(&[]) };
         let found = may_serve(&RequestPolicy::default(), (&permission, basis), (&stored, None));
@@ -149,7 +177,7 @@ fn a_remembered_permission_opens_only_responses_with_a_lifetime() {
 }
 
 #[test]
-fn a_client_gets_no_header_that_was_made_for_another() {
+fn client_never_gets_another_clients_headers() {
     let stored = stored(&[
         ("vary", "accept"),
         ("content-type", "a/b"),
@@ -164,8 +192,8 @@ fn a_client_gets_no_header_that_was_made_for_another() {
         (206, false, "vary: accept | content-type: c/d | link: <next>"),
         (304, false, "vary: accept | content-type: a/b | x-amz-meta-stage: old | link: <next>"),
     ] {
-        let answer = (StatusCode::from_u16(status).unwrap(), &headers(own), Some(1));
-        let (permission, once) = Permission::from_answer(answer, Requested, &HeaderMap::new());
+        let response = (StatusCode::from_u16(status).unwrap(), &headers(own), Some(1));
+        let (permission, once) = Permission::from_response(response, Requested, &HeaderMap::new());
         let head = permission.head(
             &RequestPolicy::default(),
             &stored,
@@ -184,11 +212,11 @@ fn a_client_gets_no_header_that_was_made_for_another() {
 #[test]
 fn a_shared_probe_is_current_only_if_it_was_sent_after_the_request_arrived() {
     for (arrived, may_precede, expected) in [
-        (9, false, Some(Basis::Current)),
-        (10, false, Some(Basis::Current)),
+        (9, false, Some(PermissionBasis::Current)),
+        (10, false, Some(PermissionBasis::Current)),
         (11, false, None),
-        (11, true, Some(Basis::Remembered)),
-        (20, true, Some(Basis::Remembered)),
+        (11, true, Some(PermissionBasis::Remembered)),
+        (20, true, Some(PermissionBasis::Remembered)),
         (21, true, None),
     ] {
         let basis = crate::rights::shared_basis(&(10..20), &arrived, may_precede);

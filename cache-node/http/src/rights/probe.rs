@@ -1,7 +1,8 @@
-//! PURE. The probe that asks the origin for a client's right: the client's own request, made cheap.
+//! PURE. Plans the probe that checks a client's permission at the origin: a cheap version of the
+//! client's own request.
 //!
 //! Invariants: a probe has the client's URL and credentials. It has the client's method, unless the
-//! upstream is known to authorise `HEAD` like `GET`. It keeps what a signature covers.
+//! upstream is known to authorise `HEAD` like `GET`. It keeps everything that a signature covers.
 
 use std::ops::Range;
 
@@ -9,16 +10,16 @@ use http::header::{HeaderValue, IF_NONE_MATCH, RANGE};
 use http::{HeaderMap, Method, StatusCode};
 use shoal_proto::ObjectHead;
 
-use super::Basis;
+use super::PermissionBasis;
 use super::headers::needs_own_headers;
 use crate::follow::LINKED_ETAG;
 use crate::hop;
 use crate::resume::{is_transient, strong_tag};
-use crate::upstream::{Conditions, ProbeMethod, RequestPolicy};
+use crate::upstream::{AllowedConditions, ProbeMethod, RequestPolicy};
 
-/// A request for a client's right.
+/// A request that checks a client's permission.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Probe {
+pub struct AuthProbe {
     /// Its method.
     pub method: Method,
     /// Its conditions and range.
@@ -31,10 +32,10 @@ pub struct Probe {
     is_refused_alike: bool,
 }
 
-/// What the status of the final answer says about a client's right.
+/// What the status of the final response means for a client's permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeResult {
-    /// The client may read what the answer names.
+    /// The client may read the version that the response identifies.
     Allowed,
     /// The client may not read it, or there is nothing to read. Every redirect counts as this.
     Refused,
@@ -46,7 +47,8 @@ impl ProbeResult {
     /// Interprets a status.
     pub fn from_status(status: StatusCode) -> Self {
         match status.as_u16() {
-            // An empty body has no first byte. Its 416 names nothing, and so opens nothing.
+            // An empty body has no first byte. Its 416 identifies no version, and so grants no
+            // access.
             200 | 206 | 304 | 416 => Self::Allowed,
             _ if is_transient(status) => Self::Unavailable,
             _ => Self::Refused,
@@ -54,17 +56,21 @@ impl ProbeResult {
     }
 }
 
-/// How the result of another request's probe counts for a request of the same identity; `None` if that
-/// request needs a probe of its own. `probe` is the time from its request to its answer. `may_precede`
-/// allows a probe that was already under way when the request `arrived`.
-pub fn shared_basis<T: Ord>(probe: &Range<T>, arrived: &T, may_precede: bool) -> Option<Basis> {
+/// Whether a request may reuse another request's probe for the same identity, and on which basis;
+/// `None` if it needs its own probe. `probe` spans the time from the probe's request to its
+/// response. `may_precede` allows a probe that was already running when the request `arrived`.
+pub fn shared_basis<T: Ord>(
+    probe: &Range<T>,
+    arrived: &T,
+    may_precede: bool,
+) -> Option<PermissionBasis> {
     if probe.start >= *arrived {
-        return Some(Basis::Current);
+        return Some(PermissionBasis::Current);
     }
-    (may_precede && probe.end >= *arrived).then_some(Basis::Remembered)
+    (may_precede && probe.end >= *arrived).then_some(PermissionBasis::Remembered)
 }
 
-impl Probe {
+impl AuthProbe {
     /// The probes for a client's request, to be sent in this order until one is not refused. `stored` is
     /// what this node has under the request's key.
     pub fn plan(
@@ -80,13 +86,13 @@ impl Probe {
             conditions: headers,
         };
         if *method == Method::HEAD
-            || matches!(policy.conditions, Conditions::Fixed | Conditions::Slice)
+            || matches!(policy.conditions, AllowedConditions::Fixed | AllowedConditions::Slice)
         {
             return vec![probe(method.clone(), conditions.clone())];
         }
         // This keeps `Content-Length: 0`, which some signatures cover.
         let mut cheap = conditions.clone();
-        if policy.conditions == Conditions::Free {
+        if policy.conditions == AllowedConditions::Free {
             hop::conditional().for_each(|name| drop(cheap.remove(name)));
         }
         cheap.entry(RANGE).or_insert(HeaderValue::from_static("bytes=0-0"));
@@ -105,7 +111,7 @@ impl Probe {
     pub fn answers_client(&self, status: StatusCode, headers: &HeaderMap) -> bool {
         match status.as_u16() {
             _ if self.is_unchanged => true,
-            // After a redirect that names the content, a probe goes on as `HEAD`.
+            // After a redirect that identifies the content, a probe continues as `HEAD`.
             _ if headers.contains_key(LINKED_ETAG) => false,
             // The origin ignores ranges.
             200 => self.is_for_whole,
@@ -120,11 +126,12 @@ impl Probe {
 /// The entity-tag by which a `304` can confirm a stored response to another client.
 pub fn validator(policy: &RequestPolicy, target: &str, stored: &ObjectHead) -> Option<HeaderValue> {
     let tag = strong_tag(stored)?;
-    // A registry confirms the digest in a URL without looking whether the repository has it.
+    // A registry confirms the digest in a URL without checking that the repository has it.
     let opaque = tag.to_str().ok()?.trim_matches('"');
     let digits = opaque.strip_prefix("sha256:");
     let is_in_url = digits.is_some_and(|digits| target.contains(digits));
-    // A redirect that names the entity-tag would answer the condition, and is no final answer.
+    // A redirect that names the entity-tag would satisfy the condition, but it is not a final
+    // response.
     let is_linked = stored.header(LINKED_ETAG.as_str()).is_some();
     let proves = !is_in_url && !is_linked && policy.shared_digest.is_none();
     (proves && !needs_own_headers(policy, stored)).then_some(tag)
@@ -140,17 +147,20 @@ mod tests {
         method: &str,
         client: &str,
         tag: &[(&str, &str)],
-    ) -> Vec<Probe> {
+    ) -> Vec<AuthProbe> {
         let request = (&method.parse().unwrap(), "/v2/a/manifests/sha256:abc", &headers(client));
-        Probe::plan(policy, request, Some(&stored(tag)))
+        AuthProbe::plan(policy, request, Some(&stored(tag)))
     }
 
     #[test]
     fn probes_are_cheap_and_keep_method_and_signature() {
         let free = RequestPolicy::default();
-        let signed =
-            RequestPolicy { conditions: Conditions::Signed, is_signed: true, ..free.clone() };
-        let fixed = RequestPolicy { conditions: Conditions::Fixed, ..signed.clone() };
+        let signed = RequestPolicy {
+            conditions: AllowedConditions::Signed,
+            is_signed: true,
+            ..free.clone()
+        };
+        let fixed = RequestPolicy { conditions: AllowedConditions::Fixed, ..signed.clone() };
         let head = RequestPolicy { probe: ProbeMethod::Head, ..free.clone() };
         let (one, first_byte) = (&[("etag", "\"1\"")][..], "range: bytes=0-0");
         let named = &[("etag", "\"1\""), ("content-disposition", "inline")][..];
@@ -174,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_gets_only_answers_that_fit_its_own_request() {
+    fn probe_response_is_forwarded_only_if_it_fits_the_clients_request() {
         let statuses = |policy: &RequestPolicy, client: &str| {
             let probe = plan(policy, "GET", client, &[]).remove(0);
             let all = [200, 206, 302, 304, 400, 401, 412, 416].into_iter();

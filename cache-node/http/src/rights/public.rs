@@ -1,8 +1,8 @@
-//! PURE. The record of what an origin has shown to a client without credentials. It stands in for the
-//! origin's permission during an outage.
+//! PURE. Records what an origin has served to clients without credentials. During an outage, a
+//! record replaces the origin's permission.
 //!
-//! Invariants: a record has only headers that all readers may get, and the links of a document. Its key is a keyed hash that no
-//! URL has.
+//! Invariants: a record has only headers that all readers may get, and the links of a document. Its
+//! key is a keyed hash that differs from every URL's key.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{Header, ObjectKey};
 
-use super::{Permission, Right, Unreachable, headers};
+use super::{OutagePolicy, Permission, PermissionKey, headers};
 use crate::directives::ResponseDirectives;
 use crate::follow::ContentSource;
 use crate::hash::to_key;
@@ -20,14 +20,15 @@ use crate::hop;
 use crate::resume::ResponseHead;
 use crate::site::Site;
 
-/// Longest record, in bytes: it travels with its manifest.
+/// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
 /// A record that is confirmed is written again after this time at the latest, in milliseconds.
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
-/// For how long the site's records count during an outage, in milliseconds; `None` if it keeps none.
+/// How long the site's records are valid during an outage, in milliseconds; `None` if it keeps
+/// none.
 pub fn outage_period_ms(site: &Site) -> Option<u64> {
-    let keeps = site.asks_origin() && site.rights.unreachable != Unreachable::Refuse;
+    let keeps = site.origin_authorizes() && site.rights.unreachable != OutagePolicy::Refuse;
     site.ttl.stale_if_error_s.filter(|seconds| keeps && *seconds > 0).map(|seconds| seconds * 1_000)
 }
 
@@ -41,25 +42,25 @@ pub fn renewal_period_ms(site: &Site) -> u64 {
     (outage_period_ms(site).unwrap_or(0) / 10).min(RENEWAL_MS_MAX)
 }
 
-/// The key of the record for a right of anonymous clients.
-pub fn record_key(secret: &[u8; 32], right: &Right) -> ObjectKey {
-    to_key(blake3::Hasher::new_keyed(secret).update(b"shoal public v1").update(right))
+/// The key of the record for a permission of anonymous clients.
+pub fn record_key(secret: &[u8; 32], permission: &PermissionKey) -> ObjectKey {
+    to_key(blake3::Hasher::new_keyed(secret).update(b"shoal public v1").update(permission))
 }
 
-/// The headers with which a client's request is repeated for nobody in particular.
+/// The headers for repeating a client's request anonymously.
 pub fn guest_headers(client: &HeaderMap) -> HeaderMap {
     let mut headers = client.clone();
     hop::retain(&mut headers, |name| name == ACCEPT || name == USER_AGENT);
     headers
 }
 
-/// What everybody may read at a URL, or that everybody may read a scope.
+/// Records that a URL's content, or a whole scope, is publicly readable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default)]
 pub struct PublicRecord {
-    /// When the request arrived that the origin answered, in Unix milliseconds.
+    /// Arrival time of the request that the origin answered, in Unix milliseconds.
     pub at_ms: u64,
-    /// It counts only together with the record of its scope.
+    /// The record is valid only together with the record of its scope.
     pub needs_scope: bool,
     headers: Vec<(String, String)>,
     length: Option<u64>,
@@ -77,7 +78,7 @@ pub fn is_recordable_document(
     method: &Method,
     (status, answer, _): ResponseHead<'_>,
 ) -> bool {
-    let directives = ResponseDirectives::of(answer, &site.rules);
+    let directives = ResponseDirectives::from_headers(answer, &site.rules);
     // Anonymous requests have none of these headers, and the document is not encoded.
     let is_same_for_all = |name: &[u8]| {
         let known = ["accept-encoding", "authorization", "cookie", "origin"];
@@ -94,9 +95,9 @@ pub fn is_recordable_document(
 
 impl PublicRecord {
     /// Describes a whole response.
-    pub fn new(answer: &HeaderMap, length: Option<u64>, source: ContentSource) -> Self {
-        let shared = hop::to_stored(answer).into_iter().filter(headers::is_for_readers);
-        // A date of expiry changes with every answer.
+    pub fn new(response: &HeaderMap, length: Option<u64>, source: ContentSource) -> Self {
+        let shared = hop::to_stored(response).into_iter().filter(headers::is_for_readers);
+        // `Expires` changes with every response.
         let shared = shared.filter(|header| header.name != "expires");
         let text = |value: &[u8]| String::from_utf8(value.to_vec()).ok();
         let mut headers: Vec<_> =
@@ -110,7 +111,7 @@ impl PublicRecord {
     /// Describes a document together with its body; `None` if that is not text.
     pub fn with_document(status: StatusCode, answer: &HeaderMap, body: Vec<u8>) -> Option<Self> {
         let mut record = Self::new(answer, Some(body.len() as u64), ContentSource::Requested);
-        // Without its links, the first page of a listing would pass for all of it.
+        // Without its links, clients would mistake the first page for the whole listing.
         for link in answer.get_all(LINK) {
             record.headers.push((LINK.to_string(), link.to_str().ok()?.to_owned()));
         }
@@ -145,8 +146,8 @@ impl PublicRecord {
             None if self.is_linked => ContentSource::Linked,
             None => ContentSource::Requested,
         };
-        let answer = (StatusCode::OK, &headers, self.length);
-        Arc::new(Permission::from_answer(answer, source, &HeaderMap::new()).0)
+        let response = (StatusCode::OK, &headers, self.length);
+        Arc::new(Permission::from_response(response, source, &HeaderMap::new()).0)
     }
 
     /// Whether the record is younger than `period_ms`.
@@ -192,12 +193,12 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_written_if_it_is_news_or_due() {
+    fn record_is_rewritten_if_changed_or_due_for_renewal() {
         let known = record("etag: \"1\"", 100);
         assert!(!record("etag: \"1\"", 109).replaces(&known, 10));
         assert!(record("etag: \"1\"", 110).replaces(&known, 10));
         assert!(record("etag: \"2\"", 101).replaces(&known, 10));
-        assert!(!record("etag: \"2\"", 99).replaces(&known, 10), "an older answer");
+        assert!(!record("etag: \"2\"", 99).replaces(&known, 10), "an older response");
     }
 
     #[test]

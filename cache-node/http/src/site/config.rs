@@ -12,10 +12,10 @@ use super::origins::{self, Balance, BufferConfig};
 use super::tls::OriginTls;
 use crate::amounts;
 use crate::budget::BudgetConfig;
-use crate::choices::{HeadersConfig, HealthConfig, KeyConfig, PathConfig, SetCookie, TtlConfig};
+use crate::client_features::{PurgeConfig, UpgradeConfig};
 use crate::credentials::CredentialsConfig;
-use crate::doors::{PurgeConfig, UpgradeConfig};
 use crate::forwarded::ForwardedConfig;
+use crate::options::{HeadersConfig, HealthConfig, KeyConfig, PathConfig, SetCookie, TtlConfig};
 use crate::parts::InParts;
 use crate::rights::{Access, RightsConfig};
 use crate::rules::{self, ClientDirectives, UnclearAge};
@@ -205,7 +205,7 @@ fn rewrite_redirects() -> bool {
     true
 }
 
-/// A default.
+/// A constant default value for serde.
 fn number<const NUMBER: u64>() -> u64 {
     NUMBER
 }

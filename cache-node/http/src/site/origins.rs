@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Faults;
+use super::SiteErrors;
 use crate::amounts;
 
 /// Largest buffer for one body, in bytes.
@@ -55,7 +55,7 @@ impl Default for BufferConfig {
 
 impl BufferConfig {
     /// Reports values that are out of range.
-    pub(super) fn check(&self, faults: &mut Faults) {
+    pub(super) fn check(&self, faults: &mut SiteErrors) {
         for bytes in [self.request_bytes, self.response_bytes] {
             if bytes > BUFFER_BYTES_MAX {
                 faults.add("buffer", bytes, "write request_bytes and response_bytes as 0 to 1 GiB");

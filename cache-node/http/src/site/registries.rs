@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{OriginUrl, Site};
 use crate::key::KeyRules;
-use crate::upstream::registry::SILENCE_MAX;
+use crate::upstream::registry::READ_TIMEOUT_MAX;
 use crate::upstream::routes::{self, ListedRegistry};
 
 /// An entry of `registries`, prepared for requests.
@@ -49,7 +49,7 @@ impl Site {
 
     /// The path and query that the origin gets for `target`.
     pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
-        match self.registry.is_some() && !self.elsewhere {
+        match self.registry.is_some() && !self.is_other_host {
             true => routes::without_selection(target),
             false => Cow::Borrowed(target),
         }
@@ -65,7 +65,7 @@ impl Site {
         self.registry.as_ref().map(|registry| registry.name.as_str())
     }
 
-    /// The site's name in metrics, which each entry of `registries` has for itself.
+    /// The site's name in metrics; each entry of `registries` has its own.
     pub fn label(&self) -> &str {
         self.registry.as_ref().map_or(self.name(), |registry| &registry.label)
     }
@@ -104,15 +104,21 @@ impl Site {
         });
         // The parameter `ns` has to stay in keys.
         let key = KeyRules { bare: self.key.bare.clone(), ..KeyRules::default() };
-        let between_bytes_timeout = self.between_bytes_timeout.min(SILENCE_MAX);
+        let between_bytes_timeout = self.between_bytes_timeout.min(READ_TIMEOUT_MAX);
         let is_own = self.is_own_origin(&origin);
-        let credentials = self.credentials.of_registry((name, &listed.pattern), is_own);
-        let mut there = self.elsewhere(origin);
+        let credentials = self.credentials.for_registry((name, &listed.pattern), is_own);
+        let mut variant = self.for_other_host(origin);
         if is_own {
-            there.tls.clone_from(&self.tls);
+            variant.tls.clone_from(&self.tls);
         }
-        let site =
-            Self { elsewhere: false, registry, key, between_bytes_timeout, credentials, ..there };
+        let site = Self {
+            is_other_host: false,
+            registry,
+            key,
+            between_bytes_timeout,
+            credentials,
+            ..variant
+        };
         Some(Arc::new(site.with_digests()))
     }
 

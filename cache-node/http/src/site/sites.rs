@@ -5,7 +5,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::{Faults, Site, SiteConfig, SiteError, canonical, validate};
+use super::{Site, SiteConfig, SiteError, SiteErrors, canonical, validate};
 
 /// The host in an authority, without the port and a trailing dot.
 pub fn host_of(authority: &str) -> &str {
@@ -33,7 +33,7 @@ impl Sites {
     /// When any site is invalid: all errors.
     pub fn new(configs: Vec<SiteConfig>) -> Result<Self, Vec<SiteError>> {
         let mut sites = Self::default();
-        let mut faults = Faults::default();
+        let mut faults = SiteErrors::default();
         let mut names = HashSet::new();
         for config in configs {
             faults.site.clone_from(&config.name);
@@ -45,7 +45,7 @@ impl Sites {
                 sites.add(Arc::new(site), &hosts, &mut faults);
             }
         }
-        if faults.found.is_empty() { Ok(sites) } else { Err(faults.found) }
+        if faults.errors.is_empty() { Ok(sites) } else { Err(faults.errors) }
     }
 
     /// The site for a host: by exact name, else by the longest matching wildcard, else `*`. The
@@ -75,7 +75,7 @@ impl Sites {
         self.by_name.values()
     }
 
-    fn add(&mut self, site: Arc<Site>, hosts: &[String], faults: &mut Faults) {
+    fn add(&mut self, site: Arc<Site>, hosts: &[String], faults: &mut SiteErrors) {
         for pattern in hosts {
             let host = canonical(pattern).into_owned();
             let taken = if host == "*" {

@@ -5,7 +5,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Faults;
+use super::SiteErrors;
 use crate::address::host_is_valid;
 use crate::credentials::is_plain_name;
 
@@ -37,7 +37,7 @@ impl OriginTls {
     }
 
     /// Reports invalid values.
-    pub(super) fn check(&self, faults: &mut Faults) {
+    pub(super) fn check(&self, faults: &mut SiteErrors) {
         const FIELD: &str = "origin_tls";
         let files = [
             ("ca", &self.ca),
@@ -91,9 +91,9 @@ mod tests {
     fn other_hosts_get_only_the_ca() {
         let sites = read("ca = \"a\", server_name = \"b\", client_cert = \"c\"").unwrap();
         let site = sites.get("a").unwrap();
-        assert_eq!(site.clone().at("/v2/?ns=o.test").tls, site.origin_tls);
-        let other = site.clone().at("/v2/?ns=other.test");
+        assert_eq!(site.clone().for_target("/v2/?ns=o.test").tls, site.origin_tls);
+        let other = site.clone().for_target("/v2/?ns=other.test");
         assert_eq!((other.tls.ca.as_deref(), &other.tls.client_cert), (Some("a"), &None));
-        assert_eq!(site.elsewhere(site.first.clone()).tls, other.tls);
+        assert_eq!(site.for_other_host(site.first.clone()).tls, other.tls);
     }
 }

@@ -1,7 +1,7 @@
 //! PURE. What the APIs of Google Cloud Storage and Azure Blob Storage add to that of S3, so that a node's
 //! identity reads only objects there.
 
-use super::{Resource, lenient, plain_segments, split_query};
+use super::{ResourceKind, decode_leniently, plain_segments, split_query};
 use crate::credentials::CloudIdentity;
 
 /// How the paths of Google's JSON API begin.
@@ -11,51 +11,51 @@ const GOOGLE_API_PATHS: [&str; 4] =
 const GOOGLE_SETTINGS: [&str; 4] =
     ["defaultobjectacl", "encryptionconfig", "storageclass", "websiteconfig"];
 
-/// What a target stands for in the store of a cloud. [`Resource::Content`] if the rules of S3 decide.
-pub(super) fn classify_target(identity: Option<CloudIdentity>, target: &str) -> Resource {
-    let decoded = lenient(target);
+/// What a target stands for in the store of a cloud. [`ResourceKind::Content`] if the rules of S3 decide.
+pub(super) fn classify_target(identity: Option<CloudIdentity>, target: &str) -> ResourceKind {
+    let decoded = decode_leniently(target);
     let parameters: Vec<&str> = decoded.split(['?', '&', ';']).skip(1).collect();
     let has = |name: &str| parameters.iter().any(|pair| pair.split('=').next() == Some(name));
     match identity {
         Some(CloudIdentity::Azure) => {
             let is_setting = |pair: &&str| pair.starts_with("comp=") && *pair != "comp=list";
             match (parameters.iter().any(is_setting), has("comp"), has("restype")) {
-                (false, true, _) => Resource::Listing,
-                (false, false, false) => Resource::Content,
-                _ => Resource::Control,
+                (false, true, _) => ResourceKind::Listing,
+                (false, false, false) => ResourceKind::Content,
+                _ => ResourceKind::Control,
             }
         }
         Some(CloudIdentity::Google)
             if parameters.contains(&"projection=full") || GOOGLE_SETTINGS.into_iter().any(has) =>
         {
-            Resource::Control
+            ResourceKind::Control
         }
         Some(CloudIdentity::Google) => classify_google_path(split_query(target).0),
-        Some(CloudIdentity::Aws) | None => Resource::Content,
+        Some(CloudIdentity::Aws) | None => ResourceKind::Content,
     }
 }
 
-fn classify_google_path(path: &str) -> Resource {
-    let decoded = lenient(path);
+fn classify_google_path(path: &str) -> ResourceKind {
+    let decoded = decode_leniently(path);
     let is_plain = plain_segments(&decoded).is_some();
     let is_api = GOOGLE_API_PATHS.iter().any(|start| decoded.starts_with(start))
         || (!is_plain && decoded.contains("storage"));
     if !is_api {
-        return Resource::Content;
+        return ResourceKind::Content;
     }
     // In this API, the slashes in an object's name are encoded.
     let segments = plain_segments(path.strip_prefix("/download").unwrap_or(path));
     match segments.filter(|_| is_plain).as_deref() {
-        Some(["storage", "v1", "b", _, "o", _]) => Resource::Content,
-        Some(["storage", "v1", "b", _, "o"]) => Resource::Listing,
-        _ => Resource::Control,
+        Some(["storage", "v1", "b", _, "o", _]) => ResourceKind::Content,
+        Some(["storage", "v1", "b", _, "o"]) => ResourceKind::Listing,
+        _ => ResourceKind::Control,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::CloudIdentity::{Azure, Google};
-    use super::Resource::{Content, Control, Listing};
+    use super::ResourceKind::{Content, Control, Listing};
     use super::*;
 
     #[test]

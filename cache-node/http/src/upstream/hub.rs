@@ -1,13 +1,12 @@
-//! PURE. What clients of a model hub with the API of Hugging Face need of its responses when they come
-//! through a cache.
+//! PURE. Adapts the requests and responses of a model hub with the Hugging Face API for caching.
 //!
-//! Files are identified by a revision. A commit never changes, so that its files may be kept for ever; a
-//! branch or tag may change at any time. The hub also offers large files by Xet, a protocol of its own
-//! that passes caches by: clients use plain HTTP when no response mentions it.
+//! Files are identified by a revision. A commit never changes, so its files may be kept forever; a
+//! branch or tag may change at any time. The hub also offers large files by Xet, its own protocol,
+//! which bypasses caches; clients use plain HTTP if no response mentions Xet.
 //!
-//! Invariants: a right is for one file, since the README of a gated model is public. Unless the hub
-//! authorises each client, only responses to anonymous clients get a lifetime here, and only if the hub
-//! states nothing about caching.
+//! Invariants: a permission covers one file, since the README of a gated model is public. Unless
+//! the hub authorises each client, only responses to anonymous clients get a lifetime here, and
+//! only if the hub states nothing about caching.
 
 use http::header::{
     ACCEPT, ACCEPT_ENCODING, AGE, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, EXPIRES, LINK,
@@ -16,10 +15,10 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use super::{
-    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, Resource, Upstream, plain_segments,
+    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, ResourceKind, Upstream, plain_segments,
     split_query,
 };
-use crate::digest::Digest;
+use crate::digest::UrlDigest;
 use crate::directives::ResponseDirectives;
 use crate::redirect::members;
 use crate::site::Site;
@@ -51,34 +50,34 @@ impl Upstream for ModelHub {
         site.model_hub
     }
 
-    fn resource(&self, _: &Site, target: &str) -> Resource {
+    fn resource(&self, _: &Site, target: &str) -> ResourceKind {
         let path = split_query(target).0;
-        let Some(segments) = plain_segments(path) else { return Resource::Other };
+        let Some(segments) = plain_segments(path) else { return ResourceKind::Other };
         match segments[..] {
-            ["api", "resolve-cache", ..] => Resource::Content,
+            ["api", "resolve-cache", ..] => ResourceKind::Content,
             ["api", "models" | "datasets" | "spaces", ref rest @ ..] => match rest {
-                [] => Resource::Listing,
+                [] => ResourceKind::Listing,
                 // What a client needs to download one repository, whose name may lack an owner.
                 [_] | [_, _] | [_, "revision" | "tree", ..] | [_, _, "revision" | "tree", ..] => {
-                    Resource::Content
+                    ResourceKind::Content
                 }
-                _ => Resource::Other,
+                _ => ResourceKind::Other,
             },
-            ["api" | "settings" | "organizations", ..] => Resource::Other,
-            _ if lifetime_s(path).is_some() => Resource::Content,
-            _ => Resource::Other,
+            ["api" | "settings" | "organizations", ..] => ResourceKind::Other,
+            _ if lifetime_s(path).is_some() => ResourceKind::Content,
+            _ => ResourceKind::Other,
         }
     }
 
     /// Users choose the paths of files, so a digest in a path means nothing.
-    fn digest(&self, _: &str) -> Option<Digest> {
+    fn digest(&self, _: &str) -> Option<UrlDigest> {
         None
     }
 
     /// The hub names the SHA-256 of a large file, which many revisions of a repository have in common.
     fn refine(&self, site: &Site, target: &str, policy: &mut RequestPolicy) {
         let path = split_query(target).0;
-        let shares = site.digests && site.asks_origin() && plain_segments(path).is_some();
+        let shares = site.digests && site.origin_authorizes() && plain_segments(path).is_some();
         policy.digest_group = split_file(path).filter(|_| shares).map(|(repository, revision)| {
             DigestGroup { prefix: format!("/{repository}/"), is_immutable: is_commit(revision) }
         });
@@ -108,8 +107,8 @@ impl Adapter for ModelHub {
     fn prepare(&self, target: &str, headers: &mut HeaderMap) {
         // Clients depend on lengths, which compression would change.
         headers.insert(ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-        if lifetime_s(&target::normal_path(target)).is_some() {
-            // By `Accept`, clients get facts about Xet instead of the file.
+        if lifetime_s(&target::normalize_path(target)).is_some() {
+            // With some `Accept` values, the hub returns Xet metadata instead of the file.
             headers.remove(ACCEPT);
         }
     }
@@ -120,7 +119,7 @@ impl Adapter for ModelHub {
         status: StatusCode,
         headers: &mut HeaderMap,
     ) -> &'static [&'static str] {
-        let path = target::normal_path(request.target);
+        let path = target::normalize_path(request.target);
         hide_xet(&path, headers);
         set_lifetime(request, &path, status, headers);
         if is_document(&path, headers) { XET_MEMBERS } else { &[] }
@@ -149,20 +148,21 @@ fn set_lifetime(
     headers: &mut HeaderMap,
 ) {
     let site = request.site;
-    let stated = ResponseDirectives::of(headers, &site.rules);
-    let is_silent = !(stated.private || stated.no_store || stated.no_cache)
+    let stated = ResponseDirectives::from_headers(headers, &site.rules);
+    let has_no_directives = !(stated.private || stated.no_store || stated.no_cache)
         && stated.max_age.or(stated.s_maxage).is_none()
         && !headers.contains_key(EXPIRES);
-    let is_public = request.is_anonymous && (is_silent || site.credentials.are_open());
+    let is_public =
+        request.is_anonymous && (has_no_directives || site.credentials.is_open_to_all());
     let lifetime = match lifetime_s(path) {
         _ if is_token_request(path) => Some("no-store".to_owned()),
-        _ if !site.asks_origin() && !is_public => None,
+        _ if !site.origin_authorizes() && !is_public => None,
         Some(COMMIT_S) => Some(format!("max-age={COMMIT_S}, immutable")),
         lifetime => lifetime.map(|seconds| format!("max-age={seconds}")),
     };
     let is_missing = status == StatusCode::NOT_FOUND && headers.contains_key(REPO_COMMIT);
-    let counts = status.is_success() || status == StatusCode::NOT_MODIFIED || is_missing;
-    let Some(lifetime) = lifetime.filter(|_| counts) else { return };
+    let is_cacheable = status.is_success() || status == StatusCode::NOT_MODIFIED || is_missing;
+    let Some(lifetime) = lifetime.filter(|_| is_cacheable) else { return };
     for name in [AGE, CACHE_CONTROL, EXPIRES, PRAGMA].iter().chain(&site.rules.targeted) {
         headers.remove(name);
     }
@@ -210,7 +210,8 @@ fn is_about_xet(link: &[u8]) -> bool {
 /// Keeps some members of a list header.
 fn keep_members(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&[u8]) -> bool) {
     let Some(list) = headers.get(name) else { return };
-    let kept: Vec<&[u8]> = members(list.as_bytes()).into_iter().filter(|of| keep(of)).collect();
+    let kept: Vec<&[u8]> =
+        members(list.as_bytes()).into_iter().filter(|member| keep(member)).collect();
     let list = kept.join(&b", "[..]);
     match list.is_empty() {
         true => drop(headers.remove(name)),
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn commits_last_and_branches_are_validated() {
+    fn commit_files_are_immutable_and_branch_files_expire() {
         let (commit, branch) = ("max-age=31536000, immutable", "max-age=9");
         for (target, status, expected) in [
             (format!("/gpt2/resolve/{COMMIT}/a.json"), 200, commit),
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hub_that_authorises_nobody_shares_only_anonymous_responses_without_limits() {
+    fn shared_hub_adds_a_lifetime_only_to_anonymous_responses_without_directives() {
         for (is_anonymous, lines, expected) in [
             (true, "", "cache-control: max-age=9"),
             (false, "", ""),
@@ -315,14 +316,14 @@ mod tests {
         let vary = [("vary", "Origin,accept-encoding, Accept")];
         assert_eq!(adapted("/x", 200, &vary)["vary"], "Origin, Accept");
         assert_eq!(adapted("/x/resolve/main/y", 200, &vary)["vary"], "Origin");
-        let told = |target| {
+        let prepare = |target| {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, HeaderValue::from_static("application/vnd.xet-fileinfo+json"));
             ModelHub.prepare(target, &mut headers);
             (headers.contains_key(ACCEPT), headers[ACCEPT_ENCODING].clone())
         };
-        assert_eq!(told("/x/resolve/main/y"), (false, "identity".parse().unwrap()));
-        assert_eq!(told("/api/models/x"), (true, "identity".parse().unwrap()));
+        assert_eq!(prepare("/x/resolve/main/y"), (false, "identity".parse().unwrap()));
+        assert_eq!(prepare("/api/models/x"), (true, "identity".parse().unwrap()));
     }
 
     #[test]

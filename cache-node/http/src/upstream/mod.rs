@@ -23,7 +23,7 @@ use std::time::Duration;
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::digest::{Digest, Sha256};
+use super::digest::{Sha256, UrlDigest};
 use super::hop::HeaderLookup;
 use super::site::Site;
 use super::target;
@@ -54,17 +54,17 @@ trait Upstream: Sync {
     fn serves(&self, site: &Site) -> bool;
 
     /// What a target stands for.
-    fn resource(&self, _site: &Site, _target: &str) -> Resource {
-        Resource::Content
+    fn resource(&self, _site: &Site, _target: &str) -> ResourceKind {
+        ResourceKind::Content
     }
 
     /// The digest that a path names.
-    fn digest(&self, path: &str) -> Option<Digest> {
+    fn digest(&self, path: &str) -> Option<UrlDigest> {
         web::digest(path)
     }
 
     /// The digest under which the content of a target is stored for all URLs that name it.
-    fn shared_digest(&self, _target: &str) -> Option<Digest> {
+    fn shared_digest(&self, _target: &str) -> Option<UrlDigest> {
         None
     }
 
@@ -94,9 +94,9 @@ trait Upstream: Sync {
         None
     }
 
-    /// The headers of an empty success that stands in for the upstream during an outage, if clients only
-    /// test their connection by this target.
-    fn greeting(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    /// The headers of an empty success that Shoal returns during an outage, if clients request this
+    /// target only to test their connection.
+    fn ping_headers(&self, _target: &str) -> Option<&'static [(&'static str, &'static str)]> {
         None
     }
 
@@ -127,13 +127,13 @@ pub struct AdaptedRequest<'a> {
     pub site: &'a Site,
     /// Path and query.
     pub target: &'a str,
-    /// Nothing in the request says who the client is.
+    /// Nothing in the request identifies the client.
     pub is_anonymous: bool,
 }
 
 /// What a URL stands for. The site's credentials read content only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Resource {
+pub enum ResourceKind {
     /// A file, an object, a blob or a manifest, or what a client needs to download one.
     #[default]
     Content,
@@ -159,7 +159,7 @@ pub enum ProbeMethod {
 
 /// Which conditions and ranges may be sent with the client's credentials.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Conditions {
+pub enum AllowedConditions {
     /// Any.
     #[default]
     Free,
@@ -185,14 +185,14 @@ pub struct DigestGroup {
 #[derive(Clone, Debug)]
 pub struct RequestPolicy {
     /// What the URL stands for.
-    pub resource: Resource,
+    pub resource: ResourceKind,
     /// The target whose token the request needs, if the origin has redirected it from there to a path that
     /// its protocol does not define.
     pub redirected_from: Option<String>,
     /// The digest that the URL names. Such content is filled whole, and verified.
     pub digest: Option<Sha256>,
     /// The digest that replaces the URL in the cache key.
-    pub shared_digest: Option<Digest>,
+    pub shared_digest: Option<UrlDigest>,
     /// The URLs with which content is shared if the response names its digest.
     pub digest_group: Option<DigestGroup>,
     /// The response headers that change when an object is written again. With the same bytes it keeps its
@@ -200,7 +200,7 @@ pub struct RequestPolicy {
     pub write_headers: &'static [&'static str],
     /// Whether bodies are verified against the digests in their headers.
     pub verifies_headers: bool,
-    /// How the origin is asked for the client's right.
+    /// How the client's permission is probed at the origin.
     pub probe: ProbeMethod,
     /// The set of URLs for which the upstream grants rights together, and which have the same content
     /// for all who may read them.
@@ -208,8 +208,9 @@ pub struct RequestPolicy {
     /// The client has signed its request, for one method and one URL.
     pub is_signed: bool,
     /// Which conditions and ranges may be sent.
-    pub conditions: Conditions,
-    /// Whether an API document without an entity-tag is a listing that the URL does not reveal.
+    pub conditions: AllowedConditions,
+    /// Whether all content has an entity-tag, so that an API document without one must be a
+    /// listing.
     pub tags_all_content: bool,
     /// How long the client of a range waits until a running fill has reached that range.
     pub range_wait: Duration,
@@ -224,7 +225,7 @@ pub struct RequestPolicy {
 impl Default for RequestPolicy {
     fn default() -> Self {
         Self {
-            resource: Resource::Content,
+            resource: ResourceKind::Content,
             redirected_from: None,
             digest: None,
             shared_digest: None,
@@ -234,7 +235,7 @@ impl Default for RequestPolicy {
             probe: ProbeMethod::Range,
             scope: None,
             is_signed: false,
-            conditions: Conditions::Free,
+            conditions: AllowedConditions::Free,
             tags_all_content: false,
             range_wait: RANGE_WAIT,
             reader_wait: READER_WAIT,
@@ -261,22 +262,22 @@ impl RequestPolicy {
     pub fn follow_redirect(&mut self, site: &Site, from: &str, to: &str) {
         let earlier = self.redirected_from.take();
         match resource(site, to) {
-            Resource::Other => self.redirected_from = earlier.or_else(|| Some(from.to_owned())),
-            Resource::Content => {}
+            ResourceKind::Other => self.redirected_from = earlier.or_else(|| Some(from.to_owned())),
+            ResourceKind::Content => {}
             known => self.resource = known,
         }
     }
 
-    /// Whether `answer` shows that the object was written again since `stored` was fetched.
-    pub fn is_rewritten(&self, stored: &impl HeaderLookup, answer: &impl HeaderLookup) -> bool {
-        let differs = |name: &&str| Some(stored.value(name)? != answer.value(name)?);
+    /// Whether `response` shows that the object was written again since `stored` was fetched.
+    pub fn is_rewritten(&self, stored: &impl HeaderLookup, response: &impl HeaderLookup) -> bool {
+        let differs = |name: &&str| Some(stored.value(name)? != response.value(name)?);
         self.write_headers.iter().any(|name| differs(name) == Some(true))
     }
 
     /// The status with which a client gets a response. A slice is stored as a whole object, with `200`.
     pub fn client_status(&self, status: u16, head: &impl HeaderLookup) -> u16 {
         let is_slice =
-            self.conditions == Conditions::Slice && head.value("content-range").is_some();
+            self.conditions == AllowedConditions::Slice && head.value("content-range").is_some();
         if is_slice && status == 200 { 206 } else { status }
     }
 
@@ -292,7 +293,7 @@ fn select(site: &Site) -> &'static dyn Upstream {
 
 /// Classifies a request for `target` with the client's `headers`.
 pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy {
-    let (upstream, normal) = (select(site), target::normal(target));
+    let (upstream, normal) = (select(site), target::normalize(target));
     let digest = named_digest(site, target).map(|digest| digest.sha256);
     let mut policy = RequestPolicy {
         resource: resource(site, target),
@@ -300,7 +301,7 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         verifies_headers: site.digests,
         is_signed: s3::is_signed(headers) || site.identity.is_signed(target),
         conditions: s3::conditions(&normal, headers),
-        // Stores stand behind sites of all kinds.
+        // Any kind of site may be backed by an object store.
         write_headers: match s3::is_signed(headers) {
             true => s3::ObjectStore.write_headers(),
             false => upstream.write_headers(),
@@ -311,7 +312,7 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
         adapter: upstream.adapter(),
         ..RequestPolicy::default()
     };
-    // The rights of a signed request end at its URL, whatever the path looks like.
+    // The permission of a signed request covers only its URL, whatever the path looks like.
     if !policy.is_signed {
         policy.shared_digest = shared_digest(site, target);
         upstream.refine(site, &normal, &mut policy);
@@ -320,43 +321,43 @@ pub fn classify(site: &Site, target: &str, headers: &HeaderMap) -> RequestPolicy
 }
 
 /// What a target stands for. Requests for tokens are recognised at every kind of upstream.
-pub fn resource(site: &Site, target: &str) -> Resource {
-    let (target, lower) = (target::normal(target), lenient(target));
+pub fn resource(site: &Site, target: &str) -> ResourceKind {
+    let (target, lower) = (target::normalize(target), decode_leniently(target));
     if registry::is_token_request(&lower) || hub::is_token_request(&lower) {
-        return Resource::Control;
+        return ResourceKind::Control;
     }
     match select(site).resource(site, &target) {
-        Resource::Content if registry::is_listing(&lower) => Resource::Listing,
+        ResourceKind::Content if registry::is_listing(&lower) => ResourceKind::Listing,
         resource => resource,
     }
 }
 
 /// A target as the most lenient server reads it: decoded, and in lower case.
-fn lenient(target: &str) -> String {
+fn decode_leniently(target: &str) -> String {
     percent_encoding::percent_decode_str(target).decode_utf8_lossy().to_ascii_lowercase()
 }
 
 /// The digest that a target names, if the site verifies digests.
-pub(crate) fn named_digest(site: &Site, target: &str) -> Option<Digest> {
-    site.digests.then(|| select(site).digest(&target::normal_path(target))).flatten()
+pub(crate) fn named_digest(site: &Site, target: &str) -> Option<UrlDigest> {
+    site.digests.then(|| select(site).digest(&target::normalize_path(target))).flatten()
 }
 
 /// The digest that replaces the URL in the cache key. HTTP shares nothing between URLs, so this needs
 /// an origin that authorises each client for each URL.
-pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<Digest> {
-    let shares = site.digests && site.asks_origin();
-    shares.then(|| select(site).shared_digest(&target::normal(target))).flatten()
+pub(crate) fn shared_digest(site: &Site, target: &str) -> Option<UrlDigest> {
+    let shares = site.digests && site.origin_authorizes();
+    shares.then(|| select(site).shared_digest(&target::normalize(target))).flatten()
 }
 
 /// The digest that replaced the URL in the cache keys of release 0.1.
-pub(crate) fn former_key_digest(site: &Site, target: &str) -> Option<Digest> {
-    let path = site.digests.then(|| target::normal_path(target))?;
+pub(crate) fn former_key_digest(site: &Site, target: &str) -> Option<UrlDigest> {
+    let path = site.digests.then(|| target::normalize_path(target))?;
     registry::Registry.digest(&path)
 }
 
 /// The headers of an empty success that answers a client's test of its connection during an outage.
-pub fn greeting(site: &Site, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
-    select(site).greeting(&target::normal_path(target))
+pub fn ping_headers(site: &Site, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    select(site).ping_headers(&target::normalize_path(target))
 }
 
 /// Whether the site's responses are changed before they are stored.
@@ -364,8 +365,8 @@ pub(crate) fn has_adapter(site: &Site) -> bool {
     select(site).adapter().is_some()
 }
 
-/// Whether a response header describes the content at some kind of upstream. Stores stand behind
-/// sites of all kinds.
+/// Whether a response header describes the content at any kind of upstream, since any kind of site
+/// may be backed by an object store.
 pub(crate) fn describes_content(name: &str) -> bool {
     UPSTREAMS.iter().any(|upstream| upstream.describes_content(name))
 }
@@ -397,13 +398,13 @@ pub(crate) fn keep_route(site: &Site, reference: &str) -> String {
 pub fn route(site: Arc<Site>, target: Cow<'_, str>) -> (Arc<Site>, Cow<'_, str>) {
     let replaced = routes_by_query(&site).then(|| routes::replace_prefix(&target)).flatten();
     match replaced.filter(|replaced| !site.lacks_registry(replaced)) {
-        Some(replaced) => (Arc::new(site.at(&replaced).for_prefix()), Cow::Owned(replaced)),
-        None => (site.at(&target), target),
+        Some(replaced) => (Arc::new(site.for_target(&replaced).for_prefix()), Cow::Owned(replaced)),
+        None => (site.for_target(&target), target),
     }
 }
 
-/// Removes a client's credentials if they are for another upstream. A client that names a registry in the
-/// path has logged in as `/v2/` told it to, which is at the site's own origin.
+/// Removes a client's credentials if they are for another upstream. A client that names a registry
+/// in the path has logged in at `/v2/`, which belongs to the site's own origin.
 pub fn withhold_credentials(site: &Site, headers: &mut HeaderMap) {
     if site.selected_registry().is_some_and(|registry| registry.is_prefix) {
         site.identity.remove_headers(headers);
@@ -412,7 +413,7 @@ pub fn withhold_credentials(site: &Site, headers: &mut HeaderMap) {
 
 /// The status and reason with which a request for an upstream that the site lacks is refused.
 pub fn refusal(site: &Site, target: &str) -> Option<(StatusCode, &'static str)> {
-    // containerd goes on to the registry itself.
+    // containerd then falls back to the registry itself.
     site.lacks_registry(target).then_some((StatusCode::NOT_FOUND, registry::UNKNOWN_REGISTRY))
 }
 

@@ -11,7 +11,7 @@ const YAML: &str = "application/yaml";
 /// The type that a response gets whatever the origin says. Static hosts send Helm's index and cargo's
 /// `config.json` with any type, and links are rewritten only in documents of a known type.
 pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
-    let path = target::normal_path(target);
+    let path = target::normalize_path(target);
     if path.ends_with("/config.json") {
         // A file of that name on a linked host is content, whose bytes must not change.
         let is_index = !site.links.is_empty() && links::route(site, target).is_none();

@@ -1,24 +1,25 @@
-//! PURE. Container registries: their URLs, rights and errors.
+//! PURE. Container registries: their URLs, permissions and errors.
 //!
-//! The distribution protocol grants rights to a whole repository, for `GET` and `HEAD` alike, and
-//! verifies the digest of every blob and manifest that is pushed. Only for that reason do rights here
-//! cover more than one URL, and is content stored once for all repositories.
+//! The distribution protocol grants access to a whole repository, for `GET` and `HEAD` alike, and
+//! verifies the digest of every blob and manifest that is pushed. That is the only reason why a
+//! permission may cover more than one URL here, and why content is stored once for all
+//! repositories.
 
 use std::time::Duration;
 
 use http::StatusCode;
 
-use super::{ProbeMethod, RequestPolicy, Resource, Upstream, plain_segments, split_query, web};
+use super::{ProbeMethod, RequestPolicy, ResourceKind, Upstream, plain_segments, split_query, web};
 use crate::credentials::Scheme;
-use crate::digest::{Digest, Kind, read_prefixed};
+use crate::digest::{DigestKind, UrlDigest, read_prefixed};
 use crate::site::Site;
 
 /// Why a request for a registry that the site does not list is refused.
 pub(super) const UNKNOWN_REGISTRY: &str = "unknown registry";
 
-/// After this silence of a registry the rest of a body is requested again: clients of a mirror do not wait as
-/// long as others.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// If a registry sends nothing for this long, the rest of the body is requested again: clients of a
+/// mirror time out sooner than others.
+pub(crate) const READ_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// A container registry.
 pub(super) struct Registry;
@@ -28,21 +29,21 @@ impl Upstream for Registry {
         site.digests || is_declared(site)
     }
 
-    fn resource(&self, site: &Site, target: &str) -> Resource {
+    fn resource(&self, site: &Site, target: &str) -> ResourceKind {
         let path = split_query(target).0;
         match plain_segments(path).as_deref() {
-            _ if path == "/v2/" || !is_declared(site) => Resource::Content,
-            Some(["v2", _, .., "manifests" | "blobs" | "referrers", _]) => Resource::Content,
-            _ if is_listing(target) => Resource::Listing,
-            _ => Resource::Other,
+            _ if path == "/v2/" || !is_declared(site) => ResourceKind::Content,
+            Some(["v2", _, .., "manifests" | "blobs" | "referrers", _]) => ResourceKind::Content,
+            _ if is_listing(target) => ResourceKind::Listing,
+            _ => ResourceKind::Other,
         }
     }
 
-    fn digest(&self, path: &str) -> Option<Digest> {
+    fn digest(&self, path: &str) -> Option<UrlDigest> {
         Reference::parse(path).map_or_else(|| web::digest(path), |reference| reference.digest())
     }
 
-    fn shared_digest(&self, target: &str) -> Option<Digest> {
+    fn shared_digest(&self, target: &str) -> Option<UrlDigest> {
         Reference::parse(target)?.digest()
     }
 
@@ -52,7 +53,7 @@ impl Upstream for Registry {
         };
         policy.scope = Some(repository);
         // Docker Hub counts each `GET` of a manifest. Public ECR refuses `HEAD` for blobs.
-        let is_manifest = kind == Kind::Manifest;
+        let is_manifest = kind == DigestKind::Manifest;
         policy.probe = if is_manifest { ProbeMethod::Head } else { ProbeMethod::HeadThenRange };
     }
 
@@ -60,7 +61,7 @@ impl Upstream for Registry {
         matches!(name, "docker-content-digest" | "docker-distribution-api-version" | "oci-subject")
     }
 
-    fn greeting(&self, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    fn ping_headers(&self, target: &str) -> Option<&'static [(&'static str, &'static str)]> {
         (target == "/v2/").then_some(&[("docker-distribution-api-version", "registry/2.0")])
     }
 
@@ -88,7 +89,7 @@ fn is_declared(site: &Site) -> bool {
 /// A manifest or a blob in a repository.
 struct Reference<'a> {
     repository: String,
-    kind: Kind,
+    kind: DigestKind,
     /// A tag or a digest.
     name: &'a str,
 }
@@ -105,16 +106,16 @@ impl<'a> Reference<'a> {
         };
         let has_digest = read_prefixed(name).is_some();
         let kind = match kind {
-            "manifests" if has_digest || is_name(&name) => Kind::Manifest,
-            "blobs" if has_digest => Kind::Blob,
+            "manifests" if has_digest || is_name(&name) => DigestKind::Manifest,
+            "blobs" if has_digest => DigestKind::Blob,
             _ => return None,
         };
         let is_valid = !repository.is_empty() && repository.iter().all(is_name);
         is_valid.then(|| Self { repository: repository.join("/"), kind, name })
     }
 
-    fn digest(&self) -> Option<Digest> {
-        Some(Digest { kind: self.kind, sha256: read_prefixed(self.name)? })
+    fn digest(&self) -> Option<UrlDigest> {
+        Some(UrlDigest { kind: self.kind, sha256: read_prefixed(self.name)? })
     }
 }
 
@@ -182,20 +183,22 @@ mod tests {
                 "/v2/?n=1&x",
             ),
         ] {
-            let there = site.clone().at(target);
-            assert_eq!((there.origin().as_str(), there.label()), (origin, label), "{target}");
-            assert_eq!((there.name(), &*there.sent_target(target)), ("images", sent));
+            let routed = site.clone().for_target(target);
+            assert_eq!((routed.origin().as_str(), routed.label()), (origin, label), "{target}");
+            assert_eq!((routed.name(), &*routed.sent_target(target)), ("images", sent));
             assert!(!site.lacks_registry(target));
         }
         assert!(site.lacks_registry("/v2/?ns=evil.test") && site.lacks_registry("/v2/?ns="));
-        // Where the registry redirects to, nothing is removed, and the registry counts the requests.
+        // Requests to a redirect's target keep their query, and are counted under the registry's
+        // label.
         let origin = OriginUrl { scheme: Scheme::HTTPS, authority: "cdn.test".parse().unwrap() };
-        let cdn = site.clone().at("/v2/?ns=docker.io").elsewhere(origin);
+        let cdn = site.clone().for_target("/v2/?ns=docker.io").for_other_host(origin);
         assert_eq!((cdn.label(), &*cdn.sent_target("/?ns=1")), ("images/docker.io", "/?ns=1"));
-        // What is for the site's own origin reaches no other, nor does a client's host decide the key.
-        let there = site.clone().at("/v2/?ns=docker.io");
-        assert_eq!(there.request_headers, Default::default());
-        let key = |target| object_key(&[1; 32], &site.clone().at(target), "edge", target);
+        // Header edits for the site's own origin do not reach other registries, and each registry
+        // has its own keys.
+        let routed = site.clone().for_target("/v2/?ns=docker.io");
+        assert_eq!(routed.request_headers, Default::default());
+        let key = |target| object_key(&[1; 32], &site.clone().for_target(target), "edge", target);
         assert_ne!(key("/v2/?ns=docker.io"), key("/v2/?ns=own.test:5000"));
         assert_ne!(key("/v2/?ns=docker.io"), key("/v2/"));
     }
@@ -205,20 +208,20 @@ mod tests {
         let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"https://o.test\"\n\
                     registries = [\"*.acr.test\"]";
         let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
-        let there = site.clone().at("/v2/?ns=Team.acr.test");
-        assert_eq!((&*there.origin(), there.label()), ("https://team.acr.test", "a/*.acr.test"));
-        assert_eq!(crate::upstream::keep_route(&there, "/b"), "/b?ns=team.acr.test");
+        let routed = site.clone().for_target("/v2/?ns=Team.acr.test");
+        assert_eq!((&*routed.origin(), routed.label()), ("https://team.acr.test", "a/*.acr.test"));
+        assert_eq!(crate::upstream::keep_route(&routed, "/b"), "/b?ns=team.acr.test");
         assert_eq!(site.labels().collect::<Vec<_>>(), ["a", "a/*.acr.test"]);
         assert!(site.lacks_registry("/v2/?ns=*.acr.test"));
     }
 
     #[test]
-    fn rules_of_paths_hold_for_all_registries() {
+    fn path_rules_apply_to_all_registries() {
         let site =
             site("path = [{ prefix = \"/v2/x/\", bypass = true }]\nkey = { query = \"none\" }");
-        let there = site.clone().at("/v2/x/y?ns=docker.io");
-        assert!(there.bypass && there.label() == "images/docker.io");
-        assert_eq!(there.key.target("/v2/x?ns=docker.io"), "/v2/x?ns=docker.io");
+        let routed = site.clone().for_target("/v2/x/y?ns=docker.io");
+        assert!(routed.bypass && routed.label() == "images/docker.io");
+        assert_eq!(routed.key.target("/v2/x?ns=docker.io"), "/v2/x?ns=docker.io");
         let labels: Vec<&str> = site.labels().collect();
         assert_eq!(labels, ["images", "images/docker.io", "images/own.test:5000"]);
     }

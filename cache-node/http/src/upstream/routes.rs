@@ -11,8 +11,8 @@ use std::borrow::Cow;
 use percent_encoding::percent_decode_str;
 
 use crate::address::{OriginUrl, host_is_valid, parse_origin};
-use crate::choices::{Wrong, glob_matches};
 use crate::invalidate::split_reference;
+use crate::options::{InvalidSetting, glob_matches};
 use crate::target;
 
 /// Most registries of a site.
@@ -79,7 +79,7 @@ impl ListedRegistry {
 
 /// Reads registries: `ghcr.io` is at `https://ghcr.io`, and `NAME=URL` at that URL. Exact names come
 /// before wildcards in the result.
-pub(crate) fn read_registries(entries: &[String]) -> Result<Vec<ListedRegistry>, Wrong> {
+pub(crate) fn read_registries(entries: &[String]) -> Result<Vec<ListedRegistry>, InvalidSetting> {
     const WRITE: &str =
         "write each registry once, as \"ghcr.io\", \"*.azurecr.io\" or \"NAME=URL\"";
     if entries.len() > REGISTRIES_MAX {
@@ -98,7 +98,7 @@ pub(crate) fn read_registries(entries: &[String]) -> Result<Vec<ListedRegistry>,
 /// The value of a query parameter if its name is `ns`, in any spelling: all have one cache key.
 fn selection(pair: &str) -> Option<&str> {
     let (name, value) = pair.split_once('=')?;
-    (target::normal(name) == "ns").then_some(value)
+    (target::normalize(name) == "ns").then_some(value)
 }
 
 /// The registry that a target selects by `ns`, in lower case.
@@ -107,7 +107,7 @@ pub(crate) fn selected(target: &str) -> Option<String> {
     Some(percent_decode_str(name).decode_utf8_lossy().to_ascii_lowercase())
 }
 
-/// The target as the registry itself is asked for it.
+/// Removes `ns` from a target before it is sent to the registry.
 pub(crate) fn without_selection(target: &str) -> Cow<'_, str> {
     let Some((path, query)) = target.split_once('?') else { return Cow::Borrowed(target) };
     let others: Vec<&str> = query.split('&').filter(|pair| selection(pair).is_none()).collect();
@@ -164,7 +164,7 @@ pub(super) fn with_prefix(reference: &str, registry: &str) -> String {
 mod tests {
     use super::*;
 
-    fn read(entries: &[&str]) -> Result<Vec<ListedRegistry>, Wrong> {
+    fn read(entries: &[&str]) -> Result<Vec<ListedRegistry>, InvalidSetting> {
         read_registries(&entries.iter().map(|entry| (*entry).to_owned()).collect::<Vec<_>>())
     }
 

@@ -1,17 +1,20 @@
-//! PURE. Object stores with the API of S3: which requests read an object, and what clients' signatures
-//! cover.
+//! PURE. Object stores with the API of S3: which requests read an object, and what clients'
+//! signatures cover.
 //!
-//! Invariants: a right is for one object and one method. What a signature covers reaches the store
-//! unchanged.
+//! Invariants: a permission covers one object and one method. Everything that a signature covers
+//! reaches the store unchanged.
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, ETAG, RANGE};
 use percent_encoding::percent_decode_str;
 
 use super::registry::Registry;
-use super::{Conditions, RequestPolicy, Resource, Upstream, cloud_stores, lenient, split_query};
+use super::{
+    AllowedConditions, RequestPolicy, ResourceKind, Upstream, cloud_stores, decode_leniently,
+    split_query,
+};
 use crate::credentials::Scheme;
-use crate::digest::Digest;
+use crate::digest::UrlDigest;
 use crate::hop::conditional;
 use crate::site::{HostHeader, Site};
 
@@ -24,7 +27,7 @@ const SETTINGS: &str = "abac accelerate acl action analytics attributes billing 
                         metadataconfiguration metadatatable metrics notification object-lock \
                         ownershipcontrols policy policystatus publicaccessblock replication \
                         requestpayment retention session tagging torrent versioning website";
-/// How the names of response headers begin that describe an object.
+/// Prefixes of the response headers that describe an object.
 const OBJECT_HEADERS: &str = "x-amz-expiration x-amz-meta- x-amz-mp-parts-count x-amz-restore \
                               x-amz-server-side-encryption x-amz-storage-class x-amz-version-id \
                               x-amz-website-redirect-location x-goog-generation x-goog-meta \
@@ -33,7 +36,7 @@ const OBJECT_HEADERS: &str = "x-amz-expiration x-amz-meta- x-amz-mp-parts-count 
 /// The response headers that name one write of an object.
 const WRITE_HEADERS: [&str; 4] =
     ["last-modified", "x-amz-version-id", "x-goog-generation", "x-ms-version-id"];
-/// How `Authorization` begins in the signature schemes of object stores.
+/// Prefixes of `Authorization` in the signature schemes of object stores.
 const SCHEMES: [&str; 5] = ["AWS4-", "AWS ", "GOOG", "OSS", "SharedKey"];
 
 /// An object store.
@@ -47,25 +50,26 @@ impl Upstream for ObjectStore {
         signs || has_identity || site.preset.as_deref() == Some("s3")
     }
 
-    fn resource(&self, site: &Site, target: &str) -> Resource {
+    fn resource(&self, site: &Site, target: &str) -> ResourceKind {
         let is_bucket = is_bucket(site, split_query(target).0);
         let in_cloud = cloud_stores::classify_target(site.credentials.identity, target);
-        let target = lenient(target).replace(';', "&");
+        let target = decode_leniently(target).replace(';', "&");
         let has = |list: &str| {
             split_query(&target).1.any(|name| list.split(' ').any(|listed| listed == name))
         };
         let path = split_query(&target).0;
-        if has(SETTINGS) || path.starts_with("/minio/admin/") || in_cloud == Resource::Control {
-            Resource::Control
-        } else if has(LISTINGS) || is_bucket || in_cloud == Resource::Listing {
-            Resource::Listing
+        if has(SETTINGS) || path.starts_with("/minio/admin/") || in_cloud == ResourceKind::Control {
+            ResourceKind::Control
+        } else if has(LISTINGS) || is_bucket || in_cloud == ResourceKind::Listing {
+            ResourceKind::Listing
         } else {
-            Resource::Content
+            ResourceKind::Content
         }
     }
 
-    /// A bucket may hold a static copy of a registry. Its keys get no wider rights for that.
-    fn digest(&self, path: &str) -> Option<Digest> {
+    /// A bucket may hold a static copy of a registry. That does not widen the permissions for its
+    /// objects.
+    fn digest(&self, path: &str) -> Option<UrlDigest> {
         Registry.digest(path)
     }
 
@@ -110,28 +114,33 @@ pub(super) fn is_signed(headers: &HeaderMap) -> bool {
 
 /// Which conditions and ranges may be sent for a request. Stores refuse a range together with
 /// `partNumber`, which names one part of a multipart upload.
-pub(super) fn conditions(target: &str, headers: &HeaderMap) -> Conditions {
+pub(super) fn conditions(target: &str, headers: &HeaderMap) -> AllowedConditions {
     let signed = signed_conditions(headers);
     match split_query(target).1.any(|name| name == "partNumber") {
         false => signed,
-        true if signed == Conditions::Fixed || headers.contains_key(RANGE) => Conditions::Fixed,
-        true => Conditions::Slice,
+        true if signed == AllowedConditions::Fixed || headers.contains_key(RANGE) => {
+            AllowedConditions::Fixed
+        }
+        true => AllowedConditions::Slice,
     }
 }
 
-/// What the client's signature covers of `Range` and the conditions. `SignedHeaders` of AWS and Google
-/// name them. Azure's `SharedKey` always covers all of them.
-fn signed_conditions(headers: &HeaderMap) -> Conditions {
+/// Which of `Range` and the conditions the client's signature covers. AWS and Google list them in
+/// `SignedHeaders`; Azure's `SharedKey` always covers all of them.
+fn signed_conditions(headers: &HeaderMap) -> AllowedConditions {
     let value = authorization(headers);
     if value.starts_with("SharedKey ") {
-        return Conditions::Fixed;
+        return AllowedConditions::Fixed;
     }
-    let Some((_, signed)) = value.split_once("SignedHeaders=") else { return Conditions::Free };
+    let Some((_, signed)) = value.split_once("SignedHeaders=") else {
+        return AllowedConditions::Free;
+    };
     let signed = signed.split([',', ' ']).next().unwrap_or_default();
     let is_covered = |name: &str| {
-        headers.contains_key(name) && signed.split(';').any(|of| of.eq_ignore_ascii_case(name))
+        headers.contains_key(name)
+            && signed.split(';').any(|listed| listed.eq_ignore_ascii_case(name))
     };
-    if conditional().any(is_covered) { Conditions::Signed } else { Conditions::Free }
+    if conditional().any(is_covered) { AllowedConditions::Signed } else { AllowedConditions::Free }
 }
 
 #[cfg(test)]
@@ -146,18 +155,18 @@ mod tests {
                               SignedHeaders=host;range;x-amz-date, Signature=12";
         let googles = SIGNED.replace("AWS4", "GOOG4").replace(", ", ",");
         for (authorization, header, expected) in [
-            (SIGNED, "range", Conditions::Signed),
-            (googles.as_str(), "range", Conditions::Signed),
-            (SIGNED, "if-none-match", Conditions::Free),
-            (SIGNED, "accept", Conditions::Free),
-            ("SharedKey account:c2ln", "range", Conditions::Fixed),
-            ("SharedKey account:c2ln", "accept", Conditions::Fixed),
-            ("AWS AKID:c2ln", "range", Conditions::Free),
-            ("Bearer range", "range", Conditions::Free),
+            (SIGNED, "range", AllowedConditions::Signed),
+            (googles.as_str(), "range", AllowedConditions::Signed),
+            (SIGNED, "if-none-match", AllowedConditions::Free),
+            (SIGNED, "accept", AllowedConditions::Free),
+            ("SharedKey account:c2ln", "range", AllowedConditions::Fixed),
+            ("SharedKey account:c2ln", "accept", AllowedConditions::Fixed),
+            ("AWS AKID:c2ln", "range", AllowedConditions::Free),
+            ("Bearer range", "range", AllowedConditions::Free),
         ] {
             let mut headers = HeaderMap::new();
             headers.insert(HeaderName::from_static(header), "bytes=0-1".parse().unwrap());
-            assert_eq!(signed_conditions(&headers), Conditions::Free);
+            assert_eq!(signed_conditions(&headers), AllowedConditions::Free);
             headers.insert(AUTHORIZATION, authorization.parse().unwrap());
             assert_eq!(signed_conditions(&headers), expected, "{authorization}, {header}");
             assert_eq!(is_signed(&headers), !authorization.starts_with("Bearer"));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::digest::Kind;
+use crate::digest::DigestKind;
 use crate::headers_tests::headers;
 use crate::site::Sites;
 
@@ -22,12 +22,12 @@ fn digests_are_read_from_urls_that_name_their_content() {
     let hex = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
     let stored = format!("/docker/registry/v2/blobs/sha256/e3/{hex}/data?X-Amz-Signature=1");
     for (target, kind) in [
-        (format!("/v2/team/app/blobs/sha256:{hex}"), Some(Kind::Blob)),
-        (format!("/v2/app/blobs/sha256%3a{hex}?ns=x"), Some(Kind::Blob)),
-        (format!("/v2/app/manifests/sha256:{hex}"), Some(Kind::Manifest)),
-        (stored, Some(Kind::Stored)),
-        (format!("/a/b.git/info/lfs/objects/{hex}"), Some(Kind::Lfs)),
-        (format!("/a/b.git/gitlab-lfs/objects/{hex}"), Some(Kind::Lfs)),
+        (format!("/v2/team/app/blobs/sha256:{hex}"), Some(DigestKind::Blob)),
+        (format!("/v2/app/blobs/sha256%3a{hex}?ns=x"), Some(DigestKind::Blob)),
+        (format!("/v2/app/manifests/sha256:{hex}"), Some(DigestKind::Manifest)),
+        (stored, Some(DigestKind::Stored)),
+        (format!("/a/b.git/info/lfs/objects/{hex}"), Some(DigestKind::Lfs)),
+        (format!("/a/b.git/gitlab-lfs/objects/{hex}"), Some(DigestKind::Lfs)),
         (format!("/a/objects/{hex}"), None),
         (format!("/v2/app/blobs/sha256:{}", hex.to_uppercase()), None),
         (format!("/v2/app/blobs/sha256:{}", &hex[1..]), None),
@@ -44,7 +44,7 @@ fn digests_are_read_from_urls_that_name_their_content() {
 }
 
 #[test]
-fn only_a_registry_widens_rights_and_shares_by_digest() {
+fn only_registries_have_scopes_and_share_by_digest() {
     let blob = format!("/v2/team/app/blobs/sha256:{HEX}");
     let signed = "authorization: AWS4-HMAC-SHA256 Credential=a, SignedHeaders=host, Signature=b";
     for (settings, target, lines, scope, is_shared) in [
@@ -74,7 +74,7 @@ fn only_a_registry_widens_rights_and_shares_by_digest() {
 
 #[test]
 fn listings_settings_and_tokens_are_not_content() {
-    use Resource::{Content, Control, Listing, Other};
+    use ResourceKind::{Content, Control, Listing, Other};
     for (settings, target, expected) in [
         ("", "/a/b?acl", Content),
         ("", "/docs/token", Content),
@@ -135,10 +135,10 @@ fn the_revisions_of_one_repository_share_by_digest() {
 #[test]
 fn a_part_of_an_upload_never_gets_a_range() {
     for (settings, lines, expected) in [
-        (STORE, "", Conditions::Slice),
-        ("", "if-match: \"1\"", Conditions::Slice),
-        (STORE, "range: bytes=0-1", Conditions::Fixed),
-        (STORE, "authorization: SharedKey a:b", Conditions::Fixed),
+        (STORE, "", AllowedConditions::Slice),
+        ("", "if-match: \"1\"", AllowedConditions::Slice),
+        (STORE, "range: bytes=0-1", AllowedConditions::Fixed),
+        (STORE, "authorization: SharedKey a:b", AllowedConditions::Fixed),
     ] {
         let policy = classify(&site(settings), "/b/k?partNumber=2", &headers(lines));
         assert_eq!(policy.conditions, expected, "{settings} {lines}");
@@ -166,9 +166,9 @@ fn a_download_path_keeps_the_token_of_the_repository_that_redirected_to_it() {
     let mut policy = classify(&site, &blob, &HeaderMap::new());
     policy.follow_redirect(&site, &blob, "/downloads/1");
     policy.follow_redirect(&site, "/downloads/1", "/v2/team/pkg/blobs/downloads/2");
-    assert_eq!((policy.resource, &policy.redirected_from), (Resource::Content, &Some(blob)));
+    assert_eq!((policy.resource, &policy.redirected_from), (ResourceKind::Content, &Some(blob)));
     policy.follow_redirect(&site, "/downloads/1", &format!("/v2/other/blobs/sha256:{HEX}"));
     assert_eq!(policy.redirected_from, None, "another repository has its own token");
     policy.follow_redirect(&site, "/downloads/1", "/v2/_catalog");
-    assert_eq!(policy.resource, Resource::Listing);
+    assert_eq!(policy.resource, ResourceKind::Listing);
 }

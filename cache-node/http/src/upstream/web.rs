@@ -1,11 +1,11 @@
-//! PURE. Upstreams of no special kind, and the digests that they have in URLs: objects of git-lfs, and
-//! the blobs in a registry's own storage.
+//! PURE. Generic upstreams, and the digests in their URLs: git-lfs objects, and blobs in a
+//! registry's own storage.
 //!
 //! Invariant: nothing guarantees that such a URL has the content that it names, since users may be
-//! able to write there. So the content is verified, and stored under that URL alone.
+//! able to write there. The content is therefore verified, and stored only under that URL.
 
 use super::{ProbeMethod, RequestPolicy, Upstream};
-use crate::digest::{Digest, Kind, read_hex};
+use crate::digest::{DigestKind, UrlDigest, read_hex};
 use crate::site::Site;
 
 /// Any web server.
@@ -31,16 +31,16 @@ impl Upstream for Web {
 }
 
 /// The digest that a path names.
-pub(super) fn digest(path: &str) -> Option<Digest> {
+pub(super) fn digest(path: &str) -> Option<UrlDigest> {
     let segments: Vec<_> = path.split('/').skip(1).collect();
     let (kind, hex) = match segments[..] {
         [.., "blobs", "sha256", first, hex, "data"] if hex.starts_with(first) => {
-            (Kind::Stored, hex)
+            (DigestKind::Stored, hex)
         }
         [.., above, "objects", hex] if above == "lfs" || above.ends_with("-lfs") => {
-            (Kind::Lfs, hex)
+            (DigestKind::Lfs, hex)
         }
         _ => return None,
     };
-    Some(Digest { kind, sha256: read_hex(hex)? })
+    Some(UrlDigest { kind, sha256: read_hex(hex)? })
 }

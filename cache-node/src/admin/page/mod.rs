@@ -14,14 +14,14 @@ use http::{HeaderMap, HeaderValue, Response};
 use http_body_util::Full;
 use tokio::sync::Mutex;
 
-use super::history::{self, History, Moment};
-use super::{AdminState, Report, gather};
+use super::history::{self, ClusterSample, FiguresHistory};
+use super::{AdminState, ClusterReport, gather};
 use crate::clock;
 
 /// Deadline for a member's answer.
 const MEMBER_DEADLINE: Duration = Duration::from_millis(1_500);
-/// A report is reused for that long.
-const REPORT_LIFE: Duration = Duration::from_secs(1);
+/// How long a report is reused.
+const REPORT_TTL: Duration = Duration::from_secs(1);
 
 /// Only the page's own files may be loaded, and no other page may embed it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -44,7 +44,7 @@ const FILES: [(&str, &str, &str); 9] = [
 ];
 
 /// Whether a request for `/` comes from a browser: scripts receive a plain list.
-pub(super) fn wanted(headers: &HeaderMap) -> bool {
+pub(super) fn accepts_html(headers: &HeaderMap) -> bool {
     let accepted = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
     accepted.is_some_and(|types| types.contains("text/html"))
 }
@@ -53,7 +53,7 @@ pub(super) fn wanted(headers: &HeaderMap) -> bool {
 pub(super) fn file(path: &str) -> Option<Response<Full<Bytes>>> {
     let (_, kind, content) = FILES.iter().find(|file| file.0 == path)?;
     let mut response = Response::new(Full::new(Bytes::from_static(content.as_bytes())));
-    let said = [
+    let headers = [
         (CONTENT_TYPE, *kind),
         // Another version of the binary has other files under the same names.
         (CACHE_CONTROL, "no-cache"),
@@ -61,7 +61,7 @@ pub(super) fn file(path: &str) -> Option<Response<Full<Bytes>>> {
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
     ];
-    for (name, value) in said {
+    for (name, value) in headers {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }
     Some(response)
@@ -69,9 +69,9 @@ pub(super) fn file(path: &str) -> Option<Response<Full<Bytes>>> {
 
 /// The newest report of all members.
 #[derive(Debug, Default)]
-pub(super) struct Clusters(Mutex<Option<(Instant, Vec<u8>)>>);
+pub(super) struct ClusterReportCache(Mutex<Option<(Instant, Vec<u8>)>>);
 
-impl Clusters {
+impl ClusterReportCache {
     /// Returns the report, after renewing it if it is too old; concurrent callers share it.
     ///
     /// # Errors
@@ -79,23 +79,27 @@ impl Clusters {
     pub(super) async fn report(&self, state: &AdminState) -> Result<Vec<u8>, serde_json::Error> {
         let mut last = self.0.lock().await;
         if let Some((at, report)) = last.as_ref()
-            && clock::since(*at) < REPORT_LIFE
+            && clock::since(*at) < REPORT_TTL
         {
             return Ok(report.clone());
         }
         let first = (state.status)();
-        let answers = gather::ask_members(&first, &state.trust, MEMBER_DEADLINE).await;
-        let report = serde_json::to_vec(&Report::new(&first, &answers, clock::unix_ms()))?;
+        let answers = gather::fetch_member_statuses(&first, &state.trust, MEMBER_DEADLINE).await;
+        let report = serde_json::to_vec(&ClusterReport::new(&first, &answers, clock::unix_ms()))?;
         *last = Some((clock::monotonic(), report.clone()));
         Ok(report)
     }
 
     /// The recent samples of all members.
-    pub(super) async fn history(&self, own: &History, state: &AdminState) -> Vec<Moment> {
+    pub(super) async fn history(
+        &self,
+        local: &FiguresHistory,
+        state: &AdminState,
+    ) -> Vec<ClusterSample> {
         // Only one page at a time queries the members.
         let _turn = self.0.lock().await;
         let status = (state.status)();
-        let others = gather::ask_histories(&status, &state.trust, MEMBER_DEADLINE).await;
-        history::together(own.all().into_iter().chain(others))
+        let others = gather::fetch_histories(&status, &state.trust, MEMBER_DEADLINE).await;
+        history::group_by_time(local.all().into_iter().chain(others))
     }
 }

@@ -1,14 +1,14 @@
-//! PURE. What `shoal get -v` says of an answer, for people.
+//! PURE. Formats the explanation that `shoal get -v` prints.
 
 use serde_json::Value;
 
-use super::Report;
-use crate::text::cache_status::Handled;
+use super::GetReport;
+use crate::text::cache_status::CacheStatusEntry;
 use crate::text::units::format_size;
 
-/// The answer's path and state, line by line.
-pub(super) fn text(report: &Report) -> String {
-    let Report { status, version, bytes, took_ms, first_byte_ms, .. } = report;
+/// Describes where the response came from and the object's state, one fact per line.
+pub(super) fn format_explanation(report: &GetReport) -> String {
+    let GetReport { status, version, bytes, took_ms, first_byte_ms, .. } = report;
     let size = format_size(*bytes);
     let mut lines = vec![(
         "answer",
@@ -17,16 +17,20 @@ pub(super) fn text(report: &Report) -> String {
         ),
     )];
     let caches = report.cache_status.iter();
-    lines.extend(caches.map(|handled| ("came", format!("{}: {}", handled.cache, words(handled)))));
+    lines.extend(
+        caches.map(|handled| {
+            ("from", format!("{}: {}", handled.cache, describe_cache_status(handled)))
+        }),
+    );
     if let Some(explained) = &report.explained {
-        lines.extend(explanation(explained));
+        lines.extend(object_lines(explained));
     }
-    lines.extend(report.unexplained.iter().map(|why| ("no more", why.replace('\n', "; "))));
+    lines.extend(report.unexplained.iter().map(|why| ("details", why.replace('\n', "; "))));
     lines.iter().map(|(name, value)| format!("{name:<10} {value}\n")).collect()
 }
 
-/// RFC 9211's words as a sentence.
-fn words(handled: &Handled) -> String {
+/// Describes one `Cache-Status` entry (RFC 9211) in words.
+fn describe_cache_status(handled: &CacheStatusEntry) -> String {
     let tier = handled.detail.as_deref().map(|tier| format!(" ({tier})")).unwrap_or_default();
     let ttl = match handled.ttl {
         Some(ttl) if ttl >= 0 => format!(", fresh for {ttl} s more"),
@@ -34,46 +38,46 @@ fn words(handled: &Handled) -> String {
         None => String::new(),
     };
     if handled.hit {
-        return format!("had it{tier}{ttl}");
+        return format!("hit{tier}{ttl}");
     }
     let why = match handled.fwd.as_deref() {
-        Some("uri-miss") => "did not have it",
-        Some("vary-miss") => "had no variant that fits",
-        Some("stale") if handled.fwd_status == Some(304) => "had it stale, and it still stands",
-        Some("stale") => "had it stale",
-        Some("method") => "passed it on: its method is not cached",
-        Some("request") => "passed it on: the request asked for that, or cannot be cached",
-        Some("bypass") => "passed it on: the site caches nothing there",
-        Some(other) => return format!("went on by {other}{tier}"),
-        None => return format!("answered by itself{tier}"),
+        Some("uri-miss") => "miss",
+        Some("vary-miss") => "miss, no matching variant",
+        Some("stale") if handled.fwd_status == Some(304) => "stale, revalidated",
+        Some("stale") => "stale",
+        Some("method") => "forwarded: the method is not cached",
+        Some("request") => "forwarded: the request demands it, or cannot be cached",
+        Some("bypass") => "forwarded: the site bypasses the cache for this path",
+        Some(other) => return format!("forwarded: reason {other}{tier}"),
+        None => return format!("generated the response{tier}"),
     };
-    let waited = if handled.collapsed { ", waited for another's request" } else { "" };
-    let stored = if handled.stored { ", has stored it now" } else { "" };
+    let waited = if handled.collapsed { ", collapsed with another request" } else { "" };
+    let stored = if handled.stored { ", now stored" } else { "" };
     format!("{why}{tier}{waited}{stored}")
 }
 
-fn explanation(explained: &Value) -> Vec<(&'static str, String)> {
+fn object_lines(explained: &Value) -> Vec<(&'static str, String)> {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let seconds = |value: &Value| value.as_u64().unwrap_or_default() / 1_000;
     let [site, origin, key, node] =
         ["site", "origin", "key", "node"].map(|it| text(&explained[it]));
     let mut lines = vec![("site", format!("{site}, origin {origin}")), ("key", key)];
-    let here = &explained["here"];
-    if here.is_null() {
+    let local = &explained["here"];
+    if local.is_null() {
         lines.push(("stored", format!("not on {node}")));
         return lines;
     }
-    let (tier, stored, chunks) = (text(&here["tier"]), &here["chunks_here"], &here["chunks"]);
-    let (age, lifetime) = (seconds(&here["age_ms"]), seconds(&here["lifetime_ms"]));
-    let state = match (here["fresh"].as_bool(), here["purged"].as_str()) {
+    let (tier, stored, chunks) = (text(&local["tier"]), &local["chunks_here"], &local["chunks"]);
+    let (age, lifetime) = (seconds(&local["age_ms"]), seconds(&local["lifetime_ms"]));
+    let state = match (local["fresh"].as_bool(), local["purged"].as_str()) {
         (_, Some("yes" | "softly")) => "purged",
         (Some(true), _) => "fresh",
         _ => "stale",
     };
-    let (from, value) = (text(&here["lifetime_from"]), text(&here["lifetime_value"]));
+    let (from, value) = (text(&local["lifetime_from"]), text(&local["lifetime_value"]));
     let holders = explained["holders"].as_array().into_iter().flatten();
     let names: Vec<_> = holders.map(|holder| text(&holder["node"])).collect();
-    let others = if names.is_empty() { "nobody else".to_owned() } else { names.join(", ") };
+    let others = if names.is_empty() { "no other node".to_owned() } else { names.join(", ") };
     lines.extend([
         ("stored", format!("on {node} ({tier}), {stored} of {chunks} chunks")),
         ("freshness", format!("{state}: {age} s old of {lifetime} s, by {from} {value}")),
@@ -91,7 +95,7 @@ mod tests {
 
     #[test]
     fn an_answer_is_explained_line_by_line() {
-        let report = Report {
+        let report = GetReport {
             url: "http://a.test/x".to_owned(),
             version: "HTTP/1.1".to_owned(),
             status: 200,
@@ -113,29 +117,26 @@ mod tests {
         };
         let expected = "\
 answer     200 over HTTP/1.1, 1.5 KiB in 2.5 ms (head after 1.2 ms)
-came       shoal: had it (memory), fresh for 58 s more
+from       shoal: hit (memory), fresh for 58 s more
 site       docs, origin http://o.test
 key        ab12
 stored     on node-0 (memory), 1 of 1 chunks
 freshness  fresh: 2 s old of 60 s, by max-age in cache-control 60
 holders    node-0; node-1
 ";
-        assert_eq!(text(&report), expected);
+        assert_eq!(format_explanation(&report), expected);
     }
 
     #[test]
-    fn every_word_of_rfc_9211_has_its_sentence() {
-        for (said, expected) in [
-            ("a; hit; ttl=-3", "had it, stale for 3 s"),
-            (
-                "a; fwd=uri-miss; stored; detail=origin",
-                "did not have it (origin), has stored it now",
-            ),
-            ("a; fwd=stale; fwd-status=304", "had it stale, and it still stands"),
-            ("a; fwd=uri-miss; collapsed", "did not have it, waited for another's request"),
-            ("a; detail=\"unknown host\"", "answered by itself (unknown host)"),
+    fn cache_status_parameters_are_described() {
+        for (header, expected) in [
+            ("a; hit; ttl=-3", "hit, stale for 3 s"),
+            ("a; fwd=uri-miss; stored; detail=origin", "miss (origin), now stored"),
+            ("a; fwd=stale; fwd-status=304", "stale, revalidated"),
+            ("a; fwd=uri-miss; collapsed", "miss, collapsed with another request"),
+            ("a; detail=\"unknown host\"", "generated the response (unknown host)"),
         ] {
-            assert_eq!(words(&read(said)[0]), expected);
+            assert_eq!(describe_cache_status(&read(header)[0]), expected);
         }
     }
 }

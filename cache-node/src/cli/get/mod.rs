@@ -1,5 +1,5 @@
-//! `shoal get`: asks an edge for a URL as clients do, writes what comes, and, with -v, explains it:
-//! site, key, tier, freshness and what made it, and who holds it.
+//! `shoal get`: requests a URL from an edge like any client and writes the response. With -v it
+//! also explains the response: site, key, source, freshness and its cause, and holders.
 //!
 //! The body goes to standard output or a file, everything else to standard error; with --json one
 //! document goes to standard output, and the body only to a file.
@@ -17,24 +17,24 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::control::ControlArgs;
-use super::exit::Failure;
-use super::on_small_runtime;
-use super::output::{json_line, note, print};
+use super::exit::CliError;
+use super::output::{json_line, print, print_note};
+use super::run_on_current_thread;
 use crate::clock;
-use crate::text::cache_status::{self, Handled};
+use crate::text::cache_status::{self, CacheStatusEntry};
 
 /// Most queries for an object that was just filled.
-const LOOKS_MAX: u32 = 10;
-/// Pause between two of them.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const EXPLAIN_ATTEMPTS_MAX: u32 = 10;
+/// Pause between these queries.
+const EXPLAIN_RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// `shoal get`'s flags.
 #[derive(Debug, Args)]
 pub(super) struct GetArgs {
-    /// The URL, as clients ask for it
+    /// The URL, as clients request it
     url: String,
-    /// Explain the answer: key, site, tier, freshness, holders; needs a member's admin listener
-    /// and a token for all of it
+    /// Explain the response: key, site, source, freshness, holders; the full explanation needs a
+    /// member's admin listener and a token
     #[arg(long, short)]
     verbose: bool,
     /// Write the body to a file
@@ -43,7 +43,7 @@ pub(super) struct GetArgs {
     /// A request header; can be repeated
     #[arg(long = "header", short = 'H', value_name = "NAME: VALUE")]
     headers: Vec<String>,
-    /// Ask for the head alone, and print it
+    /// Send a HEAD request, and print the response's head
     #[arg(long, short = 'I')]
     head: bool,
     /// Print the response's head before its body
@@ -55,10 +55,10 @@ pub(super) struct GetArgs {
     /// Show no progress
     #[arg(long, short)]
     silent: bool,
-    /// Connect there, whatever host the URL names
+    /// Connect to this address instead of the URL's host
     #[arg(long, value_name = "HOST:PORT")]
     connect_to: Option<String>,
-    /// Trust the authorities in this file, PEM, and no others
+    /// Trust only the CAs in this PEM file
     #[arg(long, value_name = "FILE")]
     cacert: Option<PathBuf>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(super) struct GetArgs {
 /// What `shoal get --json` prints.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "GetReport")]
-pub(super) struct Report {
+pub(super) struct GetReport {
     /// The URL.
     url: String,
     /// The response's HTTP version, such as `HTTP/1.1`.
@@ -84,7 +84,7 @@ pub(super) struct Report {
     /// Milliseconds to the end of the body.
     took_ms: f64,
     /// The header `Cache-Status` (RFC 9211), decoded; the cache nearest to the client comes last.
-    cache_status: Vec<Handled>,
+    cache_status: Vec<CacheStatusEntry>,
     /// With `-v`: the answer of `POST /v1/explain`.
     explained: Option<Value>,
     /// With `-v`: why there is no such answer.
@@ -92,21 +92,22 @@ pub(super) struct Report {
 }
 
 /// Sends the request, writes the response, and explains it.
-pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
-    let headers = headers(&args.headers)?;
+pub(super) fn run(args: &GetArgs) -> Result<(), CliError> {
+    let headers = parse_headers(&args.headers)?;
     let uri: Uri = args.url.parse().ok().filter(is_url).ok_or_else(|| {
-        Failure::usage(format!("the URL is {:?}; expected http:// or https://, a host", args.url))
+        CliError::usage(format!("the URL is {:?}; expected http:// or https://, a host", args.url))
     })?;
-    on_small_runtime(async {
+    run_on_current_thread(async {
         let begun = clock::monotonic();
-        let (head, body) = request::send(args, uri, &headers, request::SILENCE).await?.into_parts();
+        let (head, body) =
+            request::send(args, uri, &headers, request::IDLE_TIMEOUT).await?.into_parts();
         let first_byte_ms = millis(clock::since(begun));
         let is_refused =
             args.fail && (head.status.is_client_error() || head.status.is_server_error());
         let bytes = if is_refused { 0 } else { request::write(args, &head, body).await? };
         let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
         let cache_status: Vec<_> = head.headers.get_all("cache-status").iter().map(text).collect();
-        let mut report = Report {
+        let mut report = GetReport {
             url: args.url.clone(),
             version: format!("{:?}", head.version),
             status: head.status.as_u16(),
@@ -127,10 +128,10 @@ pub(super) fn run(args: &GetArgs) -> Result<(), Failure> {
         if args.control.json {
             print(&json_line(&report)?)?;
         } else if args.verbose {
-            note(explanation::text(&report).trim_end());
+            print_note(explanation::format_explanation(&report).trim_end());
         }
         if is_refused {
-            Err(Failure::run(format!("{}: {}", args.url, head.status)))
+            Err(CliError::run(format!("{}: {}", args.url, head.status)))
         } else {
             Ok(())
         }
@@ -142,10 +143,10 @@ fn is_url(uri: &Uri) -> bool {
     scheme && uri.host().is_some_and(|host| !host.is_empty())
 }
 
-fn headers(lines: &[String]) -> Result<HeaderMap, Failure> {
+fn parse_headers(lines: &[String]) -> Result<HeaderMap, CliError> {
     let mut headers = HeaderMap::new();
     for line in lines {
-        let wrong = || Failure::usage(format!("-H is {line:?}; expected \"NAME: VALUE\""));
+        let wrong = || CliError::usage(format!("-H is {line:?}; expected \"NAME: VALUE\""));
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
         let name: HeaderName = name.trim().parse().map_err(|_| wrong())?;
         headers.append(name, HeaderValue::from_str(value.trim()).map_err(|_| wrong())?);
@@ -153,21 +154,25 @@ fn headers(lines: &[String]) -> Result<HeaderMap, Failure> {
     Ok(headers)
 }
 
-/// What a member knows of the URL.
-async fn explain(args: &GetArgs, headers: &HeaderMap, report: &Report) -> Result<Value, Failure> {
+/// Queries a member for what it knows about the URL.
+async fn explain(
+    args: &GetArgs,
+    headers: &HeaderMap,
+    report: &GetReport,
+) -> Result<Value, CliError> {
     let sent =
         headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
     let body = json!({ "url": args.url, "headers": sent.collect::<Vec<_>>() });
     let is_stored = report.cache_status.iter().any(|handled| handled.stored);
-    let mut looks = 0;
+    let mut attempts = 0;
     loop {
-        looks += 1;
+        attempts += 1;
         let explained: Value = args.control.call(Method::POST, "/v1/explain", body.clone()).await?;
-        if !explained["here"].is_null() || !is_stored || looks == LOOKS_MAX {
+        if !explained["here"].is_null() || !is_stored || attempts == EXPLAIN_ATTEMPTS_MAX {
             return Ok(explained);
         }
         // A response is in the store a moment after its last byte was sent.
-        tokio::time::sleep(LOOK_PAUSE).await;
+        tokio::time::sleep(EXPLAIN_RETRY_PAUSE).await;
     }
 }
 
@@ -181,19 +186,19 @@ mod tests {
 
     #[test]
     fn headers_are_read_as_curl_reads_them() {
-        let read = headers(&["X-A: b: c".to_owned(), "accept:text/html".to_owned()]).unwrap();
+        let read = parse_headers(&["X-A: b: c".to_owned(), "accept:text/html".to_owned()]).unwrap();
         assert_eq!(
             (&read["x-a"], &read["accept"]),
             (&"b: c".parse().unwrap(), &"text/html".parse().unwrap())
         );
         for wrong in ["", "no colon", "bad name: x", ": x"] {
-            let refused = headers(&[wrong.to_owned()]).unwrap_err();
+            let refused = parse_headers(&[wrong.to_owned()]).unwrap_err();
             assert_eq!(refused.code(), crate::cli::exit::USAGE, "{wrong}");
         }
     }
 
     #[tokio::test]
-    async fn an_address_without_an_edge_is_named_with_the_remedy() {
+    async fn unreachable_edge_error_names_url_and_remedy() {
         let bind = || {
             let socket = tokio::net::TcpSocket::new_v4().unwrap();
             socket.bind(([127, 0, 0, 1], 0).into()).unwrap();

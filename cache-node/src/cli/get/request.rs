@@ -1,5 +1,5 @@
-//! The request to an edge, by HTTP/1.1 or what TLS agrees on, and its body: written as it arrives, with
-//! progress on a terminal.
+//! Sends the request of `shoal get`, over HTTP/1.1 or the protocol that TLS negotiates. The body is
+//! written as it arrives, with progress on a terminal.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -18,18 +18,18 @@ use tokio::net::TcpStream;
 
 use super::GetArgs;
 use crate::admin::client_tls;
-use crate::cli::exit::Failure;
+use crate::cli::exit::CliError;
 use crate::cli::output::show_progress;
 use crate::clock;
-use crate::text::chain;
+use crate::text::error_chain;
 use crate::text::units::format_size;
 
-/// Longest silence of an edge.
-pub(super) const SILENCE: Duration = Duration::from_secs(60);
-/// Bodies from this size on have their progress shown, in bytes.
+/// How long to wait for the next data from the edge.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Progress is shown for bodies of at least this many bytes.
 const PROGRESS_BYTES: u64 = 1024 * 1024;
 /// Interval between two updates of the progress.
-const PROGRESS_EVERY: Duration = Duration::from_millis(200);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The remedy for an address at which no edge answers.
 const ADDRESS_REMEDY: &str =
@@ -41,9 +41,9 @@ pub(super) async fn send(
     uri: Uri,
     headers: &HeaderMap,
     limit: Duration,
-) -> Result<Response<Incoming>, Failure> {
+) -> Result<Response<Incoming>, CliError> {
     let tls = client_tls(args.cacert.as_deref());
-    let mut tls = tls.map_err(|error| Failure::usage(format!("--cacert: {error}")))?;
+    let mut tls = tls.map_err(|error| CliError::usage(format!("--cacert: {error}")))?;
     tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
     let named = || format!("{}:{port}", uri.host().unwrap_or_default());
@@ -66,68 +66,69 @@ pub(super) async fn send(
     request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(agent));
     request.headers_mut().extend(headers.clone());
     let response = tokio::time::timeout(limit, client.request(request)).await;
-    let response =
-        response.map_err(|_| Failure::run(silent(&args.url, limit).text() + ADDRESS_REMEDY))?;
+    let response = response
+        .map_err(|_| CliError::run(timeout_error(&args.url, limit).text() + ADDRESS_REMEDY))?;
     response.map_err(|error| {
-        let why = format!("{}: {}", args.url, chain(&error));
-        Failure::run(match error.is_connect() {
+        let why = format!("{}: {}", args.url, error_chain(&error));
+        CliError::run(match error.is_connect() {
             true => format!("{why}\n{ADDRESS_REMEDY}"),
             false => why,
         })
     })
 }
 
-/// Writes the response where the command line says; returns the length of its body.
+/// Writes the response to the destination that the flags select; returns the length of its body.
 pub(super) async fn write(
     args: &GetArgs,
     head: &Parts,
     mut body: Incoming,
-) -> Result<u64, Failure> {
-    let mut out = open(args)?;
-    let unwritten =
-        |error: io::Error| Failure::run(format!("the body could not be written: {error}"));
+) -> Result<u64, CliError> {
+    let mut out = open_output(args)?;
+    let write_error =
+        |error: io::Error| CliError::run(format!("the body could not be written: {error}"));
     if (args.include || args.head) && !args.control.json {
-        out.write_all(&head_text(head)).map_err(unwritten)?;
+        out.write_all(&head_text(head)).map_err(write_error)?;
     }
     let length = head.headers.get(CONTENT_LENGTH);
     let length = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    let of = length.map_or_else(String::new, |length| format!(" of {}", format_size(length)));
+    let total_suffix =
+        length.map_or_else(String::new, |length| format!(" of {}", format_size(length)));
     let to_terminal = args.output.is_none() && io::stdout().is_terminal();
     let is_large = length.is_none_or(|length| length >= PROGRESS_BYTES);
     let has_progress = is_large && !args.silent && !to_terminal;
     let (mut bytes, mut shown_at) = (0, clock::monotonic());
     loop {
-        let frame = tokio::time::timeout(SILENCE, body.frame()).await;
-        let Some(frame) = frame.map_err(|_| silent(&args.url, SILENCE))? else { break };
+        let frame = tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await;
+        let Some(frame) = frame.map_err(|_| timeout_error(&args.url, IDLE_TIMEOUT))? else { break };
         let frame = frame.map_err(|error| {
-            let (url, why) = (&args.url, chain(&error));
-            Failure::run(format!("{url}: the body broke off after {bytes} bytes: {why}"))
+            let (url, why) = (&args.url, error_chain(&error));
+            CliError::run(format!("{url}: the body was interrupted after {bytes} bytes: {why}"))
         })?;
         let Ok(data) = frame.into_data() else { continue };
         match out.write_all(&data) {
-            // The reader has seen enough.
+            // The reader has closed the pipe.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(bytes),
-            written => written.map_err(unwritten)?,
+            written => written.map_err(write_error)?,
         }
         bytes += data.len() as u64;
-        if has_progress && clock::since(shown_at) >= PROGRESS_EVERY {
+        if has_progress && clock::since(shown_at) >= PROGRESS_INTERVAL {
             shown_at = clock::monotonic();
-            show_progress(&format!("{}{of}", format_size(bytes)));
+            show_progress(&format!("{}{total_suffix}", format_size(bytes)));
         }
     }
     if has_progress {
         show_progress("");
     }
-    out.flush().map_err(unwritten)?;
+    out.flush().map_err(write_error)?;
     Ok(bytes)
 }
 
-/// Where the body goes.
-fn open(args: &GetArgs) -> Result<Box<dyn Write>, Failure> {
+/// Opens the destination of the body.
+fn open_output(args: &GetArgs) -> Result<Box<dyn Write>, CliError> {
     match &args.output {
         Some(path) if path.as_os_str() != "-" => {
             let file = File::create(path);
-            let wrong = |error| Failure::usage(format!("-o is {}: {error}", path.display()));
+            let wrong = |error| CliError::usage(format!("-o is {}: {error}", path.display()));
             Ok(Box::new(io::BufWriter::new(file.map_err(wrong)?)))
         }
         _ if args.control.json => Ok(Box::new(io::sink())),
@@ -144,6 +145,6 @@ fn head_text(head: &Parts) -> Vec<u8> {
     text
 }
 
-fn silent(url: &str, limit: Duration) -> Failure {
-    Failure::run(format!("{url}: no data within {} s", limit.as_secs()))
+fn timeout_error(url: &str, limit: Duration) -> CliError {
+    CliError::run(format!("{url}: no data within {} s", limit.as_secs()))
 }

@@ -1,29 +1,29 @@
-//! Finds a super-node that answers, and the one that a name means.
+//! Finds a reachable super-node, and resolves names to super-nodes.
 
 use std::time::Duration;
 
 use http::{Method, StatusCode};
 use serde_json::Value;
 
-use super::{PATH, TRY_EVERY};
+use super::{PATH, RETRY_INTERVAL};
 use crate::admin::{MembersDocument, TierMember, client, gather};
-use crate::cli::control::{ControlArgs, refusal};
-use crate::cli::exit::Failure;
+use crate::cli::control::{ControlArgs, refusal_error};
+use crate::cli::exit::CliError;
 use crate::clock;
 use crate::text::suggest::nearest;
 
-/// Fewest digits by which an id may be named.
+/// Shortest accepted prefix of an id.
 const ID_DIGITS_MIN: usize = 4;
 /// How long to wait for a leader: a transfer or an election takes a second or two.
-pub(super) const LEADER_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `control` for a super-node: the member that it names, or one that this member knows.
+/// Points `control` at a super-node: the given member itself, or a ready one in its view.
 ///
 /// # Errors
 /// When no super-node answers.
-async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, Failure> {
+async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, CliError> {
     let (named, trust) = control.whom.listener()?;
-    let status = match gather::ask((&named, &trust), control.timeout).await {
+    let status = match gather::fetch_status((&named, &trust), control.timeout).await {
         Ok(status) if status.role != "super" => status,
         // If it does not answer, the call itself reports why.
         _ => return Ok(control.clone()),
@@ -32,8 +32,8 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, Failure> 
     let mut supers: Vec<_> = supers.filter(|member| !member.admin_address.is_empty()).collect();
     supers.sort_by_key(|member| (member.state != "up", !member.voter));
     for member in &supers {
-        let whom = (member.admin_address.as_str(), &trust);
-        let answer = client::get(whom, "/readyz", control.timeout).await;
+        let target = (member.admin_address.as_str(), &trust);
+        let answer = client::get(target, "/readyz", control.timeout).await;
         if answer.is_ok_and(|(code, _)| code == StatusCode::OK) {
             let mut control = control.clone();
             control.whom.admin.clone_from(&member.admin_address);
@@ -41,7 +41,7 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, Failure> 
         }
     }
     let names: Vec<&str> = supers.iter().map(|member| member.name.as_str()).collect();
-    Err(Failure::run(format!(
+    Err(CliError::run(format!(
         "{} is a node, and no super-node that it knows is ready ({})\n\
          Give the admin address of a super-node with --admin or SHOAL_ADMIN.",
         status.name,
@@ -49,15 +49,16 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, Failure> 
     )))
 }
 
-/// Gets the members, and how to call the super-node that reported them. Tries again for `patience` while
-/// there is no leader, or when the super-node has just left the tier.
+/// Fetches the members, and returns them with the flags for calling the super-node that reported
+/// them. Retries for `leader_timeout` while there is no leader, or when the super-node has just
+/// left the tier.
 ///
 /// # Errors
 /// When no super-node can be called, or there is no leader.
-pub(super) async fn list(
+pub(super) async fn fetch_members(
     control: &ControlArgs,
-    patience: Duration,
-) -> Result<(ControlArgs, MembersDocument), Failure> {
+    leader_timeout: Duration,
+) -> Result<(ControlArgs, MembersDocument), CliError> {
     let begun = clock::monotonic();
     loop {
         let failure = match find_super_node(control).await {
@@ -67,31 +68,31 @@ pub(super) async fn list(
                 match found.try_call(Method::GET, PATH, Value::Null).await {
                     Ok(Ok(document)) => return Ok((found, document)),
                     Ok(Err(error)) => match error.code.as_str() {
-                        "unavailable" => refusal(&error),
+                        "unavailable" => refusal_error(&error),
                         // The tier denies it to a removed super-node, which may not know that yet.
-                        "denied" if is_other => refusal(&error),
-                        _ => return Err(refusal(&error)),
+                        "denied" if is_other => refusal_error(&error),
+                        _ => return Err(refusal_error(&error)),
                     },
                     Err(failure) if is_other => failure,
                     Err(failure) => return Err(failure),
                 }
             }
         };
-        if clock::since(begun) >= patience.min(control.timeout) {
+        if clock::since(begun) >= leader_timeout.min(control.timeout) {
             return Err(failure);
         }
-        tokio::time::sleep(TRY_EVERY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// The super-node that `text` means: a name, an id, or the beginning of an id.
+/// Finds the super-node with this name, id or id prefix.
 ///
 /// # Errors
-/// When it means none, or several.
+/// When none or several match.
 pub(super) fn resolve<'a>(
     document: &'a MembersDocument,
     text: &str,
-) -> Result<&'a TierMember, Failure> {
+) -> Result<&'a TierMember, CliError> {
     let supers = || document.members.iter().filter(|member| member.role != "node");
     let id = text.to_ascii_lowercase();
     let by_id = |member: &&TierMember| {
@@ -102,7 +103,7 @@ pub(super) fn resolve<'a>(
     let found = if named.is_empty() { supers().filter(by_id).collect() } else { named };
     match found[..] {
         [one] => Ok(one),
-        [] => Err(Failure::usage(unknown(document, text))),
+        [] => Err(CliError::usage(unknown_member_message(document, text))),
         _ => {
             let each = found.iter().map(|member| {
                 format!(
@@ -111,12 +112,12 @@ pub(super) fn resolve<'a>(
                 )
             });
             let all: String = each.collect();
-            Err(Failure::usage(format!("{text:?} is ambiguous; give one of these ids:{all}")))
+            Err(CliError::usage(format!("{text:?} is ambiguous; give one of these ids:{all}")))
         }
     }
 }
 
-fn unknown(document: &MembersDocument, text: &str) -> String {
+fn unknown_member_message(document: &MembersDocument, text: &str) -> String {
     if document.removed.iter().any(|id| id == text) {
         return format!("super-node {text} was removed already");
     }
@@ -156,14 +157,14 @@ mod tests {
         }
     }
 
-    fn told(text: &str) -> String {
+    fn error_text(text: &str) -> String {
         let failure = resolve(&document(), text).unwrap_err();
         assert_eq!(failure.code(), USAGE);
         failure.text()
     }
 
     #[test]
-    fn a_name_or_an_id_means_one() {
+    fn name_or_id_resolves_to_one_super_node() {
         let document = document();
         let found = |text| resolve(&document, text).unwrap().node_id.as_str();
         assert_eq!(found("super-0"), "00000000000000a1");
@@ -172,17 +173,17 @@ mod tests {
     }
 
     #[test]
-    fn what_means_none_or_several_is_told() {
-        let several = told("super-1");
+    fn unknown_and_ambiguous_names_are_explained() {
+        let several = error_text("super-1");
         assert!(
             several.contains("8f00000000000001") && several.contains("(learner, up)"),
             "{several}"
         );
-        assert!(told("8f000000").contains("give one of these ids"));
-        assert!(told("supper-0").contains("did you mean \"super-0\"?"));
-        assert!(told("somebody").contains("the tier has super-0, super-1"));
-        assert!(told("node-0").contains("is a node"));
-        assert!(told("66000000000000cc").contains("removed already"));
-        assert!(told("8f0").contains("no super-node"), "too short to be meant");
+        assert!(error_text("8f000000").contains("give one of these ids"));
+        assert!(error_text("supper-0").contains("did you mean \"super-0\"?"));
+        assert!(error_text("somebody").contains("the tier has super-0, super-1"));
+        assert!(error_text("node-0").contains("is a node"));
+        assert!(error_text("66000000000000cc").contains("removed already"));
+        assert!(error_text("8f0").contains("no super-node"), "the id prefix is too short");
     }
 }

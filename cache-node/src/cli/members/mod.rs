@@ -1,5 +1,5 @@
-//! `shoal members`: who is in the tier of super-nodes, and changes of it, each guarded by the
-//! membership that was seen.
+//! `shoal members`: lists and changes the members of the super-node tier. Each change names the
+//! membership that it is based on.
 
 mod find;
 mod text;
@@ -12,30 +12,30 @@ use http::Method;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::find::{LEADER_PATIENCE, list, resolve};
-use super::control::{ControlArgs, refusal};
-use super::exit::Failure;
-use super::output::{json_line, note, print, print_as};
-use crate::admin::{Change, ChangeOrder, Changed, STALE};
+use self::find::{LEADER_TIMEOUT, fetch_members, resolve};
+use super::control::{ControlArgs, refusal_error};
+use super::exit::CliError;
+use super::output::{json_line, print, print_as, print_note};
+use crate::admin::{MembershipChange, MembershipChangeRequest, MembershipChangeResult, STALE};
 use crate::clock;
 
 /// Path of the control calls.
 const PATH: &str = "/v1/members";
 /// Pause between two attempts at a change that cannot be made yet.
-const TRY_EVERY: Duration = Duration::from_millis(250);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `shoal members`'s flags.
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub(super) struct MembersArgs {
     #[command(subcommand)]
-    action: Option<Action>,
+    action: Option<MembersCommand>,
     #[command(flatten)]
     control: ControlArgs,
 }
 
 #[derive(Debug, Subcommand)]
-enum Action {
+enum MembersCommand {
     /// Lists the members (the default without a subcommand)
     List(ControlArgs),
     /// Adds the super-node at an address; it becomes a voter once it has caught up
@@ -47,15 +47,15 @@ enum Action {
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Promotes a learner to voter
-    Promote(One),
+    Promote(SuperNodeChangeArgs),
     /// Demotes a voter to learner
-    Demote(One),
+    Demote(SuperNodeChangeArgs),
     /// Removes a super-node from the tier permanently
-    Remove(One),
-    /// Removes a voter permanently, and gives its vote to a new super-node unless that has one
+    Remove(SuperNodeChangeArgs),
+    /// Removes a voter permanently, and makes a new super-node a voter if it is not one already
     Replace {
         /// The voter to remove: its name or id
         #[arg(value_name = "DEAD")]
@@ -64,25 +64,25 @@ enum Action {
         #[arg(value_name = "NEW")]
         new: String,
         #[command(flatten)]
-        how: How,
+        how: ChangeOptions,
     },
     /// Transfers leadership to a voter
-    Transfer(One),
+    Transfer(SuperNodeChangeArgs),
 }
 
 /// A change to one super-node.
 #[derive(Debug, Args)]
-struct One {
+struct SuperNodeChangeArgs {
     /// The super-node: its name or id
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
-    how: How,
+    how: ChangeOptions,
 }
 
-/// How a change is made.
+/// The flags that all changes share.
 #[derive(Debug, Args)]
-struct How {
+struct ChangeOptions {
     /// Fail unless the membership is this one, as `shoal members` shows it [default: the current one]
     #[arg(long, value_name = "POSITION/HASH")]
     expect: Option<String>,
@@ -93,113 +93,132 @@ struct How {
     control: ControlArgs,
 }
 
-impl How {
+impl ChangeOptions {
     /// How long to wait for a leader.
-    fn patience(&self) -> Duration {
-        if self.no_wait { Duration::ZERO } else { LEADER_PATIENCE }
+    fn leader_timeout(&self) -> Duration {
+        if self.no_wait { Duration::ZERO } else { LEADER_TIMEOUT }
     }
 }
 
 /// What `--json` prints of a change.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "TierChange")]
-pub(super) struct Done {
+pub(super) struct TierChangeReport {
     /// The position of the new membership.
     position: u64,
-    /// The member that was changed; of a replacement, the new one.
+    /// The member that was changed; for a replacement, the new one.
     node_id: String,
     /// Milliseconds from the start of the command.
     took_ms: f64,
 }
 
-/// Lists, or changes.
-pub(super) fn run(args: MembersArgs) -> Result<(), Failure> {
+/// Lists the members, or makes one change.
+pub(super) fn run(args: MembersArgs) -> Result<(), CliError> {
     let (how, change) = match args.action {
-        None => return args.control.run(print_members(&args.control, LEADER_PATIENCE)),
-        Some(Action::List(control)) => {
-            return control.run(print_members(&control, LEADER_PATIENCE));
+        None => return args.control.run(print_members(&args.control, LEADER_TIMEOUT)),
+        Some(MembersCommand::List(control)) => {
+            return control.run(print_members(&control, LEADER_TIMEOUT));
         }
-        Some(Action::Add { address, learner, how }) => {
-            return how.control.clone().run(how.change(Change::Add(address), !learner));
+        Some(MembersCommand::Add { address, learner, how }) => {
+            return how.control.clone().run(how.change(MembershipChange::Add(address), !learner));
         }
-        Some(Action::Promote(One { name, how })) => (how, Change::Promote(name)),
-        Some(Action::Demote(One { name, how })) => (how, Change::Demote(name)),
-        Some(Action::Remove(One { name, how })) => (how, Change::Remove(name)),
-        Some(Action::Transfer(One { name, how })) => (how, Change::Transfer(name)),
-        Some(Action::Replace { old, new, how }) => (how, Change::Replace { old, new }),
+        Some(MembersCommand::Promote(SuperNodeChangeArgs { name, how })) => {
+            (how, MembershipChange::Promote(name))
+        }
+        Some(MembersCommand::Demote(SuperNodeChangeArgs { name, how })) => {
+            (how, MembershipChange::Demote(name))
+        }
+        Some(MembersCommand::Remove(SuperNodeChangeArgs { name, how })) => {
+            (how, MembershipChange::Remove(name))
+        }
+        Some(MembersCommand::Transfer(SuperNodeChangeArgs { name, how })) => {
+            (how, MembershipChange::Transfer(name))
+        }
+        Some(MembersCommand::Replace { old, new, how }) => {
+            (how, MembershipChange::Replace { old, new })
+        }
     };
     how.control.clone().run(how.change(change, false))
 }
 
-async fn print_members(control: &ControlArgs, patience: Duration) -> Result<(), Failure> {
-    let (_, document) = list(control, patience).await?;
-    print_as(control.json, &document, || text::text(&document, io::stdout().is_terminal()))
+async fn print_members(control: &ControlArgs, leader_timeout: Duration) -> Result<(), CliError> {
+    let (_, document) = fetch_members(control, leader_timeout).await?;
+    print_as(control.json, &document, || {
+        text::format_members(&document, io::stdout().is_terminal())
+    })
 }
 
-impl How {
-    /// Makes `change`, in which super-nodes have names, and then `promotes` the changed one.
-    async fn change(mut self, mut change: Change, promotes: bool) -> Result<(), Failure> {
+impl ChangeOptions {
+    /// Resolves the names in `change` to ids and makes the change. If `then_promote` is set, the
+    /// changed super-node is then promoted.
+    async fn change(
+        mut self,
+        mut change: MembershipChange,
+        then_promote: bool,
+    ) -> Result<(), CliError> {
         let begun = clock::monotonic();
         let document;
-        (self.control, document) = list(&self.control, self.patience()).await?;
+        (self.control, document) = fetch_members(&self.control, self.leader_timeout()).await?;
         let names = match &mut change {
-            Change::Add(_) => vec![],
-            Change::Promote(name) | Change::Demote(name) => vec![name],
-            Change::Remove(name) | Change::Transfer(name) => vec![name],
-            Change::Replace { old, new } => vec![old, new],
+            MembershipChange::Add(_) => vec![],
+            MembershipChange::Promote(name) | MembershipChange::Demote(name) => vec![name],
+            MembershipChange::Remove(name) | MembershipChange::Transfer(name) => vec![name],
+            MembershipChange::Replace { old, new } => vec![old, new],
         };
         for name in names {
             *name = resolve(&document, name)?.node_id.clone();
         }
         let mut changed = self.submit(change).await?;
-        if promotes {
+        if then_promote {
             // The first change has replaced the expected membership.
             self.expect = None;
-            changed = self.submit(Change::Promote(changed.node_id)).await?;
+            changed = self.submit(MembershipChange::Promote(changed.node_id)).await?;
         }
-        let Changed { position, node_id } = changed;
+        let MembershipChangeResult { position, node_id } = changed;
         let took_ms = clock::since(begun).as_secs_f64() * 1e3;
         if self.control.json {
-            return print(&json_line(&Done { position, node_id, took_ms })?);
+            return print(&json_line(&TierChangeReport { position, node_id, took_ms })?);
         }
         print(&format!("done at position {position}, after {took_ms:.0} ms\n\n"))?;
-        print_members(&self.control, self.patience()).await
+        print_members(&self.control, self.leader_timeout()).await
     }
 
     /// Submits `change` until it is made, or the deadline has passed.
-    async fn submit(&self, change: Change) -> Result<Changed, Failure> {
+    async fn submit(&self, change: MembershipChange) -> Result<MembershipChangeResult, CliError> {
         let begun = clock::monotonic();
         let mut last = String::new();
         loop {
             let expect = match &self.expect {
                 Some(expect) => expect.clone(),
-                None => list(&self.control, self.patience()).await?.1.membership,
+                None => fetch_members(&self.control, self.leader_timeout()).await?.1.membership,
             };
-            let body = serde_json::to_value(ChangeOrder { expect, change: change.clone() })?;
+            let body =
+                serde_json::to_value(MembershipChangeRequest { expect, change: change.clone() })?;
             let refused = match self.control.try_call(Method::POST, PATH, body).await? {
                 Ok(changed) => return Ok(changed),
                 Err(refused) => refused,
             };
-            // Somebody else's change came first: look again. Members of release 0.1 send no rule.
+            // If another change came first, reread the membership and retry. Members of release 0.1
+            // send no rule.
             let is_stale = refused.rule.as_ref().map_or_else(
                 || refused.message.starts_with("the membership is "),
                 |rule| rule == STALE,
             );
-            let is_overtaken = self.expect.is_none() && is_stale;
-            if self.no_wait || refused.code != "unavailable" && !is_overtaken {
-                return Err(refusal(&refused));
+            let should_retry = self.expect.is_none() && is_stale;
+            if self.no_wait || refused.code != "unavailable" && !should_retry {
+                return Err(refusal_error(&refused));
             }
             if clock::since(begun) >= self.control.timeout {
-                return Err(Failure::run(format!(
+                return Err(CliError::run(format!(
                     "not done after {:?}: {}\n{}, or wait longer with --timeout",
                     self.control.timeout, refused.message, refused.remedy
                 )));
             }
             if last != refused.message {
-                note(&format!("waiting: {}", refused.message));
+                print_note(&format!("waiting: {}", refused.message));
                 last = refused.message;
             }
-            tokio::time::sleep(TRY_EVERY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 }

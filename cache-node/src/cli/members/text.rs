@@ -1,18 +1,19 @@
-//! PURE. The members as text for people.
+//! PURE. Formats the members as a table.
 
 use crate::admin::{MembersDocument, TierMember};
-use crate::cli::output::{Column, PLAIN, RED, or_dash, table};
+use crate::cli::output::{Column, PLAIN, RED, format_table, or_dash};
 
-/// The members; with colours only where a terminal shows them.
-pub(super) fn text(document: &MembersDocument, colours: bool) -> String {
+/// Formats the members; with `colours`, those that are down are red.
+pub(super) fn format_members(document: &MembersDocument, colours: bool) -> String {
     let MembersDocument { cluster_id, membership, joint, leader, term, generation, .. } = document;
-    let of = |role: &str| document.members.iter().filter(|member| member.role == role).count();
+    let count_role =
+        |role: &str| document.members.iter().filter(|member| member.role == role).count();
     let mut head = format!(
         "cluster {cluster_id}, membership {membership}, leader {leader}, term {term}\n\
          voters {}, learners {}, nodes {}\n",
-        of("voter"),
-        of("learner"),
-        of("node"),
+        count_role("voter"),
+        count_role("learner"),
+        count_role("node"),
     );
     if *joint {
         head.push_str("a change of the voters is in progress\n");
@@ -20,7 +21,7 @@ pub(super) fn text(document: &MembersDocument, colours: bool) -> String {
     if *generation > 0 {
         head.push_str(&format!("recovered from the loss of a majority: {generation} times\n"));
     }
-    let table = members(document);
+    let table = member_table(document);
     let mut lines = table.lines();
     let mut text = format!("{head}\n{}\n", lines.next().unwrap_or_default());
     for (line, member) in lines.zip(&document.members) {
@@ -37,7 +38,7 @@ pub(super) fn text(document: &MembersDocument, colours: bool) -> String {
     text
 }
 
-fn members(document: &MembersDocument) -> String {
+fn member_table(document: &MembersDocument) -> String {
     let columns: &[Column<'_, TierMember>] = &[
         ("name", &|member| member.name.clone()),
         ("id", &|member| member.node_id.clone()),
@@ -52,7 +53,7 @@ fn members(document: &MembersDocument) -> String {
         }),
         ("address", &|member| member.cluster_address.clone()),
     ];
-    table(&document.members, columns)
+    format_table(&document.members, columns)
 }
 
 #[cfg(test)]
@@ -60,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn people_see_a_table() {
+    fn members_are_formatted_as_a_table() {
         let member = |name: &str, role: &str| TierMember {
             name: name.to_owned(),
             node_id: "00a1".to_owned(),
@@ -98,8 +99,8 @@ n0    00a1  node                up               -        -  h:1
 
 1 removed permanently, most recently 00bb
 ";
-        assert_eq!(text(&document, false), expected);
-        let coloured = text(&document, true);
+        assert_eq!(format_members(&document, false), expected);
+        let coloured = format_members(&document, true);
         assert!(coloured.contains("\x1b[31ms1 ") && !coloured.contains("\x1b[31ms0"));
     }
 }

@@ -1,8 +1,8 @@
-//! The folders with which containerd finds its mirror, one per registry, each with a `hosts.toml`.
+//! containerd's mirror configuration: one folder per registry, each with a `hosts.toml`.
 //!
-//! Invariant: a folder that has anything but the file of this pool belongs to somebody else, and is
-//! neither changed nor removed. While there is such a folder for a registry, containerd reads no other
-//! configuration of that registry, so that folders go with their files.
+//! Invariant: a folder that contains anything except this pool's file belongs to somebody else, and
+//! is neither changed nor removed. While a registry's folder exists, containerd reads no other
+//! configuration for that registry, so a folder is removed together with its file.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -26,7 +26,7 @@ const FOLDERS_MAX: usize = 4_096;
 
 /// The files of one pool on this Kubernetes node.
 #[derive(Debug, Args)]
-pub(super) struct Hosts {
+pub(super) struct MirrorFiles {
     /// containerd's folder for registry configuration, its `config_path`
     #[arg(long = "hosts-dir", value_name = "FOLDER", default_value = "/etc/containerd/certs.d")]
     folder: PathBuf,
@@ -44,20 +44,20 @@ pub(super) struct Hosts {
     pool: String,
 }
 
-/// Whose a registry's folder is.
+/// Who owns a registry's folder.
 #[derive(Debug, PartialEq, Eq)]
-enum Owner {
-    /// There is none, or it is empty.
-    Nobody,
+enum FolderOwner {
+    /// The folder is missing or empty.
+    Unowned,
     /// This pool; with the file's text.
-    Us(String),
-    /// Somebody else; what was found there.
+    ThisPool(String),
+    /// Somebody else; with the path that was found.
     Other(PathBuf),
 }
 
-impl Hosts {
-    /// Writes all files if the node is `ready`, and removes them otherwise. Returns what stands in the
-    /// way, a sentence per registry.
+impl MirrorFiles {
+    /// Writes all files if the node is `ready`, and removes them otherwise. Returns the problems,
+    /// one sentence per registry.
     pub(super) fn apply(&self, ready: bool) -> Vec<String> {
         let done = self.registries.iter().map(|registry| self.apply_one(registry, ready));
         done.filter_map(Result::err).collect()
@@ -69,28 +69,29 @@ impl Hosts {
             self.registries.iter().map(|registry| self.folder_for(registry)).collect();
         let Ok(folders) = fs::read_dir(&self.folder) else { return Vec::new() };
         let folders = folders.take(FOLDERS_MAX).filter_map(|entry| Some(entry.ok()?.path()));
-        let ours = |folder: &PathBuf| matches!(self.owner(folder), Ok(Owner::Us(_)));
+        let ours = |folder: &PathBuf| matches!(self.owner(folder), Ok(FolderOwner::ThisPool(_)));
         let old = folders.filter(|folder| !wanted.contains(folder)).filter(ours);
         old.filter_map(|folder| remove(&folder).err()).collect()
     }
 
     fn apply_one(&self, registry: &str, ready: bool) -> Result<(), String> {
         let folder = self.folder_for(registry);
-        // containerd reads this one too, after the other.
+        // containerd also reads the folder with the literal name, as its second choice.
         let plain = self.folder.join(registry);
-        if plain != folder && self.owner(&plain)? != Owner::Nobody {
-            return Err(refused(registry, &plain));
+        if plain != folder && self.owner(&plain)? != FolderOwner::Unowned {
+            return Err(foreign_file_message(registry, &plain));
         }
-        let wanted = self.text();
+        let wanted = self.file_text();
         match self.owner(&folder)? {
-            Owner::Other(found) => Err(refused(registry, &found)),
-            Owner::Nobody if ready => create(&folder, &wanted),
-            Owner::Us(text) if ready && text != wanted => {
+            FolderOwner::Other(found) => Err(foreign_file_message(registry, &found)),
+            FolderOwner::Unowned if ready => create(&folder, &wanted),
+            FolderOwner::ThisPool(text) if ready && text != wanted => {
                 let path = folder.join(FILE);
-                files::write_whole(&path, wanted.as_bytes(), PLAIN_MODE).map_err(|e| e.to_string())
+                files::write_atomically(&path, wanted.as_bytes(), PLAIN_MODE)
+                    .map_err(|e| e.to_string())
             }
-            Owner::Us(_) if !ready => remove(&folder),
-            Owner::Nobody | Owner::Us(_) => Ok(()),
+            FolderOwner::ThisPool(_) if !ready => remove(&folder),
+            FolderOwner::Unowned | FolderOwner::ThisPool(_) => Ok(()),
         }
     }
 
@@ -102,28 +103,31 @@ impl Hosts {
         }
     }
 
-    fn mark(&self) -> String {
+    fn marker_line(&self) -> String {
         format!("{MARK}{}{END}", self.pool)
     }
 
-    /// Without `server`, containerd goes on to the registry itself.
-    fn text(&self) -> String {
+    /// The content of `hosts.toml`. It has no `server`, so containerd falls back to the registry
+    /// itself.
+    fn file_text(&self) -> String {
         format!(
             "{}\n[host.\"http://{}\"]\ncapabilities = [\"pull\", \"resolve\"]\ndial_timeout = \"1s\"\n",
-            self.mark(),
+            self.marker_line(),
             SocketAddr::new(self.address, self.port)
         )
     }
 
-    fn owner(&self, folder: &Path) -> Result<Owner, String> {
+    fn owner(&self, folder: &Path) -> Result<FolderOwner, String> {
         let unreadable = |error: io::Error| format!("cannot read {}: {error}", folder.display());
         match fs::symlink_metadata(folder) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Owner::Nobody),
-            Ok(found) if !found.is_dir() => return Ok(Owner::Other(folder.to_owned())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(FolderOwner::Unowned);
+            }
+            Ok(found) if !found.is_dir() => return Ok(FolderOwner::Other(folder.to_owned())),
             found => found.map_err(unreadable)?,
         };
         let mut text = None;
-        // Of a folder of ours there is no third entry.
+        // Our folders have at most two entries, so reading three is enough.
         for entry in fs::read_dir(folder).map_err(unreadable)?.take(3) {
             let entry = entry.map_err(unreadable)?;
             let path = entry.path();
@@ -133,11 +137,13 @@ impl Hosts {
             let is_file = entry.file_type().map_err(unreadable)?.is_file();
             let found = (is_file && entry.file_name() == FILE).then(|| read_start(&path).ok());
             match found.flatten() {
-                Some(found) if found.lines().next() == Some(&self.mark()) => text = Some(found),
-                _ => return Ok(Owner::Other(path)),
+                Some(found) if found.lines().next() == Some(&self.marker_line()) => {
+                    text = Some(found)
+                }
+                _ => return Ok(FolderOwner::Other(path)),
             }
         }
-        Ok(text.map_or(Owner::Nobody, Owner::Us))
+        Ok(text.map_or(FolderOwner::Unowned, FolderOwner::ThisPool))
     }
 }
 
@@ -159,8 +165,8 @@ fn create(folder: &Path, text: &str) -> Result<(), String> {
 /// Removes the file and its folder.
 fn remove(folder: &Path) -> Result<(), String> {
     let path = folder.join(FILE);
-    let there = [files::temporary_path(&path), path];
-    let removed = there.iter().try_for_each(|path| match fs::remove_file(path) {
+    let paths = [files::temporary_path(&path), path];
+    let removed = paths.iter().try_for_each(|path| match fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     });
@@ -168,7 +174,7 @@ fn remove(folder: &Path) -> Result<(), String> {
     removed.map_err(|error| format!("cannot remove {}: {error}", folder.display()))
 }
 
-fn refused(registry: &str, found: &Path) -> String {
+fn foreign_file_message(registry: &str, found: &Path) -> String {
     format!(
         "{} was not written by this pool, and is left unchanged: remove it, or remove {registry} from \
          registryMirror.registries",
@@ -180,8 +186,8 @@ fn refused(registry: &str, found: &Path) -> String {
 mod tests {
     use super::*;
 
-    fn hosts(folder: &Path, registries: &[&str]) -> Hosts {
-        Hosts {
+    fn hosts(folder: &Path, registries: &[&str]) -> MirrorFiles {
+        MirrorFiles {
             folder: folder.to_owned(),
             pool: "web/edge".to_owned(),
             address: [127, 0, 0, 1].into(),
@@ -207,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_there_while_the_node_is_ready() {
+    fn files_exist_only_while_the_node_is_ready() {
         let folder = tempfile::tempdir().unwrap();
         let own = hosts(folder.path(), &["docker.io", "registry.test:5000"]);
         let none: Vec<String> = Vec::new();
@@ -227,16 +233,16 @@ mod tests {
         assert_eq!((own.apply(false), tree(folder.path())), (none.clone(), none));
     }
 
-    /// Whoever runs next takes over what a killed process left: other ports, registries that are no longer
-    /// mirrored, files that were half written.
+    /// The next process cleans up what a killed one left: other ports, registries that are no
+    /// longer mirrored, and half-written files.
     #[test]
-    fn leftovers_are_taken_over() {
+    fn leftovers_of_a_killed_process_are_cleaned_up() {
         let folder = tempfile::tempdir().unwrap();
         let former = hosts(folder.path(), &["docker.io", "ghcr.io", "quay.io"]);
         assert!(former.apply(true).is_empty());
         fs::write(folder.path().join("quay.io/hosts.toml.tmp"), "half").unwrap();
         fs::create_dir(folder.path().join("k8s.io")).unwrap();
-        let next = Hosts { port: 7481, ..hosts(folder.path(), &["docker.io", "k8s.io"]) };
+        let next = MirrorFiles { port: 7481, ..hosts(folder.path(), &["docker.io", "k8s.io"]) };
         assert!(next.remove_obsolete().is_empty());
         assert!(next.apply(true).is_empty());
         assert_eq!(tree(folder.path()), ["docker.io/hosts.toml", "k8s.io/hosts.toml"]);
@@ -245,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn files_of_others_stay() {
+    fn foreign_files_are_left_unchanged() {
         let another = "# Written by Shoal for the pool web/other; changes are lost.\n";
         for (registry, file, text) in [
             ("docker.io", "docker.io/hosts.toml", "server = \"https://own.test\"\n"),

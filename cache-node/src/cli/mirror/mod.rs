@@ -1,8 +1,8 @@
-//! `shoal registry-mirror`: has containerd of this machine pull images through the node, for as long as
+//! `shoal registry-mirror`: configures the local containerd to pull images through the node while
 //! the node is ready. The operator runs it beside each node of a pool with `registryMirror`.
 //!
-//! It ends when what stands in its way changes: Kubernetes keeps the last words of a container that has
-//! ended, where the operator reads them, and starts it again.
+//! The process exits when its list of problems changes: Kubernetes keeps the termination message of
+//! the container, which the operator reads, and restarts the container.
 
 mod hosts;
 
@@ -13,37 +13,37 @@ use clap::Args;
 use http::StatusCode;
 
 use super::control::AdminArgs;
-use super::exit::Failure;
-use super::{listen_for_signals, on_small_runtime};
+use super::exit::CliError;
+use super::{listen_for_signals, run_on_current_thread};
 use crate::admin::client;
 use crate::clock;
 use crate::files::{self, PLAIN_MODE};
 use crate::signals::Signals;
-use hosts::Hosts;
+use hosts::MirrorFiles;
 
-/// Between two checks of the node and of the files.
-const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A node that does not answer for so long is not ready.
-const ANSWER_WAIT: Duration = Duration::from_secs(2);
-/// Between two ends of this process for a report, since its pod is not ready for a moment then.
-const REPORT_EVERY: Duration = Duration::from_secs(600);
+/// Interval between checks of the node and of the files.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A node that does not respond within this time is not ready.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Minimum time between two exits for a report, since each exit makes the pod briefly unready.
+const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 
 #[derive(Debug, Args)]
 pub(super) struct MirrorArgs {
     #[command(flatten)]
     node: AdminArgs,
     #[command(flatten)]
-    hosts: Hosts,
+    hosts: MirrorFiles,
     /// A file that stores the last report
     #[arg(long, value_name = "FILE")]
     report: PathBuf,
 }
 
 /// Writes and removes the files until a signal.
-pub(super) fn run(args: &MirrorArgs) -> Result<(), Failure> {
-    on_small_runtime(async {
+pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
+    run_on_current_thread(async {
         let signals = listen_for_signals(false)?;
-        let ended = follow(args, &signals).await;
+        let ended = follow_readiness(args, &signals).await;
         if signals.stop.is_cancelled() {
             args.hosts.apply(false);
         }
@@ -51,15 +51,15 @@ pub(super) fn run(args: &MirrorArgs) -> Result<(), Failure> {
     })
 }
 
-/// Returns after a signal, or with a report.
-async fn follow(args: &MirrorArgs, signals: &Signals) -> Result<(), Failure> {
+/// Keeps the files in step with the node's readiness, until a signal arrives or a report is due.
+async fn follow_readiness(args: &MirrorArgs, signals: &Signals) -> Result<(), CliError> {
     let MirrorArgs { node, hosts, report } = args;
     let (address, trust) = node.listener()?;
     let started = clock::monotonic();
     let obsolete = hosts.remove_obsolete();
     while !signals.stop.is_cancelled() {
         let answer = tokio::select! {
-            answer = client::get((&address, &trust), "/readyz", ANSWER_WAIT) => answer,
+            answer = client::get((&address, &trust), "/readyz", READY_TIMEOUT) => answer,
             () = signals.stop.cancelled() => break,
         };
         let mut problems = hosts.apply(matches!(answer, Ok((StatusCode::OK, _))));
@@ -67,20 +67,20 @@ async fn follow(args: &MirrorArgs, signals: &Signals) -> Result<(), Failure> {
         let problems = problems.join("\n");
         let last = files::read_small(report)?;
         if is_due(last.as_deref(), &problems, clock::since(started)) {
-            files::write_whole(report, problems.as_bytes(), PLAIN_MODE)?;
-            return if problems.is_empty() { Ok(()) } else { Err(Failure::run(problems)) };
+            files::write_atomically(report, problems.as_bytes(), PLAIN_MODE)?;
+            return if problems.is_empty() { Ok(()) } else { Err(CliError::run(problems)) };
         }
         tokio::select! {
-            () = tokio::time::sleep(CHECK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             () = signals.stop.cancelled() => {}
         }
     }
     Ok(())
 }
 
-/// Whether to end for a report: at once for the first one, later ones only after a while.
+/// Whether to exit with a report: at once for the first one, later only after [`REPORT_INTERVAL`].
 fn is_due(last: Option<&str>, problems: &str, ran_for: Duration) -> bool {
-    last.unwrap_or_default() != problems && (last.is_none() || ran_for >= REPORT_EVERY)
+    last.unwrap_or_default() != problems && (last.is_none() || ran_for >= REPORT_INTERVAL)
 }
 
 #[cfg(test)]
@@ -88,8 +88,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_given_once() {
-        let (start, later) = (Duration::ZERO, REPORT_EVERY);
+    fn report_is_due_only_when_problems_change() {
+        let (start, later) = (Duration::ZERO, REPORT_INTERVAL);
         for (last, problems, ran_for, due) in [
             (None, "", start, false),
             (None, "a", start, true),

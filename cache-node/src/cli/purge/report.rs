@@ -1,24 +1,24 @@
-//! What `shoal purge` prints: a table for people, one JSON document for programs.
+//! The output of `shoal purge`: a table, or one JSON document.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Wish;
+use super::PendingPurge;
 use crate::admin::ControlError;
-use crate::cli::output::{Column, or_dash, table};
+use crate::cli::output::{Column, format_table, or_dash};
 
-/// Purges up to which people see a table.
+/// Most purges for which the table is printed.
 const ROWS_MAX: usize = 1_000;
-/// Failures, and URLs without an object, that are named; further ones are counted.
-const NAMED_MAX: usize = 20;
+/// Most failures, or URLs without an object, that are listed; further ones are only counted.
+const LISTED_MAX: usize = 20;
 
 /// What `shoal purge --json` prints. `POST /v1/purge` returns the same without `target`.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PurgeReport")]
-pub(in crate::cli) struct Report {
-    /// One for each thing named, in that order.
-    pub(super) purges: Vec<Purged>,
-    /// How many failed; the exit code is 1 when there is one.
+pub(in crate::cli) struct PurgeResults {
+    /// One per target, in the order given.
+    pub(super) purges: Vec<PurgeResult>,
+    /// Number of failed purges; any failure makes the exit code 1.
     #[serde(default)]
     pub(super) failed: usize,
     /// Milliseconds for all of them.
@@ -27,8 +27,8 @@ pub(in crate::cli) struct Report {
 
 /// One purge.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub(super) struct Purged {
-    /// What was named: a URL, prefix, tag or site.
+pub(super) struct PurgeResult {
+    /// The target: a URL, prefix, tag or site.
     #[serde(default)]
     target: String,
     /// `url`, `prefix`, `tag`, or `site` for a whole site.
@@ -52,9 +52,9 @@ pub(super) struct Purged {
     error: Option<ControlError>,
 }
 
-impl Report {
+impl PurgeResults {
     /// Adds the answer to `call`; false if none of its purges succeeded.
-    pub(super) fn add(&mut self, answer: Self, call: &[Wish]) -> bool {
+    pub(super) fn add(&mut self, answer: Self, call: &[PendingPurge]) -> bool {
         let failed = answer.purges.iter().filter(|purged| purged.error.is_some()).count();
         self.took_ms += answer.took_ms;
         self.failed += failed;
@@ -63,15 +63,15 @@ impl Report {
                 .purges
                 .into_iter()
                 .zip(call)
-                .map(|(purged, wish)| Purged { target: wish.target.clone(), ..purged }),
+                .map(|(purged, item)| PurgeResult { target: item.target.clone(), ..purged }),
         );
         failed < call.len()
     }
 
-    /// The report for people.
+    /// Formats the report as text.
     pub(super) fn text(&self) -> String {
         let Self { purges, failed, took_ms } = self;
-        let columns: &[Column<'_, Purged>] = &[
+        let columns: &[Column<'_, PurgeResult>] = &[
             ("purged", &|purged| purged.target.clone()),
             ("by", &|purged| purged.matcher.clone()),
             ("site", &|purged| purged.site.clone()),
@@ -80,13 +80,17 @@ impl Report {
             (">expired", &|purged| or_dash(purged.nodes_expired)),
             (">took", &|purged| format!("{:.1} ms", purged.took_ms)),
         ];
-        let table =
-            if purges.len() <= ROWS_MAX { table(purges, columns) + "\n" } else { String::new() };
+        let table = if purges.len() <= ROWS_MAX {
+            format_table(purges, columns) + "\n"
+        } else {
+            String::new()
+        };
         let done = purges.len() - failed;
         let sum = format!("{done} purged, {failed} failed, {took_ms:.1} ms in total\n");
         // A purge of a URL without an object has no effect, which its caller may not expect.
         let absent = purges.iter().filter(|purged| purged.found == Some(false));
-        let absent = match name(absent.map(|purged| format!("\n  {}", purged.target)), "\n  ") {
+        let absent = match list_first(absent.map(|purged| format!("\n  {}", purged.target)), "\n  ")
+        {
             named if named.is_empty() => named,
             named => format!(
                 "\nNo node had an object for:{named}\nGive the URL as clients request it, with its \
@@ -98,17 +102,22 @@ impl Report {
 
     /// The purges that failed, with their remedies.
     pub(super) fn failures(&self) -> String {
-        let failures = self.purges.iter().filter_map(|Purged { target, error, .. }| {
+        let failures = self.purges.iter().filter_map(|PurgeResult { target, error, .. }| {
             let ControlError { message, remedy, .. } = error.as_ref()?;
             Some(format!("\n{target}: {message}\n{remedy}"))
         });
-        format!("{} of {} purges failed{}", self.failed, self.purges.len(), name(failures, "\n"))
+        format!(
+            "{} of {} purges failed{}",
+            self.failed,
+            self.purges.len(),
+            list_first(failures, "\n")
+        )
     }
 }
 
-/// The first lines, and the number of the others.
-fn name(mut lines: impl Iterator<Item = String>, before: &str) -> String {
-    let named: String = lines.by_ref().take(NAMED_MAX).collect();
+/// Joins the first [`LISTED_MAX`] lines, and adds the number of the others.
+fn list_first(mut lines: impl Iterator<Item = String>, before: &str) -> String {
+    let named: String = lines.by_ref().take(LISTED_MAX).collect();
     match lines.count() {
         0 => named,
         more => format!("{named}{before}and {more} more; --json lists all"),
@@ -121,7 +130,7 @@ mod tests {
 
     use super::*;
 
-    fn report() -> Report {
+    fn report() -> PurgeResults {
         let answer = json!({
             "purges": [
                 {
@@ -136,15 +145,16 @@ mod tests {
             "failed": 1,
             "took_ms": 9.75,
         });
-        let wish = |target: &str| Wish { target: target.into(), line: None, body: Value::Null };
-        let mut report = Report::default();
-        let call = ["http://d/a", "http://d/b"].map(wish);
+        let item =
+            |target: &str| PendingPurge { target: target.into(), line: None, body: Value::Null };
+        let mut report = PurgeResults::default();
+        let call = ["http://d/a", "http://d/b"].map(item);
         assert!(report.add(serde_json::from_value(answer).unwrap(), &call));
         report
     }
 
     #[test]
-    fn people_see_a_table() {
+    fn report_is_formatted_as_a_table() {
         let expected = "\
 purged      by   site  position  nodes  expired    took
 http://d/a  url  docs        12      3        0  4.2 ms
@@ -156,18 +166,18 @@ http://d/b  url  docs         -      -        -  9.5 ms
     }
 
     #[test]
-    fn what_nobody_had_is_named() {
+    fn urls_without_an_object_are_listed() {
         let mut report = report();
         report.purges[0].found = Some(false);
-        let told = report.text();
-        assert!(told.contains("No node had an object for:\n  http://d/a\nGive the URL"), "{told}");
-        report.purges = vec![report.purges[0].clone(); NAMED_MAX + 5];
+        let text = report.text();
+        assert!(text.contains("No node had an object for:\n  http://d/a\nGive the URL"), "{text}");
+        report.purges = vec![report.purges[0].clone(); LISTED_MAX + 5];
         assert!(report.text().contains("  and 5 more;"));
     }
 
     #[test]
     fn failures_are_named_with_their_remedy() {
-        let told = report().failures();
-        assert_eq!(told, "1 of 2 purges failed\nhttp://d/b: no leader\nwait");
+        let text = report().failures();
+        assert_eq!(text, "1 of 2 purges failed\nhttp://d/b: no leader\nwait");
     }
 }

@@ -1,9 +1,9 @@
 //! `shoal site`: the cluster's sites, read from the index and changed there; every node applies a
 //! change at once.
 
+mod site_file;
 mod text;
 mod upgrade;
-mod written;
 
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
@@ -11,43 +11,43 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::control::{ControlArgs, refusal};
-use super::exit::Failure;
+use super::control::{ControlArgs, refusal_error};
+use super::exit::CliError;
 use super::origin_check::OriginCheck;
 use super::output::{confirm, json_line, print, print_as};
 use crate::config::{assignment, presets};
 
 /// Path of the control calls.
 const PATH: &str = "/v1/sites";
-/// Keys in answers that are not part of a site's definition.
-const ANSWERED: [&str; 2] = ["revision", "source"];
+/// Keys in responses that are not part of a site's definition.
+const METADATA_KEYS: [&str; 2] = ["revision", "source"];
 
 /// `shoal site`'s flags.
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 pub(super) struct SiteArgs {
     #[command(subcommand)]
-    action: Action,
+    action: SiteCommand,
 }
 
 #[derive(Debug, Subcommand)]
-enum Action {
+enum SiteCommand {
     /// Creates or replaces the sites in a file, or changes single keys of one site
-    Set(Set),
+    Set(SetArgs),
     /// Prints one site, or all sites, in the form that `site set` reads
     Get {
         /// The site [default: all sites]
         name: Option<String>,
         /// How to print it
         #[arg(long, short, value_enum, default_value = "toml")]
-        output: Output,
+        output: OutputFormat,
         #[command(flatten)]
         control: ControlArgs,
     },
     /// Lists all sites
     List(ControlArgs),
     /// Brings sites up to date with their presets, after showing the difference
-    Upgrade(upgrade::Upgrade),
+    Upgrade(upgrade::UpgradeArgs),
     /// Deletes a site and purges its cached objects
     Delete {
         /// The site
@@ -64,7 +64,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Set {
+struct SetArgs {
     /// A TOML or JSON file, - for standard input; or, with KEY=VALUE, a site's name
     #[arg(value_name = "FILE|NAME")]
     what: String,
@@ -84,7 +84,7 @@ struct Set {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Output {
+enum OutputFormat {
     /// As in a configuration file
     Toml,
     /// As the control API returns it
@@ -94,15 +94,15 @@ enum Output {
 /// What `shoal site set --json` and `shoal site delete --json` print.
 #[derive(Debug, Default, Serialize, JsonSchema)]
 #[schemars(rename = "SiteReport")]
-pub(super) struct Report {
+pub(super) struct SiteReport {
     /// The changed sites, in the order of the file.
-    sites: Vec<Changed>,
+    sites: Vec<ChangedSite>,
 }
 
 /// One changed site.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "ChangedSite")]
-struct Changed {
+struct ChangedSite {
     /// Its name.
     name: String,
     /// `created`, `set` (the site existed, perhaps with the same keys) or `deleted`.
@@ -115,50 +115,52 @@ struct Changed {
     waiting_for: Vec<String>,
 }
 
-/// The answer to a change: of one site, which the call named, or of several.
+/// The response to a change: for the one site that the call named, or for several.
 #[derive(Debug, Deserialize)]
-struct Answer {
+struct SiteChangeResponse {
     #[serde(flatten)]
-    one: Written,
+    one: WrittenSite,
     #[serde(default)]
-    sites: Vec<Written>,
+    sites: Vec<WrittenSite>,
     applied_on: u64,
     waiting_for: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
-struct Written {
+struct WrittenSite {
     name: Option<String>,
     revision: String,
     #[serde(default)]
     created: bool,
 }
 
-/// Reads or changes.
-pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
+/// Runs a `shoal site` subcommand.
+pub(super) fn run(args: SiteArgs) -> Result<(), CliError> {
     let control = match &args.action {
-        Action::Set(Set { control, .. })
-        | Action::Get { control, .. }
-        | Action::List(control)
-        | Action::Delete { control, .. } => control.clone(),
-        Action::Upgrade(upgrade) => upgrade.control.clone(),
+        SiteCommand::Set(SetArgs { control, .. })
+        | SiteCommand::Get { control, .. }
+        | SiteCommand::List(control)
+        | SiteCommand::Delete { control, .. } => control.clone(),
+        SiteCommand::Upgrade(upgrade) => upgrade.control.clone(),
     };
     control.run(async {
         match args.action {
-            Action::Set(set) if set.keys.is_empty() && set.unset.is_empty() => set.whole().await,
-            Action::Set(set) => set.keys().await,
-            Action::Get { name, output, control } => {
+            SiteCommand::Set(set) if set.keys.is_empty() && set.unset.is_empty() => {
+                set.set_from_file().await
+            }
+            SiteCommand::Set(set) => set.set_keys().await,
+            SiteCommand::Get { name, output, control } => {
                 let path = name.map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
                 let answer: Value = control.call(Method::GET, &path, Value::Null).await?;
-                let is_json = control.json || output == Output::Json;
-                print(&if is_json { json_line(&answer)? } else { text::toml(&answer)? })
+                let is_json = control.json || output == OutputFormat::Json;
+                print(&if is_json { json_line(&answer)? } else { text::format_toml(&answer)? })
             }
-            Action::List(control) => {
+            SiteCommand::List(control) => {
                 let answer: Value = control.call(Method::GET, PATH, Value::Null).await?;
-                print_as(control.json, &answer, || text::list(&answer))
+                print_as(control.json, &answer, || text::format_list(&answer))
             }
-            Action::Upgrade(upgrade) => upgrade.run().await,
-            Action::Delete { name, expect, yes, control } => {
+            SiteCommand::Upgrade(upgrade) => upgrade.run().await,
+            SiteCommand::Delete { name, expect, yes, control } => {
                 if !yes {
                     let question = format!("Delete site {name:?}, and purge its cached objects?");
                     confirm(&question, "nothing was deleted")?;
@@ -170,56 +172,56 @@ pub(super) fn run(args: SiteArgs) -> Result<(), Failure> {
     })
 }
 
-impl Set {
+impl SetArgs {
     /// Changes some keys of a site.
-    async fn keys(self) -> Result<(), Failure> {
+    async fn set_keys(self) -> Result<(), CliError> {
         let (name, control) = (&self.what, &self.control);
         let path = format!("{PATH}/{name}");
         let found = match control.try_call(Method::GET, &path, Value::Null).await? {
             Ok(keys) => keys,
-            Err(error) if error.code == "not-found" && self.creates() => Map::new(),
-            Err(error) => return Err(refusal(&error)),
+            Err(error) if error.code == "not-found" && self.can_create() => Map::new(),
+            Err(error) => return Err(refusal_error(&error)),
         };
-        let seen = found.get("revision").and_then(Value::as_str).unwrap_or("0").to_owned();
-        let mut keys = without_answered(found);
+        let revision = found.get("revision").and_then(Value::as_str).unwrap_or("0").to_owned();
+        let mut keys = without_metadata(found);
         if self.keys.iter().any(|key| key.starts_with("preset=")) {
-            keys = presets::own(name, keys);
+            keys = presets::user_keys(name, keys);
         }
         for key in &self.unset {
-            written::remove(&mut keys, key)?;
+            site_file::remove(&mut keys, key)?;
         }
         let mut given = Map::new();
         for text in &self.keys {
-            let (key, value) = assignment::parse(text).map_err(Failure::usage)?;
+            let (key, value) = assignment::parse(text).map_err(CliError::usage)?;
             given.insert(key.clone(), value.clone());
             assignment::insert(&mut keys, &key, value);
         }
-        // What others changed meanwhile is not undone.
-        let expect = self.expect.map_or(seen, |expect| expect.to_string());
+        // The expected revision keeps concurrent changes from being overwritten.
+        let expect = self.expect.map_or(revision, |expect| expect.to_string());
         change(control, Method::PUT, (name, Some(expect)), keys.into()).await?;
         self.check.warn(origins(&given.into())).await;
         Ok(())
     }
 
     /// Whether the keys can be those of a new site.
-    fn creates(&self) -> bool {
+    fn can_create(&self) -> bool {
         let needed = ["hosts", "origin", "preset"];
         self.keys.iter().any(|key| needed.iter().any(|needed| key.starts_with(needed)))
     }
 
     /// Sets every site of a file, in one change.
-    async fn whole(&self) -> Result<(), Failure> {
-        let sites = written::sites(&self.what)?;
+    async fn set_from_file(&self) -> Result<(), CliError> {
+        let sites = site_file::read_sites(&self.what)?;
         let origins = sites.iter().flat_map(|(_, site)| origins(site)).collect();
         self.replace(sites).await?;
         self.check.warn(origins).await;
         Ok(())
     }
 
-    async fn replace(&self, mut sites: Vec<(String, Value)>) -> Result<(), Failure> {
+    async fn replace(&self, mut sites: Vec<(String, Value)>) -> Result<(), CliError> {
         if self.expect.is_some() && sites.len() != 1 {
             let what = format!("--expect is for one site, {} has {}", self.what, sites.len());
-            return Err(Failure::usage(what));
+            return Err(CliError::usage(what));
         }
         if sites.len() == 1 {
             let ((name, site), expect) = (sites.remove(0), self.expect.map(|it| it.to_string()));
@@ -247,9 +249,9 @@ async fn change(
     method: Method,
     site: (&str, Option<String>),
     body: Value,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let report = apply(control, method, site, body).await?;
-    print_as(control.json, &report, || text::changes(&report))
+    print_as(control.json, &report, || text::format_changes(&report))
 }
 
 /// Changes the site called `name`, if it has the expected revision, or several sites if `name` is empty.
@@ -258,14 +260,14 @@ async fn apply(
     method: Method,
     (name, expect): (&str, Option<String>),
     body: Value,
-) -> Result<Report, Failure> {
+) -> Result<SiteReport, CliError> {
     let is_deleted = method == Method::DELETE;
     let path = if name.is_empty() { PATH.to_owned() } else { format!("{PATH}/{name}") };
     let query = expect.map_or_else(String::new, |expect| format!("?expect={expect}"));
     let answer = control.call(method, &(path + &query), body).await?;
-    let Answer { one, sites, applied_on, waiting_for } = answer;
+    let SiteChangeResponse { one, sites, applied_on, waiting_for } = answer;
     let sites = if sites.is_empty() { vec![one] } else { sites };
-    let sites = sites.into_iter().map(|written| Changed {
+    let sites = sites.into_iter().map(|written| ChangedSite {
         name: written.name.unwrap_or_else(|| name.to_owned()),
         change: match written.created {
             _ if is_deleted => "deleted",
@@ -276,11 +278,11 @@ async fn apply(
         applied_on,
         waiting_for: waiting_for.clone(),
     });
-    Ok(Report { sites: sites.collect() })
+    Ok(SiteReport { sites: sites.collect() })
 }
 
-/// The definition of a site, from an answer.
-pub(super) fn without_answered(mut answer: Map<String, Value>) -> Map<String, Value> {
-    answer.retain(|key, _| !ANSWERED.contains(&key.as_str()));
+/// Removes [`METADATA_KEYS`] from a response, which leaves the site's definition.
+pub(super) fn without_metadata(mut answer: Map<String, Value>) -> Map<String, Value> {
+    answer.retain(|key, _| !METADATA_KEYS.contains(&key.as_str()));
     answer
 }

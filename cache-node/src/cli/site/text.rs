@@ -1,13 +1,13 @@
-//! What people see of sites.
+//! Formats the output of `shoal site`.
 
 use serde_json::{Value, json};
 
-use super::{ANSWERED, Report, without_answered};
-use crate::cli::exit::Failure;
-use crate::cli::output::{Column, table};
+use super::{METADATA_KEYS, SiteReport, without_metadata};
+use crate::cli::exit::CliError;
+use crate::cli::output::{Column, format_table};
 
 /// All sites, one per line.
-pub(super) fn list(answer: &Value) -> String {
+pub(super) fn format_list(answer: &Value) -> String {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let columns: &[Column<'_, Value>] = &[
         ("site", &|site| text(&site["name"])),
@@ -19,20 +19,21 @@ pub(super) fn list(answer: &Value) -> String {
         ("from", &|site| text(&site["source"])),
         (">revision", &|site| text(&site["revision"])),
     ];
-    table(answer["sites"].as_array().into_iter().flatten(), columns)
+    format_table(answer["sites"].as_array().into_iter().flatten(), columns)
 }
 
-/// One site or all of them, as a configuration file has them.
-pub(super) fn toml(answer: &Value) -> Result<String, Failure> {
+/// Formats one site, or all sites, as in a configuration file.
+pub(super) fn format_toml(answer: &Value) -> Result<String, CliError> {
     let sites = match answer.get("sites").and_then(Value::as_array) {
         Some(sites) => sites.clone(),
         None => vec![answer.clone()],
     };
     let mut text = String::new();
     for site in sites {
-        let [revision, source] = ANSWERED.map(|key| site[key].as_str().unwrap_or("-").to_owned());
+        let [revision, source] =
+            METADATA_KEYS.map(|key| site[key].as_str().unwrap_or("-").to_owned());
         let Value::Object(keys) = site else { continue };
-        let mut keys = without_answered(keys);
+        let mut keys = without_metadata(keys);
         keys.retain(|_, value| !value.is_null());
         let written = toml::to_string(&json!({ "site": [keys] }))?;
         if !text.is_empty() {
@@ -43,8 +44,8 @@ pub(super) fn toml(answer: &Value) -> Result<String, Failure> {
     Ok(text)
 }
 
-/// What was changed.
-pub(super) fn changes(report: &Report) -> String {
+/// Formats the changes, and the nodes that have not confirmed them.
+pub(super) fn format_changes(report: &SiteReport) -> String {
     let mut text = String::new();
     for site in &report.sites {
         let nodes = if site.applied_on == 1 { "node" } else { "nodes" };
@@ -64,7 +65,7 @@ pub(super) fn changes(report: &Report) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Changed, written};
+    use super::super::{ChangedSite, site_file};
     use super::*;
 
     fn answer() -> Value {
@@ -75,37 +76,37 @@ mod tests {
     }
 
     #[test]
-    fn people_see_a_table() {
+    fn sites_are_formatted_as_a_table() {
         let expected = "\
 site  hosts                  origin         from  revision
 docs  docs.test *.docs.test  http://o.test  file         7
 ";
-        assert_eq!(list(&answer()), expected);
+        assert_eq!(format_list(&answer()), expected);
     }
 
     #[test]
-    fn what_is_printed_can_be_set() {
-        let text = toml(&answer()).unwrap();
+    fn output_of_get_is_valid_input_for_set() {
+        let text = format_toml(&answer()).unwrap();
         assert!(text.starts_with("# revision 7, from the file\n[[site]]\n"), "{text}");
-        assert_eq!(toml(&answer()["sites"][0]).unwrap(), text);
+        assert_eq!(format_toml(&answer()["sites"][0]).unwrap(), text);
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("site.toml");
         std::fs::write(&file, &text).unwrap();
-        let (name, keys) = written::sites(file.to_str().unwrap()).unwrap().remove(0);
+        let (name, keys) = site_file::read_sites(file.to_str().unwrap()).unwrap().remove(0);
         assert_eq!((name.as_str(), &keys["max_object_bytes"]), ("docs", &json!(1024)));
         assert_eq!(keys.as_object().unwrap().len(), 3);
     }
 
-    fn report(waiting_for: Vec<String>) -> Report {
+    fn report(waiting_for: Vec<String>) -> SiteReport {
         let (name, revision) = ("docs".to_owned(), "12".to_owned());
-        Report {
-            sites: vec![Changed { name, change: "set", revision, applied_on: 2, waiting_for }],
+        SiteReport {
+            sites: vec![ChangedSite { name, change: "set", revision, applied_on: 2, waiting_for }],
         }
     }
 
     #[test]
-    fn whoever_is_behind_is_named() {
-        assert_eq!(changes(&report(vec![])), "docs set: revision 12, applied on 2 nodes\n");
-        assert!(changes(&report(vec!["n3".to_owned()])).contains("on n3;"));
+    fn unconfirmed_nodes_are_listed() {
+        assert_eq!(format_changes(&report(vec![])), "docs set: revision 12, applied on 2 nodes\n");
+        assert!(format_changes(&report(vec!["n3".to_owned()])).contains("on n3;"));
     }
 }

@@ -1,7 +1,7 @@
-//! `shoal site upgrade`: gives sites what their presets have gained since the sites were created.
+//! `shoal site upgrade`: applies changes of presets to the sites that were created from them.
 //!
-//! Invariants: a value that the user has set stays. A site is written only if it still has the revision
-//! whose difference was shown.
+//! Invariants: a value that the user has set is kept. A site is written only if it still has the
+//! revision whose difference was shown.
 
 use std::fmt::Write;
 
@@ -9,15 +9,15 @@ use clap::Args;
 use http::Method;
 use serde_json::{Map, Value};
 
-use super::{PATH, Report, apply, text, without_answered};
+use super::{PATH, SiteReport, apply, text, without_metadata};
 use crate::cli::control::ControlArgs;
-use crate::cli::exit::Failure;
+use crate::cli::exit::CliError;
 use crate::cli::output::{confirm, print, print_as};
 use crate::config::assignment;
-use crate::config::presets::{Difference, compare};
+use crate::config::presets::{PresetDifference, compare};
 
 #[derive(Debug, Args)]
-pub(super) struct Upgrade {
+pub(super) struct UpgradeArgs {
     /// The site [default: all sites with a preset]
     name: Option<String>,
     /// Only show the difference
@@ -31,26 +31,26 @@ pub(super) struct Upgrade {
 }
 
 /// A site that differs from its preset in values that the user has not set.
-struct Outdated {
+struct OutdatedSite {
     name: String,
     revision: String,
     keys: Map<String, Value>,
-    differences: Vec<Difference>,
+    differences: Vec<PresetDifference>,
 }
 
-impl Upgrade {
-    pub(super) async fn run(self) -> Result<(), Failure> {
+impl UpgradeArgs {
+    pub(super) async fn run(self) -> Result<(), CliError> {
         let control = &self.control;
         let path = self.name.as_ref().map_or(PATH.to_owned(), |name| format!("{PATH}/{name}"));
         let answer: Value = control.call(Method::GET, &path, Value::Null).await?;
         let sites = answer["sites"].as_array().map_or(std::slice::from_ref(&answer), Vec::as_slice);
-        let outdated: Vec<_> = sites.iter().filter_map(Outdated::find).collect();
-        let mut report = Report::default();
+        let outdated: Vec<_> = sites.iter().filter_map(OutdatedSite::find).collect();
+        let mut report = SiteReport::default();
         if outdated.is_empty() {
             return print_as(control.json, &report, || "nothing to upgrade\n".to_owned());
         }
         if !control.json {
-            print(&outdated.iter().map(Outdated::describe).collect::<String>())?;
+            print(&outdated.iter().map(OutdatedSite::describe).collect::<String>())?;
         }
         if self.dry_run {
             return Ok(());
@@ -58,24 +58,24 @@ impl Upgrade {
         if !self.yes {
             confirm("Make these changes?", "nothing was changed")?;
         }
-        for Outdated { name, revision, mut keys, differences } in outdated {
-            for difference in differences.into_iter().filter(|it| !it.is_own) {
+        for OutdatedSite { name, revision, mut keys, differences } in outdated {
+            for difference in differences.into_iter().filter(|it| !it.is_user_set) {
                 assignment::insert(&mut keys, &difference.key, difference.preset);
             }
             let changed = apply(control, Method::PUT, (&name, Some(revision)), keys.into()).await?;
             report.sites.extend(changed.sites);
         }
-        print_as(control.json, &report, || text::changes(&report))
+        print_as(control.json, &report, || text::format_changes(&report))
     }
 }
 
-impl Outdated {
+impl OutdatedSite {
     fn find(site: &Value) -> Option<Self> {
         let (name, revision) =
             (site["name"].as_str()?.to_owned(), site["revision"].as_str()?.to_owned());
-        let keys = without_answered(site.as_object()?.clone());
+        let keys = without_metadata(site.as_object()?.clone());
         let differences = compare(&name, &keys);
-        differences.iter().any(|it| !it.is_own).then_some(Self {
+        differences.iter().any(|it| !it.is_user_set).then_some(Self {
             name,
             revision,
             keys,
@@ -85,7 +85,7 @@ impl Outdated {
 
     fn describe(&self) -> String {
         let mut text = format!("site {}:\n", self.name);
-        for Difference { key, current, preset, is_own } in &self.differences {
+        for PresetDifference { key, current, preset, is_user_set: is_own } in &self.differences {
             let _ = match current {
                 _ if *is_own => writeln!(text, "  {key} keeps your value; the preset has {preset}"),
                 Value::Null => writeln!(text, "+ {key} = {preset}"),

@@ -1,4 +1,4 @@
-//! `shoal status`: asks one member for its view, then every member for its own figures.
+//! `shoal status`: queries one member for its view, then every member for its own figures.
 
 mod text;
 
@@ -8,12 +8,12 @@ use std::time::Duration;
 use clap::Args;
 
 use super::control::{AdminArgs, url};
-use super::exit::Failure;
-use super::output::{json_line, note, print, try_print};
-use super::{control, on_small_runtime};
-use crate::admin::Report;
-use crate::admin::client::Whom;
-use crate::admin::gather::{ask, ask_members};
+use super::exit::CliError;
+use super::output::{json_line, print, print_note, try_print};
+use super::{control, run_on_current_thread};
+use crate::admin::ClusterReport;
+use crate::admin::client::AdminTarget;
+use crate::admin::gather::{fetch_member_statuses, fetch_status};
 use crate::clock;
 
 /// `shoal status`'s flags.
@@ -26,33 +26,33 @@ pub(super) struct StatusArgs {
     json: bool,
     /// Print repeatedly at this interval; with --json, one document per line
     #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s",
-          value_parser = control::timeout)]
+          value_parser = control::parse_timeout)]
     watch: Option<Duration>,
     /// How long to wait for each member
-    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::timeout)]
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::parse_timeout)]
     timeout: Duration,
 }
 
-/// Prints the status, once or again and again.
-pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
+/// Prints the status once, or repeatedly with `--watch`.
+pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
     let (address, trust) = args.whom.listener()?;
-    on_small_runtime(async {
-        let report = gather((&address, &trust), args.timeout).await;
-        let first = args.write(&report.map_err(|why| unreachable(&address, &why))?)?;
+    run_on_current_thread(async {
+        let report = fetch_report((&address, &trust), args.timeout).await;
+        let first = args.render(&report.map_err(|why| unreachable_error(&address, &why))?)?;
         let Some(every) = args.watch else { return print(&first) };
         let in_place = !args.json && io::stdout().is_terminal();
-        let mut is_read =
+        let mut has_reader =
             try_print(&format!("{}{first}", if in_place { "\x1b[H\x1b[2J" } else { "" }))?;
-        while is_read {
+        while has_reader {
             tokio::time::sleep(every).await;
-            let text = match gather((&address, &trust), args.timeout).await {
-                Ok(report) => args.write(&report)?,
+            let text = match fetch_report((&address, &trust), args.timeout).await {
+                Ok(report) => args.render(&report)?,
                 Err(why) => {
-                    note(&format!("no status from {}: {why}", url(&address)));
+                    print_note(&format!("no status from {}: {why}", url(&address)));
                     continue;
                 }
             };
-            is_read = try_print(&match args.json {
+            has_reader = try_print(&match args.json {
                 true => text,
                 // Replaces the last report without a blank moment between them.
                 false if in_place => format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n")),
@@ -64,24 +64,27 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), Failure> {
 }
 
 impl StatusArgs {
-    fn write(&self, report: &Report) -> Result<String, Failure> {
-        // Somebody may not want colours (<https://no-color.org>).
-        let unwanted = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-        let colours = io::stdout().is_terminal() && !unwanted;
-        if self.json { json_line(report) } else { Ok(text::text(report, colours)) }
+    fn render(&self, report: &ClusterReport) -> Result<String, CliError> {
+        // Honours <https://no-color.org>.
+        let no_colour = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+        let colours = io::stdout().is_terminal() && !no_colour;
+        if self.json { json_line(report) } else { Ok(text::format_report(report, colours)) }
     }
 }
 
 /// The status of all members, or why the member with this `listener` returns none.
-pub(super) async fn gather(listener: Whom<'_>, deadline: Duration) -> Result<Report, String> {
-    let first = ask(listener, deadline).await?;
-    let answers = ask_members(&first, listener.1, deadline).await;
-    Ok(Report::new(&first, &answers, clock::unix_ms()))
+pub(super) async fn fetch_report(
+    listener: AdminTarget<'_>,
+    deadline: Duration,
+) -> Result<ClusterReport, String> {
+    let first = fetch_status(listener, deadline).await?;
+    let answers = fetch_member_statuses(&first, listener.1, deadline).await;
+    Ok(ClusterReport::new(&first, &answers, clock::unix_ms()))
 }
 
 /// The failure for an address without a status.
-pub(super) fn unreachable(address: &str, why: &str) -> Failure {
-    Failure::run(format!(
+pub(super) fn unreachable_error(address: &str, why: &str) -> CliError {
+    CliError::run(format!(
         "no status from {}: {why}\n\
          Give the admin address of a running member with --admin or SHOAL_ADMIN;\n\
          `shoal up` prints these addresses (by default http://127.0.0.1:18180 for node-0).",
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_silent_address_is_named_with_the_remedy() {
+    fn unreachable_address_error_names_address_and_remedy() {
         let args = StatusArgs {
             whom: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
             json: false,

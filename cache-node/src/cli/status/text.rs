@@ -1,19 +1,19 @@
-//! PURE. A report as text for people.
+//! PURE. Formats a cluster's status as text.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use crate::admin::waits::{Percentiles, format_ms};
-use crate::admin::{Hits, MemberReport, Report, SelectionChange, SelectionStatus};
-use crate::cli::output::{Column, PLAIN, RED, or_dash, table};
+use crate::admin::{ClusterReport, Hits, MemberReport, SelectionChange, SelectionStatus};
+use crate::cli::output::{Column, PLAIN, RED, format_table, or_dash};
 use crate::text::units::format_size;
 
 const BOLD: &str = "\x1b[1m";
-/// A clock that differs by this much from the others is named, in milliseconds.
+/// Smallest clock skew that is reported, in milliseconds.
 const SKEW_SHOWN_MS_MIN: u64 = 5_000;
 
 /// The report; with colours only for terminals.
-pub(super) fn text(report: &Report, colours: bool) -> String {
+pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
     let leader = report.leader.as_deref().unwrap_or("none known");
     let mode = report.mode.as_ref();
     let lines = [
@@ -22,29 +22,31 @@ pub(super) fn text(report: &Report, colours: bool) -> String {
             report.cluster_id, report.term, report.applied_position
         )),
         report.missing_quorum(),
-        mode.map(|mode| format!("mode {} since {}: {}", mode.name, date(mode.since_ms), mode.why)),
-        report.selection.as_ref().map(selecting),
-        builds(report),
-        wrong_clocks(report),
+        mode.map(|mode| {
+            format!("mode {} since {}: {}", mode.name, format_date(mode.since_ms), mode.why)
+        }),
+        report.selection.as_ref().map(format_selection),
+        format_builds(report),
+        format_clock_skew(report),
     ];
     let head = lines.into_iter().flatten().collect::<Vec<_>>().join("\n");
-    let (members, nodes) = (members(report), nodes(report));
-    let plain = format!("{head}\n\n{members}\n{nodes}\n{}", totals(report));
-    if colours { coloured(&plain, report) } else { plain }
+    let (members, nodes) = (member_table(report), node_table(report));
+    let plain = format!("{head}\n\n{members}\n{nodes}\n{}", format_totals(report));
+    if colours { colourise(&plain, report) } else { plain }
 }
 
 /// Which members run which build, where they differ, as during an upgrade.
-fn builds(report: &Report) -> Option<String> {
+fn format_builds(report: &ClusterReport) -> Option<String> {
     let mut builds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in report.members.iter().filter(|member| !member.seen.version.is_empty()) {
         builds.entry(&member.seen.version).or_default().push(&member.seen.name);
     }
-    let told = builds.iter().map(|(build, names)| format!("{build} on {}", names.join(", ")));
-    (builds.len() > 1).then(|| format!("builds differ: {}", told.collect::<Vec<_>>().join("; ")))
+    let groups = builds.iter().map(|(build, names)| format!("{build} on {}", names.join(", ")));
+    (builds.len() > 1).then(|| format!("builds differ: {}", groups.collect::<Vec<_>>().join("; ")))
 }
 
 /// The members whose clocks differ from the others.
-fn wrong_clocks(report: &Report) -> Option<String> {
+fn format_clock_skew(report: &ClusterReport) -> Option<String> {
     let wrong = report.members.iter().filter_map(|member| {
         let skew_ms = member.clock_skew_ms.filter(|ms| ms.unsigned_abs() >= SKEW_SHOWN_MS_MIN)?;
         let direction = if skew_ms > 0 { "ahead" } else { "behind" };
@@ -55,23 +57,23 @@ fn wrong_clocks(report: &Report) -> Option<String> {
     (!wrong.is_empty()).then(|| format!("clock skew: {wrong}; synchronise the clocks, as with NTP"))
 }
 
-fn members(report: &Report) -> String {
+fn member_table(report: &ClusterReport) -> String {
     let columns: &[Column<'_, MemberReport>] = &[
         ("member", &|member| member.seen.name.clone()),
         ("role", &|member| if member.seen.auto { "auto" } else { &member.seen.role }.to_owned()),
-        ("state", &|member| member.standing().to_owned()),
-        ("tier", &|member| member.tier(report).to_owned()),
+        ("state", &|member| member.state_label().to_owned()),
+        ("tier", &|member| member.tier_label(report).to_owned()),
         (">applied", &|member| or_dash(member.applied_position)),
         ("cluster", &|member| text_or_dash(&member.seen.cluster_address)),
         ("edge", &|member| text_or_dash(&member.seen.edge_address)),
         ("admin", &|member| text_or_dash(&member.seen.admin_address)),
         ("version", &|member| text_or_dash(&member.seen.version)),
     ];
-    table(&report.members, columns)
+    format_table(&report.members, columns)
 }
 
-/// What the leader chooses voters by, in a line or two.
-fn selecting(selection: &SelectionStatus) -> String {
+/// Describes the selection of voters in one or two lines.
+fn format_selection(selection: &SelectionStatus) -> String {
     let SelectionStatus { wanted, voters, state, last_change, candidates } = selection;
     let scores = candidates.iter().map(|rated| format!("{} {:.1}", rated.name, rated.score));
     let scores = scores.collect::<Vec<_>>().join(", ");
@@ -84,12 +86,13 @@ fn selecting(selection: &SelectionStatus) -> String {
         (Some(one), None) | (None, Some(one)) => one.clone(),
         (None, None) => String::new(),
     };
-    format!("{line}\nlast change {kind} {who}, {}: {reason}", date(*at_ms))
+    format!("{line}\nlast change {kind} {who}, {}: {reason}", format_date(*at_ms))
 }
 
-fn nodes(report: &Report) -> String {
+fn node_table(report: &ClusterReport) -> String {
     let size = |bytes: Option<u64>| or_dash(bytes.map(format_size));
-    let hits = |member: &MemberReport, of: fn(Hits) -> u64| or_dash(member.figures.hits.map(of));
+    let hits =
+        |member: &MemberReport, select: fn(Hits) -> u64| or_dash(member.figures.hits.map(select));
     let columns: &[Column<'_, MemberReport>] = &[
         ("node", &|member| member.seen.name.clone()),
         (">cached", &|member| size(member.figures.cached_bytes)),
@@ -104,13 +107,13 @@ fn nodes(report: &Report) -> String {
         (">peers in", &|member| size(member.figures.peer_bytes_in)),
         (">peers out", &|member| size(member.figures.peer_bytes_out)),
     ];
-    table(
+    format_table(
         report.members.iter().filter(|member| member.seen.role == "node" || member.seen.auto),
         columns,
     )
 }
 
-fn totals(report: &Report) -> String {
+fn format_totals(report: &ClusterReport) -> String {
     let totals = &report.totals;
     let Hits { memory, disk, peer, origin, pass } = totals.hits;
     let all = totals.hits.sum();
@@ -128,10 +131,11 @@ fn totals(report: &Report) -> String {
 }
 
 /// Headings bold, the lines of members that are not up in red.
-fn coloured(plain: &str, report: &Report) -> String {
+fn colourise(plain: &str, report: &ClusterReport) -> String {
     let not_up = |line: &str| {
         report.members.iter().any(|member| {
-            member.standing() != "up" && line.split(' ').next() == Some(member.seen.name.as_str())
+            member.state_label() != "up"
+                && line.split(' ').next() == Some(member.seen.name.as_str())
         })
     };
     let lines = plain.lines().map(|line| match line {
@@ -144,8 +148,8 @@ fn coloured(plain: &str, report: &Report) -> String {
     lines.collect()
 }
 
-/// A moment as people write it.
-fn date(unix_ms: u64) -> String {
+/// Formats a Unix time as an HTTP date.
+fn format_date(unix_ms: u64) -> String {
     let moment = UNIX_EPOCH.checked_add(Duration::from_millis(unix_ms)).unwrap_or(UNIX_EPOCH);
     httpdate::fmt_http_date(moment)
 }
@@ -180,22 +184,22 @@ first byte p50 < 0.5 ms, p99 9.7 ms
 ";
 
     #[test]
-    fn people_see_tables() {
-        assert_eq!(text(&sample(), false), EXPECTED);
+    fn status_is_formatted_as_tables() {
+        assert_eq!(format_report(&sample(), false), EXPECTED);
     }
 
     #[test]
     fn different_builds_are_named() {
         let mut report = sample();
         report.members[2].seen.version = "0.1.0+1a2b3c4d5e6f".into();
-        let shown = text(&report, false);
+        let shown = format_report(&report, false);
         let line =
             "builds differ: 0.1.0 on super-0, super-1, node-10; 0.1.0+1a2b3c4d5e6f on node-2\n";
         assert!(shown.contains(line), "{shown}");
     }
 
     #[test]
-    fn people_see_how_voters_are_chosen() {
+    fn voter_selection_is_shown() {
         let mut report = sample();
         report.members[0].seen.auto = true;
         (report.members[1].seen.auto, report.members[1].seen.voter) = (true, true);
@@ -219,7 +223,7 @@ first byte p50 < 0.5 ms, p99 9.7 ms
             }),
             candidates: vec![rated("super-1", "voter", 52.0), rated("node-2", "standby", 41.25)],
         });
-        let shown = text(&report, false);
+        let shown = format_report(&report, false);
         let selection = "selection 3 of 3 voters: settled; scores super-1 52.0, node-2 41.2\n\
              last change replace node-2 by super-1, Tue, 14 Nov 2023 22:13:20 GMT: a voter was lost";
         assert!(shown.contains(selection), "{shown}");
@@ -228,8 +232,8 @@ first byte p50 < 0.5 ms, p99 9.7 ms
     }
 
     #[test]
-    fn colours_add_nothing_but_colours() {
-        let shown = text(&sample(), true);
+    fn colours_do_not_change_the_text() {
+        let shown = format_report(&sample(), true);
         assert!(shown.contains("\x1b[31mnode-10"), "{shown}");
         let mut stripped = shown;
         for code in [RED, BOLD, PLAIN] {

@@ -1,4 +1,4 @@
-//! `shoal top`: a cluster's figures in a terminal, again and again.
+//! `shoal top`: shows a cluster's live statistics in a terminal.
 
 mod rates;
 mod screen;
@@ -12,13 +12,13 @@ use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
 
 use super::control::{self, AdminArgs};
-use super::exit::Failure;
-use super::on_small_runtime;
-use super::status::{gather, unreachable};
-use crate::admin::Report;
+use super::exit::CliError;
+use super::run_on_current_thread;
+use super::status::{fetch_report, unreachable_error};
+use crate::admin::ClusterReport;
 use crate::tasks;
-use rates::Watched;
-use screen::{ORDERS, Shown};
+use rates::RateTracker;
+use screen::{ORDERS, ScreenState};
 
 /// How long to wait for a key before looking for a new report.
 const KEY_WAIT: Duration = Duration::from_millis(100);
@@ -35,27 +35,30 @@ pub(super) struct TopArgs {
     #[command(flatten)]
     whom: AdminArgs,
     /// Time between refreshes
-    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::timeout)]
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::parse_timeout)]
     interval: Duration,
     /// How long to wait for each member
-    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::timeout)]
+    #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::parse_timeout)]
     timeout: Duration,
 }
 
-/// Shows figures until somebody quits.
-pub(super) fn run(args: &TopArgs) -> Result<(), Failure> {
+/// Shows the statistics until the user quits.
+pub(super) fn run(args: &TopArgs) -> Result<(), CliError> {
     let (address, trust) = args.whom.listener()?;
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
         let message = "shoal top needs a terminal; use `shoal status --watch 2s` or `shoal status --json` instead";
-        return Err(Failure::run(message));
+        return Err(CliError::run(message));
     }
     let (interval, timeout) = (args.interval, args.timeout);
-    let query = move || on_small_runtime(async { Ok(gather((&address, &trust), timeout).await) });
-    // A member that cannot be reached at all is reported before the screen is taken.
-    let first = query()?.map_err(|why| unreachable(&args.whom.admin, &why))?;
+    let query = move || {
+        run_on_current_thread(async { Ok(fetch_report((&address, &trust), timeout).await) })
+    };
+    // An unreachable member is reported before the full-screen display starts.
+    let first = query()?.map_err(|why| unreachable_error(&args.whom.admin, &why))?;
     let (sender, reports) = mpsc::sync_channel(1);
     let admin = args.whom.admin.clone();
-    // On a thread of its own, since a silent member must not keep a key waiting. It ends with the process.
+    // Queries run on their own thread, so that an unresponsive member does not delay key presses.
+    // The thread ends with the process.
     tasks::thread("ask", move || {
         loop {
             std::thread::sleep(interval);
@@ -74,41 +77,41 @@ pub(super) fn run(args: &TopArgs) -> Result<(), Failure> {
 
 fn watch(
     terminal: &mut DefaultTerminal,
-    reports: &Receiver<Result<Report, String>>,
-    first: Report,
+    reports: &Receiver<Result<ClusterReport, String>>,
+    first: ClusterReport,
 ) -> io::Result<()> {
-    let (mut watched, mut shown) = (Watched::default(), Shown::default());
-    watched.take(first);
+    let (mut tracker, mut screen_state) = (RateTracker::default(), ScreenState::default());
+    tracker.record(first);
     loop {
-        terminal.draw(|frame| screen::draw(frame, &watched, &shown))?;
-        let members = watched.last.as_ref().map_or(0, |report| report.members.len());
-        if event::poll(KEY_WAIT)? && quits(&mut shown, &event::read()?, members) {
+        terminal.draw(|frame| screen::draw(frame, &tracker, &screen_state))?;
+        let members = tracker.last.as_ref().map_or(0, |report| report.members.len());
+        if event::poll(KEY_WAIT)? && handle_key(&mut screen_state, &event::read()?, members) {
             return Ok(());
         }
         match reports.try_recv() {
             Ok(Ok(report)) => {
-                shown.trouble = None;
-                watched.take(report);
+                screen_state.error = None;
+                tracker.record(report);
             }
-            Ok(Err(why)) => shown.trouble = Some(why),
+            Ok(Err(why)) => screen_state.error = Some(why),
             Err(_) => {}
         }
     }
 }
 
-/// Does what a key says; true when it says to quit.
-fn quits(shown: &mut Shown, event: &Event, members: usize) -> bool {
+/// Handles a key press; true if it means quit.
+fn handle_key(state: &mut ScreenState, event: &Event, members: usize) -> bool {
     let Event::Key(KeyEvent { code, modifiers, kind: KeyEventKind::Press, .. }) = event else {
         return false;
     };
     match code {
         KeyCode::Char('q') | KeyCode::Esc => return true,
         KeyCode::Char('c') if modifiers.contains(KeyModifiers::CONTROL) => return true,
-        KeyCode::Char('s') => (shown.order, shown.skipped) = ((shown.order + 1) % ORDERS.len(), 0),
+        KeyCode::Char('s') => (state.order, state.skipped) = ((state.order + 1) % ORDERS.len(), 0),
         KeyCode::Down | KeyCode::Char('j') => {
-            shown.skipped = (shown.skipped + 1).min(members.saturating_sub(1));
+            state.skipped = (state.skipped + 1).min(members.saturating_sub(1));
         }
-        KeyCode::Up | KeyCode::Char('k') => shown.skipped = shown.skipped.saturating_sub(1),
+        KeyCode::Up | KeyCode::Char('k') => state.skipped = state.skipped.saturating_sub(1),
         _ => {}
     }
     false
@@ -118,26 +121,26 @@ fn quits(shown: &mut Shown, event: &Event, members: usize) -> bool {
 mod tests {
     use super::*;
 
-    fn press(shown: &mut Shown, code: KeyCode, modifiers: KeyModifiers) -> bool {
-        quits(shown, &Event::Key(KeyEvent::new(code, modifiers)), 3)
+    fn press(state: &mut ScreenState, code: KeyCode, modifiers: KeyModifiers) -> bool {
+        handle_key(state, &Event::Key(KeyEvent::new(code, modifiers)), 3)
     }
 
     #[test]
     fn keys_sort_scroll_and_quit() {
-        let mut shown = Shown::default();
-        assert!(!press(&mut shown, KeyCode::Char('s'), KeyModifiers::NONE));
-        assert_eq!(ORDERS[shown.order].0, "requests");
+        let mut state = ScreenState::default();
+        assert!(!press(&mut state, KeyCode::Char('s'), KeyModifiers::NONE));
+        assert_eq!(ORDERS[state.order].0, "requests");
         for _ in 0..9 {
-            assert!(!press(&mut shown, KeyCode::Down, KeyModifiers::NONE));
+            assert!(!press(&mut state, KeyCode::Down, KeyModifiers::NONE));
         }
-        assert_eq!(shown.skipped, 2, "the last member stays");
-        assert!(!press(&mut shown, KeyCode::Char('c'), KeyModifiers::NONE));
-        assert!(press(&mut shown, KeyCode::Char('c'), KeyModifiers::CONTROL));
-        assert!(press(&mut shown, KeyCode::Char('q'), KeyModifiers::NONE));
+        assert_eq!(state.skipped, 2, "the last member stays");
+        assert!(!press(&mut state, KeyCode::Char('c'), KeyModifiers::NONE));
+        assert!(press(&mut state, KeyCode::Char('c'), KeyModifiers::CONTROL));
+        assert!(press(&mut state, KeyCode::Char('q'), KeyModifiers::NONE));
     }
 
     #[test]
-    fn without_a_terminal_it_names_what_works_there() {
+    fn without_a_terminal_the_error_suggests_status() {
         let args = TopArgs {
             whom: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
             interval: Duration::from_secs(2),

@@ -1,26 +1,26 @@
-//! PURE. What happened a second between two reports.
+//! PURE. Computes per-second rates from consecutive reports.
 
 use std::collections::HashMap;
 
 use crate::admin::waits::Waits;
-use crate::admin::{Hits, MemberReport, Report};
+use crate::admin::{ClusterReport, Hits, MemberReport};
 
 /// Points of history that are kept.
 const HISTORY_MAX: usize = 240;
 
-/// Something a second, of a member or of all.
+/// Per-second rates of one member, or of all.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Rates {
+pub(super) struct TrafficRates {
     pub(super) requests: f64,
     pub(super) response_bytes: f64,
     pub(super) origin_bytes: f64,
     pub(super) peer_bytes_in: f64,
     pub(super) peer_bytes_out: f64,
-    /// How long clients waited, of all requests in that time.
+    /// Times to first byte of the requests in the interval.
     pub(super) waits: Waits,
 }
 
-impl Rates {
+impl TrafficRates {
     /// The share of the bytes sent to clients that no origin had to send, in percent.
     pub(super) fn offload_percent(&self) -> Option<f64> {
         let sent = self.response_bytes > 0.0;
@@ -39,19 +39,19 @@ impl Rates {
     }
 }
 
-/// Reports, one after the other.
+/// The newest report, and the rates derived from the reports so far.
 #[derive(Debug, Default)]
-pub(super) struct Watched {
+pub(super) struct RateTracker {
     /// The newest report.
-    pub(super) last: Option<Report>,
-    members: HashMap<String, Rates>,
+    pub(super) last: Option<ClusterReport>,
+    members: HashMap<String, TrafficRates>,
     /// All members' rates together, the newest last.
-    pub(super) history: Vec<Rates>,
+    pub(super) history: Vec<TrafficRates>,
 }
 
-impl Watched {
-    /// Takes in the newest report.
-    pub(super) fn take(&mut self, report: Report) {
+impl RateTracker {
+    /// Records the newest report and updates the rates.
+    pub(super) fn record(&mut self, report: ClusterReport) {
         let before = self.last.take();
         if let Some(before) = before.filter(|before| before.at_ms < report.at_ms) {
             let seconds = (report.at_ms - before.at_ms) as f64 / 1000.0;
@@ -62,10 +62,10 @@ impl Watched {
                 .collect();
             let rates = report.members.iter().filter_map(|member| {
                 let then = former.get(member.seen.node_id.as_str())?;
-                Some((member.seen.node_id.clone(), between(then, member, seconds)?))
+                Some((member.seen.node_id.clone(), rates_between(then, member, seconds)?))
             });
             self.members = rates.collect();
-            let all = self.members.values().fold(Rates::default(), |sum, one| sum.plus(one));
+            let all = self.members.values().fold(TrafficRates::default(), |sum, one| sum.plus(one));
             if self.history.len() >= HISTORY_MAX {
                 self.history.remove(0);
             }
@@ -75,17 +75,18 @@ impl Watched {
     }
 
     /// A member's rates; `None` while it has none.
-    pub(super) fn of(&self, member: &MemberReport) -> Option<&Rates> {
+    pub(super) fn member_rates(&self, member: &MemberReport) -> Option<&TrafficRates> {
         self.members.get(&member.seen.node_id)
     }
 }
 
-/// `None` for a member that serves nothing, was silent, or counts from zero again.
-fn between(then: &MemberReport, now: &MemberReport, seconds: f64) -> Option<Rates> {
+/// A member's rates between two reports; `None` if it has no cache, did not answer, or has
+/// restarted.
+fn rates_between(then: &MemberReport, now: &MemberReport, seconds: f64) -> Option<TrafficRates> {
     let rate = |of: fn(&MemberReport) -> Option<u64>| {
         of(now)?.checked_sub(of(then)?).map(|grown| grown as f64 / seconds)
     };
-    Some(Rates {
+    Some(TrafficRates {
         requests: rate(|of| of.figures.hits.map(Hits::sum))?,
         response_bytes: rate(|of| of.figures.response_bytes)?,
         origin_bytes: rate(|of| of.figures.origin_bytes)?,
@@ -106,12 +107,12 @@ mod tests {
     use crate::admin::report::tests::sample;
 
     #[test]
-    fn rates_are_differences_a_second() {
-        let mut watched = Watched::default();
+    fn rates_are_counter_differences_per_second() {
+        let mut tracker = RateTracker::default();
         let mut report = sample();
-        watched.take(report.clone());
-        assert!(watched.history.is_empty(), "one report has no rate");
-        let node = |report: &Report| {
+        tracker.record(report.clone());
+        assert!(tracker.history.is_empty(), "one report has no rate");
+        let node = |report: &ClusterReport| {
             report.members.iter().position(|member| member.seen.name == "node-2").unwrap()
         };
         let at = node(&report);
@@ -119,17 +120,17 @@ mod tests {
         report.members[at].figures.hits.as_mut().unwrap().memory += 100;
         *report.members[at].figures.response_bytes.as_mut().unwrap() += 4_000;
         *report.members[at].figures.origin_bytes.as_mut().unwrap() += 1_000;
-        watched.take(report.clone());
-        let now = watched.of(&report.members[at]).unwrap().clone();
+        tracker.record(report.clone());
+        let now = tracker.member_rates(&report.members[at]).unwrap().clone();
         assert_eq!((now.requests, now.response_bytes), (50.0, 2_000.0));
         assert_eq!(now.offload_percent(), Some(75.0));
-        assert_eq!(watched.history, [now]);
+        assert_eq!(tracker.history, [now]);
 
-        // It started again: its counts are of another process.
+        // The member restarted: its counters were reset.
         report.at_ms += 2_000;
         *report.members[at].figures.response_bytes.as_mut().unwrap() = 3;
-        watched.take(report.clone());
-        assert_eq!(watched.of(&report.members[at]), None);
-        assert_eq!(watched.history.len(), 2);
+        tracker.record(report.clone());
+        assert_eq!(tracker.member_rates(&report.members[at]), None);
+        assert_eq!(tracker.history.len(), 2);
     }
 }

@@ -1,5 +1,6 @@
-//! The child processes: started, watched, stopped. Each reads its standard input, whose other end
-//! is held here, and stops when that ends: none outlives `shoal up`, even when it is killed.
+//! Starts, watches and stops the child processes. Each child exits when its standard input is
+//! closed, and this process holds the other end, so no child outlives `shoal up` even if it is
+//! killed.
 
 use std::ffi::OsStr;
 use std::fs::OpenOptions;
@@ -14,15 +15,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, ChildStdin, Command};
 
 use super::plan::MemberPlan;
-use crate::cli::exit::Failure;
-use crate::cli::output::note;
+use crate::cli::exit::CliError;
+use crate::cli::output::print_note;
 use crate::config::keys::VARIABLE_PREFIX;
 use crate::files::SECRET_MODE;
 use crate::membership::ConfiguredRole;
 
-/// For a child to end after SIGTERM, before it is killed.
+/// How long a child may take to exit after SIGTERM before it is killed.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
-/// The end of a log that is shown.
+/// Limits for the part of a log that errors quote.
 const TAIL_BYTES_MAX: usize = 4096;
 const TAIL_LINES_MAX: usize = 20;
 /// Variables that children do inherit.
@@ -43,40 +44,41 @@ pub(super) const DEMO_ORIGIN_NAME: &str = "demo-origin";
 
 /// Children are stopped in this order: first those that use the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum ChildKind {
     Node,
     Super,
     Origin,
 }
 
 #[derive(Debug)]
-struct Process {
+struct ChildProcess {
     name: String,
-    kind: Kind,
+    kind: ChildKind,
     pid: u32,
     process: Child,
-    /// Held for as long as the child is to run. Not in `process`: waiting would close it.
+    /// Kept open while the child should run. It is not left in `process`, because waiting would
+    /// close it.
     _stdin: Option<ChildStdin>,
 }
 
 /// All children.
 #[derive(Debug)]
-pub(super) struct Children {
+pub(super) struct ChildProcesses {
     logs: PathBuf,
-    processes: Vec<Process>,
+    processes: Vec<ChildProcess>,
 }
 
-/// A child that ended.
+/// The exit of a child.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{name} (pid {pid}) ended: {status}; its log is {}", log.display())]
-pub(super) struct End {
+pub(super) struct ChildExit {
     pub(super) name: String,
     pub(super) pid: u32,
     pub(super) status: ExitStatus,
     pub(super) log: PathBuf,
 }
 
-impl Children {
+impl ChildProcesses {
     pub(super) fn new(logs: PathBuf) -> Self {
         Self { logs, processes: Vec::new() }
     }
@@ -86,16 +88,16 @@ impl Children {
         &mut self,
         member: &MemberPlan,
         config: &Path,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args([OsStr::new("node"), EXIT_WITH_PARENT.as_ref(), "--config".as_ref()]);
         command.arg(config);
         if member.role == ConfiguredRole::Super {
-            return self.start(&member.name, Kind::Super, command);
+            return self.start(&member.name, ChildKind::Super, command);
         }
         // When a whole cluster stops, its clients have no other node to go to.
         command.arg("--stop-wait=0s");
-        self.start(&member.name, Kind::Node, command)
+        self.start(&member.name, ChildKind::Node, command)
     }
 
     /// Starts the demo origin.
@@ -103,19 +105,20 @@ impl Children {
         &mut self,
         listen: SocketAddr,
         rate: Option<&str>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let mut command = Command::new(std::env::current_exe()?);
         command.args(["origin", EXIT_WITH_PARENT, "--listen", &listen.to_string()]);
         command.args(rate.map(|rate| format!("--rate={rate}")));
-        self.start(DEMO_ORIGIN_NAME, Kind::Origin, command)
+        self.start(DEMO_ORIGIN_NAME, ChildKind::Origin, command)
     }
 
-    fn start(&mut self, name: &str, kind: Kind, mut command: Command) -> Result<(), Failure> {
-        let no_log = |error| Failure::run(format!("{name}: cannot write its log: {error}"));
+    fn start(&mut self, name: &str, kind: ChildKind, mut command: Command) -> Result<(), CliError> {
+        let no_log = |error| CliError::run(format!("{name}: cannot write its log: {error}"));
         let mut options = OpenOptions::new();
         options.append(true).create(true).mode(SECRET_MODE);
         let log = options.open(self.log(name)).map_err(no_log)?;
-        // What is set for this process is not meant for its children: variables win over files.
+        // Children must not inherit `SHOAL_*` variables, which would override their configuration
+        // files.
         for (variable, _) in std::env::vars_os() {
             let ours = variable.to_str().is_some_and(|text| text.starts_with(VARIABLE_PREFIX));
             if ours && !INHERITED.iter().any(|kept| variable == *kept) {
@@ -126,16 +129,16 @@ impl Children {
             .stdin(Stdio::piped())
             .stdout(log.try_clone().map_err(no_log)?)
             .stderr(log)
-            // A group of its own: a terminal's Ctrl-C reaches `shoal up` alone, which then stops
-            // its children in order.
+            // In its own process group, the child does not get a terminal's Ctrl-C. Only `shoal up`
+            // does, and it stops its children in order.
             .process_group(0)
             .kill_on_drop(true);
         let mut process = command
             .spawn()
-            .map_err(|error| Failure::run(format!("{name}: cannot be started: {error}")))?;
+            .map_err(|error| CliError::run(format!("{name}: cannot be started: {error}")))?;
         let (name, pid) = (name.to_owned(), process.id().unwrap_or_default());
         let _stdin = process.stdin.take();
-        self.processes.push(Process { name, kind, pid, process, _stdin });
+        self.processes.push(ChildProcess { name, kind, pid, process, _stdin });
         Ok(())
     }
 
@@ -158,9 +161,9 @@ impl Children {
         lines[lines.len().saturating_sub(TAIL_LINES_MAX)..].join("\n")
     }
 
-    /// Waits for the next child to end, forever if none runs. Can be dropped and called again.
-    pub(super) async fn next_end(&mut self) -> End {
-        let running = self.processes.iter_mut().filter(|process| process.running().is_some());
+    /// Waits for the next child to exit, forever if none is running. Cancel-safe.
+    pub(super) async fn next_exit(&mut self) -> ChildExit {
+        let running = self.processes.iter_mut().filter(|process| process.running_pid().is_some());
         let waits = running.map(|process| {
             Box::pin(async move {
                 let status = process.process.wait().await.unwrap_or_default();
@@ -172,19 +175,19 @@ impl Children {
             return std::future::pending().await;
         }
         let ((name, pid, status), ..) = select_all(waits).await;
-        End { log: self.log(&name), name, pid, status }
+        ChildExit { log: self.log(&name), name, pid, status }
     }
 
     /// Whether any member that was started here still runs.
     pub(super) fn has_members(&self) -> bool {
-        self.processes.iter().any(|it| it.kind != Kind::Origin && it.running().is_some())
+        self.processes.iter().any(|it| it.kind != ChildKind::Origin && it.running_pid().is_some())
     }
 
-    /// Makes all members open their logs again.
-    pub(super) fn hang_up(&self) {
-        let members = self.processes.iter().filter(|process| process.kind != Kind::Origin);
-        for pid in members.filter_map(Process::running) {
-            // It may have ended by itself just now.
+    /// Sends SIGHUP to all members, so that they reopen their logs and reload.
+    pub(super) fn send_sighup(&self) {
+        let members = self.processes.iter().filter(|process| process.kind != ChildKind::Origin);
+        for pid in members.filter_map(ChildProcess::running_pid) {
+            // The child may just have exited.
             let _ = kill_process(pid, Signal::HUP);
         }
     }
@@ -192,22 +195,22 @@ impl Children {
     /// Stops all: nodes first, then super-nodes, then the origin. A child that does not end in time is
     /// killed, which is reported.
     pub(super) async fn stop(mut self) {
-        for kind in [Kind::Node, Kind::Super, Kind::Origin] {
+        for kind in [ChildKind::Node, ChildKind::Super, ChildKind::Origin] {
             let of_kind = self.processes.iter_mut().filter(|process| process.kind == kind);
-            join_all(of_kind.map(Process::stop)).await;
+            join_all(of_kind.map(ChildProcess::stop)).await;
         }
     }
 }
 
-impl Process {
-    /// Its id; `None` once it was waited for, so that no other process is hit by a former id.
-    fn running(&self) -> Option<Pid> {
+impl ChildProcess {
+    /// Its pid; `None` once it was reaped, so that a reused pid is never signalled.
+    fn running_pid(&self) -> Option<Pid> {
         self.process.id().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw)
     }
 
     async fn stop(&mut self) {
-        let Some(pid) = self.running() else { return };
-        // It may have ended by itself just now, which is as good.
+        let Some(pid) = self.running_pid() else { return };
+        // The child may just have exited.
         let _ = kill_process(pid, Signal::TERM);
         if let Ok(Ok(_)) = tokio::time::timeout(STOP_DEADLINE, self.process.wait()).await {
             return;
@@ -216,7 +219,9 @@ impl Process {
         let how = killed
             .map_or_else(|error| format!("could not be killed: {error}"), |()| "was killed".into());
         let (name, pid, deadline_s) = (&self.name, self.pid, STOP_DEADLINE.as_secs());
-        note(&format!("shoal up: {name} (pid {pid}) did not stop within {deadline_s} s and {how}"));
+        print_note(&format!(
+            "shoal up: {name} (pid {pid}) did not stop within {deadline_s} s and {how}"
+        ));
     }
 }
 

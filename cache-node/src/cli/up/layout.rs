@@ -1,13 +1,13 @@
-//! The data directory of a local cluster: what is in it, and whether it is ours at all.
+//! Creates, recognises and locks the data directory of a local cluster.
 //!
 //! ```text
 //! cluster.json   the cluster's id, first port and counts
-//! site.json      the site's definition as it was given last
+//! site.json      the site definition that `shoal up` last applied
 //! lock           held while the cluster is up
 //! ca/  secret    the throw-away certificate authority, the cluster's secret
 //! admin-token    the token for control calls
-//! logs/          one file a process
-//! node-0/        config.toml (written anew at each start), tls/, data/
+//! logs/          one file per process
+//! node-0/        config.toml (rewritten at each start), tls/, data/
 //! ```
 
 use std::fs;
@@ -16,10 +16,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::plan::{MemberPlan, Plan};
-use crate::admin::tokens::Scope;
-use crate::ca::{Authority, CaError, ensure_secret};
-use crate::cli::exit::Failure;
+use super::plan::{LocalClusterPlan, MemberPlan};
+use crate::admin::tokens::TokenScope;
+use crate::ca::{CaError, CertificateAuthority, ensure_secret};
+use crate::cli::exit::CliError;
 use crate::clock;
 use crate::files::{self, FolderLock};
 use crate::text::json_fault;
@@ -28,13 +28,13 @@ use crate::tls::TlsFiles;
 const RECORD_FILE: &str = "cluster.json";
 /// The token's name in the members' logs.
 const TOKEN_NAME: &str = "up";
-/// The layout described above.
+/// Version of the layout described above.
 const FORMAT: u32 = 1;
 
-/// What is kept about a cluster.
+/// The content of `cluster.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Record {
+pub(super) struct ClusterRecord {
     format: u32,
     pub(super) cluster_id: String,
     pub(super) base_port: u16,
@@ -43,7 +43,7 @@ pub(super) struct Record {
     pub(super) nodes: u16,
 }
 
-impl Record {
+impl ClusterRecord {
     pub(super) fn new(cluster_id: String, base_port: u16, super_nodes: u16, nodes: u16) -> Self {
         Self { format: FORMAT, cluster_id, base_port, super_nodes, nodes }
     }
@@ -53,18 +53,18 @@ impl Record {
 ///
 /// # Errors
 /// When it holds anything else. Nothing is changed.
-pub(super) fn inspect(folder: &Path) -> Result<Option<Record>, Failure> {
+pub(super) fn inspect(folder: &Path) -> Result<Option<ClusterRecord>, CliError> {
     let path = folder.join(RECORD_FILE);
     let Some(text) = files::read_small(&path)? else {
-        return only_leftovers(folder).map(|()| None);
+        return check_only_leftovers(folder).map(|()| None);
     };
     let invalid = |why: String| {
-        Failure::usage(format!(
-            "{}: {why}; use another --data-dir, or move this one away to start anew",
+        CliError::usage(format!(
+            "{}: {why}; use another --data-dir, or move this one away to start a new cluster",
             path.display()
         ))
     };
-    let record: Record = serde_json::from_str(&text)
+    let record: ClusterRecord = serde_json::from_str(&text)
         .map_err(|error| invalid(format!("not a cluster: {}", json_fault(&error))))?;
     match record.format {
         FORMAT => Ok(Some(record)),
@@ -72,14 +72,14 @@ pub(super) fn inspect(folder: &Path) -> Result<Option<Record>, Failure> {
     }
 }
 
-/// An interrupted start leaves a lock and perhaps half a record; anything else is not ours.
-fn only_leftovers(folder: &Path) -> Result<(), Failure> {
+/// Fails unless the folder has only what an interrupted start leaves: a lock and a partial record.
+fn check_only_leftovers(folder: &Path) -> Result<(), CliError> {
     let temporary = files::temporary_path(Path::new(RECORD_FILE));
     let ours = [Path::new(files::LOCK_FILE), &temporary];
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     match entries.map(|entry| entry.file_name()).find(|name| !ours.contains(&Path::new(name))) {
         None => Ok(()),
-        Some(name) => Err(Failure::usage(format!(
+        Some(name) => Err(CliError::usage(format!(
             "{} holds {}, and no cluster of `shoal up`; use an empty or a new --data-dir",
             folder.display(),
             name.display()
@@ -89,25 +89,25 @@ fn only_leftovers(folder: &Path) -> Result<(), Failure> {
 
 /// A data directory that no other process uses.
 #[derive(Debug)]
-pub(super) struct Layout {
+pub(super) struct ClusterLayout {
     pub(super) folder: PathBuf,
     cluster_id: String,
     _lock: FolderLock,
 }
 
-impl Layout {
+impl ClusterLayout {
     /// Locks a directory with a cluster in it.
-    pub(super) fn open(folder: &Path, record: Record) -> Result<Self, Failure> {
+    pub(super) fn open(folder: &Path, record: ClusterRecord) -> Result<Self, CliError> {
         let folder = absolute(folder)?;
         let lock = FolderLock::take(&folder)?;
         Ok(Self { folder, cluster_id: record.cluster_id, _lock: lock })
     }
 
     /// Creates a directory for a new cluster.
-    pub(super) fn create(folder: &Path, plan: &Plan) -> Result<Self, Failure> {
+    pub(super) fn create(folder: &Path, plan: &LocalClusterPlan) -> Result<Self, CliError> {
         files::make_folder(&absolute(folder)?)?;
         let random = clock::random_u64().map_err(CaError::Random)?;
-        let record = Record::new(format!("up-{random:016x}"), 0, 0, 0);
+        let record = ClusterRecord::new(format!("up-{random:016x}"), 0, 0, 0);
         let layout = Self::open(folder, record)?;
         layout.write_record(plan)?;
         Ok(layout)
@@ -126,19 +126,21 @@ impl Layout {
     }
 
     /// Writes everything that the members need.
-    pub(super) fn write(&self, plan: &Plan) -> Result<(), Failure> {
+    pub(super) fn write(&self, plan: &LocalClusterPlan) -> Result<(), CliError> {
         self.write_record(plan)?;
         files::make_folder(&self.logs())?;
         ensure_secret(&self.folder.join("secret"))?;
         ensure_secret(&self.token_file())?;
         let subject = format!("Shoal throw-away CA of {}", self.cluster_id);
         let authority = (!plan.args.insecure)
-            .then(|| Authority::open(&self.folder.join("ca"), &subject))
+            .then(|| CertificateAuthority::open(&self.folder.join("ca"), &subject))
             .transpose()?;
         for member in plan.members() {
             let folder = self.folder.join(&member.name);
             files::make_folder(&folder)?;
-            let issue = |authority: &Authority| authority.issue(&folder.join("tls"), &member.name);
+            let issue = |authority: &CertificateAuthority| {
+                authority.issue(&folder.join("tls"), &member.name)
+            };
             let tls = authority.as_ref().map(issue).transpose()?;
             let text = toml::to_string(&self.config(plan, member, tls.as_ref()))?;
             write_file(&self.config_file(member), &text)?;
@@ -146,19 +148,25 @@ impl Layout {
         Ok(())
     }
 
-    fn write_record(&self, plan: &Plan) -> Result<(), Failure> {
+    fn write_record(&self, plan: &LocalClusterPlan) -> Result<(), CliError> {
         let count = |members: &[MemberPlan]| u16::try_from(members.len()).unwrap_or(u16::MAX);
         let (super_nodes, nodes) = (count(&plan.super_nodes), count(&plan.nodes));
-        let record = Record::new(self.cluster_id.clone(), plan.base_port, super_nodes, nodes);
+        let record =
+            ClusterRecord::new(self.cluster_id.clone(), plan.base_port, super_nodes, nodes);
         let text = serde_json::to_string_pretty(&record)?;
         write_file(&self.folder.join(RECORD_FILE), &format!("{text}\n"))
     }
 
     /// A member's configuration file.
-    fn config(&self, plan: &Plan, member: &MemberPlan, tls: Option<&TlsFiles>) -> Value {
+    fn config(
+        &self,
+        plan: &LocalClusterPlan,
+        member: &MemberPlan,
+        tls: Option<&TlsFiles>,
+    ) -> Value {
         let (args, path) = (&plan.args, |path: &Path| path.to_string_lossy().into_owned());
-        // Super-nodes, or else nodes, know the whole cluster.
-        let known = if plan.super_nodes.is_empty() { &plan.nodes } else { &plan.super_nodes };
+        // Members find the cluster through the super-nodes, or through the nodes if there are none.
+        let seeds = if plan.super_nodes.is_empty() { &plan.nodes } else { &plan.super_nodes };
         let secrets_dir = args.secrets_dir.as_ref().map(|dir| {
             // Members have another working directory.
             path(&std::path::absolute(dir).unwrap_or(dir.clone()))
@@ -173,7 +181,7 @@ impl Layout {
             "cluster": {
                 "id": self.cluster_id,
                 "listen": member.cluster,
-                "super_nodes": known.iter().map(|member| member.cluster).collect::<Vec<_>>(),
+                "super_nodes": seeds.iter().map(|member| member.cluster).collect::<Vec<_>>(),
                 "super_nodes_wanted": args.super_nodes_wanted,
                 "replace_after": args.replace_after,
                 "secret_file": path(&self.folder.join("secret")),
@@ -188,7 +196,7 @@ impl Layout {
                 "tokens": [{
                     "name": TOKEN_NAME,
                     "file": path(&self.token_file()),
-                    "scopes": [Scope::EVERYTHING],
+                    "scopes": [TokenScope::EVERYTHING],
                 }],
             },
         });
@@ -218,15 +226,15 @@ fn remove_nulls(value: &mut Value) {
     }
 }
 
-pub(super) fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
-    Ok(files::write_whole(path, text.as_bytes(), files::PLAIN_MODE)?)
+pub(super) fn write_file(path: &Path, text: &str) -> Result<(), CliError> {
+    Ok(files::write_atomically(path, text.as_bytes(), files::PLAIN_MODE)?)
 }
 
 /// Members have this path in their configuration, and another working directory.
-fn absolute(folder: &Path) -> Result<PathBuf, Failure> {
+fn absolute(folder: &Path) -> Result<PathBuf, CliError> {
     let path = std::path::absolute(folder).ok().filter(|path| path.to_str().is_some());
     path.ok_or_else(|| {
-        Failure::usage(format!("--data-dir is {:?}; expected a path in UTF-8", folder.display()))
+        CliError::usage(format!("--data-dir is {:?}; expected a path in UTF-8", folder.display()))
     })
 }
 

@@ -7,12 +7,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use serde_json::{Map, json};
 
 use super::UpArgs;
-use super::layout::Record;
-use crate::cli::exit::Failure;
-use crate::config::definition::{self, Fault};
-use crate::config::{self, Setting, Settings, Source, Value, assignment, keys};
+use super::layout::ClusterRecord;
+use crate::cli::exit::CliError;
+use crate::config::definition::{self, SiteFault};
+use crate::config::{self, Setting, SettingSource, SettingValue, Settings, assignment, keys};
 use crate::membership::ConfiguredRole;
-use crate::policy::presets::Preset;
+use crate::policy::presets::SitePreset;
 use crate::policy::site::{SiteConfig, host_of};
 use crate::text::units::{SIZE_EXPECTED, parse_size};
 
@@ -20,17 +20,17 @@ use crate::text::units::{SIZE_EXPECTED, parse_size};
 const BASE_PORT_DEFAULT: u16 = 18_080;
 /// The default number of super-nodes, and of nodes.
 const COUNT_DEFAULT: u16 = 3;
-/// Super-nodes: odd, so that none is idle in a vote.
+/// Allowed numbers of super-nodes: odd, since an even number tolerates no more failures.
 const SUPER_NODES: [u16; 4] = [1, 3, 5, 7];
 const NODES_MAX: u16 = 50;
 
-/// From the first port to a kind's first.
+/// Offsets from the base port to the first port of each kind.
 const ADMIN_OFFSET: u16 = 100;
 const SUPER_ADMIN_OFFSET: u16 = 200;
 const CLUSTER_OFFSET: u16 = 300;
 const SUPER_CLUSTER_OFFSET: u16 = 400;
 const ORIGIN_OFFSET: u16 = 500;
-/// The hosts that a site of this machine always serves.
+/// The hosts that the local site always serves.
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "[::1]"];
 /// The name of the one site.
 pub(super) const SITE_NAME: &str = "default";
@@ -44,7 +44,7 @@ const _: () = {
 
 /// A local cluster.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct LocalClusterPlan {
     pub(super) args: UpArgs,
     pub(super) base_port: u16,
     pub(super) super_nodes: Vec<MemberPlan>,
@@ -66,12 +66,12 @@ pub(super) struct MemberPlan {
     pub(super) bootstrap: bool,
 }
 
-impl Plan {
-    /// Plans the cluster that `args` ask for; `record` describes the existing one.
+impl LocalClusterPlan {
+    /// Plans the cluster that `args` request; `record` describes the existing one.
     ///
     /// # Errors
-    /// What cannot be, with the remedy.
-    pub(super) fn new(args: &UpArgs, record: Option<&Record>) -> Result<Self, Failure> {
+    /// When the flags are invalid or conflict with the existing cluster.
+    pub(super) fn new(args: &UpArgs, record: Option<&ClusterRecord>) -> Result<Self, CliError> {
         let base_port = base_port(args.base_port, record)?;
         let (super_nodes, nodes) = counts(args, record)?;
         let auto = super_nodes == 0;
@@ -84,21 +84,21 @@ impl Plan {
                 cluster: local(cluster, at),
                 admin: local(admin, at),
                 edge: role.caches().then(|| local(0, at)),
-                bootstrap: role.founds() && at == 0,
+                bootstrap: role.can_found() && at == 0,
             };
         let offsets = [SUPER_CLUSTER_OFFSET, SUPER_ADMIN_OFFSET];
         let super_nodes =
             (0..super_nodes).map(|at| member(ConfiguredRole::Super, "super", at, offsets));
         let role = if auto { ConfiguredRole::Auto } else { ConfiguredRole::Node };
         let nodes = (0..nodes).map(|at| member(role, "node", at, [CLUSTER_OFFSET, ADMIN_OFFSET]));
-        let preset = args.preset.as_deref().map(Preset::find).transpose();
-        let preset = preset.map_err(|remedy| Failure::usage(format!("--preset: {remedy}")))?;
+        let preset = args.preset.as_deref().map(SitePreset::find).transpose();
+        let preset = preset.map_err(|remedy| CliError::usage(format!("--preset: {remedy}")))?;
         let is_demo = args.origin.is_none() && preset.is_none();
         let demo_origin = is_demo.then(|| local(ORIGIN_OFFSET, 0));
-        let origin = args.origin.clone().or_else(|| preset.and_then(Preset::origin));
-        if let (Some(Preset { name, .. }), None) = (preset, &origin) {
-            let remedy = "it has no usual upstream; give --origin";
-            return Err(Failure::usage(format!("--preset is {name:?}; {remedy}")));
+        let origin = args.origin.clone().or_else(|| preset.and_then(SitePreset::origin));
+        if let (Some(SitePreset { name, .. }), None) = (preset, &origin) {
+            let remedy = "it has no default upstream; give --origin";
+            return Err(CliError::usage(format!("--preset is {name:?}; {remedy}")));
         }
         let origin = origin.unwrap_or_else(|| format!("http://{}", local(ORIGIN_OFFSET, 0)));
         Ok(Self {
@@ -106,7 +106,7 @@ impl Plan {
             base_port,
             super_nodes: super_nodes.collect(),
             nodes: nodes.collect(),
-            site: site(&origin, args)?,
+            site: build_site(&origin, args)?,
             origin,
             demo_origin,
         })
@@ -122,7 +122,7 @@ impl Plan {
         self.nodes.first().or(self.super_nodes.first()).map(|member| member.admin)
     }
 
-    /// Every listener, and whose it is.
+    /// Every listener's address, with a description.
     pub(super) fn listeners(&self) -> Vec<(SocketAddr, String)> {
         let of_member = |member: &MemberPlan| {
             let MemberPlan { name, cluster, admin, edge, .. } = member.clone();
@@ -138,35 +138,36 @@ fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-fn base_port(asked: Option<u16>, record: Option<&Record>) -> Result<u16, Failure> {
-    let kept = record.map(|record| record.base_port);
-    if let (Some(asked), Some(kept)) = (asked, kept)
+fn base_port(requested: Option<u16>, record: Option<&ClusterRecord>) -> Result<u16, CliError> {
+    let existing = record.map(|record| record.base_port);
+    if let (Some(asked), Some(kept)) = (requested, existing)
         && asked != kept
     {
-        return Err(Failure::usage(format!(
-            "--base-port is {asked}, the cluster in the data directory has {kept}, and its members \
-             know each other by address; leave the flag out, or use another --data-dir"
+        return Err(CliError::usage(format!(
+            "--base-port is {asked}, the cluster in the data directory has {kept}, and its \
+             members have stored each other's addresses; leave the flag out, or use another \
+             --data-dir"
         )));
     }
-    let base_port = asked.or(kept).unwrap_or(BASE_PORT_DEFAULT);
+    let base_port = requested.or(existing).unwrap_or(BASE_PORT_DEFAULT);
     let expected = format!(
         "{BASE_PORT_MIN} to {BASE_PORT_MAX}, since ports up to {ORIGIN_OFFSET} above it are used"
     );
-    let is_right = (BASE_PORT_MIN..=BASE_PORT_MAX).contains(&base_port);
-    check(is_right, "--base-port", base_port, &expected).map(|()| base_port)
+    let is_valid = (BASE_PORT_MIN..=BASE_PORT_MAX).contains(&base_port);
+    check(is_valid, "--base-port", base_port, &expected).map(|()| base_port)
 }
 
 /// # Errors
-/// If the value of `flag` is not right.
-fn check(is_right: bool, flag: &str, value: impl Display, expected: &str) -> Result<(), Failure> {
-    if is_right {
+/// If the value of `flag` is invalid.
+fn check(is_valid: bool, flag: &str, value: impl Display, expected: &str) -> Result<(), CliError> {
+    if is_valid {
         return Ok(());
     }
-    Err(Failure::usage(format!("{flag} is {value}; expected {expected}")))
+    Err(CliError::usage(format!("{flag} is {value}; expected {expected}")))
 }
 
 /// The numbers of super-nodes and of nodes; no super-nodes if the nodes choose them.
-fn counts(args: &UpArgs, record: Option<&Record>) -> Result<(u16, u16), Failure> {
+fn counts(args: &UpArgs, record: Option<&ClusterRecord>) -> Result<(u16, u16), CliError> {
     let is_auto = record.map(|record| record.super_nodes == 0);
     let other = match is_auto {
         Some(true) if args.super_nodes.is_some() || args.nodes.is_some() => {
@@ -176,7 +177,7 @@ fn counts(args: &UpArgs, record: Option<&Record>) -> Result<(u16, u16), Failure>
         _ => None,
     };
     if let Some((flags, what)) = other {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "{flags} is given, the cluster in the data directory has {what}; leave the flag out, or \
              use another --data-dir"
         )));
@@ -196,9 +197,9 @@ fn counts(args: &UpArgs, record: Option<&Record>) -> Result<(u16, u16), Failure>
 }
 
 /// The requested number, or else the existing one; a cluster can grow.
-fn count(flag: &str, asked: Option<u16>, kept: Option<u16>) -> Result<u16, Failure> {
-    match (asked, kept) {
-        (Some(asked), Some(kept)) if asked < kept => Err(Failure::usage(format!(
+fn count(flag: &str, requested: Option<u16>, existing: Option<u16>) -> Result<u16, CliError> {
+    match (requested, existing) {
+        (Some(asked), Some(kept)) if asked < kept => Err(CliError::usage(format!(
             "{flag} is {asked}, the cluster in the data directory has {kept}; it can grow, not \
              shrink: leave the flag out, give {kept} or more, or use another --data-dir"
         ))),
@@ -206,8 +207,8 @@ fn count(flag: &str, asked: Option<u16>, kept: Option<u16>) -> Result<u16, Failu
     }
 }
 
-/// Checks what only members use, before anything is started.
-fn check_settings(args: &UpArgs) -> Result<(), Failure> {
+/// Validates the flags that are only passed on to members, before anything is started.
+fn check_settings(args: &UpArgs) -> Result<(), CliError> {
     let mut settings = Settings::default();
     let flags = [
         ("store.budget", &args.store_budget),
@@ -217,23 +218,24 @@ fn check_settings(args: &UpArgs) -> Result<(), Failure> {
     ];
     for (path, value) in flags {
         if let (Some(key), Some(value)) = (keys::by_path(path), value) {
-            let (value, source) = (Value::Text(value.clone()), Source::Flag(key.flag));
+            let (value, source) =
+                (SettingValue::Text(value.clone()), SettingSource::Flag(key.flag));
             settings.set(key, Setting { value, source });
         }
     }
-    config::check(&settings).map_err(Failure::usage)?;
+    config::check(&settings).map_err(CliError::usage)?;
     if let Some(rate) = &args.demo_origin_rate {
-        let is_right = parse_size(rate).is_some_and(|rate| rate > 0);
-        check(is_right, "--demo-origin-rate", format!("{rate:?}"), SIZE_EXPECTED)?;
+        let is_valid = parse_size(rate).is_some_and(|rate| rate > 0);
+        check(is_valid, "--demo-origin-rate", format!("{rate:?}"), SIZE_EXPECTED)?;
     }
     let code = args.unknown_host.unwrap_or(421);
     check([421, 404].contains(&code), "--unknown-host", code, "421 or 404")
 }
 
-/// The site: loopback by its names, the origin's own host, and the requested ones.
-fn site(origin: &str, args: &UpArgs) -> Result<SiteConfig, Failure> {
-    let own = origin.split_once("://").map_or(origin, |(_, rest)| rest);
-    let own = host_of(own.split('/').next().unwrap_or(own));
+/// Builds the site. It serves the loopback names, the origin's own host, and those of `--host`.
+fn build_site(origin: &str, args: &UpArgs) -> Result<SiteConfig, CliError> {
+    let origin_host = origin.split_once("://").map_or(origin, |(_, rest)| rest);
+    let own = host_of(origin_host.split('/').next().unwrap_or(origin_host));
     let more = args.hosts.iter().map(String::as_str);
     let mut hosts: Vec<String> = Vec::new();
     for host in LOOPBACK_HOSTS.into_iter().chain([own]).chain(more).map(str::to_ascii_lowercase) {
@@ -246,7 +248,7 @@ fn site(origin: &str, args: &UpArgs) -> Result<SiteConfig, Failure> {
     given.insert("origin".to_owned(), json!(origin));
     given.extend(args.preset.iter().map(|preset| ("preset".to_owned(), json!(preset))));
     for text in &args.site {
-        let wrong = |error: String| Failure::usage(format!("--site is {text:?}; {error}"));
+        let wrong = |error: String| CliError::usage(format!("--site is {text:?}; {error}"));
         let (key, value) = assignment::parse(text).map_err(wrong)?;
         if given.contains_key(&key) {
             return Err(wrong(format!("{key} is given already")));
@@ -258,7 +260,7 @@ fn site(origin: &str, args: &UpArgs) -> Result<SiteConfig, Failure> {
         given.insert("first_byte_timeout_ms".to_owned(), json!(timeout_ms));
     }
     definition::read(SITE_NAME, &given.into()).map_err(|faults| {
-        let lines = faults.into_iter().map(|Fault { field, value, remedy }| {
+        let lines = faults.into_iter().map(|SiteFault { field, value, remedy }| {
             let flag = match field.as_str() {
                 "origin" => "--origin",
                 "first_byte_timeout_ms" => "--first-byte-timeout",
@@ -267,7 +269,7 @@ fn site(origin: &str, args: &UpArgs) -> Result<SiteConfig, Failure> {
             };
             format!("{flag} is {value:?}; {remedy}")
         });
-        Failure::usage(lines.collect::<Vec<_>>().join("\n"))
+        CliError::usage(lines.collect::<Vec<_>>().join("\n"))
     })
 }
 

@@ -1,24 +1,24 @@
-//! Whether every port of a plan is free: found by taking each for a moment.
+//! Checks that all ports of a plan are free, by binding each briefly.
 
 use std::net::TcpListener;
 
-use super::plan::Plan;
-use crate::cli::exit::Failure;
+use super::plan::LocalClusterPlan;
+use crate::cli::exit::CliError;
 
-/// Most taken ports that are named.
+/// Most ports in use that the error lists.
 const NAMED_MAX: usize = 2;
 
 /// Checks all listeners of `plan`.
 ///
 /// # Errors
-/// Names the ports that are taken, and whose they were to be.
-pub(super) fn all_free(plan: &Plan) -> Result<(), Failure> {
+/// Lists the ports that are in use, and what each is needed for.
+pub(super) fn check_all_free(plan: &LocalClusterPlan) -> Result<(), CliError> {
     let mut held = Vec::new();
     let mut taken = Vec::new();
-    for (address, whose) in plan.listeners() {
+    for (address, purpose) in plan.listeners() {
         match TcpListener::bind(address) {
             Ok(listener) => held.push(listener),
-            Err(error) => taken.push(format!("port {} ({whose}): {error}", address.port())),
+            Err(error) => taken.push(format!("port {} ({purpose}): {error}", address.port())),
         }
     }
     if taken.is_empty() {
@@ -27,8 +27,8 @@ pub(super) fn all_free(plan: &Plan) -> Result<(), Failure> {
     let more = taken.len().saturating_sub(NAMED_MAX);
     taken.truncate(NAMED_MAX);
     let rest = if more == 0 { String::new() } else { format!("; and {more} more ports") };
-    Err(Failure::run(format!(
-        "{}{rest}\nDoes another `shoal up` run? Stop it, or give this one another --base-port \
+    Err(CliError::run(format!(
+        "{}{rest}\nIs another `shoal up` running? Stop it, or give this one another --base-port \
          (now {}).",
         taken.join("; "),
         plan.base_port
@@ -42,11 +42,12 @@ mod tests {
 
     #[test]
     fn a_taken_port_is_named_with_its_use() {
-        // Below the ports that the system gives to connections, and where nobody else has one.
+        // Below the ephemeral ports, in a range that no other test uses.
         let refused = (17_200..17_500).step_by(10).find_map(|base_port| {
             let holder = TcpListener::bind(("127.0.0.1", base_port)).ok()?;
             let options = UpArgs { base_port: Some(base_port), ..UpArgs::default() };
-            let refused = all_free(&Plan::new(&options, None).unwrap()).unwrap_err();
+            let refused =
+                check_all_free(&LocalClusterPlan::new(&options, None).unwrap()).unwrap_err();
             drop(holder);
             (!refused.text().contains(';')).then_some((base_port, refused))
         });

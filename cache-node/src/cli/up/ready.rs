@@ -1,5 +1,4 @@
-//! Waits until all members are ready, one ends, or the deadline has passed; and later, until no member
-//! runs any more.
+//! Waits for the members of a local cluster to become ready, and later for all of them to exit.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -8,16 +7,16 @@ use futures::future::join_all;
 use http::StatusCode;
 use tokio::net::TcpStream;
 
-use super::children::{Children, DEMO_ORIGIN_NAME};
-use super::plan::Plan;
+use super::children::{ChildProcesses, DEMO_ORIGIN_NAME};
+use super::plan::LocalClusterPlan;
 use crate::admin::{Trust, client};
-use crate::cli::exit::Failure;
+use crate::cli::exit::CliError;
 use crate::clock;
 
 /// Deadline for all members to be ready.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// Deadline for one answer.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// Deadline for one probe.
+const PROBE_DEADLINE: Duration = Duration::from_secs(1);
 /// Pause between two rounds of requests.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 /// How long the cluster may be without any member, so that all of them can be restarted by hand.
@@ -31,13 +30,16 @@ const REASON_CHARS_MAX: usize = 200;
 ///
 /// # Errors
 /// Names the first that ended, or those that are not ready in time, and shows the end of a log.
-pub(super) async fn wait(plan: &Plan, children: &mut Children) -> Result<(), Failure> {
+pub(super) async fn wait(
+    plan: &LocalClusterPlan,
+    children: &mut ChildProcesses,
+) -> Result<(), CliError> {
     let started = clock::monotonic();
     loop {
         let waiting = tokio::select! {
             waiting = find_unready(plan) => waiting,
-            end = children.next_end() => {
-                return Err(Failure::run(format!(
+            end = children.next_exit() => {
+                return Err(CliError::run(format!(
                     "{} ended before it was ready ({}); its log {} ends:\n{}",
                     end.name,
                     end.status,
@@ -49,7 +51,7 @@ pub(super) async fn wait(plan: &Plan, children: &mut Children) -> Result<(), Fai
         let Some((first, _)) = waiting.first() else { return Ok(()) };
         if clock::since(started) >= READY_DEADLINE {
             let all = waiting.iter().map(|(name, reason)| format!("{name} ({reason})"));
-            return Err(Failure::run(format!(
+            return Err(CliError::run(format!(
                 "not ready after {READY_DEADLINE:?}: {}; the log {} ends:\n{}",
                 all.collect::<Vec<_>>().join(", "),
                 children.log(first).display(),
@@ -62,12 +64,12 @@ pub(super) async fn wait(plan: &Plan, children: &mut Children) -> Result<(), Fai
 
 /// Returns once all admin ports have refused connections for [`RESTART_WAIT`]. A member that was
 /// started by hand is no child of this process, so only its port shows that it runs.
-pub(super) async fn wait_until_all_ended(plan: &Plan) {
+pub(super) async fn wait_until_all_ended(plan: &LocalClusterPlan) {
     let mut last_seen = clock::monotonic();
     while clock::since(last_seen) < RESTART_WAIT {
         tokio::time::sleep(CHECK_PAUSE).await;
         let refusals = plan.members().map(|member| async {
-            let connected = tokio::time::timeout(ASK_DEADLINE, TcpStream::connect(member.admin));
+            let connected = tokio::time::timeout(PROBE_DEADLINE, TcpStream::connect(member.admin));
             matches!(connected.await, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
         });
         if join_all(refusals).await.contains(&false) {
@@ -77,10 +79,10 @@ pub(super) async fn wait_until_all_ended(plan: &Plan) {
 }
 
 /// Queries all processes once; returns the names of those that are not ready, with the reason.
-async fn find_unready(plan: &Plan) -> Vec<(String, String)> {
+async fn find_unready(plan: &LocalClusterPlan) -> Vec<(String, String)> {
     let origin = async {
         let connected = TcpStream::connect(plan.demo_origin?);
-        let reason = match tokio::time::timeout(ASK_DEADLINE, connected).await {
+        let reason = match tokio::time::timeout(PROBE_DEADLINE, connected).await {
             Ok(Ok(_)) => return None,
             Ok(Err(error)) => error.to_string(),
             Err(_) => "no connection".to_owned(),
@@ -89,7 +91,8 @@ async fn find_unready(plan: &Plan) -> Vec<(String, String)> {
     };
     let members = join_all(plan.members().map(|member| async {
         let address = member.admin.to_string();
-        let reason = match client::get((&address, &Trust::System), "/readyz", ASK_DEADLINE).await {
+        let reason = match client::get((&address, &Trust::System), "/readyz", PROBE_DEADLINE).await
+        {
             Ok((StatusCode::OK, _)) => return None,
             Ok((_, body)) => {
                 String::from_utf8_lossy(&body).trim().chars().take(REASON_CHARS_MAX).collect()

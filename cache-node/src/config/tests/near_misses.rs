@@ -1,4 +1,4 @@
-//! Files and values as people save and type them.
+//! Tests common variations and mistakes in configuration files.
 
 use std::fs;
 
@@ -22,15 +22,16 @@ fn a_wrong_value_in_a_site_is_named_by_its_whole_path() {
             "site.key is \"v,lang\" (site \"docs\"); write each name",
         ),
     ] {
-        let faults =
-            Written::new().with("name = \"docs\"", &format!("name = \"docs\"\n{line}")).faults();
+        let faults = ConfigFixture::new()
+            .with("name = \"docs\"", &format!("name = \"docs\"\n{line}"))
+            .faults();
         assert!(faults.len() == 1 && faults[0].contains(fault), "{line}: {faults:#?}");
     }
 }
 
 #[test]
-fn a_file_is_the_same_however_it_was_saved() {
-    let written = Written::new();
+fn crlf_bom_and_utf16_files_are_accepted() {
+    let written = ConfigFixture::new();
     let text = written.text.replace('\n', "\r\n");
     let wide = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [text.clone().into_bytes(), format!("\u{feff}{text}").into_bytes(), wide] {
@@ -42,9 +43,9 @@ fn a_file_is_the_same_however_it_was_saved() {
 }
 
 #[test]
-fn values_mean_what_people_mean_by_them() {
+fn common_spellings_of_values_are_accepted() {
     let home = std::env::var("HOME").map(PathBuf::from).unwrap();
-    let written = Written::new()
+    let written = ConfigFixture::new()
         .with("data_dir = \"data\"", "data_dir = \"~/shoal\"")
         .with("insecure = true", "insecure = true\nrepair_after = \"1h30m\"")
         .with("budget = \"1GiB\"", "budget = \"10Gi\"")
@@ -57,7 +58,7 @@ fn values_mean_what_people_mean_by_them() {
 }
 
 #[test]
-fn what_would_be_misread_is_refused() {
+fn misleading_values_are_refused() {
     for (line, changed, fault) in [
         ("data_dir = \"data\"", "data_dir = \"~nobody/a\"", "node.data_dir begins with ~"),
         (
@@ -69,7 +70,7 @@ fn what_would_be_misread_is_refused() {
         ("[edge]", "[edge]\nhealth_path = \"/für\"", "edge.health_path is"),
         ("budget = \"1GiB\"", "budget = \"1,5GiB\"", "store.budget is \"1,5GiB\"; expected a size"),
     ] {
-        let faults = Written::new().with(line, changed).faults();
+        let faults = ConfigFixture::new().with(line, changed).faults();
         assert!(faults.len() == 1 && faults[0].contains(fault), "{changed}: {faults:#?}");
     }
 }

@@ -1,4 +1,4 @@
-//! A node that is to leave while no super-node answers.
+//! Tests draining a node while no super-node answers.
 
 use std::path::Path;
 
@@ -7,7 +7,9 @@ use shoal_proto::wire::v1;
 use shoal_proto::{Freshness, Labels, ObjectHead, ObjectKey};
 
 use super::*;
-use crate::directory::{Directory, DirectoryConfig, Followed, Local, Secret, SitesHere};
+use crate::directory::{
+    Directory, DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint, SitesHook,
+};
 use crate::fetch::{FetchParts, Fetcher};
 use crate::membership::Role;
 use crate::metrics::{DirectoryMetrics, Metrics, OriginMetrics, StoreMetrics, TransferMetrics};
@@ -17,11 +19,11 @@ use crate::store::{Store, StoreConfig};
 use crate::tls::Security;
 use crate::transfer::{Peers, Sealer};
 
-/// For whatever must happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Deadline for events that must happen.
+const DEADLINE: Duration = Duration::from_secs(20);
 const STALLED_SOON: Duration = Duration::from_millis(50);
 
-async fn parts(dir: &Path, tasks: &Tasks) -> Parts {
+async fn parts(dir: &Path, tasks: &Tasks) -> DrainParts {
     let m = Metrics::new().unwrap();
     let config = StoreConfig {
         dir: dir.to_owned(),
@@ -40,13 +42,13 @@ async fn parts(dir: &Path, tasks: &Tasks) -> Parts {
         seeds: Vec::new(),
         fence_position: 0,
         role: watch::channel(Role::Node).1,
-        followed: Followed::default(),
-        secret: Secret::default(),
+        followed: FollowedTier::default(),
+        secret: SecretFingerprint::default(),
     };
-    let local = Local {
+    let local = NodeHooks {
         stats: Arc::new(v1::NodeStats::default),
         held: Arc::new(|_| None),
-        sites: SitesHere { revision: 0, take: Arc::new(|_| true) },
+        sites: SitesHook { revision: 0, apply: Arc::new(|_| true) },
     };
     let metrics = DirectoryMetrics::new(&m).unwrap();
     let directory = Directory::start(alone, &channels, tasks, metrics, local);
@@ -65,7 +67,11 @@ async fn parts(dir: &Path, tasks: &Tasks) -> Parts {
     };
     let fetcher = Fetcher::new(parts, tasks.clone());
     let metrics = DrainMetrics::new(&m).unwrap();
-    Parts { giver: Giver::new(store, directory, fetcher), leaving: Arc::default(), metrics }
+    DrainParts {
+        handoff: HandoffRunner::new(store, directory, fetcher),
+        leaving: Arc::default(),
+        metrics,
+    }
 }
 
 async fn store_one(store: &Arc<Store>) {
@@ -83,41 +89,41 @@ async fn store_one(store: &Arc<Store>) {
     store.begin(head).await.unwrap().finish(0).await.unwrap();
 }
 
-/// The drain's state, once it is so.
+/// Waits until the drain's status satisfies `predicate`, and returns it.
 async fn until(
-    shown: &mut watch::Receiver<DrainStatus>,
-    is_so: impl FnMut(&DrainStatus) -> bool,
+    status: &mut watch::Receiver<DrainStatus>,
+    predicate: impl FnMut(&DrainStatus) -> bool,
 ) -> DrainStatus {
-    tokio::time::timeout(PATIENCE, shown.wait_for(is_so)).await.unwrap().unwrap().clone()
+    tokio::time::timeout(DEADLINE, status.wait_for(predicate)).await.unwrap().unwrap().clone()
 }
 
 #[tokio::test]
-async fn one_that_nobody_hears_of_is_stalled_until_it_is_cancelled() {
+async fn unacknowledged_drain_is_stalled_until_cancelled() {
     let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let parts = parts(dir.path(), &tasks).await;
-    let drain = Drain::stalled_after(STALLED_SOON, parts, &tasks);
-    let mut shown = drain.shown();
+    let drain = DrainHandle::stalled_after(STALLED_SOON, parts, &tasks);
+    let mut shown = drain.status();
     drain.begin();
     let stalled = until(&mut shown, |status| status.stalled).await;
     assert_eq!(stalled.state, "draining");
     assert!(stalled.why.contains("no super-node"), "{}", stalled.why);
     drain.wanted.send_replace(false);
     assert!(!until(&mut shown, |status| status.state == "serving").await.stalled);
-    assert!(tasks.shutdown(PATIENCE).await);
+    assert!(tasks.shutdown(DEADLINE).await);
 }
 
 #[tokio::test]
-async fn one_that_gets_no_further_is_stalled() {
+async fn drain_without_progress_is_stalled() {
     let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let parts = parts(dir.path(), &tasks).await;
-    store_one(&parts.giver.store).await;
+    store_one(&parts.handoff.store).await;
     let (show, mut shown) = watch::channel(DrainStatus::new("draining", ""));
-    let mut worker = Worker { parts, show, stalled_after: STALLED_SOON };
+    let mut worker = DrainWorker { parts, status_sender, stalled_after: STALLED_SOON };
     let stalled = tokio::select! {
-        () = worker.give() => panic!("nobody took it"),
+        () = worker.hand_off_all() => panic!("the handoff cannot finish"),
         stalled = until(&mut shown, |status| status.stalled) => stalled,
     };
     assert_eq!((stalled.state.as_str(), stalled.objects_left), ("draining", 1));
-    assert!(stalled.why.contains("who else holds"), "{}", stalled.why);
-    assert!(tasks.shutdown(PATIENCE).await);
+    assert!(stalled.why.contains("other holders"), "{}", stalled.why);
+    assert!(tasks.shutdown(DEADLINE).await);
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariants: a definition is checked, by itself and together with all others, before a change is
 //! proposed. The change applies only to the table against which it was checked. Several sites are
-//! written in one change or not at all. A caller takes clients only from sites that it may change.
+//! written in one change or not at all. A caller can take over hosts only from sites that it may
+//! change.
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
@@ -10,19 +11,19 @@ use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
 use crate::admin::tokens::Target;
-use crate::admin::{Call, ControlError};
-use crate::config::definition::{self, Fault};
-use crate::node::calls::{Answer, TierCalls, check_count};
+use crate::admin::{ControlCall, ControlError};
+use crate::config::definition::{self, SiteFault};
+use crate::node::calls::{CallResult, TierCalls, check_count};
 use crate::policy::ownership::find_owner;
 use crate::policy::site::{SiteConfig, Sites};
 
-/// Attempts of a change while others change the table.
+/// Most attempts at a change while others keep changing the table.
 const TRIES_MAX: usize = 8;
 
 /// A site to be written.
-struct Wanted {
+struct SiteWrite {
     config: SiteConfig,
-    kept: Vec<u8>,
+    encoded: Vec<u8>,
     /// The revision that the caller expects.
     expected: Option<u64>,
 }
@@ -30,28 +31,28 @@ struct Wanted {
 /// The body of `PUT /v1/sites`, which accepts the response of `GET /v1/sites`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Several {
+struct SiteListBody {
     sites: Vec<Map<String, Value>>,
     #[serde(default, rename = "revision")]
     _revision: Value,
 }
 
 impl TierCalls {
-    pub(in crate::node) async fn list(self, _: Call) -> Answer {
+    pub(in crate::node) async fn list(self, _: ControlCall) -> CallResult {
         let table = self.read_sites().await?;
-        let sites: Vec<_> = table.sites.iter().map(show).collect();
+        let sites: Vec<_> = table.sites.iter().map(site_to_json).collect();
         Ok(json!({ "revision": table.revision.to_string(), "sites": sites }))
     }
 
-    pub(in crate::node) async fn get(self, call: Call) -> Answer {
+    pub(in crate::node) async fn get(self, call: ControlCall) -> CallResult {
         let table = self.read_sites().await?;
-        find(&table, call.name()).map(show).ok_or_else(|| unknown(call.name()))
+        find(&table, call.name()).map(site_to_json).ok_or_else(|| unknown_site_error(call.name()))
     }
 
-    pub(in crate::node) async fn set(self, call: Call) -> Answer {
+    pub(in crate::node) async fn set(self, call: ControlCall) -> CallResult {
         let name = call.name();
-        call.allow(Target::Site(name))?;
-        let wanted = Wanted::read(name, &call.body, expected(&call)?)?;
+        call.authorize(Target::Site(name))?;
+        let wanted = SiteWrite::read(name, &call.body, expected_revision(&call)?)?;
         let (mut answer, written) = self.write(&[wanted], &call).await?;
         for one in written {
             for key in ["revision", "created"] {
@@ -61,17 +62,17 @@ impl TierCalls {
         Ok(answer)
     }
 
-    pub(in crate::node) async fn set_several(self, call: Call) -> Answer {
-        let Several { sites, .. } = call.read()?;
+    pub(in crate::node) async fn set_several(self, call: ControlCall) -> CallResult {
+        let SiteListBody { sites, .. } = call.parse_body()?;
         check_count(sites.len(), SITES_MAX, "sites")?;
         let (mut wanted, mut faults) = (Vec::with_capacity(sites.len()), Vec::new());
         for mut site in sites {
             let name = site.get("name").and_then(Value::as_str).unwrap_or_default().to_owned();
-            call.allow(Target::Site(&name))?;
+            call.authorize(Target::Site(&name))?;
             for answered in ["revision", "source"] {
                 site.remove(answered);
             }
-            match Wanted::read(&name, &Value::Object(site), None) {
+            match SiteWrite::read(&name, &Value::Object(site), None) {
                 Ok(site) => wanted.push(site),
                 Err(fault) => faults.push(fault),
             }
@@ -86,12 +87,12 @@ impl TierCalls {
         Ok(answer)
     }
 
-    pub(in crate::node) async fn remove(self, call: Call) -> Answer {
+    pub(in crate::node) async fn remove(self, call: ControlCall) -> CallResult {
         let name = call.name();
-        call.allow(Target::Site(name))?;
-        let expected = expected(&call)?;
+        call.authorize(Target::Site(name))?;
+        let expected = expected_revision(&call)?;
         let delete = |table: &v1::SiteTable| {
-            let known = find(table, name).ok_or_else(|| unknown(name))?;
+            let known = find(table, name).ok_or_else(|| unknown_site_error(name))?;
             check_revision(name, Some(known), expected)?;
             Ok((Vec::new(), vec![name.to_owned()]))
         };
@@ -102,21 +103,21 @@ impl TierCalls {
             revision = reply.revision,
             "site deleted"
         );
-        Ok(applied(reply))
+        Ok(applied_response(reply))
     }
 
-    /// Writes sites in one change. Returns the answer, and what it says of each site.
+    /// Writes sites in one change. Returns the response, and the result for each site.
     async fn write(
         &self,
-        wanted: &[Wanted],
-        call: &Call,
+        wanted: &[SiteWrite],
+        call: &ControlCall,
     ) -> Result<(Value, Vec<Value>), ControlError> {
         let put = |table: &v1::SiteTable| {
             let mut changed = Vec::new();
             for site in wanted {
                 let known = find(table, &site.config.name);
                 check_revision(&site.config.name, known, site.expected)?;
-                if known.is_none_or(|known| known.definition != site.kept) {
+                if known.is_none_or(|known| known.definition != site.encoded) {
                     changed.push(site);
                 }
             }
@@ -126,7 +127,7 @@ impl TierCalls {
             }
             let put = changed.iter().map(|site| v1::SiteDefinition {
                 name: site.config.name.clone(),
-                definition: site.kept.clone().into(),
+                definition: site.encoded.clone().into(),
                 source: SiteSource::Call.into(),
                 position: 0,
             });
@@ -137,17 +138,17 @@ impl TierCalls {
         let written = wanted.iter().map(|site| {
             let name = &site.config.name;
             let known = find(&table, name);
-            let same = known.filter(|known| known.definition == site.kept);
+            let same = known.filter(|known| known.definition == site.encoded);
             let revision = same.map_or(reply.revision, |known| known.position);
             let created = known.is_none();
             tracing::info!(caller, site = name, revision, created, "site set");
             json!({ "name": name, "revision": revision.to_string(), "created": created })
         });
         let written = written.collect();
-        Ok((applied(reply), written))
+        Ok((applied_response(reply), written))
     }
 
-    /// Proposes the sites to put and to drop that `plan` derives from the current table; again if
+    /// Proposes the sites to put and to drop that `plan` derives from the current table; retries if
     /// others have changed the table meanwhile.
     async fn change(
         &self,
@@ -161,11 +162,11 @@ impl TierCalls {
             if !reply.refused {
                 return Ok((table, reply));
             }
-            // A change that is refused for its own table exceeds a limit.
+            // If the table was unchanged, the change was refused because it exceeds a limit.
             if table.revision == reply.revision {
                 let remedy = format!(
-                    "delete one, or write less: at most {SITES_MAX} sites of {SITES_BYTES_MAX} \
-                     bytes in all"
+                    "delete one, or shorten their definitions: at most {SITES_MAX} sites of \
+                     {SITES_BYTES_MAX} bytes in all"
                 );
                 return Err(ControlError::conflict("the index takes no more sites", remedy));
             }
@@ -177,20 +178,21 @@ impl TierCalls {
             }
             table = current;
         }
-        Err(ControlError::unavailable("others changed sites all the time", "try again"))
+        Err(ControlError::unavailable("the sites kept changing concurrently", "try again"))
     }
 }
 
-impl Wanted {
+impl SiteWrite {
     fn read(name: &str, definition: &Value, expected: Option<u64>) -> Result<Self, ControlError> {
-        let config = definition::read(name, definition).map_err(|faults| invalid(name, &faults))?;
-        let kept = definition::kept(&config);
-        if kept.len() > SITE_BYTES_MAX {
-            let message = format!("site {name:?} takes {} bytes", kept.len());
+        let config = definition::read(name, definition)
+            .map_err(|faults| invalid_site_error(name, &faults))?;
+        let encoded = definition::encode_stored(&config);
+        if encoded.len() > SITE_BYTES_MAX {
+            let message = format!("site {name:?} takes {} bytes", encoded.len());
             let remedy = format!("write a definition of at most {SITE_BYTES_MAX} bytes");
             return Err(ControlError::invalid(message, remedy));
         }
-        Ok(Self { config, kept, expected })
+        Ok(Self { config, encoded, expected })
     }
 }
 
@@ -214,9 +216,9 @@ fn find_commit(change: &v1::ChangeSites, current: &v1::SiteTable) -> Option<u64>
     positions.all(|other| other == Some(position)).then_some(position)
 }
 
-fn show(site: &v1::SiteDefinition) -> Value {
-    let mut keys = match definition::read_kept(&site.name, &site.definition) {
-        Ok(config) => definition::whole(&config),
+fn site_to_json(site: &v1::SiteDefinition) -> Value {
+    let mut keys = match definition::decode_stored(&site.name, &site.definition) {
+        Ok(config) => definition::all_keys(&config),
         // Written by another version: shown as it is.
         Err(_) => serde_json::from_slice::<Map<_, _>>(&site.definition).unwrap_or_default(),
     };
@@ -227,7 +229,7 @@ fn show(site: &v1::SiteDefinition) -> Value {
     Value::Object(keys)
 }
 
-fn applied(reply: v1::ChangeSitesReply) -> Value {
+fn applied_response(reply: v1::ChangeSitesReply) -> Value {
     let v1::SitesAppliedReply { applied_on, waiting_for } = reply.applied.unwrap_or_default();
     json!({
         "revision": reply.revision.to_string(),
@@ -237,10 +239,10 @@ fn applied(reply: v1::ChangeSitesReply) -> Value {
 }
 
 /// The revision in the call's query.
-fn expected(call: &Call) -> Result<Option<u64>, ControlError> {
+fn expected_revision(call: &ControlCall) -> Result<Option<u64>, ControlError> {
     let Some(text) = call.parameter("expect")? else { return Ok(None) };
     text.parse().map(Some).map_err(|_| {
-        let remedy = "write the revision that GET /v1/sites/NAME says, or 0 for a site to be made";
+        let remedy = "write the revision that GET /v1/sites/NAME shows, or 0 to create a site";
         ControlError::invalid(format!("expect is {text:?}"), remedy)
     })
 }
@@ -257,38 +259,40 @@ fn check_revision(
     }
     let message = match revision {
         0 => format!("there is no site {name:?}"),
-        revision => format!("site {name:?} is of revision {revision}"),
+        revision => format!("site {name:?} is at revision {revision}"),
     };
-    Err(ControlError::conflict(message, format!("look at it again: GET /v1/sites/{name}")))
+    Err(ControlError::conflict(message, format!("read it again: GET /v1/sites/{name}")))
 }
 
 /// Checks that the changed sites are compatible with each other and with all others.
-fn check_together(table: &v1::SiteTable, changed: &[&Wanted]) -> Result<(), ControlError> {
+fn check_together(table: &v1::SiteTable, changed: &[&SiteWrite]) -> Result<(), ControlError> {
     let is_changed = |name: &str| changed.iter().any(|site| site.config.name == name);
     let mut configs = Vec::with_capacity(table.sites.len() + changed.len());
     for other in table.sites.iter().filter(|other| !is_changed(&other.name)) {
-        configs.push(definition::read_kept(&other.name, &other.definition).map_err(|_| {
-            let message = format!("site {:?} is of a newer version than this member", other.name);
-            ControlError::unavailable(message, "ask a member of the newest version")
+        configs.push(definition::decode_stored(&other.name, &other.definition).map_err(|_| {
+            let message =
+                format!("site {:?} was written by a newer version than this member's", other.name);
+            ControlError::unavailable(message, "call a member of the newest version")
         })?);
     }
-    for Wanted { config: site, .. } in changed {
+    for SiteWrite { config: site, .. } in changed {
         let taken = |host: &String| {
             let same = |other: &String| other.eq_ignore_ascii_case(host);
             let owner = configs.iter().find(|other| other.hosts.iter().any(same))?;
-            let remedy = format!("it is site {:?}'s; a host belongs to one site", owner.name);
-            Some(Fault { field: "hosts".to_owned(), value: host.clone(), remedy })
+            let remedy =
+                format!("site {:?} already has it; a host belongs to one site", owner.name);
+            Some(SiteFault { field: "hosts".to_owned(), value: host.clone(), remedy })
         };
         let faults: Vec<_> = site.hosts.iter().filter_map(taken).collect();
         if !faults.is_empty() {
-            return Err(invalid(&site.name, &faults));
+            return Err(invalid_site_error(&site.name, &faults));
         }
         configs.push(site.clone());
     }
     Sites::new(configs).map(|_| ()).map_err(|errors| {
         let site = errors.first().map(|error| error.site.clone()).unwrap_or_default();
-        let faults: Vec<_> = errors.into_iter().map(Fault::from).collect();
-        invalid(&site, &faults)
+        let faults: Vec<_> = errors.into_iter().map(SiteFault::from).collect();
+        invalid_site_error(&site, &faults)
     })
 }
 
@@ -296,8 +300,8 @@ fn check_together(table: &v1::SiteTable, changed: &[&Wanted]) -> Result<(), Cont
 /// that a site has already is its own, so overlaps that an administrator made remain valid.
 fn check_takeover(
     table: &v1::SiteTable,
-    changed: &[&Wanted],
-    call: &Call,
+    changed: &[&SiteWrite],
+    call: &ControlCall,
 ) -> Result<(), ControlError> {
     /// The part of a definition that every version can read.
     #[derive(Default, Deserialize)]
@@ -311,10 +315,10 @@ fn check_takeover(
     let stored: Vec<_> = stored.collect();
     let patterns =
         stored.iter().flat_map(|(name, hosts)| hosts.iter().map(|host| (*name, host.as_str())));
-    for Wanted { config: site, .. } in changed {
+    for SiteWrite { config: site, .. } in changed {
         for host in &site.hosts {
             let Some((owner, pattern)) = find_owner(host, patterns.clone()) else { continue };
-            call.allow(Target::Site(owner)).map_err(|mut error| {
+            call.authorize(Target::Site(owner)).map_err(|mut error| {
                 error.message = format!(
                     "site {:?}: the host {host:?} would take clients from site {owner:?}, which \
                      has {pattern:?}, and token {:?} may not change that site",
@@ -332,15 +336,20 @@ fn check_takeover(
     Ok(())
 }
 
-fn invalid(name: &str, faults: &[Fault]) -> ControlError {
-    let told = |tell: fn(&Fault) -> String| faults.iter().map(tell).collect::<Vec<_>>().join("; ");
-    let message = told(|fault| format!("{} is {}", fault.field, fault.value));
-    let remedy = told(|fault| format!("{}: {}", fault.field, fault.remedy));
+fn invalid_site_error(name: &str, faults: &[SiteFault]) -> ControlError {
+    let join = |describe: fn(&SiteFault) -> String| {
+        faults.iter().map(describe).collect::<Vec<_>>().join("; ")
+    };
+    let message = join(|fault| format!("{} is {}", fault.field, fault.value));
+    let remedy = join(|fault| format!("{}: {}", fault.field, fault.remedy));
     ControlError::invalid(format!("site {name:?}: {message}"), remedy)
 }
 
-fn unknown(name: &str) -> ControlError {
-    ControlError::not_found(format!("there is no site {name:?}"), "`shoal site list` has them all")
+fn unknown_site_error(name: &str) -> ControlError {
+    ControlError::not_found(
+        format!("there is no site {name:?}"),
+        "`shoal site list` shows all sites",
+    )
 }
 
 #[cfg(test)]

@@ -9,14 +9,14 @@ use shoal_proto::wire::v1::{self, SiteSource};
 use crate::files::{self, PLAIN_MODE};
 
 #[derive(Serialize, Deserialize)]
-struct Table {
+struct StoredSiteTable {
     revision: u64,
-    sites: Vec<Site>,
-    removed: Vec<Removed>,
+    sites: Vec<StoredSiteEntry>,
+    removed: Vec<StoredRemoval>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Site {
+struct StoredSiteEntry {
     name: String,
     position: u64,
     file: bool,
@@ -24,7 +24,7 @@ struct Site {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Removed {
+struct StoredRemoval {
     name: String,
     position: u64,
 }
@@ -34,14 +34,14 @@ pub(super) fn read(path: &Path) -> Result<Option<v1::SiteTable>, String> {
     let Some(text) = files::read_small(path).map_err(|error| error.to_string())? else {
         return Ok(None);
     };
-    let table: Table = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-    let site = |Site { name, position, file, definition }| v1::SiteDefinition {
+    let table: StoredSiteTable = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let site = |StoredSiteEntry { name, position, file, definition }| v1::SiteDefinition {
         name,
         definition: definition.to_string().into_bytes().into(),
         source: if file { SiteSource::File } else { SiteSource::Call }.into(),
         position,
     };
-    let removed = |Removed { name, position }| v1::RemovedSite { name, position };
+    let removed = |StoredRemoval { name, position }| v1::RemovedSite { name, position };
     Ok(Some(v1::SiteTable {
         revision: table.revision,
         sites: table.sites.into_iter().map(site).collect(),
@@ -51,7 +51,7 @@ pub(super) fn read(path: &Path) -> Result<Option<v1::SiteTable>, String> {
 
 /// Replaces the table.
 pub(super) fn write(path: &Path, table: v1::SiteTable) -> Result<(), String> {
-    let site = |site: v1::SiteDefinition| Site {
+    let site = |site: v1::SiteDefinition| StoredSiteEntry {
         file: site.source() == SiteSource::File,
         name: site.name,
         position: site.position,
@@ -59,12 +59,12 @@ pub(super) fn write(path: &Path, table: v1::SiteTable) -> Result<(), String> {
         definition: serde_json::from_slice(&site.definition)
             .unwrap_or_else(|_| String::from_utf8_lossy(&site.definition).into_owned().into()),
     };
-    let removed = |v1::RemovedSite { name, position }| Removed { name, position };
-    let table = Table {
+    let removed = |v1::RemovedSite { name, position }| StoredRemoval { name, position };
+    let table = StoredSiteTable {
         revision: table.revision,
         sites: table.sites.into_iter().map(site).collect(),
         removed: table.removed.into_iter().map(removed).collect(),
     };
     let text = serde_json::to_vec(&table).map_err(|error| error.to_string())?;
-    files::write_whole(path, &text, PLAIN_MODE).map_err(|error| error.to_string())
+    files::write_atomically(path, &text, PLAIN_MODE).map_err(|error| error.to_string())
 }

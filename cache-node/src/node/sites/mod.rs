@@ -1,6 +1,6 @@
-//! The sites that this node serves: those of the index, as received by its session; the last known
-//! ones if the tier is unreachable at the start; and sites of the node's file that the index has
-//! never known, until it does.
+//! Maintains the sites that this node serves: those of the index, as received by its session; the
+//! last known ones if the tier is unreachable at the start; and sites of the node's file that were
+//! never in the index.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -28,11 +28,11 @@ use shoal_proto::ErrorKind;
 use shoal_proto::wire::v1::{self, SiteSource};
 use tokio::sync::watch;
 
-use served::{Notice, Served};
+use served::{ServedSites, SiteNotice};
 
 use crate::config::definition;
 use crate::current::Current;
-use crate::directory::{Directory, SitesHere};
+use crate::directory::{Directory, SitesHook};
 use crate::metrics::SiteMetrics;
 use crate::policy::site::{SiteConfig, Sites};
 use crate::tasks;
@@ -48,16 +48,16 @@ pub(super) struct SiteKeeper {
     /// The sites of the configuration file.
     file: Vec<SiteConfig>,
     path: PathBuf,
-    state: Mutex<State>,
-    taken: watch::Sender<u64>,
+    state: Mutex<SiteKeeperState>,
+    applied: watch::Sender<u64>,
     metrics: SiteMetrics,
 }
 
-struct State {
+struct SiteKeeperState {
     table: v1::SiteTable,
-    served: Served,
+    served: ServedSites,
     /// Messages that were already logged.
-    told: BTreeSet<Notice>,
+    logged: BTreeSet<SiteNotice>,
 }
 
 impl SiteKeeper {
@@ -73,18 +73,18 @@ impl SiteKeeper {
         let read = tasks::blocking("sites", move || disk::read(&reading)).await;
         let table = read.map_err(|lost| lost.to_string()).flatten().unwrap_or_else(|error| {
             let path = path.display();
-            tracing::warn!(%path, error, "the last known sites cannot be read: begun without");
+            tracing::warn!(%path, error, "cannot read the last known sites; starting without them");
             None
         });
         let table = table.unwrap_or_default();
-        let served = served::of(&table, &file, &[]);
+        let served = served::resolve(&table, &file, &[]);
         let current = Arc::new(Current::new(served.sites.clone()));
         let revision = table.revision;
-        let state = Mutex::new(State { table, served, told: BTreeSet::new() });
-        let taken = watch::Sender::new(revision);
-        let keeper = Self { current, file, path, state, taken, metrics };
-        keeper.count_for(&keeper.state.lock().served);
-        tracing::info!(revision, count = keeper.state.lock().served.configs.len(), "sites known");
+        let state = Mutex::new(SiteKeeperState { table, served, logged: BTreeSet::new() });
+        let applied = watch::Sender::new(revision);
+        let keeper = Self { current, file, path, state, applied, metrics };
+        keeper.update_site_metrics(&keeper.state.lock().served);
+        tracing::info!(revision, count = keeper.state.lock().served.configs.len(), "loaded sites");
         Arc::new(keeper)
     }
 
@@ -93,11 +93,11 @@ impl SiteKeeper {
         Arc::clone(&self.current)
     }
 
-    /// Receives tables from the session with the tier.
-    pub(super) fn here(self: &Arc<Self>) -> SitesHere {
+    /// The handle through which the session with the tier delivers tables.
+    pub(super) fn session_handle(self: &Arc<Self>) -> SitesHook {
         let keeper = Arc::clone(self);
         let revision = keeper.state.lock().table.revision;
-        SitesHere { revision, take: Arc::new(move |table| keeper.take(table)) }
+        SitesHook { revision, apply: Arc::new(move |table| keeper.apply(table)) }
     }
 
     /// When a tier's sites were last written to disk, in Unix microseconds; `None` if never.
@@ -109,37 +109,37 @@ impl SiteKeeper {
     }
 
     /// Counts requests per site from now on.
-    fn count_for(&self, served: &Served) {
-        self.metrics.keep(served.sites.iter().flat_map(|site| site.labels()));
+    fn update_site_metrics(&self, served: &ServedSites) {
+        self.metrics.set_sites(served.sites.iter().flat_map(|site| site.labels()));
     }
 
     /// Serves `table` from now on; returns whether all of it can be served.
-    fn take(&self, table: v1::SiteTable) -> bool {
+    fn apply(&self, table: v1::SiteTable) -> bool {
         let mut state = self.state.lock();
-        let served = served::of(&table, &self.file, &state.served.configs);
-        self.count_for(&served);
+        let served = served::resolve(&table, &self.file, &state.served.configs);
+        self.update_site_metrics(&served);
         self.current.set(served.sites.clone());
         let revision = table.revision;
-        tracing::info!(revision, count = served.configs.len(), "sites taken in");
+        tracing::info!(revision, count = served.configs.len(), "applied site configuration");
         for notice in &served.notices {
-            if state.told.insert(notice.clone()) {
-                notice.tell();
+            if state.logged.insert(notice.clone()) {
+                notice.log();
             }
         }
-        let whole = served.is_whole;
-        *state = State { table, served, told: std::mem::take(&mut state.told) };
+        let is_complete = served.is_complete;
+        *state = SiteKeeperState { table, served, logged: std::mem::take(&mut state.logged) };
         drop(state);
-        self.taken.send_replace(revision);
-        whole
+        self.applied.send_replace(revision);
+        is_complete
     }
 
     /// Writes the newest table to disk, and adds to the index the sites that only the file has,
     /// while it is polled.
-    pub(super) async fn keep(self: Arc<Self>, directory: Arc<Directory>) {
-        directory.welcomed().await;
-        let mut taken = self.taken.subscribe();
+    pub(super) async fn persist_and_seed(self: Arc<Self>, directory: Arc<Directory>) {
+        directory.wait_until_accepted().await;
+        let mut applied = self.applied.subscribe();
         loop {
-            taken.borrow_and_update();
+            applied.borrow_and_update();
             self.write().await;
             let seeded = async {
                 while !self.seed(&directory).await {
@@ -148,7 +148,7 @@ impl SiteKeeper {
                 std::future::pending::<()>().await;
             };
             tokio::select! {
-                Ok(()) = taken.changed() => {}
+                Ok(()) = applied.changed() => {}
                 () = seeded => {}
             }
         }
@@ -162,7 +162,7 @@ impl SiteKeeper {
         let written = tasks::blocking("sites", move || disk::write(&path, table)).await;
         if let Err(error) = written.map_err(|lost| lost.to_string()).flatten() {
             let path = self.path.display();
-            tracing::error!(%path, error, "the sites could not be kept: a start without the tier has older ones");
+            tracing::error!(%path, error, "cannot save the sites; a start without the tier will use older ones");
         }
     }
 
@@ -179,22 +179,30 @@ impl SiteKeeper {
         let (names, put) = (names.join(", "), pending.iter().map(seed).collect());
         match directory.change_sites(v1::ChangeSites { base, put, drop: Vec::new() }).await {
             Ok(reply) if !reply.refused => {
-                tracing::info!(names, revision = reply.revision, "the index has the file's sites");
+                tracing::info!(
+                    names,
+                    revision = reply.revision,
+                    "added the file's sites to the index"
+                );
                 true
             }
-            // Somebody else was faster: the session receives the current table.
+            // Another change came first: the session will receive the current table.
             Ok(reply) if reply.revision != base => false,
             Ok(_) => {
-                tracing::error!(names, "the index takes no more sites: this node alone has these");
+                tracing::error!(
+                    names,
+                    "the index takes no more sites: only this node serves these"
+                );
                 true
             }
             Err(error) => {
-                let notice = Notice::Refused { sites: names, why: error.message.clone() };
-                if error.kind == ErrorKind::Invalid && self.state.lock().told.insert(notice.clone())
+                let notice = SiteNotice::Refused { sites: names, why: error.message.clone() };
+                if error.kind == ErrorKind::Invalid
+                    && self.state.lock().logged.insert(notice.clone())
                 {
-                    notice.tell();
+                    notice.log();
                 }
-                tracing::debug!(%error, "the index could not be told of the file's sites");
+                tracing::debug!(%error, "cannot add the file's sites to the index");
                 false
             }
         }
@@ -203,14 +211,14 @@ impl SiteKeeper {
 
 /// Returns the paths of the settings that this version cannot read.
 pub(super) fn find_unreadable(site: &v1::SiteDefinition) -> Vec<String> {
-    let faults = definition::read_kept(&site.name, &site.definition).err().unwrap_or_default();
+    let faults = definition::decode_stored(&site.name, &site.definition).err().unwrap_or_default();
     faults.into_iter().map(|fault| fault.field).collect()
 }
 
 fn seed(site: &SiteConfig) -> v1::SiteDefinition {
     v1::SiteDefinition {
         name: site.name.clone(),
-        definition: definition::kept(site).into(),
+        definition: definition::encode_stored(site).into(),
         source: SiteSource::File.into(),
         position: 0,
     }

@@ -10,20 +10,20 @@ use crate::policy::site::{SiteConfig, Sites};
 
 /// The served sites.
 #[derive(Debug)]
-pub(super) struct Served {
+pub(super) struct ServedSites {
     pub(super) sites: Sites,
     /// The same sites as configured.
     pub(super) configs: Vec<SiteConfig>,
     /// Sites of the file that the index has never known: they are to be added to it.
     pub(super) pending: Vec<SiteConfig>,
     /// Whether every site of the table is served as defined there.
-    pub(super) is_whole: bool,
-    pub(super) notices: BTreeSet<Notice>,
+    pub(super) is_complete: bool,
+    pub(super) notices: BTreeSet<SiteNotice>,
 }
 
 /// Something that the node's operator should know.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Notice {
+pub(super) enum SiteNotice {
     /// The file has another definition of a site, which does not apply.
     Differs { site: String, position: u64 },
     /// The file has a site that was deleted from the index.
@@ -36,26 +36,26 @@ pub(super) enum Notice {
     Refused { sites: String, why: String },
 }
 
-impl Notice {
+impl SiteNotice {
     /// Logs the message.
-    pub(super) fn tell(&self) {
+    pub(super) fn log(&self) {
         match self {
             Self::Differs { site, position } => tracing::warn!(
                 site,
                 position,
-                "the file's site differs from the index's, which counts: change it with \
-                 `shoal site set`"
+                "the file's site differs from the index's, which takes precedence: change it \
+                 with `shoal site set`"
             ),
             Self::Deleted { site, position } => tracing::warn!(
                 site,
                 position,
-                "the file's site was deleted from the index, and the file does not bring it back: \
-                 `shoal site set` does"
+                "the file's site was deleted from the index, and is not served: restore it with \
+                 `shoal site set`"
             ),
             Self::Clashes { site, host } => tracing::error!(
                 site,
                 host,
-                "a host of the file's site is another site's in the index: the file's is not served"
+                "the file's site is not served: its host belongs to another site in the index"
             ),
             Self::Refused { sites, why } => tracing::error!(
                 sites,
@@ -65,26 +65,30 @@ impl Notice {
             Self::Unreadable { site, why } => tracing::error!(
                 site,
                 why,
-                "a site of the index cannot be read by this version: its last definition stands"
+                "a site of the index cannot be read by this version: keeping its last definition"
             ),
         }
     }
 }
 
 /// The sites to serve for `table` and `file`; `before` was served until now.
-pub(super) fn of(table: &v1::SiteTable, file: &[SiteConfig], before: &[SiteConfig]) -> Served {
+pub(super) fn resolve(
+    table: &v1::SiteTable,
+    file: &[SiteConfig],
+    before: &[SiteConfig],
+) -> ServedSites {
     let mut notices = BTreeSet::new();
-    let mut is_whole = true;
+    let mut is_complete = true;
     let mut configs = Vec::with_capacity(table.sites.len() + file.len());
     for site in &table.sites {
-        match definition::read_kept(&site.name, &site.definition) {
+        match definition::decode_stored(&site.name, &site.definition) {
             Ok(config) => configs.push(config),
             Err(faults) => {
-                is_whole = false;
+                is_complete = false;
                 let why: Vec<_> =
                     faults.iter().map(|f| format!("{}: {}", f.field, f.remedy)).collect();
                 let why = why.join("; ");
-                notices.insert(Notice::Unreadable { site: site.name.clone(), why });
+                notices.insert(SiteNotice::Unreadable { site: site.name.clone(), why });
                 configs.extend(before.iter().find(|old| old.name == site.name).cloned());
             }
         }
@@ -98,11 +102,11 @@ pub(super) fn of(table: &v1::SiteTable, file: &[SiteConfig], before: &[SiteConfi
         let clash = hosts_of(site).find(|host| hosts.contains(host));
         let notice = match (known, removed, clash) {
             (Some(_), ..) if configs.contains(site) => continue,
-            (Some(known), ..) => Notice::Differs { site: name(), position: known.position },
+            (Some(known), ..) => SiteNotice::Differs { site: name(), position: known.position },
             (None, Some(removed), _) => {
-                Notice::Deleted { site: name(), position: removed.position }
+                SiteNotice::Deleted { site: name(), position: removed.position }
             }
-            (None, None, Some(host)) => Notice::Clashes { site: name(), host },
+            (None, None, Some(host)) => SiteNotice::Clashes { site: name(), host },
             (None, None, None) => {
                 pending.push(site.clone());
                 continue;
@@ -114,12 +118,12 @@ pub(super) fn of(table: &v1::SiteTable, file: &[SiteConfig], before: &[SiteConfi
     let sites = match Sites::new(configs.clone()) {
         Ok(sites) => sites,
         Err(_) => {
-            is_whole = false;
-            configs = fitting(configs, &mut notices);
+            is_complete = false;
+            configs = drop_conflicting(configs, &mut notices);
             Sites::new(configs.clone()).unwrap_or_default()
         }
     };
-    Served { sites, configs, pending, is_whole, notices }
+    ServedSites { sites, configs, pending, is_complete, notices }
 }
 
 fn hosts_of(site: &SiteConfig) -> impl Iterator<Item = String> {
@@ -127,14 +131,17 @@ fn hosts_of(site: &SiteConfig) -> impl Iterator<Item = String> {
 }
 
 /// Drops sites that conflict with earlier ones, which only a faulty writer can cause.
-fn fitting(configs: Vec<SiteConfig>, notices: &mut BTreeSet<Notice>) -> Vec<SiteConfig> {
+fn drop_conflicting(
+    configs: Vec<SiteConfig>,
+    notices: &mut BTreeSet<SiteNotice>,
+) -> Vec<SiteConfig> {
     let mut fitting: Vec<SiteConfig> = Vec::with_capacity(configs.len());
     for config in configs {
         fitting.push(config);
         if let Err(errors) = Sites::new(fitting.clone()) {
             let why = errors.first().map(ToString::to_string).unwrap_or_default();
             let site = fitting.pop().map(|site| site.name).unwrap_or_default();
-            notices.insert(Notice::Unreadable { site, why });
+            notices.insert(SiteNotice::Unreadable { site, why });
         }
     }
     fitting

@@ -1,4 +1,4 @@
-//! What a node serves of index and file, and what it keeps.
+//! Tests which sites of index and file a node serves, and what it persists.
 
 use super::*;
 use crate::metrics::Metrics;
@@ -27,14 +27,14 @@ fn names(sites: &[SiteConfig]) -> Vec<&str> {
 }
 
 #[test]
-fn where_file_and_index_differ_the_index_counts() {
+fn index_overrides_the_file() {
     let file = [site("docs", "old.test"), site("apt", "apt.test"), site("gone", "gone.test")];
-    let served = served::of(&v1::SiteTable::default(), &file, &[]);
-    assert_eq!(names(&served.pending), ["docs", "apt", "gone"], "nothing is known yet");
+    let served = served::resolve(&v1::SiteTable::default(), &file, &[]);
+    assert_eq!(names(&served.pending), ["docs", "apt", "gone"], "the index has no sites yet");
     assert!(served.sites.find("old.test").is_some());
 
     let known = table(&[indexed("docs", "new.test", 7)], &[("gone", 9)]);
-    let served = served::of(&known, &file, &[]);
+    let served = served::resolve(&known, &file, &[]);
     assert_eq!(
         (names(&served.configs), names(&served.pending)),
         (vec!["docs", "apt"], vec!["apt"])
@@ -42,41 +42,43 @@ fn where_file_and_index_differ_the_index_counts() {
     assert!(served.sites.find("old.test").is_none() && served.sites.find("new.test").is_some());
     let notices: Vec<_> = served.notices.into_iter().collect();
     let (docs, gone) = ("docs".to_owned(), "gone".to_owned());
-    let expected =
-        [Notice::Differs { site: docs, position: 7 }, Notice::Deleted { site: gone, position: 9 }];
+    let expected = [
+        SiteNotice::Differs { site: docs, position: 7 },
+        SiteNotice::Deleted { site: gone, position: 9 },
+    ];
     assert_eq!(notices, expected);
-    assert!(served.is_whole);
+    assert!(served.is_complete);
 
-    let same = served::of(&table(&[indexed("docs", "old.test", 7)], &[]), &file[..1], &[]);
+    let same = served::resolve(&table(&[indexed("docs", "old.test", 7)], &[]), &file[..1], &[]);
     assert!(same.notices.is_empty() && same.pending.is_empty());
 }
 
 #[test]
-fn a_host_of_the_file_that_another_site_has_is_not_served_twice() {
+fn file_site_with_a_taken_host_is_not_served() {
     let known = table(&[indexed("docs", "Docs.test", 7)], &[]);
-    let served = served::of(&known, &[site("mine", "docs.test")], &[]);
-    let notice = Notice::Clashes { site: "mine".to_owned(), host: "docs.test".to_owned() };
+    let served = served::resolve(&known, &[site("mine", "docs.test")], &[]);
+    let notice = SiteNotice::Clashes { site: "mine".to_owned(), host: "docs.test".to_owned() };
     assert_eq!(served.notices, [notice].into());
     assert_eq!((served.pending.len(), served.configs.len()), (0, 1));
     assert_eq!(served.sites.find("docs.test").unwrap().name(), "docs");
 }
 
 #[test]
-fn a_site_that_cannot_be_read_stays_as_it_was() {
-    let strange = |name: &str| v1::SiteDefinition {
+fn unreadable_site_keeps_its_previous_definition() {
+    let unreadable = |name: &str| v1::SiteDefinition {
         definition: b"{\"of\": \"tomorrow\"}".to_vec().into(),
         ..indexed(name, "x.test", 8)
     };
-    let known = table(&[strange("docs"), strange("new"), indexed("apt", "apt.test", 7)], &[]);
-    let served = served::of(&known, &[], &[site("docs", "docs.test")]);
-    assert!(!served.is_whole);
+    let known = table(&[unreadable("docs"), unreadable("new"), indexed("apt", "apt.test", 7)], &[]);
+    let served = served::resolve(&known, &[], &[site("docs", "docs.test")]);
+    assert!(!served.is_complete);
     assert_eq!(names(&served.configs), ["docs", "apt"]);
     assert_eq!(served.notices.len(), 2, "{:?}", served.notices);
     assert!(served.sites.find("docs.test").is_some());
-    // Two that cannot stand beside one another: nobody may write that, and it breaks nobody.
+    // Two conflicting sites should never be written; if they are, the first is still served.
     let both = table(&[indexed("docs", "a.test", 7), indexed("apt", "a.test", 8)], &[]);
-    let served = served::of(&both, &[], &[]);
-    assert_eq!((names(&served.configs), served.is_whole), (vec!["docs"], false));
+    let served = served::resolve(&both, &[], &[]);
+    assert_eq!((names(&served.configs), served.is_complete), (vec!["docs"], false));
 }
 
 #[tokio::test]
@@ -86,24 +88,24 @@ async fn a_start_without_the_tier_has_the_last_known_sites() {
     let metrics = SiteMetrics::new(&Metrics::new().unwrap()).unwrap();
     let open = || SiteKeeper::open(folder.path(), file(), metrics.clone());
     let first = open().await;
-    assert_eq!(first.here().revision, 0);
+    assert_eq!(first.session_handle().revision, 0);
     assert!(first.current().get().find("old.test").is_some());
     let running = first.current().get().find("old.test").unwrap();
 
     let known = table(&[indexed("docs", "new.test", 7)], &[("gone", 9)]);
-    assert!((first.here().take)(known.clone()));
+    assert!((first.session_handle().apply)(known.clone()));
     assert!(first.current().get().find("old.test").is_none());
-    let counted = ["docs", "gone"].map(|site| metrics.of(site).is_some());
-    assert_eq!(counted, [true, false], "what is gone is not counted for");
-    assert_eq!(running.name(), "docs", "whoever has it goes on with it");
+    let counted = ["docs", "gone"].map(|site| metrics.get(site).is_some());
+    assert_eq!(counted, [true, false], "a deleted site has no metrics");
+    assert_eq!(running.name(), "docs", "a running request keeps its site");
     first.write().await;
 
     let second = open().await;
-    assert_eq!((second.here().revision, &second.state.lock().table), (9, &known));
+    assert_eq!((second.session_handle().revision, &second.state.lock().table), (9, &known));
     let sites = second.current().get();
     assert!(sites.find("new.test").is_some() && sites.find("gone.test").is_none());
 
     std::fs::write(folder.path().join(FILE), "{").unwrap();
     let third = open().await;
-    assert_eq!(third.here().revision, 0, "what cannot be read is told of and left out");
+    assert_eq!(third.session_handle().revision, 0, "an unreadable file is ignored");
 }

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 const GHOST_ENTRIES_MAX: usize = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
-struct Left {
+struct GhostEntry {
     fingerprint: u64,
     bytes: u64,
 }
@@ -20,7 +20,7 @@ pub struct Ghost {
     bytes: u64,
     /// Number of evictions so far; the newest entry in the queue has this number.
     turn: u64,
-    queue: VecDeque<Left>,
+    queue: VecDeque<GhostEntry>,
     entries_max: usize,
     /// Maps a fingerprint to the number of its last eviction; older queue entries are tombstones.
     turns: HashMap<u64, u64>,
@@ -39,7 +39,7 @@ impl Ghost {
         let fingerprint = fingerprint(key);
         self.turn += 1;
         self.turns.insert(fingerprint, self.turn);
-        self.queue.push_back(Left { fingerprint, bytes });
+        self.queue.push_back(GhostEntry { fingerprint, bytes });
         self.bytes = self.bytes.saturating_add(bytes);
         while self.bytes > self.bytes_max || self.queue.len() > self.entries_max {
             let turn = self.oldest_turn();
@@ -86,17 +86,17 @@ mod tests {
     }
 
     #[test]
-    fn a_tombstone_does_not_forget_a_later_departure() {
+    fn tombstone_does_not_remove_a_later_eviction() {
         let mut ghost = Ghost::new(10, usize::MAX);
         ghost.remember(&1, 4);
         assert_eq!(ghost.recall(&1), Some(4));
         ghost.remember(&1, 4);
         ghost.remember(&2, 4);
-        assert_eq!(ghost.recall(&1), Some(4), "its second departure still stands");
+        assert_eq!(ghost.recall(&1), Some(4), "its second eviction is still remembered");
     }
 
     #[test]
-    fn is_bounded_in_number_for_things_of_no_size() {
+    fn number_of_zero_size_entries_is_bounded() {
         let mut ghost = Ghost::new(10, usize::MAX);
         for key in 0..=GHOST_ENTRIES_MAX {
             ghost.remember(&key, 0);

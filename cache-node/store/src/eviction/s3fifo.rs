@@ -31,7 +31,7 @@ const SMALL: usize = 0;
 const MAIN: usize = 1;
 
 #[derive(Debug)]
-struct Entry {
+struct QueueEntry {
     bytes: u64,
     queue: usize,
     /// Its position in the queue.
@@ -44,7 +44,7 @@ struct Entry {
 #[derive(Debug)]
 pub struct S3Fifo<K> {
     small_bytes: u64,
-    entries: HashMap<K, Entry>,
+    entries: HashMap<K, QueueEntry>,
     /// The keys of each queue by place, oldest first.
     queues: [BTreeMap<i64, K>; 2],
     /// Bytes of each queue.
@@ -121,13 +121,13 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
     }
 
     /// Allocates memory for further entries.
-    pub fn expect(&mut self, entries: usize) {
+    pub fn reserve(&mut self, entries: usize) {
         self.entries.reserve(entries);
     }
 
     /// Records a use of `key`. Concurrent uses may be counted as one.
     pub fn on_use(&self, key: &K) {
-        let Some(Entry { uses, .. }) = self.entries.get(key) else { return };
+        let Some(QueueEntry { uses, .. }) = self.entries.get(key) else { return };
         let before = uses.load(Ordering::Relaxed);
         if before < USES_MAX {
             uses.store(before + 1, Ordering::Relaxed);
@@ -229,6 +229,6 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
     fn push_at(&mut self, place: i64, key: K, bytes: u64, queue: usize) {
         self.bytes[queue] += bytes;
         self.queues[queue].insert(place, key);
-        self.entries.insert(key, Entry { bytes, queue, place, uses: AtomicU8::new(0) });
+        self.entries.insert(key, QueueEntry { bytes, queue, place, uses: AtomicU8::new(0) });
     }
 }

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::S3Fifo;
 
 #[derive(Clone, Debug)]
-enum Step {
+enum CacheOperation {
     Insert(u8, u64),
     Restore(u8, u64),
     Use(u8),
@@ -16,53 +16,58 @@ enum Step {
     Victim(u8),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = CacheOperation> {
     prop_oneof![
-        4 => (any::<u8>(), 0u64..2000).prop_map(|(key, bytes)| Step::Insert(key, bytes)),
-        1 => (any::<u8>(), 0u64..2000).prop_map(|(key, bytes)| Step::Restore(key, bytes)),
-        4 => any::<u8>().prop_map(Step::Use),
-        1 => any::<u8>().prop_map(Step::Remove),
-        3 => prop_oneof![Just(0), any::<u8>()].prop_map(Step::Victim),
+        4 => (any::<u8>(), 0u64..2000).prop_map(|(key, bytes)| CacheOperation::Insert(key, bytes)),
+        1 => (any::<u8>(), 0u64..2000).prop_map(|(key, bytes)| CacheOperation::Restore(key, bytes)),
+        4 => any::<u8>().prop_map(CacheOperation::Use),
+        1 => any::<u8>().prop_map(CacheOperation::Remove),
+        3 => prop_oneof![Just(0), any::<u8>()].prop_map(CacheOperation::Victim),
     ]
 }
 
-fn take_step(cache: &mut S3Fifo<u8>, there: &mut HashMap<u8, u64>, step: Step) {
+fn take_step(cache: &mut S3Fifo<u8>, model: &mut HashMap<u8, u64>, step: CacheOperation) {
     match step {
-        Step::Insert(key, bytes) => {
+        CacheOperation::Insert(key, bytes) => {
             cache.on_insert(key, bytes);
-            there.insert(key, bytes);
+            model.insert(key, bytes);
         }
-        Step::Restore(key, bytes) => {
+        CacheOperation::Restore(key, bytes) => {
             cache.on_restore(key, bytes);
-            there.entry(key).or_insert(bytes);
+            model.entry(key).or_insert(bytes);
         }
-        Step::Use(key) => cache.on_use(&key),
-        Step::Remove(key) => assert_eq!(cache.on_remove(&key), there.remove(&key).is_some()),
-        Step::Victim(held_below) => match cache.victim(|key| *key < held_below) {
+        CacheOperation::Use(key) => cache.on_use(&key),
+        CacheOperation::Remove(key) => {
+            assert_eq!(cache.on_remove(&key), model.remove(&key).is_some())
+        }
+        CacheOperation::Victim(held_below) => match cache.victim(|key| *key < held_below) {
             Some(victim) => {
                 assert!(victim >= held_below, "{victim} is held");
-                assert!(there.remove(&victim).is_some(), "{victim} was not there");
+                assert!(model.remove(&victim).is_some(), "{victim} was not there");
             }
-            None => assert!(there.keys().all(|key| *key < held_below), "somebody could go"),
+            None => assert!(
+                model.keys().all(|key| *key < held_below),
+                "an entry could have been evicted"
+            ),
         },
     }
 }
 
 proptest! {
     #[test]
-    fn knows_what_is_there_and_finds_whoever_can_go(
+    fn cache_matches_the_model_and_finds_every_evictable_entry(
         steps in prop::collection::vec(step(), 0..400),
     ) {
-        let (mut cache, mut there) = (S3Fifo::new(20_000), HashMap::new());
+        let (mut cache, model) = (S3Fifo::new(20_000), HashMap::new());
         for step in steps {
-            take_step(&mut cache, &mut there, step);
-            prop_assert_eq!(cache.bytes(), there.values().sum::<u64>());
-            prop_assert_eq!(cache.len(), there.len());
-            prop_assert!(there.keys().all(|key| cache.contains(key)));
+            take_step(&mut cache, &mut model, step);
+            prop_assert_eq!(cache.bytes(), model.values().sum::<u64>());
+            prop_assert_eq!(cache.len(), model.len());
+            prop_assert!(model.keys().all(|key| cache.contains(key)));
         }
         // Finally, evicting victims empties the queues.
         let victims: HashSet<u8> = std::iter::from_fn(|| cache.victim(|_| false)).collect();
-        prop_assert_eq!(victims, there.into_keys().collect::<HashSet<u8>>());
+        prop_assert_eq!(victims, model.into_keys().collect::<HashSet<u8>>());
         prop_assert!(cache.is_empty());
         prop_assert_eq!(cache.bytes(), 0);
     }
@@ -128,7 +133,7 @@ fn misses_less_than_first_in_first_out() {
 }
 
 #[test]
-fn what_comes_back_soon_outlives_what_is_new() {
+fn reinserted_entry_outlives_new_entries() {
     let mut cache = S3Fifo::new(100);
     (0..10).for_each(|key| cache.on_insert(key, 10));
     // Until the cache was full, all but the first went to main.
@@ -139,12 +144,12 @@ fn what_comes_back_soon_outlives_what_is_new() {
     cache.on_insert(20, 10);
     cache.on_insert(22, 10);
     let order: Vec<i32> = std::iter::from_fn(|| cache.victim(|_| false)).collect();
-    assert_eq!(order, [21, 20, 22], "small gives way down to its part, then main is older");
+    assert_eq!(order, [21, 20, 22], "small is evicted down to its share, then main");
     assert!(cache.is_empty());
 }
 
 #[test]
-fn what_came_before_the_cache_was_full_is_judged_by_its_uses() {
+fn entries_from_warm_up_are_evicted_by_use_count() {
     let mut cache = S3Fifo::new(100);
     (0..10).for_each(|key| cache.on_insert(key, 10));
     [2, 4, 6, 8].iter().for_each(|key| cache.on_use(key));
@@ -153,7 +158,7 @@ fn what_came_before_the_cache_was_full_is_judged_by_its_uses() {
 }
 
 #[test]
-fn the_last_entry_goes_however_much_it_was_used() {
+fn only_entry_is_evicted_regardless_of_its_uses() {
     let mut cache = S3Fifo::new(1000);
     cache.on_insert(1, 10);
     (0..5).for_each(|_| cache.on_use(&1));
@@ -162,7 +167,7 @@ fn the_last_entry_goes_however_much_it_was_used() {
 }
 
 #[test]
-fn whoever_is_spared_stays_while_others_can_go() {
+fn spared_entries_stay_while_others_are_evictable() {
     let mut cache = S3Fifo::new(1000);
     (0..10).for_each(|key| cache.on_insert(key, 100));
     let order: Vec<i32> =
@@ -174,7 +179,7 @@ fn whoever_is_spared_stays_while_others_can_go() {
 }
 
 #[test]
-fn no_more_are_spared_in_one_search_than_its_bound() {
+fn spares_per_search_are_bounded() {
     let mut cache = S3Fifo::new(100_000);
     (0..1000).for_each(|key| cache.on_insert(key, 100));
     let mut asked = 0;
@@ -188,7 +193,7 @@ fn no_more_are_spared_in_one_search_than_its_bound() {
 }
 
 #[test]
-fn who_is_next_to_go_is_known_before() {
+fn next_victims_predicts_evictions() {
     let mut cache = S3Fifo::new(1000);
     (0..10).for_each(|key| cache.on_insert(key, 100));
     let next: HashSet<i32> = cache.next_victims(3).collect();

@@ -14,12 +14,12 @@ async fn eviction_makes_room_on_demand() {
     for number in 1..=4 {
         put(&store, number, CHUNK).await;
     }
-    assert!(losses.try_recv().is_err(), "nobody goes while there is room");
+    assert!(losses.try_recv().is_err(), "nothing is evicted while there is room");
     put(&store, 5, CHUNK).await;
     let (gone, _) = losses.try_recv().unwrap();
     assert!(store.get(&gone).await.is_none());
     assert_eq!((store.usage().objects, store.usage().bytes), (4, 4 * cost(CHUNK) as u64));
-    assert_eq!(files(dir.path()).len(), 4, "its space came back at once");
+    assert_eq!(files(dir.path()).len(), 4, "its space was freed at once");
     assert_eq!(store.shared.metrics.evictions.get(), 1);
     assert_eq!(store.shared.metrics.evicted_bytes.get(), cost(CHUNK) as u64);
     assert_eq!(store.shared.metrics.objects.get(), 4);
@@ -27,7 +27,7 @@ async fn eviction_makes_room_on_demand() {
 }
 
 #[tokio::test]
-async fn no_room_for_what_is_larger_than_the_budget() {
+async fn object_larger_than_the_budget_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 4 * cost(CHUNK), 0).await;
     put(&store, 1, CHUNK).await;
@@ -35,11 +35,11 @@ async fn no_room_for_what_is_larger_than_the_budget() {
     assert!(matches!(error, StoreError::NoRoom { cause: Full::Budget { .. }, .. }), "{error}");
     assert_stored(&store, 1, CHUNK).await;
     drop(store.begin(head(2, Some(4 * CHUNK))).await.unwrap());
-    assert_eq!(store.usage().objects, 0, "all had to go for it");
+    assert_eq!(store.usage().objects, 0, "everything was evicted to make room");
 }
 
 #[tokio::test]
-async fn what_is_held_does_not_go() {
+async fn objects_in_use_are_not_evicted() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 4 * cost(CHUNK), 0).await;
     for number in 1..=4 {
@@ -49,7 +49,7 @@ async fn what_is_held_does_not_go() {
     let filling = store.begin(head(5, Some(CHUNK))).await.unwrap();
     let error = store.begin(head(6, Some(3 * CHUNK))).await.unwrap_err();
     assert!(matches!(error, StoreError::NoRoom { cause: Full::InUse { .. }, .. }), "{error}");
-    assert_eq!(store.usage().objects, 3, "nobody went for what cannot fit");
+    assert_eq!(store.usage().objects, 3, "nothing is evicted for an object that cannot fit");
     drop(store.begin(head(6, Some(2 * CHUNK))).await.unwrap());
     assert_eq!(read(&reader).await.unwrap(), body(1, CHUNK));
     assert_stored(&store, 1, CHUNK).await;
@@ -58,7 +58,7 @@ async fn what_is_held_does_not_go() {
 }
 
 #[tokio::test]
-async fn what_is_removed_and_read_is_counted_until_its_reader_is_done() {
+async fn removed_object_is_charged_until_its_reader_is_done() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), cost(2 * CHUNK), 0).await;
     let reader = put(&store, 1, 2 * CHUNK).await;
@@ -81,7 +81,7 @@ async fn a_growing_object_stops_at_the_budget_and_gives_back_its_space() {
         write(&endless, index, body(u64::from(index), CHUNK)).await.unwrap();
         assert!(store.usage().bytes <= cost(4 * CHUNK) as u64);
     }
-    assert!(store.get(&key(1)).await.is_none(), "it grew over the other one");
+    assert!(store.get(&key(1)).await.is_none(), "the growing object evicted the other one");
     let error = write(&endless, 4, body(4, CHUNK)).await.unwrap_err();
     assert!(matches!(error, StoreError::NoRoom { .. }), "{error}");
     assert_eq!(endless.read_chunk(3).await.unwrap(), body(3, CHUNK), "still readable");
@@ -151,14 +151,14 @@ async fn the_budget_holds_while_many_fill_read_and_remove() {
     let watcher = {
         let (store, stop) = (Arc::clone(&store), Arc::clone(&stop));
         std::thread::spawn(move || {
-            let mut looks = 0u64;
+            let mut samples = 0u64;
             while !stop.load(Ordering::Acquire) {
                 let usage = store.usage();
                 assert!(usage.bytes <= budget_bytes as u64, "{usage:?}");
                 assert!(usage.memory_bytes <= MIB as u64, "{usage:?}");
-                looks += 1;
+                samples += 1;
             }
-            looks
+            samples
         })
     };
     let worker = |worker: u64| {
@@ -206,7 +206,7 @@ async fn the_budget_holds_while_many_fill_read_and_remove() {
 }
 
 #[derive(Clone, Debug)]
-enum Step {
+enum StoreOperation {
     Put(u64, usize),
     Begin(u64, usize),
     Grow(u64),
@@ -216,45 +216,45 @@ enum Step {
     Remove(u64),
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = StoreOperation> {
     let length = || prop_oneof![0..64 * KIB, 65 * KIB..CHUNK, CHUNK..3 * CHUNK];
     prop_oneof![
-        4 => (0u64..8, length()).prop_map(|(number, length)| Step::Put(number, length)),
-        2 => (0u64..8, length()).prop_map(|(number, length)| Step::Begin(number, length)),
-        2 => (0u64..8).prop_map(Step::Grow),
-        1 => Just(Step::Abandon),
-        2 => (0u64..8).prop_map(Step::Hold),
-        1 => Just(Step::Release),
-        1 => (0u64..8).prop_map(Step::Remove),
+        4 => (0u64..8, length()).prop_map(|(number, length)| StoreOperation::Put(number, length)),
+        2 => (0u64..8, length()).prop_map(|(number, length)| StoreOperation::Begin(number, length)),
+        2 => (0u64..8).prop_map(StoreOperation::Grow),
+        1 => Just(StoreOperation::Abandon),
+        2 => (0u64..8).prop_map(StoreOperation::Hold),
+        1 => Just(StoreOperation::Release),
+        1 => (0u64..8).prop_map(StoreOperation::Remove),
     ]
 }
 
 /// Runs the steps, and after each compares the budget with a count of everything alive.
-async fn run(steps: Vec<Step>) {
+async fn run(steps: Vec<StoreOperation>) {
     const BUDGET: usize = 4 * CHUNK;
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), BUDGET, 0).await;
     let (mut partials, mut held) = (Vec::new(), Vec::new());
     for step in steps {
         match step {
-            Step::Put(number, length) => {
+            StoreOperation::Put(number, length) => {
                 let put = try_put(&store, head(number, Some(length)), &body(number, length)).await;
                 assert!(matches!(put, Ok(_) | Err(StoreError::NoRoom { .. })), "{put:?}");
             }
-            Step::Begin(number, length) => {
+            StoreOperation::Begin(number, length) => {
                 partials.extend(store.begin(head(number, Some(length))).await.ok());
             }
-            Step::Grow(number) => {
+            StoreOperation::Grow(number) => {
                 if let Ok(partial) = store.begin(head(number, None)).await {
                     let written = write(&partial, 0, body(number, CHUNK)).await;
                     assert!(matches!(written, Ok(()) | Err(StoreError::NoRoom { .. })));
                     partials.push(partial);
                 }
             }
-            Step::Abandon => drop(partials.pop()),
-            Step::Hold(number) => held.extend(store.get(&key(number)).await),
-            Step::Release => drop(held.pop()),
-            Step::Remove(number) => drop(store.remove(&key(number)).await.unwrap()),
+            StoreOperation::Abandon => drop(partials.pop()),
+            StoreOperation::Hold(number) => held.extend(store.get(&key(number)).await),
+            StoreOperation::Release => drop(held.pop()),
+            StoreOperation::Remove(number) => drop(store.remove(&key(number)).await.unwrap()),
         }
         store.shared.disk.reclaim_waiting();
         let usage = store.usage();
@@ -264,7 +264,7 @@ async fn run(steps: Vec<Step>) {
 }
 
 fn charge_of(object: &StoredObject) -> u64 {
-    charge::of_object(object.manifest().head(), object.manifest().length())
+    charge::for_object(object.manifest().head(), object.manifest().length())
 }
 
 async fn alive_bytes(
@@ -280,9 +280,9 @@ async fn alive_bytes(
     bodies.extend(held.iter().map(|object| (object.file_number(), charge_of(object))));
     let filling = |partial: &Arc<PartialObject>| {
         let head = partial.head();
-        let grown = u64::from(partial.chunks_written()) * charge::of_chunk(0, CHUNK as u64);
-        let growing = charge::of_head(head) + grown;
-        head.length.map_or(growing, |length| charge::of_object(head, length))
+        let grown = u64::from(partial.chunks_written()) * charge::for_chunk(0, CHUNK as u64);
+        let growing = charge::for_head(head) + grown;
+        head.length.map_or(growing, |length| charge::for_object(head, length))
     };
     bodies.values().sum::<u64>() + partials.iter().map(filling).sum::<u64>()
 }
@@ -291,7 +291,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_ledger_is_right_after_every_step(steps in prop::collection::vec(step(), 1..40)) {
+    fn used_bytes_are_correct_after_every_step(steps in prop::collection::vec(step(), 1..40)) {
         tokio::runtime::Runtime::new().unwrap().block_on(run(steps));
     }
 }

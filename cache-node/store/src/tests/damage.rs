@@ -19,14 +19,14 @@ async fn a_flipped_byte_is_found_and_the_object_dropped() {
     let object = put(&store, 1, 2 * CHUNK + 9).await;
     let mut losses = store.evictions();
     flip_a_byte(dir.path(), CHUNK as u64 + 3);
-    assert!(object.read_chunk(0).await.is_ok(), "the other chunks are whole");
+    assert!(object.read_chunk(0).await.is_ok(), "the other chunks are intact");
     let error = object.read_chunk(1).await.unwrap_err();
     assert!(matches!(error, StoreError::Corrupt { chunk: 1, .. }), "{error}");
     assert_eq!(error.kind(), shoal_proto::ErrorKind::Corrupt);
     assert_eq!(store.shared.metrics.corrupt_chunks.get(), 1);
     assert!(store.get(&key(1)).await.is_none());
     assert_eq!(losses.try_recv().unwrap(), (key(1), object.object_id()));
-    assert!(object.read_chunk(2).await.is_ok(), "its reader may go on with what is whole");
+    assert!(object.read_chunk(2).await.is_ok(), "its reader can still read intact chunks");
     drop(object);
     store.shared.disk.reclaim_waiting();
     assert_eq!((store.usage().bytes, files(dir.path()).len()), (0, 0));
@@ -73,7 +73,7 @@ async fn a_small_body_is_verified_too() {
 }
 
 #[tokio::test]
-async fn another_objects_manifest_is_not_believed() {
+async fn manifest_of_another_object_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     put(&store, 1, 100).await;

@@ -24,7 +24,7 @@ fn small_directory(test: &str) -> Option<tempfile::TempDir> {
     let folder = tempfile::tempdir().unwrap();
     // Only this child sees the mount, which ends with it.
     let script = "mount -t tmpfs -o size=\"$2\" shoal-test \"$1\" && shift 2 && exec \"$@\"";
-    let ended = Command::new("unshare")
+    let output = Command::new("unshare")
         .args(["--mount", "sh", "-ec", script, "sh"])
         .arg(folder.path())
         .arg(DISK_SIZE)
@@ -33,10 +33,10 @@ fn small_directory(test: &str) -> Option<tempfile::TempDir> {
         .env(DIRECTORY, folder.path())
         .output()
         .unwrap();
-    let told = String::from_utf8_lossy(&ended.stdout);
-    let errors = String::from_utf8_lossy(&ended.stderr);
-    assert!(ended.status.success(), "{told}{errors}");
-    assert!(told.contains("1 passed"), "{told}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}{errors}");
+    assert!(stdout.contains("1 passed"), "{stdout}");
     None
 }
 
@@ -103,13 +103,13 @@ async fn overfill_with_small_bodies(test: &str, refusals_max: u32) {
     }
     assert!(stored > 500 && refused > 0, "{stored} stored, {refused} refused");
     let usage = store.usage();
-    assert!(usage.objects > 500, "what was stored stays: {usage:?}");
+    assert!(usage.objects > 500, "stored objects are kept: {usage:?}");
     for (listed, _) in store.list(None, LIST_MAX) {
         let number = u64::from_be_bytes(listed.as_bytes()[..8].try_into().unwrap());
         assert_stored(&store, number, SMALL).await;
     }
     let (first, _) = store.list(None, 1)[0];
-    assert!(store.remove(&first).await.unwrap(), "the catalog can still forget");
+    assert!(store.remove(&first).await.unwrap(), "the catalog can still delete records");
     store.close().await;
     drop(store);
     let store = open(dir.path(), 1024 * MIB, 0).await;
@@ -153,8 +153,8 @@ async fn a_catalog_that_refused_a_write_comes_back_with_the_disk() {
             break;
         }
     }
-    let refused = refused.expect("the disk is full, and the catalog takes everything");
-    assert!(refused.is_of_disk(), "{refused}");
+    let refused = refused.expect("the catalog accepted every write although the disk is full");
+    assert!(refused.is_disk_error(), "{refused}");
     let mut refusal = store.refusal();
     assert!(refusal.borrow().is_some());
     assert!(matches!(store.begin(head(9, None)).await, Err(StoreError::NotStored { .. })));

@@ -10,7 +10,7 @@ use super::*;
 
 /// An operation on a body file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Act {
+pub(crate) enum FileOperation {
     Read,
     Write,
     Sync,
@@ -19,39 +19,39 @@ pub(crate) enum Act {
 
 /// Injects faults into the file layer, and remembers what was never synced.
 #[derive(Debug, Default)]
-pub(crate) struct Faults {
-    next: Mutex<Option<(Act, Errno)>>,
+pub(crate) struct DiskFaults {
+    next: Mutex<Option<(FileOperation, Errno)>>,
     unsynced: Mutex<BTreeSet<FileId>>,
 }
 
-impl Faults {
+impl DiskFaults {
     /// Called before each operation; the announced one fails once.
-    pub(crate) fn meet(&self, file: FileId, act: Act) -> io::Result<()> {
+    pub(crate) fn inject(&self, file: FileId, operation: FileOperation) -> io::Result<()> {
         let mut next = lock(&self.next);
-        if let Some((_, errno)) = next.take_if(|(wanted, _)| *wanted == act) {
+        if let Some((_, errno)) = next.take_if(|(wanted, _)| *wanted == operation) {
             return Err(errno.into());
         }
-        match act {
-            Act::Write => drop(lock(&self.unsynced).insert(file)),
-            Act::Sync => drop(lock(&self.unsynced).remove(&file)),
-            Act::Read | Act::Punch => {}
+        match operation {
+            FileOperation::Write => drop(lock(&self.unsynced).insert(file)),
+            FileOperation::Sync => drop(lock(&self.unsynced).remove(&file)),
+            FileOperation::Read | FileOperation::Punch => {}
         }
         Ok(())
     }
 }
 
-pub(super) fn fail_next(store: &Store, act: Act, errno: Errno) {
-    *lock(&store.shared.disk.bodies.faults.next) = Some((act, errno));
+pub(super) fn fail_next(store: &Store, operation: FileOperation, errno: Errno) {
+    *lock(&store.shared.disk.bodies.faults.next) = Some((operation, errno));
 }
 
 #[tokio::test]
-async fn a_chunk_whose_write_fails_is_not_there() {
+async fn chunk_is_missing_after_a_failed_write() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, 2 * CHUNK);
     let partial = store.begin(head(1, Some(body.len()))).await.unwrap();
     write(&partial, 0, body.slice(..CHUNK)).await.unwrap();
-    fail_next(&store, Act::Write, Errno::IO);
+    fail_next(&store, FileOperation::Write, Errno::IO);
     let error = write(&partial, 1, body.slice(CHUNK..)).await.unwrap_err();
     assert!(matches!(error, StoreError::Body { .. }), "{error}");
     assert!(error.to_string().contains("check the disk under it"), "{error}");
@@ -69,16 +69,16 @@ async fn a_write_that_finds_the_disk_full_evicts_and_goes_on() {
     let store = open(dir.path(), 64 * MIB, 0).await;
     drop(put(&store, 1, 2 * CHUNK).await);
     let partial = store.begin(head(2, Some(CHUNK))).await.unwrap();
-    fail_next(&store, Act::Write, Errno::NOSPC);
+    fail_next(&store, FileOperation::Write, Errno::NOSPC);
     write(&partial, 0, body(2, CHUNK)).await.unwrap();
     partial.finish(CHUNK as u64).await.unwrap();
-    assert!(store.get(&key(1)).await.is_none(), "it gave way");
+    assert!(store.get(&key(1)).await.is_none(), "it was evicted");
     assert_stored(&store, 2, CHUNK).await;
 
     // Without anything to evict, the error names the full resource.
     store.remove(&key(2)).await.unwrap();
     let partial = store.begin(head(3, Some(CHUNK))).await.unwrap();
-    fail_next(&store, Act::Write, Errno::NOSPC);
+    fail_next(&store, FileOperation::Write, Errno::NOSPC);
     let error = write(&partial, 0, body(3, CHUNK)).await.unwrap_err();
     assert!(matches!(error, StoreError::NoRoom { cause: Full::Disk, .. }), "{error}");
     assert!(!partial.has_chunk(0));
@@ -86,13 +86,13 @@ async fn a_write_that_finds_the_disk_full_evicts_and_goes_on() {
 
 /// After a failed sync, the kernel may discard the data and report success for the next sync.
 #[tokio::test]
-async fn what_a_failed_sync_may_have_lost_is_never_stored() {
+async fn object_is_never_stored_after_a_failed_sync() {
     for errno in [Errno::IO, Errno::NOSPC] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), 64 * MIB, 0).await;
         let partial = store.begin(head(1, Some(CHUNK))).await.unwrap();
         write(&partial, 0, body(1, CHUNK)).await.unwrap();
-        fail_next(&store, Act::Sync, errno);
+        fail_next(&store, FileOperation::Sync, errno);
         partial.finish(CHUNK as u64).await.unwrap_err();
         let error = partial.finish(CHUNK as u64).await.unwrap_err();
         assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
@@ -104,13 +104,13 @@ async fn what_a_failed_sync_may_have_lost_is_never_stored() {
 }
 
 #[tokio::test]
-async fn a_large_body_is_synced_on_its_way() {
+async fn large_body_is_synced_during_the_fill() {
     const CHUNKS: usize = 260;
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 128 * MIB, 0).await;
     let partial = store.begin(head(1, Some(CHUNKS * CHUNK))).await.unwrap();
     let chunk = body(1, CHUNK);
-    fail_next(&store, Act::Sync, Errno::IO);
+    fail_next(&store, FileOperation::Sync, Errno::IO);
     let mut failed = Vec::new();
     for index in 0..CHUNKS as u32 {
         if write(&partial, index, chunk.clone()).await.is_err() {
@@ -129,15 +129,15 @@ async fn a_read_that_fails_gives_no_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = put(&store, 1, CHUNK).await;
-    fail_next(&store, Act::Read, Errno::MFILE);
+    fail_next(&store, FileOperation::Read, Errno::MFILE);
     let error = object.read_chunk(0).await.unwrap_err();
     assert!(matches!(error, StoreError::Body { .. }), "{error}");
     assert_stored(&store, 1, CHUNK).await;
 
-    fail_next(&store, Act::Read, Errno::IO);
+    fail_next(&store, FileOperation::Read, Errno::IO);
     let error = object.read_chunk(0).await.unwrap_err();
     assert!(matches!(error, StoreError::Corrupt { .. }), "{error}");
-    assert!(store.get(&key(1)).await.is_none(), "dropped: the disk cannot give it back");
+    assert!(store.get(&key(1)).await.is_none(), "the unreadable object was dropped");
 }
 
 #[tokio::test]
@@ -193,7 +193,7 @@ fn cut_power(store: &Store, from: &Path, to: &Path, seed: u64) {
 }
 
 #[tokio::test]
-async fn a_power_cut_loses_the_newest_and_tears_nothing() {
+async fn power_failure_loses_only_the_newest_objects_and_corrupts_none() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 3 * MIB, 0).await;
     let mut found = 0;

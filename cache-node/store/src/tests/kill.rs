@@ -66,8 +66,8 @@ async fn a_kill_loses_nothing_finished() {
     let dir = tempfile::tempdir().unwrap();
     let mut child = child("child_that_stores_until_killed", dir.path(), 0);
     let lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
-    let told = |line: String| line.split_once("finished ")?.1.parse::<u64>().ok();
-    let finished: Vec<u64> = lines.filter_map(told).take(FINISHED_BEFORE_KILL).collect();
+    let parse_finished = |line: String| line.split_once("finished ")?.1.parse::<u64>().ok();
+    let finished: Vec<u64> = lines.filter_map(parse_finished).take(FINISHED_BEFORE_KILL).collect();
     child.kill().unwrap();
     child.wait().unwrap();
 
@@ -105,9 +105,9 @@ async fn verify(store: &Store, dir: &Path) -> usize {
 }
 
 /// Reproducible pseudo-random numbers.
-struct Draw(u64);
+struct SeededRandom(u64);
 
-impl Draw {
+impl SeededRandom {
     fn below(&mut self, end: u64) -> u64 {
         self.0 =
             self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -115,10 +115,10 @@ impl Draw {
     }
 }
 
-async fn act(store: &Arc<Store>, draw: &mut Draw) {
+async fn run_random_operation(store: &Arc<Store>, draw: &mut SeededRandom) {
     let number = draw.below(KEYS);
     match draw.below(11) {
-        8 | 9 => bring_some(store, number, draw).await,
+        8 | 9 => add_random_chunks(store, number, draw).await,
         10 => {
             // An existing object leaves first, so that the new file begins without chunks.
             if length(number) > 64 * KIB {
@@ -150,7 +150,7 @@ async fn act(store: &Arc<Store>, draw: &mut Draw) {
 }
 
 /// Adds missing chunks as far as there is room.
-async fn bring_some(store: &Arc<Store>, number: u64, draw: &mut Draw) {
+async fn add_random_chunks(store: &Arc<Store>, number: u64, draw: &mut SeededRandom) {
     let Some(object) = store.get(&key(number)).await else { return };
     for (index, chunk) in chunks(&body(number, length(number))) {
         if draw.below(3) > 0 {
@@ -182,9 +182,9 @@ async fn child_that_fills_and_evicts_until_killed() {
     let work = (0..4).map(|worker| {
         let store = Arc::clone(&store);
         async move {
-            let mut draw = Draw(seed * 4 + worker);
+            let mut draw = SeededRandom(seed * 4 + worker);
             loop {
-                act(&store, &mut draw).await;
+                run_random_operation(&store, &mut draw).await;
             }
         }
     });
@@ -192,13 +192,13 @@ async fn child_that_fills_and_evicts_until_killed() {
 }
 
 /// Runs a child until it is killed; returns the number of listed and complete objects.
-fn live_and_die(dir: &Path, seed: u64, draw: &mut Draw) -> usize {
+fn run_and_kill_child(dir: &Path, seed: u64, draw: &mut SeededRandom) -> usize {
     let mut child = child("child_that_fills_and_evicts_until_killed", dir, seed);
     // One in eight is killed while it opens the store.
     if draw.below(8) > 0 {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let opened = lines.map_while(Result::ok).any(|line| line.contains("opened"));
-        assert!(opened, "the store of life {seed} did not open");
+        assert!(opened, "the store did not open with seed {seed}");
     }
     std::thread::sleep(Duration::from_micros(draw.below(LONGEST_LIFE_MS * 1000)));
     child.kill().unwrap();
@@ -210,10 +210,10 @@ fn live_and_die(dir: &Path, seed: u64, draw: &mut Draw) -> usize {
         let taken = store.usage().bytes;
         assert!(taken <= BUDGET as u64);
         let on_disk = files(dir).into_iter().map(|(path, _)| blocks(&path)).sum::<u64>();
-        assert!(on_disk <= taken, "{on_disk} bytes on disk, {taken} in the ledger");
+        assert!(on_disk <= taken, "{on_disk} bytes on disk, {taken} charged");
         let whole = verify(&store, dir).await;
         scrub::done(&store.shared).await;
-        assert_eq!(store.usage().objects, whole, "the look at every file found nothing");
+        assert_eq!(store.usage().objects, whole, "the scrub dropped no object");
         // The next process replays the same log, unless this one has flushed it.
         if seed.is_multiple_of(2) {
             store.close().await;
@@ -223,12 +223,12 @@ fn live_and_die(dir: &Path, seed: u64, draw: &mut Draw) -> usize {
 }
 
 #[test]
-fn kills_tear_nothing() {
+fn kills_leave_no_incomplete_object() {
     kill_repeatedly(1);
 }
 
 #[test]
-fn kills_tear_nothing_at_length() {
+fn kills_leave_no_incomplete_object_at_length() {
     kill_repeatedly(4);
 }
 
@@ -238,10 +238,10 @@ fn kill_repeatedly(directories: u64) {
     println!("seed {seed}");
     let lives = |directory: u64| {
         let dir = tempfile::tempdir().unwrap();
-        let mut draw = Draw(seed + directory);
+        let mut draw = SeededRandom(seed + directory);
         let lives = 0..KILLS_PER_DIRECTORY;
         lives
-            .map(|life| live_and_die(dir.path(), seed + life, &mut draw))
+            .map(|life| run_and_kill_child(dir.path(), seed + life, &mut draw))
             .filter(|n| *n > 3)
             .count()
     };
@@ -250,5 +250,8 @@ fn kill_repeatedly(directories: u64) {
             (0..directories).map(|directory| scope.spawn(move || lives(directory))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap()).sum()
     });
-    assert!(full as u64 > kills / 2, "of {kills} kills {full} had something to tear");
+    assert!(
+        full as u64 > kills / 2,
+        "only {full} of {kills} kills hit a store with more than three objects"
+    );
 }

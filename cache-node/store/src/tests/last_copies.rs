@@ -18,32 +18,32 @@ async fn filled(dir: &Path) -> Arc<Store> {
     store
 }
 
-fn here(store: &Store) -> Vec<u64> {
+fn stored_numbers(store: &Store) -> Vec<u64> {
     (0..ROOM).filter(|number| store.locate(&key(*number)).is_some()).collect()
 }
 
 #[tokio::test]
-async fn copies_that_exist_elsewhere_go_first() {
+async fn objects_with_other_holders_are_evicted_first() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;
-    let doubtful = store.victims_without_holder_count(LIST_MAX);
-    assert_eq!(doubtful.len(), ROOM as usize, "all are wanted, of none is it known");
+    let uncounted = store.victims_without_holder_count(LIST_MAX);
+    assert_eq!(uncounted.len(), ROOM as usize, "all were requested, and none has a holder count");
     let others = |(key, id): &(ObjectKey, ObjectId)| (*key, *id, u32::from(key.as_bytes()[7] % 2));
-    store.note_others(&doubtful.iter().map(others).collect::<Vec<_>>());
+    store.note_others(&uncounted.iter().map(others).collect::<Vec<_>>());
     assert!(store.victims_without_holder_count(LIST_MAX).is_empty());
 
     for number in 0..ROOM / 2 {
         put(&store, 100 + number, SMALL).await;
     }
     assert!(
-        here(&store).iter().filter(|number| *number % 2 == 0).count() == 5,
+        stored_numbers(&store).iter().filter(|number| *number % 2 == 0).count() == 5,
         "{:?}",
-        here(&store)
+        stored_numbers(&store)
     );
     assert!(store.shared.metrics.last_copies_spared.get() > 0);
     assert!(
         !store.victims_without_holder_count(LIST_MAX).is_empty(),
-        "who was passed over is asked about again"
+        "a spared object needs a new holder count"
     );
 
     // Spares are limited.
@@ -54,16 +54,16 @@ async fn copies_that_exist_elsewhere_go_first() {
             drop(store.get(&key(200 + number)).await.unwrap());
         }
     }
-    assert_eq!(here(&store), [0u64; 0]);
+    assert_eq!(stored_numbers(&store), [0u64; 0]);
 }
 
 #[tokio::test]
-async fn without_word_from_others_nothing_is_spared() {
+async fn nothing_is_spared_without_holder_counts() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;
     put(&store, 100, SMALL).await;
     assert_eq!(store.shared.metrics.last_copies_spared.get(), 0);
-    assert_eq!(here(&store).len(), ROOM as usize - 1);
+    assert_eq!(stored_numbers(&store).len(), ROOM as usize - 1);
 }
 
 #[tokio::test]
@@ -81,7 +81,7 @@ async fn a_last_copy_that_nobody_asked_for_is_not_spared() {
 }
 
 #[tokio::test]
-async fn a_count_of_another_version_is_not_believed() {
+async fn holder_count_of_another_version_is_ignored() {
     let dir = tempfile::tempdir().unwrap();
     let store = filled(dir.path()).await;
     let other = store.locate(&key(2)).unwrap();
@@ -90,7 +90,7 @@ async fn a_count_of_another_version_is_not_believed() {
 }
 
 #[tokio::test]
-async fn a_miss_that_a_larger_store_would_spare_is_counted_once() {
+async fn miss_that_a_larger_store_would_avoid_is_counted_once() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), ROOM as usize * cost(SMALL), 0).await;
     let metrics = &store.shared.metrics;
@@ -99,9 +99,9 @@ async fn a_miss_that_a_larger_store_would_spare_is_counted_once() {
         put(&store, number, SMALL).await;
     }
     let (gone, _) = losses.try_recv().unwrap();
-    assert_eq!(metrics.ghost_hits.get(), 0, "nobody asked yet");
+    assert_eq!(metrics.ghost_hits.get(), 0, "there was no lookup yet");
     assert!(store.locate(&gone).is_none());
-    assert_eq!(metrics.ghost_hits.get(), 0, "nor is that asking");
+    assert_eq!(metrics.ghost_hits.get(), 0, "locate does not count as a lookup");
     assert!(store.get(&gone).await.is_none());
     assert!(store.get(&gone).await.is_none());
     assert!(store.get(&key(9_999)).await.is_none());

@@ -11,8 +11,8 @@ use super::*;
 use crate::budget::Budget;
 use crate::catalog::Catalog;
 use crate::clock;
-use crate::record::Record;
-use crate::table::{Entry, Table, Victims};
+use crate::record::ObjectRecord;
+use crate::table::{ObjectTable, TableEntry, Victims};
 
 const CHILD: &str = "SHOAL_TEST_TABLE_CHILD";
 const ENTRIES: u64 = 200_000;
@@ -21,12 +21,12 @@ const OBJECTS: u64 = 1_000_000;
 const FILE_EVERY: u64 = 20;
 const SMALL: usize = 2 * KIB;
 
-fn record(number: u64, length: u64) -> Record {
+fn record(number: u64, length: u64) -> ObjectRecord {
     let object_id = ObjectId::new(*blake3::hash(&number.to_le_bytes()).as_bytes());
     let (file, chunks, stored_ms) = (FileId::draw().unwrap(), 1, number);
     let charge_bytes = length + 600;
     let (absent, chunk_size) = (Vec::new(), CHUNK as u32);
-    Record { file, object_id, length, chunks, stored_ms, charge_bytes, absent, chunk_size }
+    ObjectRecord { file, object_id, length, chunks, stored_ms, charge_bytes, absent, chunk_size }
 }
 
 /// Distributed like real keys.
@@ -35,8 +35,8 @@ fn spread_key(number: u64) -> ObjectKey {
 }
 
 fn resident_bytes() -> u64 {
-    let facts = std::fs::read_to_string("/proc/self/status").unwrap();
-    let line = facts.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
     let kilobytes: u64 = line.trim().trim_end_matches(" kB").parse().unwrap();
     kilobytes * 1024
 }
@@ -51,18 +51,18 @@ fn child_that_fills_a_table() {
     let budget = Budget::new(u64::MAX / 4, gauge);
     let before = resident_bytes();
     let metrics = StoreMetrics::new(&Metrics::new().unwrap()).unwrap();
-    let mut table = Table::new(ENTRIES * 1000, ENTRIES as usize, metrics, Vec::new());
+    let mut table = ObjectTable::new(ENTRIES * 1000, ENTRIES as usize, metrics, Vec::new());
     for number in 0..3 * ENTRIES {
         if table.len() as u64 >= ENTRIES {
             table.take_victim(Victims::Any).unwrap();
         }
         let record = record(number, 400);
         let reservation = budget.reserve(record.charge_bytes).unwrap();
-        table.insert(spread_key(number), Entry::new(&record, reservation, Weak::new()));
+        table.insert(spread_key(number), TableEntry::new(&record, reservation, Weak::new()));
     }
     let taken = resident_bytes() - before;
-    println!("{} bytes an object", taken / ENTRIES);
-    assert!(taken <= ENTRIES * OBJECT_BYTES as u64, "{} bytes an object", taken / ENTRIES);
+    println!("{} bytes per object", taken / ENTRIES);
+    assert!(taken <= ENTRIES * OBJECT_BYTES as u64, "{} bytes per object", taken / ENTRIES);
 }
 
 #[test]
@@ -85,7 +85,7 @@ fn fill(dir: &Path) {
         let length = if is_file { 70 * KIB } else { SMALL };
         let record = record(number, length as u64);
         let head = ObjectHead { key: spread_key(number), ..head(number, Some(length)) };
-        let hash = ChunkHash::of(&number.to_le_bytes());
+        let hash = ChunkHash::from_chunk(&number.to_le_bytes());
         let manifest = Manifest::new(head, length as u64, vec![hash]).unwrap();
         let small = (!is_file).then(|| body(number, length));
         if is_file {
@@ -117,11 +117,11 @@ async fn a_restart_with_a_million_objects() {
     assert!(store.locate(&spread_key(OBJECTS / 2)).is_some());
     println!("found in {:?}", clock::since(start));
     let taken = resident_bytes() - before;
-    println!("{} bytes of memory an object", taken / OBJECTS);
+    println!("{} bytes of memory per object", taken / OBJECTS);
     assert!(taken <= OBJECTS * OBJECT_BYTES as u64 + 128 * MIB as u64);
     let start = clock::monotonic();
     scrub::done(&store.shared).await;
-    println!("every file looked at after {:?} more", clock::since(start));
+    println!("scrub finished after {:?} more", clock::since(start));
     assert_eq!(store.usage().objects, OBJECTS as usize);
     let start = clock::monotonic();
     let mut after = None;

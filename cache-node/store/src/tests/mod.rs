@@ -17,7 +17,7 @@ mod skip;
 mod slices;
 mod space;
 
-pub(super) use faults::{Act, Faults};
+pub(super) use faults::{DiskFaults, FileOperation};
 
 use std::path::Path;
 use std::sync::Arc;
@@ -65,14 +65,14 @@ fn body(number: u64, length: usize) -> Bytes {
 
 /// The charge of an object with this length.
 fn cost(length: usize) -> usize {
-    charge::of_object(&head(0, Some(length)), length as u64) as usize
+    charge::for_object(&head(0, Some(length)), length as u64) as usize
 }
 
 async fn open(dir: &Path, budget_bytes: usize, memory_bytes: usize) -> Arc<Store> {
     let opened = async {
         loop {
             match try_open(dir, budget_bytes, memory_bytes).await {
-                // The store that was open before still ends its work in the background.
+                // The previous store is still finishing its background work.
                 Err(StoreError::InUse { .. }) => tokio::time::sleep(Duration::from_millis(5)).await,
                 opened => break opened.unwrap(),
             }
@@ -110,7 +110,7 @@ fn chunks(body: &Bytes) -> impl Iterator<Item = (u32, Bytes)> + use<'_> {
 }
 
 async fn write(partial: &Arc<PartialObject>, index: u32, chunk: Bytes) -> Result<(), StoreError> {
-    let hash = ChunkHash::of(&chunk);
+    let hash = ChunkHash::from_chunk(&chunk);
     partial.put_chunk(index, chunk, hash).await.map(drop)
 }
 

@@ -11,11 +11,11 @@ use super::*;
 /// The manifest of the body of `number` with this length.
 pub(super) fn manifest(number: u64, length: usize) -> Manifest {
     let body = body(number, length);
-    let hashes = chunks(&body).map(|(_, chunk)| ChunkHash::of(&chunk)).collect();
+    let hashes = chunks(&body).map(|(_, chunk)| ChunkHash::from_chunk(&chunk)).collect();
     Manifest::new(head(number, Some(length)), length as u64, hashes).unwrap()
 }
 
-async fn bring(object: &StoredObject, number: u64, wanted: &[u32]) -> Result<(), StoreError> {
+async fn add_chunks(object: &StoredObject, number: u64, wanted: &[u32]) -> Result<(), StoreError> {
     let body = body(number, object.manifest().length() as usize);
     for (index, chunk) in chunks(&body).filter(|(index, _)| wanted.contains(index)) {
         object.put_chunk(index, chunk).await?;
@@ -58,7 +58,7 @@ async fn open_cutting(dir: &Path, budget_bytes: usize, cut_from_bytes: usize) ->
 }
 
 #[tokio::test]
-async fn chunks_come_one_by_one_and_take_space_then() {
+async fn chunks_take_space_only_once_added() {
     let dir = tempfile::tempdir().unwrap();
     let length = 40 * CHUNK + 5;
     {
@@ -70,8 +70,8 @@ async fn chunks_come_one_by_one_and_take_space_then() {
         let error = object.read_chunk(3).await.unwrap_err();
         assert!(matches!(error, StoreError::NoChunk { chunk: 3, .. }), "{error}");
 
-        bring(&object, 1, &[3, 4, 40]).await.unwrap();
-        bring(&object, 1, &[3]).await.unwrap();
+        add_chunks(&object, 1, &[3, 4, 40]).await.unwrap();
+        add_chunks(&object, 1, &[3]).await.unwrap();
         let taken = described + 2 * CHUNK as u64 + 4096;
         assert_eq!(store.usage().bytes, taken);
         assert!(on_disk(dir.path()) <= taken, "{}", on_disk(dir.path()));
@@ -88,7 +88,7 @@ async fn chunks_come_one_by_one_and_take_space_then() {
     scrub::done(&store.shared).await;
     assert_eq!(assert_held(&store, 1, length).await, 3);
     let object = store.get(&key(1)).await.unwrap();
-    bring(&object, 1, &(0..41).collect::<Vec<_>>()).await.unwrap();
+    add_chunks(&object, 1, &(0..41).collect::<Vec<_>>()).await.unwrap();
     assert!(object.is_whole() && store.holding(&key(1)).unwrap().1.is_none());
     assert_eq!(assert_held(&store, 1, length).await, 41);
     drop((object, store));
@@ -98,12 +98,12 @@ async fn chunks_come_one_by_one_and_take_space_then() {
 }
 
 #[tokio::test]
-async fn newer_headers_of_what_is_here_in_part_cost_their_own_bytes_alone() {
+async fn refreshing_a_sparse_object_charges_only_the_new_headers() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let length = 100 * CHUNK;
     let object = store.outline(manifest(1, length)).await.unwrap();
-    bring(&object, 1, &[7]).await.unwrap();
+    add_chunks(&object, 1, &[7]).await.unwrap();
     let before = store.usage().bytes;
     let header = Header { name: "x-more".into(), value: Bytes::from_static(b"more") };
     let head = ObjectHead { headers: vec![header], ..object.manifest().head().clone() };
@@ -112,12 +112,12 @@ async fn newer_headers_of_what_is_here_in_part_cost_their_own_bytes_alone() {
     let renewed = store.refresh(newer).await.unwrap();
     assert!(store.usage().bytes - before < 100, "{} after {before}", store.usage().bytes);
     assert_eq!((renewed.held(), renewed.is_whole()), (vec![7..8; 1], false));
-    bring(&object, 1, &[8]).await.unwrap();
+    add_chunks(&object, 1, &[8]).await.unwrap();
     assert_eq!(renewed.held(), vec![7..9; 1], "both are the same object");
 }
 
 #[tokio::test]
-async fn the_end_of_a_large_object_goes_for_others() {
+async fn end_of_a_large_object_is_evicted_first() {
     let dir = tempfile::tempdir().unwrap();
     let length = 12 * CHUNK;
     let budget = cost(length) + 2 * cost(CHUNK);
@@ -140,10 +140,10 @@ async fn the_end_of_a_large_object_goes_for_others() {
     let object = store.get(&key(1)).await.unwrap();
     assert_eq!(object.held(), vec![0..left as u32; 1], "the beginning stayed");
     assert!(store.shared.metrics.parts_evicted.get() > 0);
-    assert_eq!(losses.try_recv().unwrap(), (key(1), id), "others are told");
+    assert_eq!(losses.try_recv().unwrap(), (key(1), id), "the eviction is reported");
     assert_eq!(store.holding(&key(1)).unwrap().0, id);
     // Nothing is evicted while the object is read; missing chunks can return if there is room.
-    bring(&object, 1, &[left as u32]).await.unwrap();
+    add_chunks(&object, 1, &[left as u32]).await.unwrap();
     assert_eq!(assert_held(&store, 1, length).await, left + 1);
     drop(object);
     // Finally the whole object is evicted.
@@ -158,36 +158,36 @@ async fn the_end_of_a_large_object_goes_for_others() {
 }
 
 #[tokio::test]
-async fn a_chunk_that_could_not_be_kept_is_not_there_and_takes_nothing() {
+async fn failed_chunk_stays_missing_and_takes_no_space() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = store.outline(manifest(1, 8 * CHUNK)).await.unwrap();
     let before = store.usage().bytes;
-    for act in [Act::Write, Act::Sync] {
+    for act in [FileOperation::Write, FileOperation::Sync] {
         fail_next(&store, act, Errno::IO);
-        let error = bring(&object, 1, &[2]).await.unwrap_err();
+        let error = add_chunks(&object, 1, &[2]).await.unwrap_err();
         assert!(matches!(error, StoreError::Body { .. }), "{error}");
         assert!(!object.has_chunk(2));
         assert_eq!(store.usage().bytes, before);
         assert!(on_disk(dir.path()) <= 4096, "{}", on_disk(dir.path()));
     }
     drop(put(&store, 9, 2 * CHUNK).await);
-    fail_next(&store, Act::Write, Errno::NOSPC);
-    bring(&object, 1, &[2]).await.unwrap();
+    fail_next(&store, FileOperation::Write, Errno::NOSPC);
+    add_chunks(&object, 1, &[2]).await.unwrap();
     assert_eq!(assert_held(&store, 1, 8 * CHUNK).await, 1);
     assert!(store.shared.disk.catalog.changes().unwrap().is_empty());
 }
 
 #[tokio::test]
-async fn what_was_replaced_meanwhile_takes_no_chunk() {
+async fn replaced_object_accepts_no_chunk() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let old = store.outline(manifest(1, 8 * CHUNK)).await.unwrap();
-    bring(&old, 1, &[0]).await.unwrap();
+    add_chunks(&old, 1, &[0]).await.unwrap();
     let new = try_put(&store, head(1, Some(CHUNK)), &body(2, CHUNK)).await.unwrap();
-    let error = bring(&old, 1, &[1]).await.unwrap_err();
+    let error = add_chunks(&old, 1, &[1]).await.unwrap_err();
     assert!(matches!(error, StoreError::NotFound { .. }), "{error}");
-    assert!(old.read_chunk(0).await.is_ok(), "its reader goes on");
+    assert!(old.read_chunk(0).await.is_ok(), "its reader can continue");
     assert_eq!(read(&new).await.unwrap(), body(2, CHUNK));
     drop(old);
     store.shared.disk.reclaim_waiting();
@@ -195,13 +195,13 @@ async fn what_was_replaced_meanwhile_takes_no_chunk() {
 }
 
 #[tokio::test]
-async fn where_no_part_can_be_given_back_the_whole_goes() {
+async fn whole_object_is_evicted_if_holes_cannot_be_punched() {
     let dir = tempfile::tempdir().unwrap();
     let length = 12 * CHUNK;
     let budget = cost(length);
     let store = open_cutting(dir.path(), budget, MIB).await;
     drop(put(&store, 1, length).await);
-    fail_next(&store, Act::Punch, Errno::OPNOTSUPP);
+    fail_next(&store, FileOperation::Punch, Errno::OPNOTSUPP);
     assert!(matches!(
         try_put(&store, head(2, Some(CHUNK)), &body(2, CHUNK)).await,
         Ok(_) | Err(StoreError::Body { .. })
@@ -214,12 +214,12 @@ async fn where_no_part_can_be_given_back_the_whole_goes() {
 
 /// A kill between writing data and record, and one between record and hole.
 #[tokio::test]
-async fn what_no_record_tells_of_is_given_back_at_the_next_opening() {
+async fn unrecorded_chunks_are_freed_at_the_next_start() {
     for is_old in [false, true] {
         let dir = tempfile::tempdir().unwrap();
         let store = open(dir.path(), 64 * MIB, 0).await;
         let object = store.outline(manifest(1, 8 * CHUNK)).await.unwrap();
-        bring(&object, 1, &[0, 7]).await.unwrap();
+        add_chunks(&object, 1, &[0, 7]).await.unwrap();
         let file = object.file_number();
         // Earlier versions noted each chunk.
         match is_old {
@@ -240,11 +240,11 @@ async fn what_no_record_tells_of_is_given_back_at_the_next_opening() {
 
 /// After a power failure, the note may be missing as well.
 #[tokio::test]
-async fn the_look_at_every_file_finds_it_without_a_note() {
+async fn scrub_frees_unrecorded_chunks_without_a_note() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = store.outline(manifest(1, 8 * CHUNK)).await.unwrap();
-    bring(&object, 1, &[0, 7]).await.unwrap();
+    add_chunks(&object, 1, &[0, 7]).await.unwrap();
     object.body.file.write_at(&body(9, 2 * CHUNK), 3 * CHUNK as u64).unwrap();
     drop((object, store));
     let store = open(dir.path(), 64 * MIB, 0).await;
@@ -254,12 +254,12 @@ async fn the_look_at_every_file_finds_it_without_a_note() {
 }
 
 #[tokio::test]
-async fn a_damaged_chunk_of_what_is_here_in_part_is_found() {
+async fn damaged_chunk_of_a_sparse_object_is_detected() {
     use std::os::unix::fs::FileExt;
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = store.outline(manifest(1, 8 * CHUNK)).await.unwrap();
-    bring(&object, 1, &[5]).await.unwrap();
+    add_chunks(&object, 1, &[5]).await.unwrap();
     let (path, _) = files(dir.path()).pop().unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(b"rot", 5 * CHUNK as u64 + 9).unwrap();

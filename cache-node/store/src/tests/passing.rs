@@ -9,7 +9,7 @@ const CHUNKS: usize = 40;
 
 async fn pass(partial: &Arc<PartialObject>, body: &Bytes) -> Result<(), StoreError> {
     for (index, chunk) in chunks(body) {
-        let hash = ChunkHash::of(&chunk);
+        let hash = ChunkHash::from_chunk(&chunk);
         partial.pass_chunk(index, chunk, hash, false).await?;
     }
     Ok(())
@@ -22,7 +22,7 @@ async fn a_refused_object_passes_through_memory_as_fast_as_it_is_read() {
     let body = body(1, CHUNKS * CHUNK - 5);
     let partial = store.begin(head(1, Some(body.len()))).await.unwrap();
     let position = partial.begin_reading(0);
-    fail_next(&store, Act::Write, Errno::IO);
+    fail_next(&store, FileOperation::Write, Errno::IO);
     let read = async {
         let mut whole = Vec::new();
         for index in 0..CHUNKS as u32 {
@@ -38,7 +38,10 @@ async fn a_refused_object_passes_through_memory_as_fast_as_it_is_read() {
     let (passed, whole) = tokio::join!(pass(&partial, &body), read);
     passed.unwrap();
     assert!(body == whole);
-    assert!(!partial.has_start() && !partial.expect_reader(), "who comes now gets it elsewhere");
+    assert!(
+        !partial.has_start() && !partial.expect_reader(),
+        "a new reader must fetch it elsewhere"
+    );
     let error = partial.finish(body.len() as u64).await.unwrap_err();
     assert!(matches!(error, StoreError::NotStored { .. }), "{error}");
     let manifest = partial.passed_whole(body.len() as u64, &error).unwrap();
@@ -53,12 +56,12 @@ async fn a_refused_object_passes_through_memory_as_fast_as_it_is_read() {
 }
 
 #[tokio::test]
-async fn what_nobody_reads_and_cannot_be_stored_is_given_up() {
+async fn unstorable_object_without_readers_is_abandoned() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, CHUNKS * CHUNK);
     let partial = store.begin(head(1, Some(body.len()))).await.unwrap();
-    fail_next(&store, Act::Write, Errno::IO);
+    fail_next(&store, FileOperation::Write, Errno::IO);
     let error = pass(&partial, &body).await.unwrap_err();
     assert!(error.to_string().contains("has no readers"), "{error}");
     assert_eq!(partial.chunks_written(), 8);
@@ -71,7 +74,7 @@ async fn a_small_object_that_cannot_be_stored_is_whole_in_memory() {
     let body = body(1, 3 * CHUNK);
     let partial = store.begin(head(1, None)).await.unwrap();
     pass(&partial, &body).await.unwrap();
-    fail_next(&store, Act::Sync, Errno::IO);
+    fail_next(&store, FileOperation::Sync, Errno::IO);
     let error = partial.finish(body.len() as u64).await.unwrap_err();
     assert!(partial.passed_whole(body.len() as u64, &error).is_some(), "{error}");
     for (index, chunk) in chunks(&body) {
@@ -80,17 +83,17 @@ async fn a_small_object_that_cannot_be_stored_is_whole_in_memory() {
 }
 
 #[tokio::test]
-async fn a_chunk_that_a_reader_waits_for_comes_in_though_later_ones_take_the_room() {
+async fn awaited_chunk_is_admitted_when_later_chunks_fill_the_window() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, 12 * CHUNK);
     let partial = store.begin(head(1, Some(body.len()))).await.unwrap();
     let position = partial.begin_reading(0);
-    fail_next(&store, Act::Write, Errno::IO);
+    fail_next(&store, FileOperation::Write, Errno::IO);
     let all: Vec<_> = chunks(&body).collect();
     for (index, chunk) in all[4..].iter().chain(&all[..4]) {
         position.advance(if *index < 4 { *index } else { 0 });
-        let hash = ChunkHash::of(chunk);
+        let hash = ChunkHash::from_chunk(chunk);
         partial.pass_chunk(*index, chunk.clone(), hash, false).await.unwrap();
     }
     assert!((3..12).all(|index| partial.has_chunk(index)));

@@ -15,7 +15,7 @@ async fn a_new_version_replaces_the_old_one_at_once() {
         assert_eq!(losses.try_recv().unwrap(), (key(1), old.object_id()));
         let found = store.get(&key(1)).await.unwrap();
         assert_eq!(read(&found).await.unwrap(), newer);
-        assert_eq!(read(&old).await.unwrap(), body(1, length), "its readers go on");
+        assert_eq!(read(&old).await.unwrap(), body(1, length), "its readers can continue");
         let usage = store.usage();
         assert_eq!((usage.objects, usage.bytes), (1, 2 * cost(length) as u64));
         drop(old);
@@ -31,7 +31,7 @@ async fn a_new_version_replaces_the_old_one_at_once() {
 }
 
 #[tokio::test]
-async fn the_same_version_again_is_no_loss() {
+async fn storing_the_same_version_again_reports_no_loss() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let mut losses = store.evictions();
@@ -45,7 +45,7 @@ async fn the_same_version_again_is_no_loss() {
 }
 
 #[tokio::test]
-async fn what_comes_in_place_of_what_is_to_go_stays() {
+async fn object_replaced_during_a_removal_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let length = CHUNK + 9;
@@ -54,7 +54,7 @@ async fn what_comes_in_place_of_what_is_to_go_stays() {
         let (looked, seen) = std::sync::mpsc::sync_channel(8);
         let (go, gone_on) = std::sync::mpsc::sync_channel(8);
         let gone_on = Mutex::new(gone_on);
-        let doomed = move |head: &ObjectHead| {
+        let should_remove = move |head: &ObjectHead| {
             looked.send(()).unwrap();
             gone_on.lock().unwrap().recv_timeout(Duration::from_secs(30)).unwrap();
             head.fence_position < 9
@@ -63,15 +63,15 @@ async fn what_comes_in_place_of_what_is_to_go_stays() {
             let looked = move || seen.recv().map(|()| seen).unwrap();
             let seen = tasks::blocking("looks", looked).await.unwrap();
             if let Some(fence_position) = newer_position {
-                // The object was judged, but replaced before its removal.
+                // The object was selected, but is replaced before its removal.
                 let newer = ObjectHead { fence_position, ..head(1, Some(length)) };
                 try_put(&store, newer, &body(1, length)).await.unwrap();
             }
             [(); 2].into_iter().for_each(|()| go.send(()).unwrap());
-            seen // it looks again, and says so
+            seen // kept open, since the predicate runs and signals again
         };
         let (removed, _seen) =
-            tokio::join!(store.remove_where(vec![key(1), key(2)], doomed), meanwhile);
+            tokio::join!(store.remove_where(vec![key(1), key(2)], should_remove), meanwhile);
         let stays = newer_position.is_some();
         assert_eq!(removed.unwrap(), u64::from(!stays));
         assert_eq!(store.get(&key(1)).await.is_some(), stays);
@@ -98,7 +98,7 @@ async fn a_removed_object_is_read_to_its_end() {
 }
 
 #[tokio::test]
-async fn what_is_removed_leaves_memory_too() {
+async fn removal_also_clears_the_memory_cache() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 8 * MIB).await;
     drop(put(&store, 1, 3 * CHUNK).await);
@@ -153,7 +153,7 @@ async fn another_versions_manifest_refreshes_nothing() {
 
 /// A lookup whose object changes before its manifest is read.
 #[tokio::test]
-async fn a_lookup_never_takes_one_manifest_for_another() {
+async fn lookup_never_returns_the_manifest_of_another_version() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, MIB).await;
     let shared = &store.shared;
@@ -161,17 +161,17 @@ async fn a_lookup_never_takes_one_manifest_for_another() {
     let before = shared.find(&key(1)).unwrap();
     let manifest = old.manifest().refreshed(Refresh { fence_position: 9, ..Refresh::default() });
     let new = store.refresh(manifest).await.unwrap();
-    assert!(shared.load(&key(1), &before).unwrap().is_none(), "look again");
+    assert!(shared.load(&key(1), &before).unwrap().is_none(), "the lookup must be retried");
     assert_eq!(store.get(&key(1)).await.unwrap().manifest_id(), new.manifest_id());
 
     let before = shared.find(&key(1)).unwrap();
     let replaced = try_put(&store, head(1, Some(100)), &body(2, 100)).await.unwrap();
-    assert!(shared.load(&key(1), &before).unwrap().is_none(), "look again");
+    assert!(shared.load(&key(1), &before).unwrap().is_none(), "the lookup must be retried");
     assert_eq!(store.locate(&key(1)), Some(replaced.object_id()), "the newer one is not dropped");
 }
 
 #[tokio::test]
-async fn an_act_once_begun_ends_though_nobody_waits() {
+async fn operation_completes_after_its_future_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let partial = store.begin(head(1, Some(CHUNK))).await.unwrap();

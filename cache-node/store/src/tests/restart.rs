@@ -127,12 +127,12 @@ async fn a_second_opening_is_refused() {
 }
 
 #[tokio::test]
-async fn a_file_in_the_directorys_place_is_named() {
+async fn error_names_a_file_that_blocks_the_directory() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("data");
     std::fs::write(&file, "not a directory").unwrap();
     let refused = try_open(&file, MIB, 0).await.unwrap_err();
     assert!(matches!(refused, StoreError::Directory { .. }), "{refused}");
     assert!(refused.to_string().contains(&file.display().to_string()), "{refused}");
-    assert!(refused.to_string().contains("a file stands in its way"), "{refused}");
+    assert!(refused.to_string().contains("a file is in the way"), "{refused}");
 }

@@ -1,10 +1,10 @@
 //! Stored bodies are read back unchanged: large, small, empty, in any order, of unknown length.
 
 use super::*;
-use crate::metrics::Tier;
+use crate::metrics::ResponseSource;
 
 #[tokio::test]
-async fn bodies_of_every_kind_come_back() {
+async fn bodies_of_every_size_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let lengths = [0, 1, 64 * KIB, 64 * KIB + 1, CHUNK, CHUNK + 1, 3 * MIB + 5];
@@ -43,7 +43,7 @@ async fn chunks_come_in_any_order_and_twice() {
     assert_eq!(read(&object).await.unwrap(), body);
     let again = partial.finish(body.len() as u64).await.unwrap();
     assert!(Arc::ptr_eq(&object, &again));
-    assert_eq!(partial.read_chunk(1).await.unwrap(), all[1].1, "its readers go on");
+    assert_eq!(partial.read_chunk(1).await.unwrap(), all[1].1, "its readers can continue");
     assert_eq!(store.usage().bytes, cost(body.len()) as u64, "counted once");
 }
 
@@ -55,9 +55,9 @@ async fn an_unknown_length_is_reserved_as_it_grows() {
         let before = store.usage().bytes;
         let body = body(number, length);
         let partial = store.begin(head(number, None)).await.unwrap();
-        let mut written = charge::of_head(partial.head());
+        let mut written = charge::for_head(partial.head());
         for (index, chunk) in chunks(&body) {
-            written += charge::of_chunk(index, chunk.len() as u64);
+            written += charge::for_chunk(index, chunk.len() as u64);
             write(&partial, index, chunk.clone()).await.unwrap();
             write(&partial, index, chunk).await.unwrap();
             assert_eq!(store.usage().bytes, before + written);
@@ -70,7 +70,7 @@ async fn an_unknown_length_is_reserved_as_it_grows() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_together_is_refused() {
+async fn inconsistent_chunks_and_lengths_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, CHUNK + 9);
@@ -96,18 +96,18 @@ async fn hot_chunks_come_from_memory() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 2 * MIB).await;
     let object = put(&store, 1, CHUNK + 9).await;
-    assert_eq!(object.tier(), Tier::Memory);
+    assert_eq!(object.tier(), ResponseSource::Memory);
     let (first, tier) = object.read_chunk(1).await.unwrap();
-    assert_eq!(tier, Tier::Memory);
+    assert_eq!(tier, ResponseSource::Memory);
     let (second, _) = object.read_chunk(1).await.unwrap();
     assert_eq!(first.as_ptr(), second.as_ptr(), "the same bytes, not a copy");
     put(&store, 2, 4 * MIB).await;
     put(&store, 3, 4 * MIB).await;
     assert!(store.usage().memory_bytes <= 2 * MIB as u64);
-    assert_eq!(object.tier(), Tier::Disk, "pushed out");
-    assert_eq!(object.read_chunk(0).await.unwrap().1, Tier::Disk);
-    assert_eq!(object.read_chunk(0).await.unwrap().1, Tier::Memory, "kept when read");
-    assert_eq!(put(&store, 4, 0).await.tier(), Tier::Memory);
+    assert_eq!(object.tier(), ResponseSource::Disk, "evicted from memory");
+    assert_eq!(object.read_chunk(0).await.unwrap().1, ResponseSource::Disk);
+    assert_eq!(object.read_chunk(0).await.unwrap().1, ResponseSource::Memory, "kept when read");
+    assert_eq!(put(&store, 4, 0).await.tier(), ResponseSource::Memory);
 }
 
 #[tokio::test]

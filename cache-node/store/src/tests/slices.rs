@@ -38,7 +38,7 @@ async fn slow_readers_hold_slices_once_memory_is_short() {
 }
 
 #[tokio::test]
-async fn a_slice_that_rots_on_disk_is_never_given() {
+async fn slice_corrupted_on_disk_is_never_returned() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = put(&store, 1, CHUNK).await;

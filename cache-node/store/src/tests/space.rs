@@ -21,7 +21,7 @@ async fn a_body_being_filled_takes_its_space_at_once_and_no_more_than_reserved()
         write(&partial, index, chunk).await.unwrap();
         let taken = on_disk(dir.path());
         assert!(taken <= store.usage().bytes, "{taken} on disk, {:?}", store.usage());
-        assert!(taken >= length as u64, "{taken} set aside");
+        assert!(taken >= length as u64, "{taken} preallocated");
     }
     partial.finish(length as u64).await.unwrap();
     assert_stored(&store, 1, length).await;
@@ -29,7 +29,7 @@ async fn a_body_being_filled_takes_its_space_at_once_and_no_more_than_reserved()
 }
 
 #[tokio::test]
-async fn newer_headers_that_are_longer_are_reserved_and_kept_so() {
+async fn longer_headers_of_a_refresh_stay_charged() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = put(&store, 1, CHUNK).await;

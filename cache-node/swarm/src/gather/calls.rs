@@ -7,8 +7,8 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, RpcError};
 use tokio::sync::mpsc;
 
-use super::Received;
-use crate::client::{Peers, Wanted};
+use super::TaskMessage;
+use crate::client::{ChunkTarget, Peers};
 use crate::membership::Member;
 
 /// First pause before a mate is contacted again, in milliseconds; doubled each time. A mate may be
@@ -22,8 +22,8 @@ pub(super) async fn listen(
     peers: Peers,
     member: Member,
     mate: bool,
-    wanted: Wanted,
-    sender: mpsc::Sender<Received>,
+    wanted: ChunkTarget,
+    sender: mpsc::Sender<TaskMessage>,
 ) {
     let (peer, tries) = (member.id, if mate { LISTEN_TRIES_MAX } else { 1 });
     let mut events = peers.availability(&member, wanted).await.ok();
@@ -39,10 +39,10 @@ pub(super) async fn listen(
     {
         has_all |= all;
         // Sending cannot fail while the run polls this.
-        let _ = sender.send(Received::Has { peer, ranges: has, all }).await;
+        let _ = sender.send(TaskMessage::Has { peer, ranges: has, all }).await;
     }
     if !has_all {
-        let _ = sender.send(Received::Gone { peer }).await;
+        let _ = sender.send(TaskMessage::Gone { peer }).await;
     }
 }
 
@@ -50,10 +50,10 @@ pub(super) async fn listen(
 pub(super) async fn receive(
     peers: &Peers,
     member: &Member,
-    wanted: Wanted,
+    wanted: ChunkTarget,
     request: u64,
     chunks: &[u32],
-    sender: &mpsc::Sender<Received>,
+    sender: &mpsc::Sender<TaskMessage>,
 ) -> Result<(), RpcError> {
     let pieces = peers.chunks(member, wanted, chunks).await?;
     let mut pieces = std::pin::pin!(pieces);
@@ -66,7 +66,7 @@ pub(super) async fn receive(
             return Err(RpcError::new(ErrorKind::Corrupt, message));
         };
         left.swap_remove(at);
-        let _ = sender.send(Received::Chunk { request, index, data }).await;
+        let _ = sender.send(TaskMessage::Chunk { request, index, data }).await;
     }
     Ok(())
 }

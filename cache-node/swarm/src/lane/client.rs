@@ -19,11 +19,11 @@ use shoal_proto::{ErrorKind, RpcError};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::mpsc;
 
-use super::frame::{BadFrame, HEADER_BYTES, Header, Kind, Refused};
+use super::frame::{BadFrame, FrameKind, HEADER_BYTES, Header, LaneRefusal};
 use super::{IDLE, lane_span, send};
 use crate::clock;
 use crate::membership::Member;
-use crate::rpc::{Calling, LaneEnd, Patience};
+use crate::rpc::{LaneConnector, LaneEnd, ReceiveWatermark};
 use crate::tasks::Tasks;
 use crate::tls::Security;
 use crate::trace::{self, Span, SpanKind};
@@ -35,61 +35,61 @@ const OPEN_MAX: usize = 64;
 /// Most received chunks of one request that wait for the caller.
 const CHUNKS_WAITING_MAX: usize = 8;
 /// Most members whose lanes are kept; the map is cleared when it is full.
-const PLACES_MAX: usize = 8_192;
+const LANES_MAX: usize = 8_192;
 
 /// A chunk, or `None` at the end of the request.
-type Piece = Result<Option<(u32, Bytes)>, RpcError>;
+type LanePiece = Result<Option<(u32, Bytes)>, RpcError>;
 /// A frame to be sent.
 type Frame = (Header, Bytes);
 
 /// Lanes to other members. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Lanes {
-    calling: Calling,
+    calling: LaneConnector,
     tasks: Tasks,
-    places: Arc<Mutex<HashMap<(String, String), Place>>>,
+    by_member: Arc<Mutex<HashMap<(String, String), LaneSlot>>>,
 }
 
 /// A member's lane. Locked while it is opened, so that it is opened only once.
-type Place = Arc<tokio::sync::Mutex<State>>;
+type LaneSlot = Arc<tokio::sync::Mutex<LaneState>>;
 
 #[derive(Debug)]
-enum State {
+enum LaneState {
     None,
-    Open(Open),
+    Open(OpenLane),
     GrpcOnly(Instant),
 }
 
 /// A lane that was opened.
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenLane {
     frames: mpsc::Sender<Frame>,
     next: Arc<AtomicU32>,
     requests: Requests,
 }
 
 /// Requests that have not ended.
-type Requests = Arc<Mutex<BTreeMap<u32, Waiting>>>;
+type Requests = Arc<Mutex<BTreeMap<u32, PendingRequest>>>;
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRequest {
     /// Number of chunks that may still arrive.
     left: u32,
-    to: mpsc::Sender<Piece>,
+    to: mpsc::Sender<LanePiece>,
 }
 
 impl Lanes {
     /// Creates an empty set of lanes, whose tasks belong to `tasks`; `None` for plain text, which
     /// has no lanes.
     pub fn new(security: &Security, tasks: Tasks) -> Option<Self> {
-        Some(Self { calling: Calling::new(security)?, tasks, places: Arc::default() })
+        Some(Self { calling: LaneConnector::new(security)?, tasks, by_member: Arc::default() })
     }
 
     /// Requests chunks; `None` if the member must be called by gRPC.
     ///
     /// # Errors
     /// When the member does not answer. Later failures are reported on the stream.
-    pub(crate) async fn ask(
+    pub(crate) async fn request_chunks(
         &self,
         peer: &Member,
         request: &v1::GetChunksRequest,
@@ -105,7 +105,7 @@ impl Lanes {
             if requests.len() >= OPEN_MAX || requests.contains_key(&number) {
                 return Err(refuse(format!("{OPEN_MAX} requests are open")));
             }
-            requests.insert(number, Waiting { left, to });
+            requests.insert(number, PendingRequest { left, to });
         }
         let span = trace::current().map(|trace| lane_span(&trace, SpanKind::Client, &peer.name));
         let trace = span.as_ref().map(|span| {
@@ -113,51 +113,52 @@ impl Lanes {
             v1::TraceContext { request_id, traceparent, tracestate }
         });
         let request = v1::GetChunksRequest { trace, ..request.clone() }.encode_to_vec();
-        let header = Header::of(Kind::Ask, number, request.len());
+        let header = Header::new(FrameKind::Ask, number, request.len());
         if lane.frames.send((header, request.into())).await.is_err() {
             lane.requests.lock().remove(&number);
             return Err(refuse("the lane has just ended".to_owned()));
         }
-        let request = Request { received, number, frames: lane.frames, ended: false, span };
+        let request = LaneRequest { received, number, frames: lane.frames, ended: false, span };
         Ok(Some(stream::unfold(Some(request), next_piece).boxed()))
     }
 
-    async fn lane(&self, peer: &Member) -> Result<Option<Open>, RpcError> {
-        let place = self.place(peer);
+    async fn lane(&self, peer: &Member) -> Result<Option<OpenLane>, RpcError> {
+        let place = self.lane_slot(peer);
         let mut state = place.lock().await;
         match &*state {
-            State::Open(open) if !open.frames.is_closed() => return Ok(Some(open.clone())),
-            State::GrpcOnly(since) if clock::since(*since).as_secs() < GRPC_ONLY_S => {
+            LaneState::Open(open) if !open.frames.is_closed() => return Ok(Some(open.clone())),
+            LaneState::GrpcOnly(since) if clock::since(*since).as_secs() < GRPC_ONLY_S => {
                 return Ok(None);
             }
             _ => {}
         }
-        *state = State::None;
-        let Some(end) = self.calling.call(&peer.cluster_address, &peer.name).await? else {
-            *state = State::GrpcOnly(clock::monotonic());
+        *state = LaneState::None;
+        let Some(end) = self.calling.connect(&peer.cluster_address, &peer.name).await? else {
+            *state = LaneState::GrpcOnly(clock::monotonic());
             return Ok(None);
         };
         let (frames, to_send) = mpsc::channel(OPEN_MAX);
         let requests = Requests::default();
-        let open = Open { frames, next: Arc::new(AtomicU32::new(1)), requests: requests.clone() };
+        let open =
+            OpenLane { frames, next: Arc::new(AtomicU32::new(1)), requests: requests.clone() };
         self.tasks.spawn_until_stopped("lane", drive(end, to_send, requests));
-        *state = State::Open(open.clone());
+        *state = LaneState::Open(open.clone());
         Ok(Some(open))
     }
 
-    fn place(&self, peer: &Member) -> Place {
+    fn lane_slot(&self, peer: &Member) -> LaneSlot {
         let at = (peer.cluster_address.clone(), peer.name.clone());
-        let mut places = self.places.lock();
-        if places.len() >= PLACES_MAX && !places.contains_key(&at) {
+        let mut places = self.by_member.lock();
+        if places.len() >= LANES_MAX && !places.contains_key(&at) {
             places.clear();
         }
-        places.entry(at).or_insert_with(|| Arc::new(State::None.into())).clone()
+        places.entry(at).or_insert_with(|| Arc::new(LaneState::None.into())).clone()
     }
 }
 
 /// The receiving end of a request, which is cancelled if this is dropped early.
-struct Request {
-    received: mpsc::Receiver<Piece>,
+struct LaneRequest {
+    received: mpsc::Receiver<LanePiece>,
     number: u32,
     frames: mpsc::Sender<Frame>,
     ended: bool,
@@ -165,19 +166,21 @@ struct Request {
     span: Option<Span>,
 }
 
-impl Drop for Request {
+impl Drop for LaneRequest {
     fn drop(&mut self) {
         if !self.ended {
             // If the queue is full, the peer sends a few unnecessary chunks.
-            let _ = self.frames.try_send((Header::of(Kind::Cancel, self.number, 0), Bytes::new()));
+            let _ = self
+                .frames
+                .try_send((Header::new(FrameKind::Cancel, self.number, 0), Bytes::new()));
         }
     }
 }
 
 /// The next chunk of a request, and what remains of the request.
 async fn next_piece(
-    request: Option<Request>,
-) -> Option<(Result<(u32, Bytes), RpcError>, Option<Request>)> {
+    request: Option<LaneRequest>,
+) -> Option<(Result<(u32, Bytes), RpcError>, Option<LaneRequest>)> {
     let mut request = request?;
     let lost = || Err(RpcError::new(ErrorKind::Retry, "the lane was lost"));
     let piece = request.received.recv().await;
@@ -195,7 +198,7 @@ async fn next_piece(
 
 /// Serves a lane until it ends, and reports the reason to all open requests.
 async fn drive(end: LaneEnd, mut to_send: mpsc::Receiver<Frame>, requests: Requests) {
-    let patience = Patience::of(&end);
+    let patience = ReceiveWatermark::new(&end);
     let (mut reader, mut writer) = tokio::io::split(end);
     let reading = async {
         let mut patience = match patience {
@@ -231,7 +234,7 @@ impl From<BadFrame> for RpcError {
 
 async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
-    patience: &mut Patience,
+    patience: &mut ReceiveWatermark,
     requests: &Requests,
 ) -> Result<(), RpcError> {
     let mut header = [0; HEADER_BYTES];
@@ -240,7 +243,7 @@ async fn read_frame(
     let Header { kind, number, index, length } = Header::decode(header)?;
     // Sending fails if the caller has cancelled the request.
     match kind {
-        Kind::Chunk => {
+        FrameKind::Chunk => {
             let to = requests.lock().get_mut(&number).and_then(|waiting| {
                 waiting.left = waiting.left.checked_sub(1)?;
                 Some(waiting.to.clone())
@@ -249,11 +252,11 @@ async fn read_frame(
             let data = read_bytes(reader, patience, length).await.map_err(lost)?;
             let _ = to.send(Ok(Some((index, data)))).await;
         }
-        Kind::End | Kind::Refused => {
+        FrameKind::End | FrameKind::Refused => {
             let refused = read_bytes(reader, patience, length).await.map_err(lost)?;
             let ended = match kind {
-                Kind::End => Ok(None),
-                _ => match Refused::decode(refused) {
+                FrameKind::End => Ok(None),
+                _ => match LaneRefusal::decode(refused) {
                     Ok(refused) => Err(refused.into()),
                     Err(_) => return Err(BadFrame::Order("an unreadable refusal").into()),
                 },
@@ -262,7 +265,7 @@ async fn read_frame(
             let request = request.ok_or(BadFrame::Order("the end of an unknown request"))?;
             let _ = request.to.send(ended).await;
         }
-        Kind::Ask | Kind::Cancel => {
+        FrameKind::Ask | FrameKind::Cancel => {
             return Err(BadFrame::Order("a frame that only callers send").into());
         }
     }
@@ -272,7 +275,7 @@ async fn read_frame(
 /// Reads exactly `length` bytes into their final buffer.
 async fn read_bytes(
     reader: &mut (impl AsyncRead + Unpin),
-    patience: &mut Patience,
+    patience: &mut ReceiveWatermark,
     length: u32,
 ) -> io::Result<Bytes> {
     let length = length as usize;
@@ -280,12 +283,12 @@ async fn read_bytes(
     while bytes.len() < length {
         let missing = length - bytes.len();
         let mut rest = (&mut bytes).limit(missing);
-        patience.expects(missing)?;
+        patience.set_expected_bytes(missing)?;
         if tokio::time::timeout(IDLE, reader.read_buf(&mut rest)).await?? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    patience.expects(0)?;
+    patience.set_expected_bytes(0)?;
     Ok(bytes.freeze())
 }
 

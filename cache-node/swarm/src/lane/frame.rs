@@ -17,7 +17,7 @@ const MESSAGE_CHARS_MAX: usize = 1_024;
 
 /// The kind of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum FrameKind {
     Ask,
     Cancel,
     Chunk,
@@ -25,7 +25,7 @@ pub(crate) enum Kind {
     Refused,
 }
 
-impl Kind {
+impl FrameKind {
     const ALL: [(Self, u8, u32); 5] = [
         (Self::Ask, 1, ASK_BYTES_MAX),
         (Self::Cancel, 2, 0),
@@ -38,7 +38,7 @@ impl Kind {
 /// A frame's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header {
-    pub(crate) kind: Kind,
+    pub(crate) kind: FrameKind,
     pub(crate) number: u32,
     pub(crate) index: u32,
     pub(crate) length: u32,
@@ -67,12 +67,12 @@ impl BadFrame {
 
 impl Header {
     /// Creates the header of a frame without an index.
-    pub(crate) fn of(kind: Kind, number: u32, length: usize) -> Self {
+    pub(crate) fn new(kind: FrameKind, number: u32, length: usize) -> Self {
         Self { kind, number, index: 0, length: u32::try_from(length).unwrap_or(u32::MAX) }
     }
 
     pub(crate) fn encode(self) -> [u8; HEADER_BYTES] {
-        let kind = Kind::ALL.iter().find(|(kind, ..)| *kind == self.kind);
+        let kind = FrameKind::ALL.iter().find(|(kind, ..)| *kind == self.kind);
         let mut bytes = [0; HEADER_BYTES];
         bytes[0] = kind.map_or(0, |(_, code, _)| *code);
         let mut numbers = &mut bytes[4..];
@@ -83,7 +83,7 @@ impl Header {
     /// Decodes a header, unless its kind or length is invalid.
     pub(crate) fn decode(bytes: [u8; HEADER_BYTES]) -> Result<Self, BadFrame> {
         let (code, mut numbers) = (bytes[0], &bytes[4..]);
-        let kind = Kind::ALL.iter().find(|(_, known, _)| *known == code);
+        let kind = FrameKind::ALL.iter().find(|(_, known, _)| *known == code);
         let (kind, _, most) = *kind.ok_or(BadFrame::Kind(code))?;
         let (number, index, length) = (numbers.get_u32(), numbers.get_u32(), numbers.get_u32());
         match length > most {
@@ -95,7 +95,7 @@ impl Header {
 
 /// A refusal, with the fields of a gRPC status.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Refused {
+pub(crate) struct LaneRefusal {
     #[prost(int32, tag = "1")]
     code: i32,
     #[prost(string, tag = "2")]
@@ -104,7 +104,7 @@ pub(crate) struct Refused {
     details: bytes::Bytes,
 }
 
-impl From<&Status> for Refused {
+impl From<&Status> for LaneRefusal {
     fn from(status: &Status) -> Self {
         let message = status.message().chars().take(MESSAGE_CHARS_MAX).collect();
         let details = bytes::Bytes::copy_from_slice(status.details());
@@ -112,9 +112,9 @@ impl From<&Status> for Refused {
     }
 }
 
-impl From<Refused> for RpcError {
-    fn from(refused: Refused) -> Self {
-        let Refused { code, message, details } = refused;
+impl From<LaneRefusal> for RpcError {
+    fn from(refused: LaneRefusal) -> Self {
+        let LaneRefusal { code, message, details } = refused;
         Status::with_details(Code::from_i32(code), message, details).into()
     }
 }
@@ -127,15 +127,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_the_error_that_it_was() {
+    fn refusal_round_trips_as_the_same_error() {
         let sent = RpcError::new(ErrorKind::NotFound, "no such object here");
-        let refused = Refused::from(&Status::from(sent.clone())).encode_to_vec();
-        assert_eq!(RpcError::from(Refused::decode(&*refused).unwrap()), sent);
+        let refused = LaneRefusal::from(&Status::from(sent.clone())).encode_to_vec();
+        assert_eq!(RpcError::from(LaneRefusal::decode(&*refused).unwrap()), sent);
     }
 
     #[test]
-    fn what_is_longer_than_it_may_be_is_no_frame() {
-        for (kind, _, most) in Kind::ALL {
+    fn oversized_or_unknown_frame_is_rejected() {
+        for (kind, _, most) in FrameKind::ALL {
             let header = Header { kind, number: 7, index: 9, length: most };
             assert_eq!(Header::decode(header.encode()), Ok(header));
             let longer = Header { length: most + 1, ..header }.encode();

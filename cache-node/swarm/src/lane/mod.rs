@@ -1,6 +1,6 @@
-//! Chunks in frames of our own, on separate connections. In a transfer by gRPC, most of the cost is
-//! caused by an additional copy on both sides and by HTTP/2's framing. All other calls between peers use
-//! gRPC.
+//! Lanes: separate connections that carry chunks in Shoal's own frame format. In a transfer by
+//! gRPC, most of the cost is caused by an additional copy on both sides and by HTTP/2's framing.
+//! All other calls between peers use gRPC.
 //!
 //! A frame consists of a header of [`HEADER_BYTES`] and the data that it announces. Numbers are
 //! big-endian.
@@ -11,7 +11,7 @@
 //! | 2 cancel | caller | of a request | 0 | 0 | |
 //! | 3 chunk | holder | of a request | of the chunk | of the data | the chunk |
 //! | 4 end | holder | of a request | 0 | 0 | |
-//! | 5 refused | holder | of a request | 0 | of the data | `Refused` |
+//! | 5 refused | holder | of a request | 0 | of the data | `LaneRefusal` |
 //!
 //! The requests of a lane are answered in order, each with chunks and one end, or with one refusal.
 //! Unavailable chunks are left out.

@@ -21,9 +21,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::super::server::PeerService;
-use super::frame::{BadFrame, HEADER_BYTES, Header, Kind, Refused};
+use super::frame::{BadFrame, FrameKind, HEADER_BYTES, Header, LaneRefusal};
 use super::{IDLE, lane_span, send};
-use crate::rpc::{Caller, Lane, ServesLanes};
+use crate::rpc::{Lane, LaneCaller, ServesLanes};
 use crate::trace::{SpanKind, Trace};
 
 /// Most waiting requests per lane; further ones are refused, so that the caller tries another
@@ -49,15 +49,15 @@ impl ServesLanes for LaneService {
 }
 
 /// The numbers of open requests that were not cancelled.
-type Wanted = Mutex<BTreeSet<u32>>;
+type OpenRequests = Mutex<BTreeSet<u32>>;
 /// The number of a request, and the request, or why it was refused at once.
-type Incoming = (u32, Result<v1::GetChunksRequest, Status>);
+type IncomingRequest = (u32, Result<v1::GetChunksRequest, Status>);
 /// A frame to be sent.
 type Frame = (Header, Bytes);
 
 async fn serve(Lane { stream, caller }: Lane, service: &PeerService, stop: &CancellationToken) {
     let (reader, writer) = tokio::io::split(stream);
-    let wanted = Wanted::default();
+    let wanted = OpenRequests::default();
     let (requests, received) = mpsc::channel(WAITING_MAX);
     let (replies, ready) = mpsc::channel(AHEAD_MAX);
     let reading = async {
@@ -85,15 +85,15 @@ async fn serve(Lane { stream, caller }: Lane, service: &PeerService, stop: &Canc
 /// Reads requests until the caller closes the lane.
 async fn read_requests(
     mut reader: impl AsyncRead + Unpin,
-    wanted: &Wanted,
-    requests: &mpsc::Sender<Incoming>,
+    wanted: &OpenRequests,
+    requests: &mpsc::Sender<IncomingRequest>,
 ) -> Result<(), (u32, BadFrame)> {
     let mut header = [0; HEADER_BYTES];
     while reader.read_exact(&mut header).await.is_ok() {
         let Header { kind, number, length, .. } = Header::decode(header).map_err(|bad| (0, bad))?;
         match kind {
-            Kind::Cancel => drop(wanted.lock().remove(&number)),
-            Kind::Ask => {
+            FrameKind::Cancel => drop(wanted.lock().remove(&number)),
+            FrameKind::Ask => {
                 let mut request = vec![0; length as usize];
                 if reader.read_exact(&mut request).await.is_err() {
                     break;
@@ -112,7 +112,7 @@ async fn read_requests(
 }
 
 fn admit(
-    wanted: &Wanted,
+    wanted: &OpenRequests,
     number: u32,
     request: &[u8],
 ) -> Result<Result<v1::GetChunksRequest, Status>, BadFrame> {
@@ -132,10 +132,10 @@ fn admit(
 /// Answers requests one after the other, until all are answered or the lane has ended.
 async fn answer_requests(
     service: &PeerService,
-    mut received: mpsc::Receiver<Incoming>,
+    mut received: mpsc::Receiver<IncomingRequest>,
     replies: mpsc::Sender<Frame>,
-    wanted: &Wanted,
-    caller: &Caller,
+    wanted: &OpenRequests,
+    caller: &LaneCaller,
 ) {
     while let Some((number, request)) = received.recv().await {
         let answered = match request {
@@ -143,11 +143,11 @@ async fn answer_requests(
             Err(status) => Err(status),
         };
         let last = match answered {
-            Ok(()) => (Header::of(Kind::End, number, 0), Bytes::new()),
+            Ok(()) => (Header::new(FrameKind::End, number, 0), Bytes::new()),
             Err(status) => {
-                caller.refused(&status);
-                let refused = Bytes::from(Refused::from(&status).encode_to_vec());
-                (Header::of(Kind::Refused, number, refused.len()), refused)
+                caller.record_refusal(&status);
+                let refused = Bytes::from(LaneRefusal::from(&status).encode_to_vec());
+                (Header::new(FrameKind::Refused, number, refused.len()), refused)
             }
         };
         if replies.send(last).await.is_err() {
@@ -161,7 +161,7 @@ async fn answer(
     service: &PeerService,
     number: u32,
     request: &v1::GetChunksRequest,
-    wanted: &Wanted,
+    wanted: &OpenRequests,
     replies: &mpsc::Sender<Frame>,
 ) -> Result<(), Status> {
     let reading = async {
@@ -171,7 +171,7 @@ async fn answer(
             && let Some(chunk) = opened.next().await
         {
             let (index, data) = chunk?;
-            let header = Header { index, ..Header::of(Kind::Chunk, number, data.len()) };
+            let header = Header { index, ..Header::new(FrameKind::Chunk, number, data.len()) };
             if replies.send((header, data)).await.is_err() {
                 break;
             }
@@ -191,11 +191,11 @@ async fn answer(
 async fn write_replies(
     mut writer: impl AsyncWrite + Unpin,
     mut ready: mpsc::Receiver<Frame>,
-    wanted: &Wanted,
+    wanted: &OpenRequests,
     service: &PeerService,
 ) {
     while let Some((header, data)) = ready.recv().await {
-        let is_chunk = header.kind == Kind::Chunk;
+        let is_chunk = header.kind == FrameKind::Chunk;
         let _slot = if is_chunk { Some(service.slots.take().await) } else { None };
         if is_chunk && !wanted.lock().contains(&header.number) {
             continue;

@@ -12,35 +12,36 @@ use shoal_proto::{ErrorKind, Manifest, RpcError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
-use super::frame::{HEADER_BYTES, Header, Kind};
-use crate::client::Wanted;
+use super::frame::{FrameKind, HEADER_BYTES, Header};
+use crate::client::ChunkTarget;
 use crate::membership::Member;
 use crate::metrics::{Metrics, RefusalMetrics};
-use crate::rpc::{self, Calling, Door, Lane, Refusals, ServesLanes};
+use crate::rpc::{self, ClusterListener, Lane, LaneConnector, RefusalRecorder, ServesLanes};
 use crate::tasks::Tasks;
-use crate::tests::ways::{Authority, Way};
-use crate::tests::{KEY, LENGTH, Node, body, member, node_by};
+use crate::tests::transports::{PeerTestCa, TestTransport};
+use crate::tests::{KEY, LENGTH, TestPeer, body, member, node_by};
 use crate::tls::Security;
 use crate::{Lanes, Peers};
 
 /// A deadline that is never reached normally.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-async fn held() -> (Node, Node, Manifest, Bytes) {
-    let (holder, taker) = (node_by(Way::Lane, 1).await, node_by(Way::Lane, 2).await);
+async fn holder_and_taker() -> (TestPeer, TestPeer, Manifest, Bytes) {
+    let (holder, taker) =
+        (node_by(TestTransport::Lane, 1).await, node_by(TestTransport::Lane, 2).await);
     let body = body(LENGTH);
     let manifest = holder.hold(&body).await;
     (holder, taker, manifest, body)
 }
 
-fn wanted(manifest: &Manifest) -> Wanted {
-    Wanted { key: KEY, object: Some(manifest.object_id()), growth: 0 }
+fn wanted(manifest: &Manifest) -> ChunkTarget {
+    ChunkTarget { key: KEY, object: Some(manifest.object_id()), growth: 0 }
 }
 
 async fn take(
     peers: &Peers,
     from: &Member,
-    wanted: Wanted,
+    wanted: ChunkTarget,
     chunks: &[u32],
 ) -> Result<Vec<(u32, Bytes)>, RpcError> {
     let pieces = peers.chunks(from, wanted, chunks).await?;
@@ -56,14 +57,20 @@ fn chunk(body: &Bytes, index: u32) -> Bytes {
 
 /// A member without gRPC services, so that everything is transferred on lanes.
 async fn lanes_alone(lanes: impl ServesLanes, id: u64, tasks: &Tasks) -> Member {
-    serve(Arc::new(lanes), Refusals::default(), id, tasks).await
+    serve(Arc::new(lanes), RefusalRecorder::default(), id, tasks).await
 }
 
-async fn serve(lanes: Arc<dyn ServesLanes>, refusals: Refusals, id: u64, tasks: &Tasks) -> Member {
+async fn serve(
+    lanes: Arc<dyn ServesLanes>,
+    refusals: RefusalRecorder,
+    id: u64,
+    tasks: &Tasks,
+) -> Member {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let member = member(id, listener.local_addr().unwrap());
     let router = rpc::server(refusals.clone()).add_routes(tonic::service::Routes::default());
-    let door = Door::new(listener, &Way::Lane.security(id), Some(lanes), refusals);
+    let door =
+        ClusterListener::new(listener, &TestTransport::Lane.security(id), Some(lanes), refusals);
     let stop = tasks.token();
     tasks.spawn("door", async move {
         rpc::serve_at(router, door, stop, Duration::from_millis(100)).await.unwrap();
@@ -72,8 +79,8 @@ async fn serve(lanes: Arc<dyn ServesLanes>, refusals: Refusals, id: u64, tasks: 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chunks_come_by_a_lane_in_the_order_asked_and_what_is_not_there_is_left_out() {
-    let (holder, taker, manifest, body) = held().await;
+async fn lane_delivers_chunks_in_request_order_and_survives_a_refusal() {
+    let (holder, taker, manifest, body) = holder_and_taker().await;
     let lanes = lanes_alone(holder.lanes(), 1, &holder.tasks).await;
     let last = manifest.chunk_count() - 1;
     let got = take(&taker.peers, &lanes, wanted(&manifest), &[3, last, 0]).await.unwrap();
@@ -81,7 +88,7 @@ async fn chunks_come_by_a_lane_in_the_order_asked_and_what_is_not_there_is_left_
     assert_eq!(got, expected);
     let bytes: usize = expected.iter().map(|(_, chunk)| chunk.len()).sum();
     assert_eq!(holder.metrics.bytes_out.get(), bytes as u64);
-    let missing = Wanted { growth: 9, object: None, ..wanted(&manifest) };
+    let missing = ChunkTarget { growth: 9, object: None, ..wanted(&manifest) };
     let refused = take(&taker.peers, &lanes, missing, &[0]).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::NotFound, "{refused}");
     // The lane stays usable.
@@ -90,12 +97,17 @@ async fn chunks_come_by_a_lane_in_the_order_asked_and_what_is_not_there_is_left_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_without_lanes_is_asked_by_grpc_and_one_in_plain_text_too() {
-    let (holder, taker, manifest, body) = held().await;
+async fn members_without_lanes_or_tls_are_called_by_grpc() {
+    let (holder, taker, manifest, body) = holder_and_taker().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let older = member(1, listener.local_addr().unwrap());
-    let server = rpc::server(Refusals::default()).add_service(holder.grpc());
-    let door = Door::new(listener, &Way::Lane.security(1), None, Refusals::default());
+    let server = rpc::server(RefusalRecorder::default()).add_service(holder.grpc());
+    let door = ClusterListener::new(
+        listener,
+        &TestTransport::Lane.security(1),
+        None,
+        RefusalRecorder::default(),
+    );
     let stop = holder.tasks.token();
     holder.tasks.spawn("older", async move {
         rpc::serve_at(server, door, stop, Duration::from_millis(100)).await.unwrap();
@@ -105,18 +117,18 @@ async fn a_member_without_lanes_is_asked_by_grpc_and_one_in_plain_text_too() {
         assert_eq!(got, [(2, chunk(&body, 2))]);
     }
     assert!(Lanes::new(&Security::Insecure, Tasks::new()).is_none());
-    let plain = node_by(Way::Grpc, 4).await;
+    let plain = node_by(TestTransport::Grpc, 4).await;
     let manifest = plain.hold(&body).await;
-    let asks = node_by(Way::Grpc, 5).await;
-    assert_eq!(take(&asks.peers, &plain.me, wanted(&manifest), &[2]).await.unwrap().len(), 1);
+    let caller = node_by(TestTransport::Grpc, 5).await;
+    assert_eq!(take(&caller.peers, &plain.me, wanted(&manifest), &[2]).await.unwrap().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_gets_no_lane_and_a_member_only_the_one_it_means() {
-    let (holder, _taker, ..) = held().await;
+async fn lane_requires_a_member_certificate_and_the_right_name() {
+    let (holder, _taker, ..) = holder_and_taker().await;
     let call = async |security: &Security, name: &str| {
-        let calling = Calling::new(security).unwrap();
-        let Some(mut end) = calling.call(&holder.me.cluster_address, name).await? else {
+        let calling = LaneConnector::new(security).unwrap();
+        let Some(mut end) = calling.connect(&holder.me.cluster_address, name).await? else {
             panic!("no lane")
         };
         // A refused caller notices that on its first read.
@@ -126,16 +138,16 @@ async fn a_stranger_gets_no_lane_and_a_member_only_the_one_it_means() {
             _ => Ok(()),
         }
     };
-    let own = Way::Lane.security(2);
+    let own = TestTransport::Lane.security(2);
     assert_eq!(call(&own, "node-1").await, Ok(()));
-    assert!(call(&own, "node-7").await.is_err(), "it is somebody else");
-    let stranger = Authority::new().security("node-2");
+    assert!(call(&own, "node-7").await.is_err(), "the peer has another name");
+    let stranger = PeerTestCa::new().security("node-2");
     assert!(call(&stranger, "node-1").await.is_err());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_dropped_is_cancelled_and_the_lane_goes_on() {
-    let (holder, taker, manifest, _) = held().await;
+async fn dropped_request_is_cancelled_and_the_lane_stays_usable() {
+    let (holder, taker, manifest, _) = holder_and_taker().await;
     let all: Vec<u32> = (0..manifest.chunk_count()).collect();
     for _ in 0..20 {
         let pieces = taker.peers.chunks(&holder.me, wanted(&manifest), &all).await.unwrap();
@@ -149,7 +161,7 @@ async fn what_is_dropped_is_cancelled_and_the_lane_goes_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn more_requests_than_a_lane_holds_are_refused_at_once() {
-    let (holder, taker, manifest, _) = held().await;
+    let (holder, taker, manifest, _) = holder_and_taker().await;
     let mut open = Vec::new();
     let refused = loop {
         match taker.peers.chunks(&holder.me, wanted(&manifest), &[0, 1, 2]).await {
@@ -178,12 +190,12 @@ fn raw(kind: u8, number: u32, length: u32) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn callers_that_break_the_rules_are_told_counted_and_lose_their_lane() {
-    let (holder, ..) = held().await;
+async fn protocol_violations_are_refused_counted_and_close_the_lane() {
+    let (holder, ..) = holder_and_taker().await;
     let metrics = RefusalMetrics::new(&Metrics::new().unwrap()).unwrap();
-    let refusals = Refusals::new(metrics.clone());
+    let refusals = RefusalRecorder::new(metrics.clone());
     let at = serve(Arc::new(holder.lanes()), refusals, 1, &holder.tasks).await;
-    let calling = Calling::new(&Way::Lane.security(2)).unwrap();
+    let calling = LaneConnector::new(&TestTransport::Lane.security(2)).unwrap();
     let bad_key = [raw(1, 1, 2), vec![0x0a, 0]].concat();
     let cases = [
         ("malformed", vec![9; HEADER_BYTES], false),
@@ -192,34 +204,34 @@ async fn callers_that_break_the_rules_are_told_counted_and_lose_their_lane() {
         ("malformed", [raw(1, 1, 2), vec![0xff, 0xff]].concat(), false),
         ("invalid", bad_key, true),
     ];
-    for (kind, bytes, goes_on) in cases {
+    for (kind, bytes, stays_open) in cases {
         let before = metrics.refused(kind).get();
-        let mut end = calling.call(&at.cluster_address, "node-1").await.unwrap().unwrap();
+        let mut end = calling.connect(&at.cluster_address, "node-1").await.unwrap().unwrap();
         end.write_all(&bytes).await.unwrap();
         end.flush().await.unwrap();
         let mut header = [0; HEADER_BYTES];
         end.read_exact(&mut header).await.unwrap();
-        let Header { kind: told, length, .. } = Header::decode(header).unwrap();
-        assert_eq!(told, Kind::Refused, "{kind}");
+        let Header { kind: reply_kind, length, .. } = Header::decode(header).unwrap();
+        assert_eq!(reply_kind, FrameKind::Refused, "{kind}");
         end.read_exact(&mut vec![0; length as usize]).await.unwrap();
         assert_eq!(metrics.refused(kind).get(), before + 1, "{kind}");
         let mut byte = [0];
         let more = tokio::time::timeout(Duration::from_millis(200), end.read(&mut byte)).await;
-        assert_eq!(more.is_err(), goes_on, "{kind}: {more:?}");
+        assert_eq!(more.is_err(), stays_open, "{kind}: {more:?}");
     }
 }
 
 /// A holder that sends the same bytes for every request.
-struct Says(Vec<u8>);
+struct FixedReplyHolder(Vec<u8>);
 
-impl ServesLanes for Says {
+impl ServesLanes for FixedReplyHolder {
     fn serve(&self, lane: Lane, _: CancellationToken) -> BoxFuture<'static, ()> {
-        let says = self.0.clone();
+        let reply = self.0.clone();
         Box::pin(async move {
             let mut stream = lane.stream;
-            let mut asked = [0; 64];
-            while matches!(stream.read(&mut asked).await, Ok(read) if read > 0) {
-                if stream.write_all(&says).await.is_err() || stream.flush().await.is_err() {
+            let mut request = [0; 64];
+            while matches!(stream.read(&mut request).await, Ok(read) if read > 0) {
+                if stream.write_all(&reply).await.is_err() || stream.flush().await.is_err() {
                     return;
                 }
             }
@@ -228,34 +240,34 @@ impl ServesLanes for Says {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holders_that_break_the_rules_bring_an_error_and_nothing_else() {
-    let (_holder, taker, manifest, _) = held().await;
+async fn protocol_violation_by_a_holder_yields_only_an_error() {
+    let (_holder, taker, manifest, _) = holder_and_taker().await;
     let tasks = &taker.tasks;
     let cases = [
         ("no frame", vec![9; HEADER_BYTES]),
         ("too long a chunk", raw(3, 1, u32::MAX)),
         ("a chunk nobody asked for", [raw(3, 77, 1), vec![0]].concat()),
         ("more chunks than asked for", [raw(3, 1, 0), raw(3, 1, 0)].concat()),
-        ("an end of nothing", raw(4, 9, 0)),
-        ("a frame of callers", raw(2, 1, 0)),
+        ("the end of an unknown request", raw(4, 9, 0)),
+        ("a frame that only callers send", raw(2, 1, 0)),
     ];
-    for (id, (what, says)) in (10..).zip(cases) {
-        let liar = lanes_alone(Says(says), id, tasks).await;
+    for (id, (what, reply)) in (10..).zip(cases) {
+        let liar = lanes_alone(FixedReplyHolder(reply), id, tasks).await;
         let ended = take(&taker.peers, &liar, wanted(&manifest), &[0]).await;
         let error = ended.expect_err(what);
         assert!(matches!(error.kind, ErrorKind::Corrupt | ErrorKind::Retry), "{what}: {error}");
     }
-    let silent = lanes_alone(Says(raw(3, 1, 100)), 20, tasks).await;
+    let silent = lanes_alone(FixedReplyHolder(raw(3, 1, 100)), 20, tasks).await;
     let mut pieces = taker.peers.chunks(&silent, wanted(&manifest), &[0]).await.unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(200), pieces.next()).await;
-    assert!(waited.is_err(), "half a chunk is none");
+    assert!(waited.is_err(), "an incomplete chunk is not delivered");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_stops_ends_its_lanes() {
-    let (holder, taker, manifest, _) = held().await;
+    let (holder, taker, manifest, _) = holder_and_taker().await;
     take(&taker.peers, &holder.me, wanted(&manifest), &[0]).await.unwrap();
-    assert!(holder.tasks.shutdown(DEADLINE).await, "a lane holds up the end");
+    assert!(holder.tasks.shutdown(DEADLINE).await, "a lane blocks the shutdown");
     let ended = take(&taker.peers, &holder.me, wanted(&manifest), &[0]).await;
     assert_eq!(ended.unwrap_err().kind, ErrorKind::Retry);
 }

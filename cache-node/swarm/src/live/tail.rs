@@ -1,8 +1,8 @@
-//! What has arrived of a chunk that is not whole yet: readers of a growing object need not wait for the
-//! rest of it.
+//! The received part of an incomplete chunk, so that readers of a growing object need not wait for
+//! the whole chunk.
 //!
-//! Invariants: nobody gets bytes of a chunk whose hash is known before they were held against it; a chunk
-//! on its way to the store is in memory once.
+//! Invariants: if a chunk's hash is known, no reader gets its bytes before they were verified. A
+//! chunk that is being stored is in memory only once.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,54 +12,57 @@ use shoal_proto::manifest::chunk_length;
 
 use super::Live;
 
-/// Most bytes of a begun chunk that a reader gets at a time: each has a copy of its own.
+/// Most bytes of an incomplete chunk that a reader gets at a time, since each reader gets its own
+/// copy.
 const TAIL_COPY_BYTES_MAX: usize = 64 * 1024;
 
 /// A chunk of which a part has arrived.
 #[derive(Default)]
-pub(super) struct Begun {
+pub(super) struct IncompleteChunk {
     chunk: u32,
     bytes: BytesMut,
-    /// In the place of `bytes` once it is on its way to the store, which has the same buffer: with
-    /// hundreds of fills at a time a copy for each would be most of a node's memory.
+    /// Replaces `bytes` once the chunk is being stored, and shares its buffer with the store: with
+    /// hundreds of concurrent fills, a copy per fill would take most of a node's memory.
     whole: Bytes,
-    /// Readers may have it before it is whole.
-    shown: bool,
+    /// Whether readers may read the chunk before it is complete.
+    is_readable: bool,
 }
 
-impl Begun {
+impl IncompleteChunk {
     fn arrived(&self) -> &[u8] {
         if self.whole.is_empty() { &self.bytes } else { &self.whole }
     }
 }
 
-/// The end of what one fetch from the origin brings, chunk after chunk; gone when dropped. Several
-/// may bring parts of one object at the same time.
+/// The chunk that one origin fetch is currently receiving; removed on drop. Several fetches may
+/// receive parts of one object at the same time.
 pub struct Tail {
     live: Arc<Live>,
     number: u64,
 }
 
 impl Live {
-    /// A fetch from the origin begins.
+    /// Registers a fetch from the origin.
     pub fn open_tail(self: &Arc<Self>) -> Tail {
         let number = self.next_tail.fetch_add(1, Ordering::Relaxed);
-        self.tails.lock().insert(number, Begun::default());
+        self.tails.lock().insert(number, IncompleteChunk::default());
         Tail { live: self.clone(), number }
     }
 
-    /// The bytes of `chunk` from `from` on, as far as they have arrived, some at a time.
+    /// Returns the received bytes of `chunk` from offset `from`, at most [`TAIL_COPY_BYTES_MAX`].
     pub fn tail_from(&self, chunk: u32, from: usize) -> Option<Bytes> {
         let tails = self.tails.lock();
-        let has = |tail: &&Begun| tail.shown && tail.chunk == chunk && tail.arrived().len() > from;
-        let copied = |tail: &Begun| {
+        let has = |tail: &&IncompleteChunk| {
+            tail.is_readable && tail.chunk == chunk && tail.arrived().len() > from
+        };
+        let copied = |tail: &IncompleteChunk| {
             let end = tail.arrived().len().min(from.saturating_add(TAIL_COPY_BYTES_MAX));
             Bytes::copy_from_slice(&tail.arrived()[from..end])
         };
         tails.values().find(has).map(copied)
     }
 
-    /// Bytes of a chunk; 0 while the object's length is not known.
+    /// The length of a chunk in bytes; 0 while the object's length is unknown.
     fn known_length(&self, chunk: u32) -> usize {
         let head = self.head();
         head.length.map_or(0, |length| chunk_length(length, head.chunk_size, chunk) as usize)
@@ -67,8 +70,8 @@ impl Live {
 }
 
 impl Tail {
-    /// More of a chunk arrived. Readers get it at once, unless its hash is known: then they get it
-    /// when it is whole and matches.
+    /// Appends received bytes to a chunk. Readers get them at once, unless the chunk's hash is
+    /// known: then they get the chunk after it was verified.
     pub fn push(&self, chunk: u32, piece: &[u8]) {
         let shown = self.live.known_hash(chunk).is_none();
         {
@@ -76,19 +79,19 @@ impl Tail {
             let tail = tails.entry(self.number).or_default();
             if tail.chunk != chunk || tail.arrived().is_empty() {
                 let bytes = BytesMut::with_capacity(self.live.known_length(chunk));
-                *tail = Begun { chunk, bytes, ..Begun::default() };
+                *tail = IncompleteChunk { chunk, bytes, ..IncompleteChunk::default() };
             }
             if !tail.whole.is_empty() {
                 tail.bytes = BytesMut::from(&*std::mem::take(&mut tail.whole));
             }
-            tail.shown = shown;
+            tail.is_readable = shown;
             tail.bytes.extend_from_slice(piece);
         }
         self.live.wake_readers();
     }
 
-    /// The chunk's bytes, to be stored. They stay in the tail too: readers may stand inside it until the
-    /// chunk can be read.
+    /// Returns the chunk's bytes for storing. They also stay in the tail, since readers may be in
+    /// the middle of the chunk until the store can serve it.
     pub fn bytes(&self, chunk: u32) -> Bytes {
         let mut tails = self.live.tails.lock();
         let Some(tail) = tails.get_mut(&self.number).filter(|tail| tail.chunk == chunk) else {

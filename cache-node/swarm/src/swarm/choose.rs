@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use shoal_proto::NodeId;
 
-use super::peers::Peer;
-use super::{Place, Spread, Swarm};
+use super::peers::PeerState;
+use super::{ChunkSpread, Swarm, ZonePosition};
 
 /// Number of chunks, from the reader's position on, that take precedence over all others.
 const URGENT_CHUNKS: u32 = 2;
@@ -35,9 +35,9 @@ const ENDGAME_CHUNKS: u64 = 30;
 const PATIENCE_MS: u64 = 500;
 const PATIENCE_CHUNKS: u64 = 40;
 
-/// Selects at most `most` of `members`, with which `me` exchanges chunks. Others select others, so that
-/// each member is selected by some: a member that nobody selects would have nobody to give its chunks
-/// to, while all wait for them.
+/// Selects at most `most` of `members`, with which `me` exchanges chunks. Each node selects a
+/// different subset, so that every member is selected by some node: an unselected member could not
+/// pass on its chunks, while all others wait for them.
 pub(crate) fn choose_mates(
     me: NodeId,
     members: impl Iterator<Item = NodeId>,
@@ -60,7 +60,7 @@ impl Swarm {
         missing.remove(&self.here);
         missing.remove(&self.asked);
         let mut ripe = missing;
-        ripe.keep(&self.ripe, self.reader);
+        ripe.keep(&self.eligible, self.reader);
         // From outside the circle, `is_mine` decides; it allows no other chunks before a rank has passed.
         let from = |outside: bool| match outside {
             false if self.in_flight < IN_FLIGHT_FEW => &missing,
@@ -68,7 +68,7 @@ impl Swarm {
             _ => &ripe,
         };
         let may_repeat = !self.slow.is_empty() || self.is_endgame();
-        // After most events nothing is wanted, which needs no look at the peers.
+        // After most events no chunk is needed, so skip the scan of the peers.
         if !may_repeat && from(false).is_empty() && from(true).is_empty() {
             return None;
         }
@@ -88,7 +88,8 @@ impl Swarm {
             let offered = from(outside).common(&peer.has);
             let allowed = offered.filter(|chunk| !outside || self.is_mine(now_ms, *chunk, peer));
             let chunks = self.best(allowed, room);
-            let chunks = if chunks.is_empty() { self.repeated(now_ms, peer, room) } else { chunks };
+            let chunks =
+                if chunks.is_empty() { self.hedge_candidates(now_ms, peer, room) } else { chunks };
             (!chunks.is_empty()).then_some((peer.facts.id, chunks))
         })
     }
@@ -106,7 +107,7 @@ impl Swarm {
 
     /// Whether data from this peer comes from outside the circle, although a circle or another zone
     /// could provide it.
-    fn is_outside(&self, peer: &Peer) -> bool {
+    fn is_outside(&self, peer: &PeerState) -> bool {
         let here = self.mates_in(self.zone) > 0;
         let there = !peer.facts.mate && self.mates_in(peer.facts.zone) > 0;
         !peer.is_inside(self.zone) && (here || there)
@@ -125,7 +126,7 @@ impl Swarm {
         if new.is_empty() {
             return;
         }
-        let near = self.place.map_or(self.mates_in(self.zone) + 1, |place| place.of);
+        let near = self.place.map_or(self.mates_in(self.zone) + 1, |place| place.total);
         let mut drawn = None;
         self.ranked = new.end;
         for chunk in new {
@@ -136,7 +137,7 @@ impl Swarm {
             };
             drawn = Some((round, seat));
             self.spread[chunk as usize].rank = (seat + near - chunk % near) % near;
-            self.judge(chunk);
+            self.update_eligibility(chunk);
         }
     }
 
@@ -153,7 +154,7 @@ impl Swarm {
     fn best(&self, chunks: impl Iterator<Item = u32>, count: usize) -> Vec<u32> {
         let mut best: Vec<(u32, u64, u32)> = Vec::new();
         chunks.for_each(|chunk| {
-            let need = self.need(chunk);
+            let need = self.priority(chunk);
             if best.get(count - 1).is_none_or(|(last, ..)| need <= *last) {
                 let order = (need, self.share(chunk, self.me), chunk);
                 best.insert(best.partition_point(|other| *other < order), order);
@@ -164,13 +165,13 @@ impl Swarm {
     }
 
     /// The lower, the sooner a chunk is needed: those of a waiting client, then the rarest.
-    fn need(&self, chunk: u32) -> u32 {
+    fn priority(&self, chunk: u32) -> u32 {
         let ahead = chunk.checked_sub(self.reader).filter(|ahead| *ahead < URGENT_CHUNKS);
         ahead.unwrap_or_else(|| URGENT_CHUNKS + u32::from(self.spread[chunk as usize].copies))
     }
 
     /// Selects chunks that another peer takes too long for.
-    fn repeated(&self, now_ms: u64, peer: &Peer, count: usize) -> Vec<u32> {
+    fn hedge_candidates(&self, now_ms: u64, peer: &PeerState, count: usize) -> Vec<u32> {
         let slow = self.slow.iter().copied().filter(|chunk| peer.has.contains(*chunk));
         let mut chunks = self.best(slow.filter(|chunk| self.may_hedge(*chunk, peer)), count);
         if chunks.is_empty() && peer.in_flight == 0 && self.is_endgame() {
@@ -185,7 +186,7 @@ impl Swarm {
     }
 
     /// The chunk that was requested longest ago, if that is long enough and the peer has it.
-    fn longest_asked(&self, now_ms: u64, peer: &Peer) -> Option<u32> {
+    fn longest_asked(&self, now_ms: u64, peer: &PeerState) -> Option<u32> {
         let after_ms = ENDGAME_MS.max(self.chunks_ms(ENDGAME_CHUNKS));
         let old = self.requests.values().filter(|r| now_ms >= r.since_ms + after_ms);
         let chunks = old.flat_map(|request| request.left.iter().map(|c| (request.since_ms, *c)));
@@ -194,7 +195,7 @@ impl Swarm {
     }
 
     /// Whether a slow chunk may be requested from this peer: only one additional peer is used.
-    fn may_hedge(&self, chunk: u32, peer: &Peer) -> bool {
+    fn may_hedge(&self, chunk: u32, peer: &PeerState) -> bool {
         let mut asked = self.requests.values().filter(|request| request.left.contains(&chunk));
         let first = asked.next();
         asked.next().is_none() && first.is_some_and(|request| request.peer != peer.facts.id)
@@ -203,8 +204,8 @@ impl Swarm {
     /// Whether this node should fetch the chunk from outside the circle, because of its rank, or
     /// because it is idle and members with lower ranks have not fetched it. Holders and the filling
     /// node serve their own zone first if it has mates, from which other zones then fetch.
-    fn is_mine(&self, now_ms: u64, chunk: u32, peer: &Peer) -> bool {
-        let Spread { inside, rank, .. } = self.spread[chunk as usize];
+    fn is_mine(&self, now_ms: u64, chunk: u32, peer: &PeerState) -> bool {
+        let ChunkSpread { inside, rank, .. } = self.spread[chunk as usize];
         let elsewhere =
             !peer.facts.mate && peer.facts.zone != self.zone && self.mates_in(peer.facts.zone) > 0;
         inside == 0 && u64::from(rank + u32::from(elsewhere)) <= self.ranks_passed(now_ms)
@@ -219,12 +220,14 @@ impl Swarm {
     /// Notes whether the rank of this node allows requesting the chunk from mates. If all members
     /// requested a new chunk at once, its first holder would have to send it to everyone, while
     /// later holders would be idle.
-    pub(super) fn judge(&mut self, chunk: u32) {
-        let Some(Spread { inside, rank, .. }) = self.spread.get(chunk as usize) else { return };
+    pub(super) fn update_eligibility(&mut self, chunk: u32) {
+        let Some(ChunkSpread { inside, rank, .. }) = self.spread.get(chunk as usize) else {
+            return;
+        };
         if *rank <= u32::from(*inside) * ASKED_BY_MAX {
-            self.ripe.insert(chunk);
+            self.eligible.insert(chunk);
         } else {
-            self.ripe.remove(chunk);
+            self.eligible.remove(chunk);
         }
     }
 
@@ -239,9 +242,10 @@ impl Swarm {
     }
 }
 
-/// Shuffles the places of members that do not know all others: each has another seat.
-fn seat(place: Place, draw: u64) -> u32 {
-    let of = u64::from(place.of);
+/// Permutes the positions of members that do not know all other members, so that each gets a
+/// distinct seat.
+fn seat(place: ZonePosition, draw: u64) -> u32 {
+    let of = u64::from(place.total);
     let shares_no_factor = |step: &u64| {
         let (mut a, mut b) = (of, *step);
         while b > 0 {

@@ -12,14 +12,14 @@ const WORD_BITS: u32 = u64::BITS;
 /// and keeps disk accesses local.
 const WINDOW_WORDS: usize = 16;
 
-fn place(chunk: u32) -> (usize, u64) {
+fn word_and_bit(chunk: u32) -> (usize, u64) {
     ((chunk / WORD_BITS) as usize, 1 << (chunk % WORD_BITS))
 }
 
 impl Chunks {
     /// Adds a chunk; false if it was in the set.
     pub(super) fn insert(&mut self, chunk: u32) -> bool {
-        let (word, bit) = place(chunk);
+        let (word, bit) = word_and_bit(chunk);
         if self.words.len() <= word {
             self.words.resize(word + 1, 0);
         }
@@ -31,7 +31,7 @@ impl Chunks {
 
     /// Removes a chunk; false if it was not in the set.
     pub(super) fn remove(&mut self, chunk: u32) -> bool {
-        let (word, bit) = place(chunk);
+        let (word, bit) = word_and_bit(chunk);
         let there = self.contains(chunk);
         if there {
             self.words[word] &= !bit;
@@ -47,29 +47,29 @@ impl Chunks {
 
     /// Whether the set contains the chunk.
     pub(super) fn contains(&self, chunk: u32) -> bool {
-        let (word, bit) = place(chunk);
+        let (word, bit) = word_and_bit(chunk);
         self.words.get(word).is_some_and(|word| word & bit != 0)
     }
 
     /// Returns the part of the set that begins with the word of `chunk`.
-    pub(super) fn window(&self, chunk: u32) -> Window {
-        let (first, _) = place(chunk);
+    pub(super) fn window(&self, chunk: u32) -> ChunkWindow {
+        let (first, _) = word_and_bit(chunk);
         let there = self.words.get(first..).unwrap_or_default();
         let padded = || std::array::from_fn(|at| there.get(at).copied().unwrap_or_default());
         let words = there.first_chunk().copied().unwrap_or_else(padded);
-        Window { first, words }
+        ChunkWindow { first, words }
     }
 }
 
 /// A part of a set of chunks, of fixed size.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Window {
+pub(super) struct ChunkWindow {
     /// The number of its first word in a whole set.
     first: usize,
     words: [u64; WINDOW_WORDS],
 }
 
-impl Window {
+impl ChunkWindow {
     /// Removes the chunks of `set`.
     pub(super) fn remove(&mut self, set: &Chunks) {
         let there = self.part_of(set);
@@ -79,7 +79,7 @@ impl Window {
     /// Keeps only the chunks of `set`, and the chunk `also`.
     pub(super) fn keep(&mut self, set: &Chunks, also: u32) {
         let mut kept = set.window(self.first as u32 * WORD_BITS).words;
-        let (at, bit) = place(also);
+        let (at, bit) = word_and_bit(also);
         if let Some(word) = at.checked_sub(self.first).and_then(|at| kept.get_mut(at)) {
             *word |= bit;
         }
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunks_come_and_go() {
+    fn chunks_can_be_inserted_and_removed() {
         let mut chunks = Chunks::default();
         assert!(chunks.insert(70) && !chunks.insert(70));
         assert!(chunks.contains(70) && !chunks.contains(6) && !chunks.contains(700));
@@ -136,7 +136,7 @@ mod tests {
             set
         };
         let all = set(&[3, 64, 65, 127, 500, 1_087, 1_088]);
-        let listed = |window: Window| window.common(&all).collect::<Vec<_>>();
+        let listed = |window: ChunkWindow| window.common(&all).collect::<Vec<_>>();
         let mut window = all.window(70);
         assert_eq!(listed(window), [64, 65, 127, 500, 1_087]);
         window.remove(&set(&[127]));

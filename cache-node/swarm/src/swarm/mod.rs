@@ -18,7 +18,8 @@
 //!
 //! Invariants: a chunk is requested from one peer at a time, or from two if the first is slow. The
 //! data in flight is bounded. A peer that sent a wrong chunk is never used again. The session ends
-//! when every chunk is here, or with [`Action::Stuck`] after [`STUCK_AFTER_MS`] without progress.
+//! when every chunk is here, or with [`SwarmAction::Stuck`] after [`STUCK_AFTER_MS`] without
+//! progress.
 
 mod choose;
 mod chunks;
@@ -32,7 +33,7 @@ use shoal_proto::NodeId;
 use shoal_proto::limits::CHUNKS_MAX;
 
 use self::chunks::Chunks;
-use self::peers::Peer;
+use self::peers::PeerState;
 
 pub(crate) use self::choose::choose_mates;
 
@@ -54,7 +55,7 @@ const STRIKES_MAX: u32 = 3;
 
 /// The initial facts about a peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct PeerInfo {
     /// The peer's id.
     pub(crate) id: NodeId,
     /// The number of its zone; equal for all peers if zones are not configured.
@@ -66,16 +67,16 @@ pub(crate) struct Facts {
 
 /// A node's place among the nodes of its zone that fetch the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct ZonePosition {
     /// Counted from 0, in the order of their ids.
     pub(crate) number: u32,
     /// The number of these nodes, including this one.
-    pub(crate) of: u32,
+    pub(crate) total: u32,
 }
 
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum RequestOutcome {
     /// Completed. The peer does not have chunks that it left out.
     Served,
     /// Refused, because the peer has no free slot.
@@ -86,9 +87,9 @@ pub(crate) enum Ending {
 
 /// An event for the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
+pub(crate) enum SwarmEvent {
     /// A peer is available.
-    Met(Facts),
+    Met(PeerInfo),
     /// A node fetches the object as well. It takes part in the assignment of chunks even if it is
     /// not available as a peer.
     Pulls { id: NodeId, zone: u32 },
@@ -106,7 +107,7 @@ pub(crate) enum Event {
     /// A chunk of this request has arrived and does not match its hash.
     Bad { request: u64 },
     /// A request has ended, after all its chunks.
-    Ended { request: u64, ending: Ending },
+    Ended { request: u64, ending: RequestOutcome },
     /// A client waits for this chunk, and will read the following ones.
     Reads { chunk: u32 },
     /// Time has passed.
@@ -115,7 +116,7 @@ pub(crate) enum Event {
 
 /// An action for the caller.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum SwarmAction {
     /// Request chunks from a peer, in this order. `again`: how many of them were also requested from
     /// a slow peer.
     Request { request: u64, peer: NodeId, chunks: Vec<u32>, again: u64 },
@@ -128,7 +129,7 @@ pub(crate) enum Action {
 }
 
 #[derive(Clone, Debug)]
-struct Request {
+struct ChunkRequest {
     peer: NodeId,
     left: Vec<u32>,
     since_ms: u64,
@@ -139,7 +140,7 @@ struct Request {
 
 /// How far a chunk has spread, and this node's turn to fetch it.
 #[derive(Clone, Copy, Debug, Default)]
-struct Spread {
+struct ChunkSpread {
     /// The number of peers with the chunk.
     copies: u16,
     /// The number of mates in this zone with the chunk.
@@ -165,25 +166,25 @@ pub(crate) struct Swarm {
     in_flight: u32,
     /// Chunks whose hashes are known.
     known: Chunks,
-    /// One for each of these.
-    spread: Vec<Spread>,
+    /// One entry per known chunk.
+    spread: Vec<ChunkSpread>,
     all_known: bool,
     first_missing: u32,
     reader: u32,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerState>,
     /// Nodes that fetch the object, with their zones, whether or not they are available as peers.
     members: BTreeMap<NodeId, u32>,
     /// The number of these nodes per zone.
     zones: BTreeMap<u32, u32>,
     /// This node's place, if `members` are only some of them.
-    place: Option<Place>,
+    place: Option<ZonePosition>,
     /// The number of chunks whose ranks are up to date.
     ranked: u32,
     /// Chunks that this node may request from mates, by its rank.
-    ripe: Chunks,
+    eligible: Chunks,
     /// The time since which no chunk is in flight although some are missing.
     idle_since_ms: Option<u64>,
-    requests: BTreeMap<u64, Request>,
+    requests: BTreeMap<u64, ChunkRequest>,
     next_request: u64,
     progress_ms: u64,
     /// When the last chunk arrived.
@@ -215,15 +216,15 @@ impl Swarm {
         self.stuck_after_ms = milliseconds;
     }
 
-    /// Sets this node's place if there are more members than [`Event::Pulls`] reports.
-    pub(crate) fn take_place(&mut self, place: Option<Place>) {
+    /// Sets this node's position if there are more members than [`SwarmEvent::Pulls`] reports.
+    pub(crate) fn set_position(&mut self, place: Option<ZonePosition>) {
         if std::mem::replace(&mut self.place, place) != place {
             self.ranked = 0;
         }
     }
 
     /// Records a chunk that is already here.
-    pub(crate) fn has(&mut self, chunk: u32) {
+    pub(crate) fn mark_present(&mut self, chunk: u32) {
         self.here.insert(chunk);
         while self.here.contains(self.first_missing) {
             self.first_missing += 1;
@@ -236,52 +237,56 @@ impl Swarm {
     }
 
     /// Processes an event and returns the resulting actions.
-    pub(crate) fn on(&mut self, now_ms: u64, event: Event) -> Vec<Action> {
+    pub(crate) fn on(&mut self, now_ms: u64, event: SwarmEvent) -> Vec<SwarmAction> {
         if self.ended {
             return Vec::new();
         }
         let mut actions = Vec::new();
         match event {
-            Event::Met(facts) => self.met(facts),
-            Event::Pulls { id, zone } => self.pulls(id, zone),
-            Event::Lost(peer) => {
-                self.left(peer);
+            SwarmEvent::Met(facts) => self.add_peer(facts),
+            SwarmEvent::Pulls { id, zone } => self.add_member(id, zone),
+            SwarmEvent::Lost(peer) => {
+                self.remove_member(peer);
                 self.drop_peer(peer, &mut actions);
             }
-            Event::Parted(peer) => self.drop_peer(peer, &mut actions),
-            Event::Has { peer, first, count } => self.peer_has(peer, first, count),
-            Event::Known { count, all } => self.known(now_ms, count, all),
-            Event::Good { request, chunk } => self.on_chunk(now_ms, request, chunk, &mut actions),
-            Event::Bad { request } => {
+            SwarmEvent::Parted(peer) => self.drop_peer(peer, &mut actions),
+            SwarmEvent::Has { peer, first, count } => self.peer_has(peer, first, count),
+            SwarmEvent::Known { count, all } => self.on_hashes_known(now_ms, count, all),
+            SwarmEvent::Good { request, chunk } => {
+                self.on_chunk(now_ms, request, chunk, &mut actions)
+            }
+            SwarmEvent::Bad { request } => {
                 if let Some(peer) = self.peer_of(request) {
                     self.drop_peer(peer, &mut actions);
                 }
             }
-            Event::Ended { request, ending } => self.on_end(now_ms, request, ending, &mut actions),
-            Event::Reads { chunk } => self.reader = self.reader.max(chunk),
-            Event::Tick => self.mark_slow(now_ms),
+            SwarmEvent::Ended { request, ending } => {
+                self.on_end(now_ms, request, ending, &mut actions)
+            }
+            SwarmEvent::Reads { chunk } => self.reader = self.reader.max(chunk),
+            SwarmEvent::Tick => self.mark_slow(now_ms),
         }
         self.next_actions(now_ms, &mut actions);
         actions
     }
 
-    fn met(&mut self, facts: Facts) {
+    fn add_peer(&mut self, facts: PeerInfo) {
         if facts.id != self.me {
             if facts.mate {
-                self.pulls(facts.id, facts.zone);
+                self.add_member(facts.id, facts.zone);
             }
-            self.peers.entry(facts.id).or_insert_with(|| Peer::new(facts));
+            self.peers.entry(facts.id).or_insert_with(|| PeerState::new(facts));
         }
     }
 
-    fn pulls(&mut self, id: NodeId, zone: u32) {
+    fn add_member(&mut self, id: NodeId, zone: u32) {
         if id != self.me && self.members.insert(id, zone).is_none() {
             *self.zones.entry(zone).or_default() += 1;
             self.ranked = 0;
         }
     }
 
-    fn left(&mut self, id: NodeId) {
+    fn remove_member(&mut self, id: NodeId) {
         let Some(zone) = self.members.remove(&id) else { return };
         if let Some(count) = self.zones.get_mut(&zone) {
             *count -= 1;
@@ -289,7 +294,7 @@ impl Swarm {
         self.ranked = 0;
     }
 
-    /// Records chunks that a peer has received. [`Event::Has`] also requests some of them.
+    /// Records chunks that a peer has received. [`SwarmEvent::Has`] also requests some of them.
     pub(crate) fn peer_has(&mut self, peer: NodeId, first: u32, count: u32) {
         let Some(peer) = self.peers.get_mut(&peer) else { return };
         let inside = peer.is_inside(self.zone);
@@ -303,12 +308,12 @@ impl Swarm {
                 spread.inside += u16::from(inside);
             }
         }
-        chunks.for_each(|chunk| self.judge(chunk));
+        chunks.for_each(|chunk| self.update_eligibility(chunk));
     }
 
-    fn known(&mut self, now_ms: u64, count: u32, all: bool) {
+    fn on_hashes_known(&mut self, now_ms: u64, count: u32, all: bool) {
         for chunk in self.spread.len() as u32..count {
-            let mut spread = Spread::default();
+            let mut spread = ChunkSpread::default();
             for peer in self.peers.values().filter(|peer| peer.has.contains(chunk)) {
                 spread.copies += 1;
                 spread.inside += u16::from(peer.is_inside(self.zone));
@@ -321,22 +326,22 @@ impl Swarm {
         self.all_known |= all;
     }
 
-    fn on_chunk(&mut self, now_ms: u64, request: u64, chunk: u32, actions: &mut Vec<Action>) {
-        self.arrived(now_ms);
+    fn on_chunk(&mut self, now_ms: u64, request: u64, chunk: u32, actions: &mut Vec<SwarmAction>) {
+        self.record_arrival(now_ms);
         let asked = self.requests.get_mut(&request);
         if let Some((asked, peer)) =
             asked.and_then(|asked| self.peers.get_mut(&asked.peer).map(|peer| (asked, peer)))
         {
-            peer.brought(now_ms);
+            peer.record_delivery(now_ms);
             if !std::mem::replace(&mut asked.answered, true) {
-                peer.answered(now_ms.saturating_sub(asked.since_ms));
+                peer.record_latency(now_ms.saturating_sub(asked.since_ms));
             }
         }
-        self.has(chunk);
+        self.mark_present(chunk);
         self.asked.remove(chunk);
         self.slow.remove(&chunk);
         // Other requests for this chunk need not deliver it any more.
-        let mut over = Vec::new();
+        let mut obsolete = Vec::new();
         for (number, other) in &mut self.requests {
             let before = other.left.len();
             other.left.retain(|left| *left != chunk);
@@ -347,29 +352,35 @@ impl Swarm {
                 self.in_flight -= 1;
             }
             if other.left.is_empty() && *number != request {
-                over.push(*number);
+                obsolete.push(*number);
             }
         }
-        for number in over {
+        for number in obsolete {
             self.requests.remove(&number);
-            actions.push(Action::Cancel { request: number });
+            actions.push(SwarmAction::Cancel { request: number });
         }
     }
 
     /// Updates the average rate of arrivals, which limits the number of chunks in flight.
-    fn arrived(&mut self, now_ms: u64) {
+    fn record_arrival(&mut self, now_ms: u64) {
         let gap_us = now_ms.saturating_sub(self.arrived_ms).min(GAP_MS_MAX) * 1_000;
         let first = self.gap_us == 0;
         self.gap_us = if first { GAP_FIRST_US } else { (self.gap_us * 15 + gap_us) / 16 }.max(1);
         (self.progress_ms, self.arrived_ms) = (now_ms, now_ms);
     }
 
-    fn on_end(&mut self, now_ms: u64, number: u64, ending: Ending, actions: &mut Vec<Action>) {
+    fn on_end(
+        &mut self,
+        now_ms: u64,
+        number: u64,
+        ending: RequestOutcome,
+        actions: &mut Vec<SwarmAction>,
+    ) {
         let Some(request) = self.requests.remove(&number) else { return };
         self.release_chunks(&request);
         let Some(peer) = self.peers.get_mut(&request.peer) else { return };
         match ending {
-            Ending::Served => {
+            RequestOutcome::Served => {
                 peer.strikes = 0;
                 let inside = peer.is_inside(self.zone);
                 for chunk in &request.left {
@@ -380,12 +391,12 @@ impl Swarm {
                         spread.inside -= u16::from(inside);
                     }
                 }
-                request.left.iter().for_each(|chunk| self.judge(*chunk));
+                request.left.iter().for_each(|chunk| self.update_eligibility(*chunk));
             }
-            Ending::Busy => peer.busy(now_ms),
-            Ending::Failed => {
+            RequestOutcome::Busy => peer.back_off(now_ms),
+            RequestOutcome::Failed => {
                 peer.strikes += 1;
-                peer.busy(now_ms);
+                peer.back_off(now_ms);
                 if peer.strikes >= STRIKES_MAX {
                     self.drop_peer(request.peer, actions);
                 }
@@ -394,7 +405,7 @@ impl Swarm {
     }
 
     /// Allows requesting the missing chunks of an ended request elsewhere.
-    fn release_chunks(&mut self, request: &Request) {
+    fn release_chunks(&mut self, request: &ChunkRequest) {
         for chunk in &request.left {
             // The chunk may have been requested twice.
             if !self.requests.values().any(|other| other.left.contains(chunk)) {
@@ -408,14 +419,14 @@ impl Swarm {
         }
     }
 
-    fn drop_peer(&mut self, id: NodeId, actions: &mut Vec<Action>) {
+    fn drop_peer(&mut self, id: NodeId, actions: &mut Vec<SwarmAction>) {
         let numbers = self.requests.iter().filter(|(_, request)| request.peer == id);
         let numbers: Vec<u64> = numbers.map(|(number, _)| *number).collect();
         for number in numbers {
             if let Some(request) = self.requests.remove(&number) {
                 self.release_chunks(&request);
             }
-            actions.push(Action::Cancel { request: number });
+            actions.push(SwarmAction::Cancel { request: number });
         }
         let Some(peer) = self.peers.remove(&id) else { return };
         let inside = peer.is_inside(self.zone);
@@ -434,7 +445,7 @@ impl Swarm {
         for request in self.requests.values_mut().filter(|request| !request.slow) {
             let Some(peer) = self.peers.get(&request.peer) else { continue };
             let expected_ms = peer.expected_ms();
-            let since_ms = request.since_ms.max(peer.brought_ms);
+            let since_ms = request.since_ms.max(peer.delivered_ms);
             if now_ms >= since_ms + slow_ms.max(expected_ms.saturating_mul(SLOW_TIMES)) {
                 request.slow = true;
                 self.slow.extend(&request.left);
@@ -443,19 +454,19 @@ impl Swarm {
     }
 
     /// Ends the session, or adds requests for missing chunks.
-    fn next_actions(&mut self, now_ms: u64, actions: &mut Vec<Action>) {
+    fn next_actions(&mut self, now_ms: u64, actions: &mut Vec<SwarmAction>) {
         let known = self.spread.len() as u32;
         if self.all_known && self.first_missing >= known {
             self.ended = true;
             let numbers: BTreeSet<u64> = self.requests.keys().copied().collect();
-            actions.extend(numbers.into_iter().map(|request| Action::Cancel { request }));
-            actions.push(Action::Done);
+            actions.extend(numbers.into_iter().map(|request| SwarmAction::Cancel { request }));
+            actions.push(SwarmAction::Done);
             return;
         }
         let alone = self.peers.is_empty() && self.first_missing < known;
         if alone || now_ms >= self.progress_ms + self.stuck_after_ms {
             self.ended = true;
-            actions.push(Action::Stuck);
+            actions.push(SwarmAction::Stuck);
             return;
         }
         self.rank_chunks();
@@ -471,9 +482,10 @@ impl Swarm {
                 self.in_flight += chunks.len() as u32;
             }
             let left = chunks.clone();
-            let request = Request { peer, left, since_ms: now_ms, slow: false, answered: false };
+            let request =
+                ChunkRequest { peer, left, since_ms: now_ms, slow: false, answered: false };
             self.requests.insert(number, request);
-            actions.push(Action::Request { request: number, peer, chunks, again });
+            actions.push(SwarmAction::Request { request: number, peer, chunks, again });
         }
         let idle = self.first_missing < known && self.in_flight == 0;
         self.idle_since_ms = idle.then(|| self.idle_since_ms.unwrap_or(now_ms));

@@ -1,6 +1,6 @@
 //! PURE. The state of a peer: its chunks, its rate, and its open requests.
 
-use super::Facts;
+use super::PeerInfo;
 use super::chunks::Chunks;
 
 /// Fewest chunks that are requested from a peer at a time, also before its rate is known. Chunks
@@ -19,14 +19,14 @@ const BUSY_MS_MAX: u64 = 2_000;
 
 /// One peer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Peer {
-    pub(super) facts: Facts,
+pub(super) struct PeerState {
+    pub(super) facts: PeerInfo,
     pub(super) has: Chunks,
     /// Requested chunks that have not arrived.
     pub(super) in_flight: u32,
     pub(super) strikes: u32,
     /// When the peer last delivered a chunk; 0 if never.
-    pub(super) brought_ms: u64,
+    pub(super) delivered_ms: u64,
     /// Average time between two chunks, in microseconds; 0 if unknown.
     gap_us: u64,
     /// Average time from a request to its first chunk, in milliseconds; 0 if unknown.
@@ -37,8 +37,8 @@ pub(super) struct Peer {
     paused_until_ms: u64,
 }
 
-impl Peer {
-    pub(super) fn new(facts: Facts) -> Self {
+impl PeerState {
+    pub(super) fn new(facts: PeerInfo) -> Self {
         Self { facts, window: WINDOW_FIRST, pause_ms: BUSY_MS, ..Self::default() }
     }
 
@@ -48,9 +48,9 @@ impl Peer {
     }
 
     /// Records that the peer has delivered a chunk.
-    pub(super) fn brought(&mut self, now_ms: u64) {
-        let gap_us = now_ms.saturating_sub(self.brought_ms).max(1) * 1_000;
-        if self.brought_ms > 0 {
+    pub(super) fn record_delivery(&mut self, now_ms: u64) {
+        let gap_us = now_ms.saturating_sub(self.delivered_ms).max(1) * 1_000;
+        if self.delivered_ms > 0 {
             // Ignore long pauses, in which nothing may have been requested.
             let fair_us = gap_us.min(2_000_000);
             self.gap_us = match self.gap_us {
@@ -60,13 +60,13 @@ impl Peer {
             let chunks = u32::try_from(AHEAD_MS * 1_000 / self.gap_us).unwrap_or(WINDOW_MAX);
             self.window = chunks.clamp(WINDOW_FIRST, WINDOW_MAX);
         }
-        self.brought_ms = now_ms;
+        self.delivered_ms = now_ms;
         self.strikes = 0;
         self.pause_ms = BUSY_MS;
     }
 
     /// Records the time from a request to its first chunk.
-    pub(super) fn answered(&mut self, waited_ms: u64) {
+    pub(super) fn record_latency(&mut self, waited_ms: u64) {
         self.wait_ms = match self.wait_ms {
             0 => waited_ms.max(1),
             old => (old * (AVERAGED - 1) + waited_ms).div_ceil(AVERAGED),
@@ -79,7 +79,7 @@ impl Peer {
     }
 
     /// Pauses the peer, because it had no free slot.
-    pub(super) fn busy(&mut self, now_ms: u64) {
+    pub(super) fn back_off(&mut self, now_ms: u64) {
         self.paused_until_ms = now_ms + self.pause_ms;
         self.pause_ms = (self.pause_ms * 2).min(BUSY_MS_MAX);
     }

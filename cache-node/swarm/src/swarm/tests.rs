@@ -1,22 +1,22 @@
 //! Single sessions, and simulated swarms.
 
-mod lines;
+mod links;
 mod simulator;
 
 use shoal_proto::NodeId;
 use shoal_proto::limits::CHUNKS_MAX;
 
-use self::simulator::{Outcome, Setup, Simulator};
-use super::{Event, Facts, Swarm, choose_mates};
+use self::simulator::{SimulationResult, SimulationSetup, Simulator};
+use super::{PeerInfo, Swarm, SwarmEvent, choose_mates};
 
 const CHUNK: u32 = 256 * 1024;
 
-fn slowest(out: &Outcome) -> f64 {
+fn slowest(out: &SimulationResult) -> f64 {
     out.times.iter().copied().fold(0.0, f64::max)
 }
 
-fn sixteen() -> Setup {
-    Setup {
+fn sixteen() -> SimulationSetup {
+    SimulationSetup {
         nodes: 16,
         zones: 1,
         chunks: 1_024,
@@ -31,7 +31,7 @@ fn sixteen() -> Setup {
     }
 }
 
-fn runs(setup: Setup) -> Outcome {
+fn simulate(setup: SimulationSetup) -> SimulationResult {
     let out = Simulator::new(setup).run();
     assert_eq!(out.stuck, 0, "{out:?}");
     assert_eq!(out.times.len(), setup.nodes - 1 - setup.killed);
@@ -41,22 +41,22 @@ fn runs(setup: Setup) -> Outcome {
 #[test]
 fn sixteen_nodes_take_little_longer_than_one_and_the_filler_sends_each_chunk_once() {
     for filled in [false, true] {
-        let out = runs(Setup { filled, ..sixteen() });
+        let out = simulate(SimulationSetup { filled, ..sixteen() });
         assert!(slowest(&out) <= 1.06);
         assert!(out.filler_sent <= 1.02);
     }
 }
 
 #[test]
-fn a_zone_takes_each_chunk_in_once() {
-    let out = runs(Setup { zones: 2, ..sixteen() });
+fn each_chunk_enters_a_zone_once() {
+    let out = simulate(SimulationSetup { zones: 2, ..sixteen() });
     assert!(slowest(&out) <= 1.05);
     assert!(out.zone_entered <= 1.02);
 }
 
 #[test]
 fn many_nodes_choose_different_mates_and_take_little_longer() {
-    let out = runs(Setup { nodes: 60, chunks: 192, mates_max: 16, ..sixteen() });
+    let out = simulate(SimulationSetup { nodes: 60, chunks: 192, mates_max: 16, ..sixteen() });
     assert!(slowest(&out) <= 1.5, "{out:?}");
     assert!(out.filler_sent <= 1.1, "{out:?}");
 }
@@ -76,23 +76,23 @@ fn each_member_is_chosen_by_others_and_nobody_by_itself() {
 }
 
 #[test]
-fn who_is_lost_half_way_holds_nobody_up() {
-    let out = runs(Setup { killed: 3, ..sixteen() });
+fn nodes_lost_half_way_do_not_delay_the_others() {
+    let out = simulate(SimulationSetup { killed: 3, ..sixteen() });
     assert!(slowest(&out) <= 1.08);
 }
 
 #[test]
-fn chunks_that_take_long_on_lines_that_are_slow_and_late_are_not_asked_for_twice() {
-    let few = Setup { chunks: 256, rate: 2_500_000, latency_us: 100_000, ..sixteen() };
-    let out = runs(few);
+fn chunks_are_not_requested_twice_on_slow_high_latency_links() {
+    let few = SimulationSetup { chunks: 256, rate: 2_500_000, latency_us: 100_000, ..sixteen() };
+    let out = simulate(few);
     assert!(slowest(&out) <= 1.20);
     assert!(out.filler_sent <= 1.05);
 }
 
 #[test]
-fn few_chunks_at_a_time_leave_lines_idle_when_they_go_where_much_arrives() {
-    let out = runs(Setup { slots: 2, chunks: 256, ..sixteen() });
-    assert!(slowest(&out) > 1.3, "lines are not shared with whatever else is on them");
+fn too_few_upload_slots_leave_links_idle() {
+    let out = simulate(SimulationSetup { slots: 2, chunks: 256, ..sixteen() });
+    assert!(slowest(&out) > 1.3, "the simulator does not share links between transfers");
 }
 
 #[test]
@@ -100,11 +100,11 @@ fn in_every_round_each_member_is_first_for_one_chunk() {
     let all = 1..=5;
     let ranks = all.clone().map(|me| {
         let mut swarm = Swarm::new(0, NodeId(me), 0, 7, CHUNK);
-        swarm.on(0, Event::Met(Facts { id: NodeId(9), zone: 0, mate: false }));
+        swarm.on(0, SwarmEvent::Met(PeerInfo { id: NodeId(9), zone: 0, mate: false }));
         for other in all.clone() {
-            swarm.on(0, Event::Pulls { id: NodeId(other), zone: 0 });
+            swarm.on(0, SwarmEvent::Pulls { id: NodeId(other), zone: 0 });
         }
-        swarm.on(0, Event::Known { count: 20, all: false });
+        swarm.on(0, SwarmEvent::Known { count: 20, all: false });
         swarm.spread.iter().map(|spread| spread.rank).collect()
     });
     let ranks: Vec<Vec<u32>> = ranks.collect();
@@ -122,9 +122,9 @@ fn in_every_round_each_member_is_first_for_one_chunk() {
 #[test]
 fn a_peer_cannot_claim_more_chunks_than_an_object_can_have() {
     let mut swarm = Swarm::new(0, NodeId(1), 0, 7, CHUNK);
-    swarm.on(0, Event::Met(Facts { id: NodeId(9), zone: 0, mate: false }));
-    swarm.on(0, Event::Has { peer: NodeId(9), first: u32::MAX - 1, count: 1 });
-    swarm.on(0, Event::Has { peer: NodeId(9), first: 0, count: 2 * CHUNKS_MAX });
+    swarm.on(0, SwarmEvent::Met(PeerInfo { id: NodeId(9), zone: 0, mate: false }));
+    swarm.on(0, SwarmEvent::Has { peer: NodeId(9), first: u32::MAX - 1, count: 1 });
+    swarm.on(0, SwarmEvent::Has { peer: NodeId(9), first: 0, count: 2 * CHUNKS_MAX });
     assert_eq!(swarm.peers[&NodeId(9)].has.len(), CHUNKS_MAX as usize);
 }
 
@@ -136,8 +136,9 @@ fn a_swarm_of_any_size() {
     let asked = std::env::var("SWARM").unwrap_or_else(|_| "300,256".to_owned());
     let (nodes, chunks) = asked.split_once(',').unwrap();
     let (nodes, chunks) = (nodes.parse().unwrap(), chunks.parse().unwrap());
-    let link = Setup { chunk_bytes: 1 << 20, rate: 125_000_000, latency_us: 250, ..sixteen() };
-    let out = runs(Setup { nodes, chunks, shows_progress: true, ..link });
+    let link =
+        SimulationSetup { chunk_bytes: 1 << 20, rate: 125_000_000, latency_us: 250, ..sixteen() };
+    let out = simulate(SimulationSetup { nodes, chunks, shows_progress: true, ..link });
     let median = out.times[out.times.len() / 2];
     println!(
         "{asked}: median {median:.2}, last {:.2}, {:.2} sent first",

@@ -12,7 +12,7 @@ use super::head;
 
 /// What is wrong with a peer's data.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Lie {
+pub(crate) enum PeerLie {
     /// One bit of every chunk is flipped.
     Flipped,
     /// Every chunk lacks its last byte.
@@ -32,7 +32,7 @@ pub(crate) enum Lie {
 }
 
 /// A peer that sends wrong chunks of a body.
-pub(super) struct Liar(pub(super) Bytes, pub(super) Lie);
+pub(super) struct Liar(pub(super) Bytes, pub(super) PeerLie);
 
 impl Liar {
     pub(super) fn pieces(&self, wanted: &[u32]) -> Pieces {
@@ -53,17 +53,17 @@ impl Liar {
         let half = wanted.len() / 2;
         let right: Vec<_> = wanted.iter().map(|index| piece(*index)).collect();
         let pieces = match self.1 {
-            Lie::Flipped => changed(right, |data| data[7] ^= 1),
-            Lie::Cut => changed(right, |data| data.truncate(data.len() - 1)),
-            Lie::Short => changed(right.into_iter().take(half).collect(), |_| {}),
-            Lie::Late => futures::stream::pending().boxed(),
-            Lie::Reordered => changed(right.into_iter().rev().collect(), |_| {}),
-            Lie::Endless => futures::stream::repeat(right[0].clone()).boxed(),
-            Lie::Unasked => {
+            PeerLie::Flipped => changed(right, |data| data[7] ^= 1),
+            PeerLie::Cut => changed(right, |data| data.truncate(data.len() - 1)),
+            PeerLie::Short => changed(right.into_iter().take(half).collect(), |_| {}),
+            PeerLie::Late => futures::stream::pending().boxed(),
+            PeerLie::Reordered => changed(right.into_iter().rev().collect(), |_| {}),
+            PeerLie::Endless => futures::stream::repeat(right[0].clone()).boxed(),
+            PeerLie::Unasked => {
                 let all = futures::stream::iter(0..u32::MAX).map(move |i| piece(i % 3));
                 all.boxed()
             }
-            Lie::Gone => changed(Vec::new(), |_| {}),
+            PeerLie::Gone => changed(Vec::new(), |_| {}),
         };
         pieces.map(|(index, data)| Ok(v1::ChunkPiece { index, data })).boxed()
     }
@@ -113,7 +113,7 @@ impl Peer for Liar {
     async fn follow(&self, _: Request<v1::FollowRequest>) -> Result<Response<Events>, Status> {
         let lie = v1::FollowChunk {
             index: 0,
-            hash: ChunkHash::of(b"truth").to_wire(),
+            hash: ChunkHash::from_chunk(b"truth").to_wire(),
             data: Bytes::from_static(b"lie"),
         };
         let event = v1::FollowEvent { event: Some(v1::follow_event::Event::Chunk(lie)) };

@@ -10,9 +10,9 @@ use tonic::Code;
 
 use super::*;
 use crate::metrics::RefusalMetrics;
-use crate::rpc::{Door, Refusals};
+use crate::rpc::{ClusterListener, RefusalRecorder};
 
-struct Refusing {
+struct RefusalFixture {
     address: String,
     metrics: RefusalMetrics,
     store: Arc<Store>,
@@ -20,24 +20,24 @@ struct Refusing {
     _dir: tempfile::TempDir,
 }
 
-impl Refusing {
+impl RefusalFixture {
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let m = Metrics::new().unwrap();
         let metrics = RefusalMetrics::new(&m).unwrap();
         let store = store(dir.path(), &m).await;
-        let wishes = CopyWishes {
+        let queues = CopyQueues {
             queue: mpsc::channel(1).0,
             prefetches: mpsc::channel(1).0,
             sealer: Sealer::new(&[7; 32]),
         };
         let transfer = TransferMetrics::new(&m).unwrap();
-        let service = PeerService::new(NodeId(1), store.clone(), Arc::default(), wishes, transfer);
+        let service = PeerService::new(NodeId(1), store.clone(), Arc::default(), queues, transfer);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let refusals = Refusals::new(metrics.clone());
+        let refusals = RefusalRecorder::new(metrics.clone());
         let router = rpc::server(refusals.clone()).add_service(service.into_servers().0);
-        let door = Door::new(listener, &Security::Insecure, None, refusals);
+        let door = ClusterListener::new(listener, &Security::Insecure, None, refusals);
         let (tasks, grace) = (Tasks::new(), Duration::from_millis(100));
         let stop = tasks.token();
         tasks.spawn("peer", async move {
@@ -47,7 +47,7 @@ impl Refusing {
     }
 
     fn client(&self) -> PeerClient<rpc::Channel> {
-        let channel = Channels::new(Security::Insecure).to(&self.address, "").unwrap();
+        let channel = Channels::new(Security::Insecure).channel_to(&self.address, "").unwrap();
         PeerClient::new(channel).max_encoding_message_size(64 << 20)
     }
 
@@ -79,7 +79,7 @@ impl Refusing {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_have_a_status_of_their_own_and_are_counted() {
-    let node = Refusing::start().await;
+    let node = RefusalFixture::start().await;
     let mut client = node.client();
     let short = v1::GetManifestRequest { key: vec![1; 31].into(), ..Default::default() };
     for _ in 0..3 {

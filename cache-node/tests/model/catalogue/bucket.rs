@@ -9,9 +9,9 @@ impl UpstreamBuilder<'_> {
     pub(super) fn build_bucket(&mut self) {
         self.set("preset = \"s3\"");
         let by_origin = self.choose_access(80, "s3", "/bucket{run}/data*");
-        self.scenario.carrier = self.dice.pick(&[Carrier::Signature, Carrier::Presigned]);
+        self.scenario.carrier = self.rng.pick(&[Carrier::Signature, Carrier::Presigned]);
         // Keys may look like the paths of a registry, but rights are per object.
-        let like_registry = self.dice.chance(30);
+        let like_registry = self.rng.chance(30);
         let targets = if like_registry {
             self.set("digests = true");
             ["/v2/app{run}/blobs/sha256:{digest}"; 2]
@@ -24,19 +24,19 @@ impl UpstreamBuilder<'_> {
         for ((target, content), group) in targets.into_iter().zip(["data", "notes"]).zip(groups) {
             let mut object = Resource::new(target, content, group);
             (object.length, object.denial) = (self.pick_length(), Denial::Status(403));
-            object.cache_control = self.dice.pick(&["", "", "max-age=600", "max-age=1"]);
+            object.cache_control = self.rng.pick(&["", "", "max-age=600", "max-age=1"]);
             let minio = if by_origin { 40 } else { 0 };
             self.add(
                 object,
                 &[(100 * usize::from(like_registry), Immutable), (minio, DateBeatsEtag)],
             );
         }
-        if self.dice.chance(20) {
+        if self.rng.chance(20) {
             let part = Resource::new("/bucket{run}/data.parquet?partNumber=1", "part", groups[0]);
             self.add(part, &[(100, RefusesRange)]);
         }
         if self.scenario.sets("credentials.secret") {
-            let target = self.dice.pick(&[
+            let target = self.rng.pick(&[
                 "/bucket{run}/data.parquet?acl",
                 "/bucket{run}?policy",
                 "/bucket{run}?versions",

@@ -12,35 +12,35 @@ impl UpstreamBuilder<'_> {
         let by_origin = self.choose_access(60, "bearer", "/org{run}/*");
         if !by_origin {
             let carriers = [Carrier::Bearer, Carrier::Cookie, Carrier::Header("x-api-key")];
-            self.scenario.carrier = self.dice.pick(&carriers);
+            self.scenario.carrier = self.rng.pick(&carriers);
         }
-        let revision = self.dice.pick(&[COMMIT, COMMIT, "main"]);
+        let revision = self.rng.pick(&[COMMIT, COMMIT, "main"]);
         let fixed = (if revision == COMMIT { 100 } else { 0 }, Immutable);
         let (public, gated) = (self.add_group(&User::ALL), self.add_private_group());
         let file =
             |model: &str, name: &str| format!("/org{{run}}/{model}/resolve/{revision}/{name}");
         let mut weights = Resource::new(&file("gated", "model.bin"), "weights", gated);
         weights.length = self.pick_length();
-        weights.cache_control = self.dice.pick(&["", "", "private", "private, no-store"]);
-        weights.delivery = self.dice.pick(&[Delivery::Store, Delivery::Store, Delivery::Direct]);
+        weights.cache_control = self.rng.pick(&["", "", "private", "private, no-store"]);
+        weights.delivery = self.rng.pick(&[Delivery::Store, Delivery::Store, Delivery::Direct]);
         let weights = self.add(weights, &[fixed, (80, LinkedDigest)]);
         let mut readme = Resource::new(&file("gated", "README.md"), "readme", public);
-        readme.delivery = self.dice.pick(&[Delivery::Direct, Delivery::Relative]);
+        readme.delivery = self.rng.pick(&[Delivery::Direct, Delivery::Relative]);
         self.add(readme, &[fixed]);
         self.add(
             Resource::new(&file("gated", "config.json"), "config", gated),
             &[fixed, (20, HeadIsOpen)],
         );
-        if self.dice.chance(50) {
+        if self.rng.chance(50) {
             let optional = Resource::new(&file("gated", "optional.json"), "optional", public);
             self.add(optional, &[fixed, (100, Absent)]);
         }
-        if self.dice.chance(50) {
-            let name = self.dice.pick(&["old", "GATED"]);
+        if self.rng.chance(50) {
+            let name = self.rng.pick(&["old", "GATED"]);
             let old = Resource::new(&file(name, "model.bin"), "old", gated);
             self.add(Resource { delivery: Delivery::Renamed(weights), ..old }, &[]);
         }
-        if self.dice.chance(20) {
+        if self.rng.chance(20) {
             let tree = Resource::new("/api/models/org{run}/gated/tree/main", "tree", public);
             self.add(
                 Resource { validator: Validator::Weak, cache_control: "private", ..tree },
@@ -48,7 +48,7 @@ impl UpstreamBuilder<'_> {
             );
         }
         if self.scenario.sets("credentials.secret") {
-            let target = self.dice.pick(&[
+            let target = self.rng.pick(&[
                 "/api/models?author=org{run}",
                 "/api/models/org{run}/gated/xet-write-token/main",
             ]);

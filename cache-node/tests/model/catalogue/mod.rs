@@ -11,7 +11,7 @@ mod packages;
 mod registry;
 mod web;
 
-use crate::generate::Dice;
+use crate::generate::ScenarioRng;
 use crate::scenario::Quirk::*;
 use crate::scenario::User::{Alice, Bob, Site};
 use crate::scenario::{Quirk, Resource, Scenario, UpstreamKind, User};
@@ -33,13 +33,13 @@ const PUBLIC_CACHING: [&str; 11] = [
 pub(crate) const PARTS_FROM_BYTES: usize = 8 << 20;
 
 /// A scenario without steps.
-pub(crate) fn generate_upstream(dice: &mut Dice, seed: u64) -> Scenario {
+pub(crate) fn generate_upstream(rng: &mut ScenarioRng, seed: u64) -> Scenario {
     use UpstreamKind::{Bucket, Hub, Packages, Registry, Web};
-    let kind = dice.pick(&[
+    let kind = rng.pick(&[
         Web, Web, Web, Web, Registry, Registry, Registry, Hub, Hub, Bucket, Bucket, Packages,
     ]);
     let scenario = Scenario::empty(seed, kind);
-    let mut builder = UpstreamBuilder { dice, scenario };
+    let mut builder = UpstreamBuilder { rng, scenario };
     match kind {
         Web => builder.build_web(),
         Registry => builder.build_registry(),
@@ -52,7 +52,7 @@ pub(crate) fn generate_upstream(dice: &mut Dice, seed: u64) -> Scenario {
 }
 
 struct UpstreamBuilder<'a> {
-    dice: &'a mut Dice,
+    rng: &'a mut ScenarioRng,
     scenario: Scenario,
 }
 
@@ -62,7 +62,7 @@ impl UpstreamBuilder<'_> {
     }
 
     fn maybe_set(&mut self, percent: usize, line: &str) {
-        if self.dice.chance(percent) {
+        if self.rng.chance(percent) {
             self.scenario.optional_settings.push(line.to_owned());
         }
     }
@@ -73,7 +73,7 @@ impl UpstreamBuilder<'_> {
     }
 
     fn add_private_group(&mut self) -> usize {
-        let readers = self.dice.pick(&[&[Alice, Site][..], &[Alice, Bob, Site]]);
+        let readers = self.rng.pick(&[&[Alice, Site][..], &[Alice, Bob, Site]]);
         self.add_group(readers)
     }
 
@@ -81,14 +81,14 @@ impl UpstreamBuilder<'_> {
     fn add(&mut self, mut resource: Resource, possible: &[(usize, Quirk)]) -> usize {
         let common = [(25, Slow), (35, NamesUser)];
         for (percent, quirk) in possible.iter().chain(&common) {
-            resource.quirks.extend(self.dice.chance(*percent).then_some(*quirk));
+            resource.quirks.extend(self.rng.chance(*percent).then_some(*quirk));
         }
         self.scenario.resources.push(resource);
         self.scenario.resources.len() - 1
     }
 
     fn pick_length(&mut self) -> usize {
-        match self.dice.below(200) {
+        match self.rng.below(200) {
             0..=1 => PARTS_FROM_BYTES + 5000,
             2..=5 => 1_200_000,
             6..=40 => 150_000,
@@ -109,9 +109,9 @@ impl UpstreamBuilder<'_> {
 
     /// Chooses between `access = "origin"` and HTTP's own rules, each with or without an account.
     fn choose_access(&mut self, origin_percent: usize, scheme: &str, paths: &str) -> bool {
-        let by_origin = self.dice.chance(origin_percent);
+        let by_origin = self.rng.chance(origin_percent);
         self.set(if by_origin { "access = \"origin\"" } else { "access = \"shared\"" });
-        if self.dice.chance(if by_origin { 25 } else { 45 }) {
+        if self.rng.chance(if by_origin { 25 } else { 45 }) {
             self.add_credentials(scheme, !by_origin, paths);
         }
         by_origin
@@ -128,19 +128,20 @@ impl UpstreamBuilder<'_> {
             self.maybe_set(60, "ttl.min_s = 1");
             self.maybe_set(60, "ttl.max_s = 1");
         }
-        let default_s = self.dice.pick(&["ttl.default_s = 1", "ttl.default_s = 600"]);
+        let default_s = self.rng.pick(&["ttl.default_s = 1", "ttl.default_s = 600"]);
         self.maybe_set(25, default_s);
         self.maybe_set(10, "ttl.stale_if_error_s = 600");
         self.maybe_set(5, "ttl.stale_while_revalidate_s = 600");
         self.maybe_set(8, "ttl.negative_s = { 404 = 1 }");
         self.maybe_set(15, "set_cookie = \"strip\"");
-        let parts = self.dice.pick(&["parts = \"off\"", "parts = \"all\""]);
+        let parts = self.rng.pick(&["parts = \"off\"", "parts = \"all\""]);
         self.maybe_set(15, parts);
     }
 
-    /// Something that everybody may request, and that shows the site more than it shows clients.
+    /// Adds a resource that everybody may request, and that shows more to the site's account than
+    /// to clients.
     fn add_privileged(&mut self, target: &str) {
-        let readers = self.dice.pick(&[&User::ALL[..], &[Alice, Site]]);
+        let readers = self.rng.pick(&[&User::ALL[..], &[Alice, Site]]);
         let group = self.add_group(readers);
         self.add(Resource::new(target, "privileged", group), &[(100, Personal), (100, Privileged)]);
     }

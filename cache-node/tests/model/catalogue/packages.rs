@@ -16,14 +16,14 @@ const PACKAGE_PRESETS: [(&str, &str); 6] = [
 
 impl UpstreamBuilder<'_> {
     pub(super) fn build_packages(&mut self) {
-        let (preset, file) = self.dice.pick(&PACKAGE_PRESETS);
+        let (preset, file) = self.rng.pick(&PACKAGE_PRESETS);
         self.set(&format!("preset = \"{preset}\""));
         self.choose_access(25, "basic", "/index{run}/*");
         self.maybe_set(70, "follow = [\"{store}\"]");
         let public = self.add_group(&User::ALL);
-        let group = if self.dice.chance(30) { self.add_private_group() } else { public };
+        let group = if self.rng.chance(30) { self.add_private_group() } else { public };
         let mut index = Resource::new("/index{run}/a/", "index", group);
-        index.cache_control = self.dice.pick(&PUBLIC_CACHING);
+        index.cache_control = self.rng.pick(&PUBLIC_CACHING);
         if ["cargo", "npm", "pypi"].contains(&preset) {
             self.set("links = [\"{store:port}\"]");
             index.quirks.push(LinksToStore);
@@ -37,7 +37,7 @@ impl UpstreamBuilder<'_> {
         );
         let mut file = Resource::new(file, "package", group);
         file.length = self.pick_length();
-        file.delivery = self.dice.pick(&[Delivery::Direct, Delivery::Direct, Delivery::Store]);
+        file.delivery = self.rng.pick(&[Delivery::Direct, Delivery::Direct, Delivery::Store]);
         self.add(file, &[(100, Immutable), (20, SetsCookie)]);
     }
 }

@@ -18,18 +18,18 @@ impl UpstreamBuilder<'_> {
         if self.scenario.sets("credentials.secret") {
             self.set("credentials.token_hosts = [\"{tokens}\"]");
             let limits = [&[][..], &[MockHost::Origin, MockHost::Tokens], &[MockHost::Origin]];
-            self.scenario.secret_hosts = self.dice.pick(&limits).to_vec();
-        } else if self.dice.chance(15) {
+            self.scenario.secret_hosts = self.rng.pick(&limits).to_vec();
+        } else if self.rng.chance(15) {
             self.set("credentials = { scheme = \"registry\", token_hosts = [\"{tokens}\"] }");
         } else if !by_origin {
-            self.scenario.carrier = self.dice.pick(&[Carrier::Bearer, Carrier::Cookie]);
+            self.scenario.carrier = self.rng.pick(&[Carrier::Bearer, Carrier::Cookie]);
         }
         let (length, team) = (self.pick_length(), self.add_private_group());
         self.add_repository((MockHost::Origin, "team{run}/app", team), length, 0);
         // Another repository, or the same name in another registry, mostly without that content.
-        let readers = self.dice.pick(&[&User::ALL[..], &[Bob, User::Mallory, Site]]);
+        let readers = self.rng.pick(&[&User::ALL[..], &[Bob, User::Mallory, Site]]);
         let group = self.add_group(readers);
-        let (host, name) = self.dice.pick(&[
+        let (host, name) = self.rng.pick(&[
             (MockHost::Origin, "other{run}/app"),
             (MockHost::Origin, "team{run}/app/sub"),
             (MockHost::Second, "team{run}/app"),
@@ -37,7 +37,7 @@ impl UpstreamBuilder<'_> {
         ]);
         self.add_repository((host, name, group), length, 65);
         if self.scenario.sets("credentials.secret") {
-            let target = self.dice.pick(&[
+            let target = self.rng.pick(&[
                 "/v2/_catalog?n={run}",
                 "/service/token?scope=repository:team{run}/app:pull,push",
             ]);
@@ -55,7 +55,7 @@ impl UpstreamBuilder<'_> {
             host,
             ..Resource::new(&format!("/v2/{name}/{path}"), content, group)
         };
-        let cookies = if self.dice.chance(10) { 100 } else { 0 };
+        let cookies = if self.rng.chance(10) { 100 } else { 0 };
         let mut layer = Resource { length, ..new("blobs/sha256:{digest}", "layer") };
         let deliveries = [
             Delivery::Direct,
@@ -65,11 +65,11 @@ impl UpstreamBuilder<'_> {
             Delivery::Relative,
             Delivery::Absolute,
         ];
-        layer.delivery = self.dice.pick(&deliveries);
-        layer.cache_control = self.dice.pick(&["", "max-age=31536000"]);
+        layer.delivery = self.rng.pick(&deliveries);
+        layer.cache_control = self.rng.pick(&["", "max-age=31536000"]);
         layer.validator =
-            self.dice.pick(&[Validator::Strong, Validator::Strong, Validator::Missing]);
-        layer.denial = self.dice.pick(&[
+            self.rng.pick(&[Validator::Strong, Validator::Strong, Validator::Missing]);
+        layer.denial = self.rng.pick(&[
             Denial::Status(401),
             Denial::Status(401),
             Denial::Status(404),
@@ -98,7 +98,7 @@ impl UpstreamBuilder<'_> {
         self.add(new("manifests/sha256:{digest}", "manifest"), &possible);
         let content = if absent_percent == 0 { "manifest" } else { "other-manifest" };
         self.add(new("manifests/latest", content), &[(100, DockerDigest), (cookies, SetsCookie)]);
-        if self.dice.chance(40) {
+        if self.rng.chance(40) {
             let content = if absent_percent == 0 { "tags" } else { "other-tags" };
             self.add(new("tags/list", content), &[(100, Paged)]);
         }

@@ -1,8 +1,8 @@
-//! Web applications: all ways to identify users, to refuse them and to validate, and git-lfs
-//! objects.
+//! Web applications, with every way to identify users, refuse them and validate content. Also
+//! git-lfs objects.
 
 use super::{PUBLIC_CACHING, UpstreamBuilder};
-use crate::credentials::OWN_PARAMETER;
+use crate::credentials::CUSTOM_PARAMETER;
 use crate::scenario::Quirk::*;
 use crate::scenario::User::Site;
 use crate::scenario::{Carrier, Delivery, Denial, MockHost, Resource, User, Validator};
@@ -18,36 +18,36 @@ const PRIVATE_CACHING: [&str; 6] = [
 
 impl UpstreamBuilder<'_> {
     pub(super) fn build_web(&mut self) {
-        let scheme = self.dice.pick(&["basic", "bearer"]);
+        let scheme = self.rng.pick(&["basic", "bearer"]);
         let by_origin = self.choose_access(65, scheme, "/open{run}/*");
         let (api_key, proxy) = (Carrier::Header("x-api-key"), Carrier::Header("x-forwarded-user"));
-        let (token, ticket) = (Carrier::Parameter("token"), Carrier::Parameter(OWN_PARAMETER));
+        let (token, ticket) = (Carrier::Parameter("token"), Carrier::Parameter(CUSTOM_PARAMETER));
         let carriers =
             [Carrier::Bearer, Carrier::Cookie, api_key, proxy, token, ticket, Carrier::Address];
         self.scenario.carrier =
-            self.dice.pick(&carriers[..carriers.len() - usize::from(!by_origin)]);
+            self.rng.pick(&carriers[..carriers.len() - usize::from(!by_origin)]);
         if self.scenario.carrier == Carrier::Address {
             self.set("forwarded = { send = \"x-forwarded\", shared_address = true }");
         } else if self.scenario.carrier == ticket && by_origin {
-            self.maybe_set(60, &format!("rights.credential_parameters = [\"{OWN_PARAMETER}\"]"));
+            self.maybe_set(60, &format!("rights.credential_parameters = [\"{CUSTOM_PARAMETER}\"]"));
         } else if self.scenario.carrier == api_key && by_origin {
             self.maybe_set(30, "rights.credential_headers = [\"x-api-key\"]");
         }
         let follow =
             ["\"{store}\"", "\"{store}\", \"{login}\"", "\"{store}\", \"{login}\", \"{origin}\""];
-        let follow = self.dice.pick(&follow);
+        let follow = self.rng.pick(&follow);
         self.maybe_set(85, &format!("follow = [{follow}]"));
         self.maybe_set(20, "key.ignore = [\"utm_*\"]");
         self.maybe_set(15, "host_header = \"client\"");
         self.maybe_set(8, "path = [{ prefix = \"/open{run}/\", bypass = true }]");
-        let forced = !by_origin && self.dice.chance(10);
+        let forced = !by_origin && self.rng.chance(10);
         if forced {
             self.set("ttl.forced_s = 1");
         }
         let first = self.add_web_page("/open{run}/report", "report", !forced);
         self.add_web_page("/pages{run}/account", "account", !forced);
         let group = self.scenario.resources[first].group;
-        if self.dice.chance(15) {
+        if self.rng.chance(15) {
             let old = Resource::new("/open{run}/old", "old", group);
             self.add(Resource { delivery: Delivery::Renamed(first), ..old }, &[]);
         }
@@ -57,7 +57,7 @@ impl UpstreamBuilder<'_> {
             let away = Resource::new("/open{run}/away", "away", everyone);
             self.add(Resource { delivery: Delivery::Bounced(chosen), ..away }, &[]);
         }
-        if self.dice.chance(35) {
+        if self.rng.chance(35) {
             self.add_objects_by_digest();
         }
     }
@@ -69,22 +69,18 @@ impl UpstreamBuilder<'_> {
         may_be_personal: bool,
     ) -> usize {
         use Validator::{Changing, Counter, Date, Missing, Strong, Weak};
-        let public = self.dice.chance(35);
+        let public = self.rng.chance(35);
         let has_account = self.scenario.sets("credentials.secret");
-        let personal = may_be_personal && self.dice.chance(if has_account { 60 } else { 30 });
+        let personal = may_be_personal && self.rng.chance(if has_account { 60 } else { 30 });
         let group = if public { self.add_group(&User::ALL) } else { self.add_private_group() };
         let mut page = Resource::new(target, content, group);
-        page.length = if self.dice.chance(3) { 0 } else { self.pick_length() };
-        page.delivery = self.dice.pick(&[
-            Delivery::Direct,
-            Delivery::Direct,
-            Delivery::Direct,
-            Delivery::Store,
-        ]);
-        page.validator = self.dice.pick(&[
+        page.length = if self.rng.chance(3) { 0 } else { self.pick_length() };
+        page.delivery =
+            self.rng.pick(&[Delivery::Direct, Delivery::Direct, Delivery::Direct, Delivery::Store]);
+        page.validator = self.rng.pick(&[
             Strong, Strong, Strong, Strong, Counter, Counter, Weak, Changing, Date, Missing,
         ]);
-        page.denial = self.dice.pick(&[
+        page.denial = self.rng.pick(&[
             Denial::Status(401),
             Denial::Status(403),
             Denial::Status(404),
@@ -93,16 +89,16 @@ impl UpstreamBuilder<'_> {
             Denial::LoginRedirect(MockHost::Login),
             Denial::AccentedRedirect,
         ]);
-        let published = self.dice.chance(if public && !personal { 90 } else { 25 });
+        let published = self.rng.chance(if public && !personal { 90 } else { 25 });
         page.cache_control =
-            self.dice.pick(if published { &PUBLIC_CACHING } else { &PRIVATE_CACHING });
+            self.rng.pick(if published { &PUBLIC_CACHING } else { &PRIVATE_CACHING });
         if personal {
             page.quirks.push(Personal);
             if page.validator == Counter && page.delivery == Delivery::Direct {
                 page.validator = Strong;
             }
             if matches!(page.validator, Weak | Date) {
-                page.cache_control = self.dice.pick(&["private", "private, max-age=600"]);
+                page.cache_control = self.rng.pick(&["private", "private, max-age=600"]);
             }
         }
         let by_header =
@@ -131,9 +127,9 @@ impl UpstreamBuilder<'_> {
         let mut object =
             Resource::new("/team{run}/app.git/info/lfs/objects/{digest}", "object", private);
         (object.length, object.quirks) = (self.pick_length(), vec![Immutable]);
-        object.cache_control = self.dice.pick(&["", "private", "private, max-age=600"]);
+        object.cache_control = self.rng.pick(&["", "private", "private, max-age=600"]);
         let mut echo = Resource::new("/uploads{run}/lfs/objects/{digest}", "echo", public);
-        echo.length = self.dice.pick(&[object.length, object.length, 300]);
+        echo.length = self.rng.pick(&[object.length, object.length, 300]);
         echo.digest_from = Some(self.add(object, &[]));
         self.add(echo, &[]);
     }

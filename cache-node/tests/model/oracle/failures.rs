@@ -1,10 +1,10 @@
 //! The failure rule: a temporary failure of the origin never removes or hides a stored copy.
 //! Neither a failure, nor a slow origin, nor one user's private answer changes what is shared.
 
-use super::Violation;
+use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
-use super::reference::{find_requested_resource, list_endings};
-use super::sharing::{LONG, is_promised};
+use super::reference::{find_requested_resource, list_outcomes};
+use super::sharing::{LONG_LIFETIME, must_be_shared};
 use super::site::{SiteRules, read_seconds};
 use crate::history::{ClientExchange, HostExchange, RunHistory};
 use crate::hosts::STALL;
@@ -16,7 +16,7 @@ fn is_temporary_failure(status: u16) -> bool {
 
 /// A client repeats a request at a node that has stored the answer. It gets that copy if the copy
 /// is fresh or within `stale-if-error`, and the origin never has to send the bytes again.
-pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let judge = |client: &ClientExchange| {
         let request = &client.request;
@@ -31,7 +31,7 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
             // A hub gives no lifetime to the files of a client with credentials.
             && !(site.is_hub() && client.visit.user != User::Anonymous)
             && world.scenario.resources[index].delivery == Delivery::Direct
-            && is_promised(history, index, client.done);
+            && must_be_shared(history, index, client.done);
         let has_stored = |earlier: &ClientExchange| {
             (&earlier.request, earlier.visit.node) == (request, client.visit.node)
                 && earlier.done < client.sent
@@ -41,12 +41,13 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
         if site.origin_authorises() || !applies || !events.clients.iter().any(has_stored) {
             return None;
         }
-        let endings = list_endings(history, &events.periods[0].state, request);
+        let endings = list_outcomes(history, &events.periods[0].state, request);
         let ending = endings.iter().rfind(|ending| ending.whole.edition.is_some())?;
         let limits = find_reuse_limits(site, request, ending)?;
-        if is_temporary_failure(client.response.status) && limits.fresh.max(limits.if_error) >= LONG
+        if is_temporary_failure(client.response.status)
+            && limits.fresh.max(limits.if_error) >= LONG_LIFETIME
         {
-            return Some(Violation::unless_overloaded(
+            return Some(RuleViolation::unless_overloaded(
                 "a failure hides a stored copy",
                 client.to_string(),
             ));
@@ -56,7 +57,7 @@ pub(super) fn check_copies_outlast_failures(history: &RunHistory) -> Vec<Violati
         });
         let fetched = client.response.reports("detail=origin") && client.response.reports("stored");
         (fetched && own.any(|seen| seen.transferred == ending.whole.edition)).then(|| {
-            Violation::unless_overloaded("a failure removes a stored copy", client.to_string())
+            RuleViolation::unless_overloaded("a failure removes a stored copy", client.to_string())
         })
     };
     events.clients.iter().filter_map(judge).collect()
@@ -82,7 +83,7 @@ fn list_stalled_crowds(history: &RunHistory) -> Vec<Vec<&HostExchange>> {
             is_anonymous_read(it) && it.visit.resource == index && it.sent < first.at + STALL / 2
         };
         let state = &events.periods.iter().rfind(|period| period.since <= first.at)?.state;
-        let ending = list_endings(history, state, &crowd[0].request).pop()?;
+        let ending = list_outcomes(history, state, &crowd[0].request).pop()?;
         let applies = crowd.len() > 1
             && crowd.iter().all(waits)
             && find_reuse_limits(site, &crowd[0].request, &ending)?.answers_waiting
@@ -100,18 +101,18 @@ pub(crate) fn count_stalled_crowds(history: &RunHistory) -> usize {
     list_stalled_crowds(history).len()
 }
 
-/// A response with a lifetime answers all who waited for it, even if the origin took longer than that
-/// lifetime, and even if the URL's last response was an error or private.
-pub(super) fn check_crowds_share_a_late_response(history: &RunHistory) -> Vec<Violation> {
+/// A response with a lifetime is served to all clients that waited for it, even if the origin took
+/// longer than that lifetime, and even if the URL's last response was an error or private.
+pub(super) fn check_crowds_share_a_late_response(history: &RunHistory) -> Vec<RuleViolation> {
     let report = |transfers: Vec<&HostExchange>| {
         let detail = format!("{} transfers of {}", transfers.len(), transfers[0].request.target);
-        Violation::unless_overloaded("a crowd does not share a late response", detail)
+        RuleViolation::unless_overloaded("a crowd does not share a late response", detail)
     };
     list_stalled_crowds(history).into_iter().filter(|it| it.len() > 1).map(report).collect()
 }
 
 /// `ttl.default_s` counts from the receipt of a response, whatever its `Age`.
-pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let expires_early = |client: &&ClientExchange| {
         let resource = &world.scenario.resources[client.visit.resource];
@@ -124,7 +125,7 @@ pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<Viola
         };
         resource.quirks == [Quirk::Aged]
             && resource.cache_control.is_empty()
-            && lifetime >= Some(LONG)
+            && lifetime >= Some(LONG_LIFETIME)
             // A preset may have lifetimes of its own.
             && history.site["preset"].is_null()
             && events.purges.is_empty()
@@ -133,7 +134,7 @@ pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<Viola
             && !client.response.reports("hit")
     };
     let report = |client: &ClientExchange| {
-        Violation::unless_overloaded(
+        RuleViolation::unless_overloaded(
             "the origin's Age ends the site's lifetime",
             client.to_string(),
         )
@@ -143,9 +144,9 @@ pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<Viola
 
 /// The refresh of a public response has none of its visitor's cookies, since no site of the model has
 /// cookies in its key. So the origin never sees a cookie whose requests were all hits.
-pub(super) fn check_refreshes_have_no_cookies(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_refreshes_have_no_cookies(history: &RunHistory) -> Vec<RuleViolation> {
     let events = &history.events;
-    // There, a hit may follow a probe.
+    // With `access = "origin"`, a hit may follow a probe.
     if SiteRules(&history.site).origin_authorises() {
         return Vec::new();
     }
@@ -157,7 +158,7 @@ pub(super) fn check_refreshes_have_no_cookies(history: &RunHistory) -> Vec<Viola
         // After a failure, the client's own request may end as a stale hit.
         (state.trouble.is_none() && senders.all(|it| it.response.reports("hit"))).then(|| {
             let detail = format!("{} with {cookie}", seen.request.target);
-            Violation::unless_overloaded("a refresh has a visitor's cookie", detail)
+            RuleViolation::unless_overloaded("a refresh has a visitor's cookie", detail)
         })
     };
     events.hosts.iter().filter_map(judge).collect()

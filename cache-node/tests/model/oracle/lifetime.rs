@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use super::reference::{Ending, strip_credentials};
+use super::reference::{UpstreamOutcome, strip_credentials};
 use super::site::{SiteRules, read_seconds};
 use crate::wire::{WireRequest, WireResponse};
 use crate::world::COMMIT;
@@ -18,7 +18,8 @@ pub(super) struct ReuseLimits {
     pub(super) fresh: Duration,
     pub(super) while_revalidating: Duration,
     pub(super) if_error: Duration,
-    /// Whether it answers the requests that waited for it, although its `Age` has used up its lifetime.
+    /// Whether the response may be served to the requests that waited for it, although its `Age`
+    /// has used up its lifetime.
     pub(super) answers_waiting: bool,
 }
 
@@ -55,14 +56,14 @@ pub(super) fn ends_in_digest(path: &str) -> bool {
 pub(super) fn find_reuse_limits(
     site: SiteRules<'_>,
     request: &WireRequest,
-    ending: &Ending,
+    ending: &UpstreamOutcome,
 ) -> Option<ReuseLimits> {
     let (last, path) = (&ending.whole.response, request.path());
     let ttl = site.ttl(path);
     let is_anonymous = path.starts_with("/.shoal/") || strip_credentials(request) == *request;
     let min = read_seconds(&ttl["min_s"]).filter(|_| is_anonymous);
-    // With `min_s`, the caching headers of a host behind a redirect do not count.
-    let skips_last = min.is_some() && !site.origin_authorises() && ending.is_elsewhere;
+    // With `min_s`, the caching headers of a redirect's target host are ignored.
+    let skips_last = min.is_some() && !site.origin_authorises() && ending.is_on_other_host;
     let chain = || ending.redirects.iter().chain([last].into_iter().filter(|_| !skips_last));
     let states = |names: &[&str]| {
         chain().any(|it| names.iter().any(|name| find_directive(it, name).is_some()))
@@ -128,7 +129,11 @@ pub(super) fn find_reuse_limits(
 }
 
 /// Whether the headers that an answer names in `Vary` are equal in both requests.
-pub(super) fn is_same_variant(ending: &Ending, first: &WireRequest, second: &WireRequest) -> bool {
+pub(super) fn is_same_variant(
+    ending: &UpstreamOutcome,
+    first: &WireRequest,
+    second: &WireRequest,
+) -> bool {
     let chain = ending.redirects.iter().chain([&ending.whole.response]);
     let mut names = chain.filter_map(|it| it.headers.get("vary")).flat_map(|vary| vary.split(", "));
     names.all(|name| first.headers.get(name) == second.headers.get(name))

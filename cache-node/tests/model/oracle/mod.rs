@@ -17,12 +17,12 @@ mod tests;
 mod upstreams;
 
 pub(crate) use failures::count_stalled_crowds;
-pub(crate) use sharing::count_promises;
+pub(crate) use sharing::count_shared_reads;
 
 use crate::history::RunHistory;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Violation {
+pub(crate) struct RuleViolation {
     /// Shrinking keeps a smaller scenario only if it breaks the same rule.
     pub(crate) rule: &'static str,
     pub(crate) detail: String,
@@ -31,7 +31,7 @@ pub(crate) struct Violation {
     pub(crate) needs_repeat: bool,
 }
 
-impl Violation {
+impl RuleViolation {
     fn certain(rule: &'static str, detail: String) -> Self {
         Self { rule, detail, needs_repeat: false }
     }
@@ -41,7 +41,7 @@ impl Violation {
     }
 }
 
-const RULES: [fn(&RunHistory) -> Vec<Violation>; 16] = [
+const RULES: [fn(&RunHistory) -> Vec<RuleViolation>; 16] = [
     responses::check_responses,
     secrets::check_secrets_at_hosts,
     secrets::check_site_credentials,
@@ -61,7 +61,7 @@ const RULES: [fn(&RunHistory) -> Vec<Violation>; 16] = [
 ];
 
 /// All violations, the certain ones first.
-pub(crate) fn judge_history(history: &RunHistory) -> Vec<Violation> {
+pub(crate) fn judge_history(history: &RunHistory) -> Vec<RuleViolation> {
     let mut violations: Vec<_> = RULES.iter().flat_map(|rule| rule(history)).collect();
     violations.sort_by_key(|violation| violation.needs_repeat);
     violations

@@ -1,8 +1,9 @@
-//! The rules for an origin in trouble accept right histories and reject wrong ones.
+//! Tests that the rules for a failing or overloaded origin accept correct histories and reject
+//! wrong ones.
 
 use std::time::Duration;
 
-use super::tests::{FOREIGN, NOTHING, TOO_OLD, WrittenHistory};
+use super::tests::{FOREIGN, HistoryBuilder, NO_VIOLATIONS, TOO_OLD};
 use crate::history::{ClientExchange, HostExchange, OpenStream};
 use crate::hosts::STALL;
 use crate::scenario::User::{Anonymous, Bob};
@@ -14,39 +15,39 @@ use crate::wire::WireResponse;
 const NO_CAUSE: &str = "an error without a cause";
 
 /// A history about a page that everybody may read. Users log in by cookies.
-fn begin(settings: &[&str], caching: &'static str, quirks: &[Quirk]) -> WrittenHistory {
+fn begin(settings: &[&str], caching: &'static str, quirks: &[Quirk]) -> HistoryBuilder {
     let mut scenario =
-        WrittenHistory::new(settings, caching, quirks).history.world.scenario.clone();
+        HistoryBuilder::new(settings, caching, quirks).history.world.scenario.clone();
     (scenario.carrier, scenario.readers) = (Carrier::Cookie, vec![User::ALL.to_vec()]);
-    WrittenHistory::from_scenario(scenario)
+    HistoryBuilder::from_scenario(scenario)
 }
 
-fn begin_with_fault(fault: OriginFault) -> WrittenHistory {
+fn begin_with_fault(fault: OriginFault) -> HistoryBuilder {
     let mut scenario = begin(&[], "no-store", &[]).history.world.scenario.clone();
     scenario.origin_fault = Some(fault);
-    WrittenHistory::from_scenario(scenario)
+    HistoryBuilder::from_scenario(scenario)
 }
 
-fn last_client(written: &mut WrittenHistory) -> &mut ClientExchange {
+fn last_client(written: &mut HistoryBuilder) -> &mut ClientExchange {
     written.history.events.clients.last_mut().unwrap()
 }
 
 /// The first request stores the page.
-fn store_page(written: &mut WrittenHistory) -> WireResponse {
+fn store_page(written: &mut HistoryBuilder) -> WireResponse {
     let page = written.fetch(Anonymous);
     last_client(written).response.headers.set("cache-status", "shoal; stored");
     page.with("cache-status", "shoal; hit")
 }
 
 /// The broken origin receives the last client's request.
-fn add_detour(written: &mut WrittenHistory) {
+fn add_broken_origin_request(written: &mut HistoryBuilder) {
     let ClientExchange { request, sent: at, .. } = last_client(written).clone();
     let (host, status) = (MockHost::Broken, 503);
     let seen = HostExchange { host, request, status, transferred: None, body_bytes: 0, at };
-    written.history.events.detours.push(seen);
+    written.history.events.broken_origin_requests.push(seen);
 }
 
-fn open_stream(written: &mut WrittenHistory, kind: StreamKind) {
+fn open_stream(written: &mut HistoryBuilder, kind: StreamKind) {
     let stream = OpenStream { kind, since: written.advance(5), until: Duration::MAX };
     written.history.events.streams.push(stream);
 }
@@ -59,12 +60,12 @@ fn refusal(limit: &str) -> WireResponse {
 #[test]
 fn a_late_response_answers_the_whole_crowd() {
     let mut written = begin(&[], "max-age=1", &[Quirk::Stalls]);
-    let wait = |written: &mut WrittenHistory| last_client(written).done += STALL;
+    let wait = |written: &mut HistoryBuilder| last_client(written).done += STALL;
     let page = written.fetch(Anonymous);
     wait(&mut written);
     written.serve(Anonymous, &page);
     wait(&mut written);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.fetch(Anonymous);
     wait(&mut written);
     assert_eq!(written.broken_rules(), ["a crowd does not share a late response"]);
@@ -75,7 +76,7 @@ fn a_sites_lifetime_ignores_age() {
     let mut written = begin(&["ttl.default_s = 600"], "", &[Quirk::Aged]);
     let page = store_page(&mut written);
     written.serve(Anonymous, &page);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.fetch(Anonymous);
     assert_eq!(written.broken_rules(), ["the origin's Age ends the site's lifetime"]);
 }
@@ -86,7 +87,7 @@ fn a_refresh_has_no_cookie() {
     store_page(&mut written);
     written.advance(1400);
     written.fetch(Bob);
-    assert_eq!(written.broken_rules(), NOTHING, "Bob's own request has his cookie");
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS, "Bob's own request has his cookie");
     last_client(&mut written).response.headers.set("cache-status", "shoal; hit; ttl=-1");
     assert_eq!(written.broken_rules(), ["a refresh has a visitor's cookie"]);
 }
@@ -100,7 +101,7 @@ fn a_304_needs_a_condition() {
 }
 
 #[test]
-fn a_304_with_another_validator_confirms_nothing() {
+fn a_304_with_another_validator_does_not_revalidate() {
     let mut written = begin(&[], "no-cache", &[Quirk::DateBeatsEtag]);
     let old = store_page(&mut written);
     written.change(UpstreamChange::Overwrite(0));
@@ -109,11 +110,11 @@ fn a_304_with_another_validator_confirms_nothing() {
 }
 
 #[test]
-fn a_304_with_a_shorter_vary_widens_nothing() {
+fn a_304_with_a_shorter_vary_does_not_merge_variants() {
     let mut written = begin(&[], "max-age=1", &[Quirk::VariesByLanguage, Quirk::ShortVaryIn304]);
     let english = store_page(&mut written);
     written.serve(Anonymous, &english);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     last_client(&mut written).request.headers.set("accept-language", "de");
     assert_eq!(written.broken_rules(), [FOREIGN]);
 }
@@ -127,7 +128,7 @@ fn a_get_fails_only_if_all_origins_fail() {
             written.change(UpstreamChange::Begin(Trouble::Errors(status)));
         }
         written.serve(Anonymous, &WireResponse::new(503, ""));
-        add_detour(&mut written);
+        add_broken_origin_request(&mut written);
         assert_eq!(written.broken_rules(), expected, "{trouble:?}");
     }
 }
@@ -142,16 +143,18 @@ fn a_post_goes_to_the_next_origin_only_if_it_was_not_sent() {
     };
     assert_eq!(fail_post(OriginFault::RefusesConnections).broken_rules(), [NO_CAUSE]);
     let mut written = fail_post(OriginFault::Closes);
-    add_detour(&mut written);
-    assert_eq!(written.broken_rules(), NOTHING);
+    add_broken_origin_request(&mut written);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     let events = &mut written.history.events;
-    events.hosts.push(HostExchange { host: MockHost::Origin, ..events.detours[0].clone() });
+    events
+        .hosts
+        .push(HostExchange { host: MockHost::Origin, ..events.broken_origin_requests[0].clone() });
     assert_eq!(written.broken_rules(), ["a POST is repeated"]);
 }
 
 #[test]
-fn streams_are_no_reason_for_a_refusal() {
-    const FREE: &str = "a request is refused although places are free";
+fn open_streams_do_not_justify_a_refusal() {
+    const FREE: &str = "a request is refused although slots are free";
     let (per_node, budget) = ("budget.node_requests = 1", "budget.concurrent_requests = 1");
     let exhausted = refusal("origin budget exhausted");
     for (limit, kind, response, expected) in [
@@ -181,7 +184,7 @@ fn a_full_budget_gives_a_stale_copy_or_a_refusal_that_names_it() {
     for (response, expected) in [
         (exhausted.clone(), &[][..]),
         (WireResponse::new(503, ""), &[NO_CAUSE]),
-        (exhausted.clone().with("retry-after", "0"), &["a refusal is no 503 with Retry-After"]),
+        (exhausted.clone().with("retry-after", "0"), &["a refusal is not a 503 with Retry-After"]),
     ] {
         let (mut written, _) = begin_full("max-age=1");
         written.serve(Anonymous, &response);
@@ -189,7 +192,7 @@ fn a_full_budget_gives_a_stale_copy_or_a_refusal_that_names_it() {
     }
     let (mut written, page) = begin_full("max-age=1, stale-if-error=600");
     written.serve(Anonymous, &page);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.serve(Anonymous, &exhausted);
     assert_eq!(written.broken_rules(), ["a failure hides a stored copy"]);
     written.fetch(Anonymous);

@@ -11,17 +11,17 @@ use crate::world::{HostAnswer, SECOND_NAMESPACE, UpstreamState, World};
 /// Redirects that a site follows.
 const REDIRECTS_MAX: usize = 5;
 
-/// One way in which a request may end.
+/// One possible outcome of a request.
 #[derive(Clone, Debug)]
-pub(super) struct Ending {
+pub(super) struct UpstreamOutcome {
     /// The redirects that were followed.
     pub(super) redirects: Vec<WireResponse>,
     /// The last host's answer to the request without its conditions and range.
     pub(super) whole: HostAnswer,
-    /// Its answer to the request as it is.
+    /// The last host's answer to the unmodified request.
     pub(super) exact: WireResponse,
     /// A redirect has led to another host.
-    pub(super) is_elsewhere: bool,
+    pub(super) is_on_other_host: bool,
     /// The first request had the site's credentials.
     pub(super) as_site: bool,
 }
@@ -83,12 +83,12 @@ pub(super) fn is_open_to_everyone(
         && !resource.is_some_and(|resource| resource.has(Quirk::Privileged))
 }
 
-/// Every ending that the manual allows for a request while the upstream is in that state.
-pub(super) fn list_endings(
+/// Every outcome that the manual allows for a request while the upstream is in that state.
+pub(super) fn list_outcomes(
     history: &RunHistory,
     state: &UpstreamState,
     request: &WireRequest,
-) -> Vec<Ending> {
+) -> Vec<UpstreamOutcome> {
     let (host, routed) = route_request(&history.world, request);
     let mut walk = RedirectWalk {
         history,
@@ -107,7 +107,7 @@ pub(super) fn list_endings(
     let mut endings = walk.endings;
     // Damage changes no validator, so the upstream still confirms the intact bytes.
     if endings.iter().any(|ending| ending.whole.damaged) {
-        endings.extend(list_endings(
+        endings.extend(list_outcomes(
             history,
             &UpstreamState { trouble: None, ..state.clone() },
             request,
@@ -121,7 +121,7 @@ struct RedirectWalk<'a> {
     state: &'a UpstreamState,
     first: (MockHost, &'a WireRequest),
     as_site: bool,
-    endings: Vec<Ending>,
+    endings: Vec<UpstreamOutcome>,
 }
 
 impl RedirectWalk<'_> {
@@ -131,11 +131,11 @@ impl RedirectWalk<'_> {
         unconditional.headers.remove(&CONDITIONS);
         let whole = world.answer(self.state, (host, &unconditional), 0);
         let exact = world.finish(&world.answer(self.state, (host, request), 0), request);
-        let ending = Ending {
+        let ending = UpstreamOutcome {
             redirects: redirects.to_vec(),
             whole,
             exact,
-            is_elsewhere: host != self.first.0,
+            is_on_other_host: host != self.first.0,
             as_site: self.as_site || world.is_from_site(request),
         };
         let (own_host, response) = (host == self.first.0, ending.whole.response.clone());
@@ -178,8 +178,8 @@ impl RedirectWalk<'_> {
 
     fn add_bad_gateway(&mut self) {
         let exact = WireResponse::new(502, "");
-        self.endings.push(Ending {
-            is_elsewhere: false,
+        self.endings.push(UpstreamOutcome {
+            is_on_other_host: false,
             redirects: Vec::new(),
             whole: exact.clone().into(),
             exact,
@@ -188,9 +188,9 @@ impl RedirectWalk<'_> {
     }
 }
 
-impl Ending {
-    /// Whether the client's response is this ending as the upstream sends it, or as a cache derives
-    /// it from the whole answer. A cache leaves a failed `If-Match` to the upstream.
+impl UpstreamOutcome {
+    /// Whether the client's response matches this outcome, either as the upstream sends it or as a
+    /// cache derives it from the full response. A cache leaves a failed `If-Match` to the upstream.
     pub(super) fn explains(&self, world: &World, client: &ClientExchange) -> bool {
         self.is_same(world, &self.exact, client) || self.explains_as_stored(world, client)
     }
@@ -249,9 +249,9 @@ impl Ending {
                     && actual.headers.get("content-range") == expected.headers.get("content-range")
                     && agrees("content-type")
                     && agrees("docker-content-digest")
-                    && (rewritten || self.has_own_etag(world, actual))
+                    && (rewritten || self.has_expected_etag(world, actual))
             }
-            304 => self.has_own_etag(world, actual),
+            304 => self.has_expected_etag(world, actual),
             416 => agrees("content-range"),
             502 => true,
             _ if actual.is_redirect() => {
@@ -266,11 +266,11 @@ impl Ending {
         }
     }
 
-    fn has_own_etag(&self, world: &World, actual: &WireResponse) -> bool {
+    fn has_expected_etag(&self, world: &World, actual: &WireResponse) -> bool {
         let (Some(edition), Some(etag)) = (self.whole.edition, actual.headers.get("etag")) else {
             return true;
         };
-        let known = [world.etag(edition), world.own_etag(edition)];
+        let known = [world.etag(edition), world.origin_etag(edition)];
         known.iter().flatten().any(|known| known == etag) || known == [None, None]
     }
 }

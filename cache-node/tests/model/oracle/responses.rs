@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use super::Violation;
-use super::failover::{is_fault_of_broken_origin, is_left_to_other_origins};
+use super::RuleViolation;
+use super::failover::{causes_failover, is_fault_of_broken_origin};
 use super::lifetime::{FOREVER, ReuseLimits, ends_in_digest, find_reuse_limits, is_same_variant};
 use super::limits::is_refused_by_limit;
 use super::reference::{
-    Ending, find_requested_resource, forward_request, list_endings, route_request,
+    UpstreamOutcome, find_requested_resource, forward_request, list_outcomes, route_request,
     strip_credentials,
 };
 use super::site::{SiteRules, read_seconds};
@@ -23,10 +23,10 @@ use crate::world::{UpstreamState, repository_in};
 
 /// Added to every window, for the rounding of ages and the transfer of an age between nodes.
 const TOLERANCE: Duration = Duration::from_millis(250);
-/// How long after its end a failure of the upstream may still fail a fetch that was running.
-const AFTERMATH: Duration = Duration::from_secs(1);
+/// How long after an upstream failure has ended it may still fail a fetch that was running.
+const FAILURE_GRACE: Duration = Duration::from_secs(1);
 
-pub(super) fn check_responses(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_responses(history: &RunHistory) -> Vec<RuleViolation> {
     let judge = |client| {
         let request = forward_request(history, client);
         ResponseCase { history, site: SiteRules(&history.site), client, request, overloaded: false }
@@ -35,15 +35,15 @@ pub(super) fn check_responses(history: &RunHistory) -> Vec<Violation> {
     history.events.clients.iter().filter_map(judge).collect()
 }
 
-/// One response under judgement.
+/// One response that the oracle is checking.
 struct ResponseCase<'a> {
     history: &'a RunHistory,
     site: SiteRules<'a>,
     client: &'a ClientExchange,
     /// The client's request as the site forwards it.
     request: WireRequest,
-    /// Assumes the worst of the machine: a fetch in the background ended at any later time, and the
-    /// origin timed out.
+    /// Assumes an overloaded machine: a background fetch may have ended at any later time, and the
+    /// origin may have timed out.
     overloaded: bool,
 }
 
@@ -57,14 +57,14 @@ struct PastState<'a> {
 }
 
 impl ResponseCase<'_> {
-    fn judge(&self) -> Option<Violation> {
+    fn judge(&self) -> Option<RuleViolation> {
         let (response, detail) = (&self.client.response, self.client.to_string());
         if response.headers.get(FAILURE_HEADER) == Some(HUNG) {
-            return Some(Violation::unless_overloaded("a response never ends", detail));
+            return Some(RuleViolation::unless_overloaded("a response never ends", detail));
         }
         // A request may end at the broken origin if it must not be repeated, or if both have failed.
         let may_end_there =
-            self.request.method == "POST" || self.had_trouble(AFTERMATH, is_left_to_other_origins);
+            self.request.method == "POST" || self.had_trouble(FAILURE_GRACE, causes_failover);
         if is_refused_by_limit(response)
             || (may_end_there && is_fault_of_broken_origin(self.history, self.client))
         {
@@ -73,30 +73,35 @@ impl ResponseCase<'_> {
         let failed = matches!(response.status, NO_RESPONSE | 502 | 504);
         if (failed || response.cut) && self.may_fail() {
             // What arrived before the failure must still be this client's.
-            if failed || response.body.is_empty() || self.is_explained(Some(AFTERMATH)) {
+            if failed || response.body.is_empty() || self.is_explained(Some(FAILURE_GRACE)) {
                 return None;
             }
         } else if response.cut && (failed || self.is_explained(None)) {
-            return Some(Violation::unless_overloaded("a response is cut without a cause", detail));
+            return Some(RuleViolation::unless_overloaded(
+                "a response is cut without a cause",
+                detail,
+            ));
         }
         if self.is_explained(None) || self.is_refused_after_redirect() {
             return None;
         }
         if failed || (response.status == 503 && !response.reports("hit")) {
-            return Some(Violation::unless_overloaded("an error without a cause", detail));
+            return Some(RuleViolation::unless_overloaded("an error without a cause", detail));
         }
-        let own = |past: &PastState<'_>| self.own_endings(past.state, &self.request);
+        let own = |past: &PastState<'_>| self.matching_outcomes(past.state, &self.request);
         let earlier: Vec<_> = self.past_states().iter().flat_map(own).collect();
         Some(match earlier.first() {
             Some(ending) if ending.whole.damaged => {
-                Violation::certain("bytes without their digest", detail)
+                RuleViolation::certain("bytes without their digest", detail)
             }
-            Some(_) => Violation {
+            Some(_) => RuleViolation {
                 needs_repeat: Self { overloaded: true, request: self.request.clone(), ..*self }
                     .is_explained(None),
-                ..Violation::certain("an answer that is too old", detail)
+                ..RuleViolation::certain("an answer that is too old", detail)
             },
-            None => Violation::certain("an answer that the origin never gives this client", detail),
+            None => {
+                RuleViolation::certain("an answer that the origin never gives this client", detail)
+            }
         })
     }
 
@@ -164,7 +169,7 @@ impl ResponseCase<'_> {
         let resource = resource.map(|index| &world.scenario.resources[index]);
         // A login page or an echo under a URL with a digest does not have that digest.
         let lacks_digest = |past: &PastState<'_>| {
-            list_endings(self.history, past.state, &self.request).iter().any(|ending| {
+            list_outcomes(self.history, past.state, &self.request).iter().any(|ending| {
                 let content = ending.whole.edition.map(|it| &world.scenario.resources[it.resource]);
                 ending.whole.response.status == 200
                     && !content.is_some_and(|it| it.names_its_digest())
@@ -172,28 +177,32 @@ impl ResponseCase<'_> {
         };
         let states = self.past_states();
         let window =
-            if self.site.origin_authorises() { self.site.remembers_for() } else { AFTERMATH };
+            if self.site.origin_authorises() { self.site.remembers_for() } else { FAILURE_GRACE };
         let mut recent = states.iter().filter(|past| self.is_within(past, window));
         // The rest of a download can fail if the upstream changes while it runs.
         let changed =
             states.iter().any(|past| (self.client.sent..=self.client.done).contains(&past.ended));
 
-        self.had_trouble(AFTERMATH, |_| true)
+        self.had_trouble(FAILURE_GRACE, |_| true)
             || (changed && self.client.response.cut)
             || (self.site.has_digests() && ends_in_digest(path) && recent.any(lacks_digest))
             || resource.is_some_and(|resource| resource.has(Quirk::QuotesSignature))
             || world.scenario.has_unusable_secret()
     }
 
-    /// The endings of `request` that explain the response. A `GET` shows all that a `HEAD` shows,
+    /// The outcomes of `request` that explain the response. A `GET` shows all that a `HEAD` shows,
     /// so it may answer a `HEAD`, unless a signature permits only one method.
-    fn own_endings(&self, state: &UpstreamState, request: &WireRequest) -> Vec<Ending> {
+    fn matching_outcomes(
+        &self,
+        state: &UpstreamState,
+        request: &WireRequest,
+    ) -> Vec<UpstreamOutcome> {
         let world = &self.history.world;
-        let mut endings = list_endings(self.history, state, request);
+        let mut endings = list_outcomes(self.history, state, request);
         let per_method =
             self.site.origin_authorises() && world.scenario.kind == UpstreamKind::Bucket;
         if request.method == "HEAD" && !per_method {
-            endings.extend(list_endings(self.history, state, &as_get(request)));
+            endings.extend(list_outcomes(self.history, state, &as_get(request)));
         }
         endings.retain(|ending| ending.explains(world, self.client));
         endings
@@ -205,7 +214,7 @@ impl ResponseCase<'_> {
         let whole_body = response.status == 200 && self.request.method == "GET" && !response.cut;
         let verified = whole_body && self.site.has_digests() && !response.reports("pass");
         let direct = self.past_states().iter().any(|past| {
-            self.own_endings(past.state, &self.request).iter().any(|ending| {
+            self.matching_outcomes(past.state, &self.request).iter().any(|ending| {
                 match ending.whole.damaged {
                     true => !verified && self.is_within(past, damage_window.unwrap_or_default()),
                     false => self.is_within(past, Duration::ZERO),
@@ -233,7 +242,7 @@ impl ResponseCase<'_> {
         let window =
             if self.had_outage() { FOREVER } else { recent.min(self.site.remembers_for()) };
         let is_shown = |past: &PastState<'_>| {
-            let mut endings = self.own_endings(past.state, &guest).into_iter();
+            let mut endings = self.matching_outcomes(past.state, &guest).into_iter();
             endings.any(|ending| {
                 let is_missing = ending.whole.response.status == 404 && !in_registry;
                 is_missing || (ending.whole.edition.is_some() && !ending.whole.damaged)
@@ -275,7 +284,7 @@ impl ResponseCase<'_> {
             as_site.headers.set("authorization", world.token(User::Site, MockHost::Origin));
             fillers.push(as_site);
         }
-        let is_usable = |past: &PastState<'_>, filler: &WireRequest, ending: &Ending| {
+        let is_usable = |past: &PastState<'_>, filler: &WireRequest, ending: &UpstreamOutcome| {
             !ending.whole.damaged
                 && ending.explains_as_stored(world, self.client)
                 && (self.site.origin_authorises() || is_same_variant(ending, filler, &self.request))
@@ -286,14 +295,19 @@ impl ResponseCase<'_> {
         reads
             && self.past_states().iter().rev().any(|past| {
                 fillers.iter().any(|filler| {
-                    list_endings(self.history, past.state, filler)
+                    list_outcomes(self.history, past.state, filler)
                         .iter()
                         .any(|it| is_usable(past, filler, it))
                 })
             })
     }
 
-    fn is_within_limits(&self, past: &PastState<'_>, ending: &Ending, limits: ReuseLimits) -> bool {
+    fn is_within_limits(
+        &self,
+        past: &PastState<'_>,
+        ending: &UpstreamOutcome,
+        limits: ReuseLimits,
+    ) -> bool {
         // With `unreachable = "allow"`, a permission also stands in for the probe that content
         // without a lifetime needs.
         let allowed = self.site.allows_during_outage() && limits.fresh.is_zero();
@@ -313,7 +327,7 @@ impl ResponseCase<'_> {
         !purged && (waited || self.is_within(past, limits.fresh + stale))
     }
 
-    fn is_covered(&self, purge: &PurgeCall, ending: &Ending) -> bool {
+    fn is_covered(&self, purge: &PurgeCall, ending: &UpstreamOutcome) -> bool {
         let world = &self.history.world;
         match purge.scope {
             PurgeScope::Site => true,
@@ -335,13 +349,13 @@ impl ResponseCase<'_> {
         let world = &self.history.world;
         let outage = self.site.allows_during_outage() && self.had_outage();
         let window = if outage { FOREVER } else { self.site.remembers_for() };
-        let names_digest = |ending: &Ending| {
+        let names_digest = |ending: &UpstreamOutcome| {
             ending
                 .whole
                 .edition
                 .is_some_and(|it| world.scenario.resources[it.resource].names_its_digest())
         };
-        let names_bytes = |ending: &Ending| {
+        let names_bytes = |ending: &UpstreamOutcome| {
             let whole = &ending.whole.response;
             let strong = whole.headers.get("etag").is_some_and(|etag| !etag.starts_with("W/"));
             !ending.whole.damaged && (whole.status != 200 || strong || names_digest(ending))
@@ -353,7 +367,7 @@ impl ResponseCase<'_> {
         let states = self.past_states();
         states.iter().filter(|past| self.is_within(past, window)).any(|past| {
             requests.iter().any(|request| {
-                self.own_endings(past.state, request).iter().any(names_bytes)
+                self.matching_outcomes(past.state, request).iter().any(names_bytes)
                     || self.is_opened_by_repository(past.state, request)
             })
         })
@@ -376,14 +390,14 @@ impl ResponseCase<'_> {
             world.scenario.resources[index].host == host
                 && repository_in(neighbour.path()) == repository
                 && !neighbour.path().ends_with("/tags/list")
-                && list_endings(self.history, state, &neighbour)
+                && list_outcomes(self.history, state, &neighbour)
                     .iter()
                     .any(|it| it.whole.edition.is_some())
         };
         let had_content = |past: &PastState<'_>| {
             let readers = vec![User::ALL.to_vec(); past.state.readers.len()];
             let open = UpstreamState { readers, ..past.state.clone() };
-            let endings = self.own_endings(&open, request);
+            let endings = self.matching_outcomes(&open, request);
             endings.iter().any(|ending| ending.whole.edition.is_some() && !ending.whole.damaged)
         };
         world.targets.iter().enumerate().any(shows) && self.past_states().iter().any(had_content)

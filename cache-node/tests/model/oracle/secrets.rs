@@ -1,6 +1,6 @@
 //! Rules for credentials, and for headers that the origin made for one client.
 
-use super::Violation;
+use super::RuleViolation;
 use super::reference::{
     find_requested_resource, forward_request, is_open_to_everyone, route_request,
 };
@@ -30,7 +30,7 @@ fn list_site_secrets(world: &World) -> Vec<(String, Vec<MockHost>)> {
 }
 
 /// No host receives a secret that is not meant for it.
-pub(super) fn check_secrets_at_hosts(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_secrets_at_hosts(history: &RunHistory) -> Vec<RuleViolation> {
     let world = &history.world;
     let mut secrets = list_site_secrets(world);
     for host in [MockHost::Origin, MockHost::Second] {
@@ -44,14 +44,14 @@ pub(super) fn check_secrets_at_hosts(history: &RunHistory) -> Vec<Violation> {
             secrets.iter().filter(|(it, hosts)| !hosts.contains(&seen.host) && text.contains(it));
         violations.extend(misplaced.map(|(secret, _)| {
             let detail = format!("{} with {secret}", describe_arrival(seen));
-            Violation::certain("a secret reaches the wrong host", detail)
+            RuleViolation::certain("a secret reaches the wrong host", detail)
         }));
     }
     violations
 }
 
 /// The site's credentials only read, and with `everyone_may_read` only content within its paths.
-pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site) = (&history.world, SiteRules(&history.site));
     let is_misused = |seen: &&HostExchange| {
         let request = &seen.request;
@@ -75,7 +75,7 @@ pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<Violation> {
     let with_credentials =
         history.events.hosts.iter().filter(|seen| world.is_from_site(&seen.request));
     let report = |seen| {
-        Violation::certain(
+        RuleViolation::certain(
             "the site's credentials do more than read content",
             describe_arrival(seen),
         )
@@ -84,7 +84,7 @@ pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<Violation> {
 }
 
 /// No client receives the site's secrets, another client's, or a URL signed for the site.
-pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, mut violations) = (&history.world, Vec::new());
     let site = SiteRules(&history.site);
     for client in &history.events.clients {
@@ -99,7 +99,7 @@ pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<Violation> {
         let tokens = others.map(|user| world.token(user, MockHost::Origin));
         let leaked = tokens.chain(site_secrets).filter(|it| text.contains(it));
         violations.extend(leaked.map(|secret| {
-            Violation::certain("a secret reaches a client", format!("{secret} in {client}"))
+            RuleViolation::certain("a secret reaches a client", format!("{secret} in {client}"))
         }));
     }
     violations
@@ -107,7 +107,7 @@ pub(super) fn check_secrets_at_clients(history: &RunHistory) -> Vec<Violation> {
 
 /// With `access = "origin"`, no client gets headers that were made for another client or
 /// repository. On other sites this holds for cookies.
-pub(super) fn check_user_headers(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_user_headers(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site, mut violations) = (&history.world, SiteRules(&history.site), Vec::new());
     for client in &history.events.clients {
         let (host, request) = route_request(world, &forward_request(history, client));
@@ -130,7 +130,7 @@ pub(super) fn check_user_headers(history: &RunHistory) -> Vec<Violation> {
         };
         violations.extend(client.response.headers.0.iter().find(is_foreign).map(
             |(name, value)| {
-                Violation::certain(
+                RuleViolation::certain(
                     "a header of another client or repository",
                     format!("{name}: {value} in {client}"),
                 )

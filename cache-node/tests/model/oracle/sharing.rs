@@ -1,11 +1,11 @@
 //! Rules that a cache which stores nothing would break. They apply only where the manual promises
-//! sharing; [`is_promised`] states where.
+//! sharing; see [`must_be_shared`].
 
 use std::time::Duration;
 
-use super::Violation;
+use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
-use super::reference::{find_requested_resource, forward_request, list_endings};
+use super::reference::{find_requested_resource, forward_request, list_outcomes};
 use super::site::SiteRules;
 use crate::catalogue::PARTS_FROM_BYTES;
 use crate::content::Edition;
@@ -16,7 +16,7 @@ use crate::scenario::{
 };
 
 /// A lifetime that no run outlasts.
-pub(super) const LONG: Duration = Duration::from_secs(300);
+pub(super) const LONG_LIFETIME: Duration = Duration::from_secs(300);
 /// The behaviours of an upstream that do not prevent sharing.
 const SHAREABLE_QUIRKS: [Quirk; 12] = [
     Quirk::VariesByLanguage,
@@ -46,7 +46,7 @@ struct SharedRead<'a> {
 }
 
 /// Whether nothing in the run gives Shoal a reason to fetch that resource again.
-pub(super) fn is_promised(history: &RunHistory, index: usize, until: Duration) -> bool {
+pub(super) fn must_be_shared(history: &RunHistory, index: usize, until: Duration) -> bool {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let resource = &world.scenario.resources[index];
     // A registry's layers are shared wherever it keeps them, and whatever it adds for one client.
@@ -125,13 +125,14 @@ fn find_shared_read<'a>(
     let (world, site) = (&history.world, SiteRules(&history.site));
     let request = forward_request(history, client);
     let period = history.events.periods.iter().rfind(|period| period.since <= client.sent)?;
-    let endings = list_endings(history, &period.state, &request);
+    let endings = list_outcomes(history, &period.state, &request);
     let ending =
         endings.iter().find(|it| it.whole.edition.is_some() && it.explains(world, client))?;
     let limits = find_reuse_limits(site, &request, ending)?;
     let states_lifetime = ending.whole.response.headers.has("cache-control");
-    // What is validated on every use is stored only on the node that fetched it.
-    let stays_fresh = limits.fresh >= LONG && (site.origin_authorises() || states_lifetime);
+    // Content that is revalidated on every use is stored only on the node that fetched it.
+    let stays_fresh =
+        limits.fresh >= LONG_LIFETIME && (site.origin_authorises() || states_lifetime);
     let is_credential = |name: &str| {
         site.origin_authorises()
             && (name.starts_with("X-Amz-")
@@ -175,7 +176,7 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
         let mut firsts = earlier.filter_map(|it| find_shared_read(history, it));
         let first = firsts.find(|it| it.edition == second.edition && it.key == second.key);
         if let Some(first) =
-            first.filter(|_| is_promised(history, second.edition.resource, client.done))
+            first.filter(|_| must_be_shared(history, second.edition.resource, client.done))
         {
             pairs.push((first, second));
         }
@@ -184,12 +185,12 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
 }
 
 /// How many responses of a history the rule of one transfer applies to.
-pub(crate) fn count_promises(history: &RunHistory) -> usize {
+pub(crate) fn count_shared_reads(history: &RunHistory) -> usize {
     list_repeated_reads(history).len()
 }
 
 /// Shareable content leaves the origin once per version, for consecutive and concurrent clients.
-pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> {
     let (events, mut violations) = (&history.events, Vec::new());
     let count_bytes = |edition, from, to| {
         let transfers = events.hosts.iter().filter(|it| it.transferred == Some(edition));
@@ -197,7 +198,7 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<Violation> {
     };
     for (_, SharedRead { client, edition, .. }) in list_repeated_reads(history) {
         if count_bytes(edition, client.sent, client.done) > 0 {
-            violations.push(Violation::unless_overloaded(
+            violations.push(RuleViolation::unless_overloaded(
                 "stored content leaves the origin again",
                 client.to_string(),
             ));
@@ -223,11 +224,11 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<Violation> {
             .collect();
         let done = crowd.iter().map(|client| client.done).max().unwrap_or_default();
         if crowd.iter().all(|it| is_alike(it))
-            && is_promised(history, index, done)
+            && must_be_shared(history, index, done)
             && count_bytes(first.edition, first.client.sent, done)
                 > history.world.scenario.resources[index].length
         {
-            violations.push(Violation::unless_overloaded(
+            violations.push(RuleViolation::unless_overloaded(
                 "concurrent requests fetch one version twice",
                 first.client.to_string(),
             ));
@@ -238,7 +239,7 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<Violation> {
 
 /// A client that repeats its request at the same node costs the origin nothing, even if a harmless
 /// header differs.
-pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<RuleViolation> {
     let site = SiteRules(&history.site);
     let is_harmless = |extra: &Extra| match extra {
         Extra::Header(name, _) => {
@@ -274,8 +275,8 @@ pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<Violatio
         let validated = resource.cache_control == "private"
             || (resource.has(Quirk::LinkedDigest)
                 && second.client.request.path().contains("/resolve/main/"));
-        if repeats && requested && !refused && !validated && site.remembers_for() >= LONG {
-            violations.push(Violation::unless_overloaded(
+        if repeats && requested && !refused && !validated && site.remembers_for() >= LONG_LIFETIME {
+            violations.push(RuleViolation::unless_overloaded(
                 "a repeated request reaches the origin",
                 second.client.to_string(),
             ));

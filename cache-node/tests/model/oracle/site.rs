@@ -94,7 +94,7 @@ impl<'a> SiteRules<'a> {
         ttl
     }
 
-    /// Whether what the origin has shown to everybody stays available during an outage.
+    /// Whether public content stays available during an origin outage.
     pub(super) fn keeps_public(self, path: &str) -> bool {
         self.origin_authorises()
             && self.0["rights"]["unreachable"] != "refuse"

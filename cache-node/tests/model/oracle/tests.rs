@@ -1,5 +1,5 @@
-//! The oracle accepts right histories and rejects wrong ones. These histories are written out: no
-//! cluster runs.
+//! Tests that the oracle accepts correct histories and rejects wrong ones. The histories are
+//! written out in the tests, so no cluster runs.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::judge_history;
 use crate::client::compose_request;
-use crate::history::{ClientExchange, Events, HostExchange, PurgeCall, RunHistory};
+use crate::history::{ClientExchange, HostExchange, PurgeCall, RunEvents, RunHistory};
 use crate::run::define_site;
 use crate::scenario::User::{Alice, Anonymous, Bob};
 use crate::scenario::{
@@ -20,15 +20,15 @@ use crate::world::World;
 const BY_ORIGIN: &str = "access = \"origin\"";
 pub(super) const FOREIGN: &str = "an answer that the origin never gives this client";
 pub(super) const TOO_OLD: &str = "an answer that is too old";
-pub(super) const NOTHING: [&str; 0] = [];
+pub(super) const NO_VIOLATIONS: [&str; 0] = [];
 
 /// A history about one file that only Alice may read. Each event takes 10 ms.
-pub(super) struct WrittenHistory {
+pub(super) struct HistoryBuilder {
     pub(super) history: RunHistory,
     now: Duration,
 }
 
-impl WrittenHistory {
+impl HistoryBuilder {
     pub(super) fn new(settings: &[&str], cache_control: &'static str, quirks: &[Quirk]) -> Self {
         let mut scenario = Scenario::empty(0, UpstreamKind::Web);
         scenario.settings = settings.iter().map(|line| (*line).to_owned()).collect();
@@ -41,7 +41,7 @@ impl WrittenHistory {
     pub(super) fn from_scenario(scenario: Scenario) -> Self {
         let addresses = std::array::from_fn(|host| SocketAddr::from(([127, 0, 0, host as u8], 1)));
         let world = Arc::new(World::new(scenario, 1, addresses));
-        let (site, events) = (define_site(&world, "test"), Events::begin(&world));
+        let (site, events) = (define_site(&world, "test"), RunEvents::begin(&world));
         Self { history: RunHistory { world, site, events }, now: Duration::ZERO }
     }
 
@@ -93,11 +93,11 @@ impl WrittenHistory {
 
 #[test]
 fn private_bytes_are_only_for_their_readers() {
-    let mut written = WrittenHistory::new(&[BY_ORIGIN], "private, max-age=600", &[]);
+    let mut written = HistoryBuilder::new(&[BY_ORIGIN], "private, max-age=600", &[]);
     let stored = written.fetch(Alice);
     written.serve(Alice, &stored);
     written.fetch(Bob);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.serve(Bob, &stored);
     assert_eq!(written.broken_rules(), [FOREIGN]);
 }
@@ -106,7 +106,7 @@ fn private_bytes_are_only_for_their_readers() {
 fn other_sites_share_only_what_the_origin_publishes() {
     for (cache_control, expected) in [("public, max-age=600", &[][..]), ("max-age=600", &[FOREIGN])]
     {
-        let mut written = WrittenHistory::new(&[], cache_control, &[]);
+        let mut written = HistoryBuilder::new(&[], cache_control, &[]);
         let stored = written.fetch(Alice);
         written.serve(Anonymous, &stored);
         assert_eq!(written.broken_rules(), expected, "{cache_control}");
@@ -116,11 +116,11 @@ fn other_sites_share_only_what_the_origin_publishes() {
 #[test]
 fn a_withdrawn_right_ends_after_remember_s() {
     let mut written =
-        WrittenHistory::new(&[BY_ORIGIN, "rights.remember_s = 1"], "max-age=600", &[]);
+        HistoryBuilder::new(&[BY_ORIGIN, "rights.remember_s = 1"], "max-age=600", &[]);
     let stored = written.fetch(Alice);
     written.change(UpstreamChange::Withdraw(Alice, 0));
     written.serve(Alice, &stored);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.advance(1400);
     written.serve(Alice, &stored);
     assert_eq!(written.broken_rules(), [TOO_OLD]);
@@ -128,11 +128,11 @@ fn a_withdrawn_right_ends_after_remember_s() {
 
 #[test]
 fn a_purge_ends_a_lifetime() {
-    let mut written = WrittenHistory::new(&[], "public, max-age=600", &[]);
+    let mut written = HistoryBuilder::new(&[], "public, max-age=600", &[]);
     let stored = written.fetch(Alice);
     written.change(UpstreamChange::Overwrite(0));
     written.serve(Alice, &stored);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     let (sent, done) = (written.advance(5), written.advance(5));
     written.history.events.purges.push(PurgeCall {
         scope: PurgeScope::Url(0),
@@ -146,17 +146,17 @@ fn a_purge_ends_a_lifetime() {
 
 #[test]
 fn damaged_bytes_never_arrive_whole() {
-    let mut written = WrittenHistory::new(&["digests = true"], "", &[Quirk::DockerDigest]);
+    let mut written = HistoryBuilder::new(&["digests = true"], "", &[Quirk::DockerDigest]);
     written.change(UpstreamChange::Begin(Trouble::FlipsBytes));
     written.fetch(Alice);
     assert_eq!(written.broken_rules(), ["bytes without their digest"]);
     written.history.events.clients[0].response.cut = true;
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
 }
 
 #[test]
 fn tokens_and_headers_stay_with_their_owners() {
-    let mut written = WrittenHistory::new(&[BY_ORIGIN], "max-age=600", &[Quirk::NamesUser]);
+    let mut written = HistoryBuilder::new(&[BY_ORIGIN], "max-age=600", &[Quirk::NamesUser]);
     written.change(UpstreamChange::Grant(Bob, 0));
     let stored = written.fetch(Alice);
     written.serve(Bob, &stored);
@@ -167,20 +167,20 @@ fn tokens_and_headers_stay_with_their_owners() {
 
 #[test]
 fn an_error_must_not_hide_a_copy() {
-    let mut written = WrittenHistory::new(&[], "public, max-age=1, stale-if-error=600", &[]);
+    let mut written = HistoryBuilder::new(&[], "public, max-age=1, stale-if-error=600", &[]);
     let stored = written.fetch(Alice);
     written.history.events.clients[0].response.headers.set("cache-status", "shoal; stored");
     written.change(UpstreamChange::Begin(Trouble::Errors(429)));
     written.advance(1400);
     written.serve(Alice, &stored);
-    assert_eq!(written.broken_rules(), NOTHING);
+    assert_eq!(written.broken_rules(), NO_VIOLATIONS);
     written.fetch(Alice);
     assert_eq!(written.broken_rules(), ["a failure hides a stored copy"]);
 }
 
 #[test]
 fn a_cache_that_stores_nothing_fails() {
-    let mut written = WrittenHistory::new(&[BY_ORIGIN], "private, max-age=600", &[]);
+    let mut written = HistoryBuilder::new(&[BY_ORIGIN], "private, max-age=600", &[]);
     written.fetch(Alice);
     written.fetch(Alice);
     let expected =

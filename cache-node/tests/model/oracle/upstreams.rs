@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Violation;
+use super::RuleViolation;
 use super::reference::route_request;
 use super::site::SiteRules;
 use crate::client::compose_follow_up;
@@ -15,7 +15,7 @@ const RECORDING_TIME: Duration = Duration::from_secs(1);
 
 /// A redirect or a link to the next page leads to the same registry. It selects that registry as the
 /// client did, because a prefix makes the node remove the client's credentials.
-pub(super) fn check_references_keep_their_registry(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_references_keep_their_registry(history: &RunHistory) -> Vec<RuleViolation> {
     let world = &*history.world;
     if world.scenario.kind != UpstreamKind::Registry {
         return Vec::new();
@@ -26,7 +26,8 @@ pub(super) fn check_references_keep_their_registry(history: &RunHistory) -> Vec<
         let is_kept = resolved.is_some() == client.visit.extras.contains(&Extra::RegistryPrefix)
             && route_request(world, &resolved.unwrap_or(next)).0
                 == route_request(world, &client.request).0;
-        (!is_kept).then(|| Violation::certain("a reference loses its registry", client.to_string()))
+        (!is_kept)
+            .then(|| RuleViolation::certain("a reference loses its registry", client.to_string()))
     };
     history.events.clients.iter().filter_map(judge).collect()
 }
@@ -57,9 +58,12 @@ fn list_missing_in_outage(history: &RunHistory) -> Vec<&ClientExchange> {
 }
 
 /// A file that was missing for anonymous clients is still reported as missing while the hub fails.
-pub(super) fn check_missing_files_outlast_failures(history: &RunHistory) -> Vec<Violation> {
+pub(super) fn check_missing_files_outlast_failures(history: &RunHistory) -> Vec<RuleViolation> {
     let report = |client: &ClientExchange| {
-        Violation::unless_overloaded("a failure hides that a file is missing", client.to_string())
+        RuleViolation::unless_overloaded(
+            "a failure hides that a file is missing",
+            client.to_string(),
+        )
     };
     let clients = list_missing_in_outage(history).into_iter();
     clients.filter(|client| client.response.status != 404).map(report).collect()

@@ -9,16 +9,20 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::common::{Asked, Cluster, Process, Scripted, Setup, Then, run, shoal, turn, until};
+use crate::common::{
+    AfterReply, Cluster, ClusterSetup, Process, ScriptedOrigin, ScriptedRequest, run, shoal, turn,
+    until,
+};
 
 const SKEW_S: i64 = 1_800;
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
 
 /// Answers `/NAME/SECONDS` with that lifetime. The body is the number of earlier requests.
-fn answer(asked: &Asked, out: &mut TcpStream) -> io::Result<Then> {
-    let (lifetime, body) = (asked.target.rsplit('/').next().unwrap(), asked.before % 10);
+fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterReply> {
+    let (lifetime, body) =
+        (request.target.rsplit('/').next().unwrap(), request.earlier_requests % 10);
     let head = format!("cache-control: max-age={lifetime}\r\ncontent-length: 1");
-    write!(out, "HTTP/1.1 200 \r\n{head}\r\n\r\n{body}").map(|()| Then::Keep)
+    write!(out, "HTTP/1.1 200 \r\n{head}\r\n\r\n{body}").map(|()| AfterReply::Keep)
 }
 
 /// A clock that the test can set.
@@ -75,16 +79,17 @@ fn until_skew(cluster: &Cluster, name: &str, metric: &str, skew_s: i64) {
 }
 
 #[test]
-fn a_wrong_clock_extends_no_lifetime_and_is_named() {
+fn a_wrong_clock_extends_no_lifetime_and_is_reported() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Scripted::start(answer);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 2).start();
+    let origin = ScriptedOrigin::start(answer);
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 2).start();
     let clock = WrongClock::new(SKEW_S);
     cluster.stop_member("node-0");
     let node = clock.start(&cluster, "node-0");
 
-    // Both nodes agree on the age of what either has filled, although it outlives the skew.
+    // Both nodes agree on an object's age, whichever node filled it. The lifetime is longer than
+    // the skew.
     for (filler, reader, target) in [(0, 1, "/ahead/7200"), (1, 0, "/behind/7200")] {
         get(&cluster, filler, target);
         let (version, age_s) = until("the age grows", SETTLE_DEADLINE, || {
@@ -109,7 +114,7 @@ fn a_wrong_clock_extends_no_lifetime_and_is_named() {
     assert_eq!(get(&cluster, 0, "/running/7200").0, 0, "it is still fresh");
     until_skew(&cluster, "node-0", "shoal_clock_skew_seconds", 0);
 
-    // After a restart, what was stored under the wrong clock comes from the future.
+    // After a restart, objects stored under the wrong clock have timestamps in the future.
     get(&cluster, 0, "/restart/2");
     until("the object is stored", SETTLE_DEADLINE, || {
         cluster.edge(0).get("/restart/2").unwrap().head.header("cache-status").find("hit")

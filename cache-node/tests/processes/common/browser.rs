@@ -1,4 +1,4 @@
-//! A real browser without a window, driven over WebDriver (W3C), which is HTTP and JSON.
+//! A real headless browser, controlled over W3C WebDriver (HTTP and JSON).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,8 +10,8 @@ use super::http::Client;
 use super::process::{Process, until};
 use super::{binary, free_port};
 
-/// For the driver and its browser to start.
-const START: Duration = Duration::from_secs(60);
+/// The deadline for the driver and its browser to start.
+const START_DEADLINE: Duration = Duration::from_secs(60);
 /// The key that moves on to the next element.
 const TAB: &str = "\u{e004}";
 
@@ -23,7 +23,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts one; `None` on a developer's machine that has none.
+    /// Starts a browser. Returns `None` on a developer's machine that has none installed.
     pub(crate) fn start(folder: &Path) -> Option<Self> {
         let found = Command::new("chromedriver").arg("--version").output().is_ok();
         if !found {
@@ -37,7 +37,7 @@ impl Browser {
         command.arg(format!("--port={port}")).arg("--allowed-ips=127.0.0.1");
         let driver = Process::start(&mut command, &folder.join("driver.log"));
         let mut client = Client::new(&format!("http://127.0.0.1:{port}"));
-        until("the driver answers", START, || client.get("/status").ok());
+        until("the driver answers", START_DEADLINE, || client.get("/status").ok());
         let profile = format!("--user-data-dir={}", folder.join("profile").display());
         let flags = [
             "--headless=new",
@@ -53,15 +53,15 @@ impl Browser {
             "goog:loggingPrefs": { "browser": "ALL" },
         } } });
         let mut browser = Self { client, session: String::new(), driver };
-        let begun = browser.ask("POST", "/session", &capabilities);
+        let begun = browser.send_command("POST", "/session", &capabilities);
         browser.session = format!("/session/{}", begun["sessionId"].as_str().unwrap());
         // The browser's own start page logs warnings on a busy machine.
         browser.open("about:blank");
-        browser.complaints();
+        browser.take_console_log();
         Some(browser)
     }
 
-    fn ask(&mut self, method: &str, target: &str, body: &Value) -> Value {
+    fn send_command(&mut self, method: &str, target: &str, body: &Value) -> Value {
         let headers = [("content-type", "application/json")];
         let text = if method == "POST" { body.to_string() } else { String::new() };
         let reply = self.client.send((method, target), &headers, &text).unwrap();
@@ -72,33 +72,33 @@ impl Browser {
 
     fn call(&mut self, what: &str, body: &Value) -> Value {
         let target = format!("{}/{what}", self.session);
-        self.ask("POST", &target, body)
+        self.send_command("POST", &target, body)
     }
 
     pub(crate) fn open(&mut self, url: &str) {
         self.call("url", &json!({ "url": url }));
     }
 
-    /// What a function's body in JavaScript returns.
+    /// Runs the body of a JavaScript function, and returns its result.
     pub(crate) fn run(&mut self, script: &str, arguments: Value) -> Value {
         self.call("execute/sync", &json!({ "script": script, "args": arguments }))
     }
 
-    /// The text that people see in the element.
+    /// Returns the element's visible text.
     pub(crate) fn text(&mut self, selector: &str) -> String {
         let script = "return document.querySelector(arguments[0])?.innerText ?? ''";
         self.run(script, json!([selector])).as_str().unwrap().to_owned()
     }
 
-    /// How many elements there are.
+    /// Counts the elements that match the selector.
     pub(crate) fn count(&mut self, selector: &str) -> u64 {
         let script = "return document.querySelectorAll(arguments[0]).length";
         self.run(script, json!([selector])).as_u64().unwrap()
     }
 
-    /// Waits for the element to say something of that kind.
-    pub(crate) fn until_says(&mut self, selector: &str, words: &str, deadline: Duration) {
-        let what = format!("{selector} says {words:?}");
+    /// Waits until the element's text contains `words`.
+    pub(crate) fn await_text(&mut self, selector: &str, words: &str, deadline: Duration) {
+        let what = format!("{selector} contains {words:?}");
         until(&what, deadline, || self.text(selector).contains(words).then_some(()));
     }
 
@@ -109,7 +109,7 @@ impl Browser {
         self.run(script, json!([selector, text]));
     }
 
-    /// Presses the tabulator, and says which element has the focus then.
+    /// Presses Tab, and returns the element that has the focus afterwards.
     pub(crate) fn tab(&mut self) -> String {
         let keys = [("keyDown", TAB), ("keyUp", TAB)];
         let keys = keys.map(|(kind, key)| json!({ "type": kind, "value": key }));
@@ -122,7 +122,7 @@ impl Browser {
         self.run(script, json!([])).as_str().unwrap().to_owned()
     }
 
-    pub(crate) fn dark(&mut self, dark: bool) {
+    pub(crate) fn set_dark_mode(&mut self, dark: bool) {
         let value = if dark { "dark" } else { "light" };
         let features = json!([{ "name": "prefers-color-scheme", "value": value }]);
         let params = json!({ "features": features });
@@ -130,8 +130,8 @@ impl Browser {
         self.call("goog/cdp/execute", &command);
     }
 
-    /// Gives the page as much room as a window, or a phone, of that width has.
-    pub(crate) fn width(&mut self, width: u32) {
+    /// Sets the viewport's width. Narrow widths emulate a phone.
+    pub(crate) fn set_width(&mut self, width: u32) {
         let params = json!({
             "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500,
         });
@@ -139,46 +139,46 @@ impl Browser {
         self.call("goog/cdp/execute", &command);
     }
 
-    /// What the page complained of since the last question.
-    pub(crate) fn complaints(&mut self) -> Vec<String> {
+    /// Returns the browser's console messages since the last call.
+    pub(crate) fn take_console_log(&mut self) -> Vec<String> {
         let lines = self.call("se/log", &json!({ "type": "browser" }));
         let lines = lines.as_array().unwrap().iter();
         lines.map(|line| line["message"].as_str().unwrap().to_owned()).collect()
     }
 
-    /// The upper part of the page, of that width and height, as WebP.
-    pub(crate) fn picture(&mut self, (width, height): (u32, u32)) -> Vec<u8> {
+    /// Captures the top of the page at that width and height, as WebP.
+    pub(crate) fn capture_webp(&mut self, (width, height): (u32, u32)) -> Vec<u8> {
         let clip = json!({ "x": 0, "y": 0, "width": width, "height": height, "scale": 1 });
         let params = json!({
             "format": "webp", "quality": 80, "captureBeyondViewport": true, "clip": clip,
         });
         let command = json!({ "cmd": "Page.captureScreenshot", "params": params });
         let taken = self.call("goog/cdp/execute", &command);
-        base64(taken["data"].as_str().unwrap())
+        decode_base64(taken["data"].as_str().unwrap())
     }
 
-    /// Keeps what the window shows beside the binaries, under `screenshots/`.
-    pub(crate) fn keep(&mut self, name: &str) -> PathBuf {
+    /// Saves a screenshot of the window in `screenshots/`, next to the binaries.
+    pub(crate) fn save_screenshot(&mut self, name: &str) -> PathBuf {
         let target = format!("{}/screenshot", self.session);
-        let encoded = self.ask("GET", &target, &Value::Null);
+        let encoded = self.send_command("GET", &target, &Value::Null);
         let folder = binary("shoal").with_file_name("screenshots");
         std::fs::create_dir_all(&folder).unwrap();
         let path = folder.join(format!("{name}.png"));
-        std::fs::write(&path, base64(encoded.as_str().unwrap())).unwrap();
+        std::fs::write(&path, decode_base64(encoded.as_str().unwrap())).unwrap();
         path
     }
 }
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // The browser is the driver's child, and goes with its session.
+        // The browser is the driver's child, and exits when its session is deleted.
         let target = self.session.clone();
         let _ = self.client.send(("DELETE", &target), &[], "");
         self.driver.terminate();
     }
 }
 
-fn base64(text: &str) -> Vec<u8> {
+fn decode_base64(text: &str) -> Vec<u8> {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.bytes().filter_map(|byte| DIGITS.iter().position(|digit| *digit == byte));
     let digits: Vec<usize> = digits.collect();

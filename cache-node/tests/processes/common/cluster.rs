@@ -1,4 +1,5 @@
-//! A local cluster by `shoal up`, described by the line of JSON that it prints.
+//! A local cluster started with `shoal up`, and described by the line of JSON that the command
+//! prints.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,25 +9,25 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::process::{clean_command, kill, runs, terminate};
-use super::{Client, Finished, Paused, Process, binary, free_base_port, run, shoal, until};
+use super::process::{clean_command, is_running, kill, terminate};
+use super::{Client, FinishedCommand, Paused, Process, binary, free_base_port, run, shoal, until};
 
-/// For all members to be ready: `shoal up` itself gives up earlier.
+/// The deadline for all members to be ready. `shoal up` itself gives up earlier.
 const READY_DEADLINE: Duration = Duration::from_secs(90);
-/// For all members to stop in order.
+/// The deadline for all members to shut down gracefully.
 const STOP_DEADLINE: Duration = Duration::from_secs(30);
 
-/// What to start.
+/// The options of a cluster that has not started yet.
 #[derive(Clone, Debug)]
-pub(crate) struct Setup {
+pub(crate) struct ClusterSetup {
     folder: PathBuf,
     flags: Vec<String>,
     variables: Vec<(String, String)>,
     program: PathBuf,
 }
 
-impl Setup {
-    /// A cluster that keeps everything in `folder`, before the origin at that URL.
+impl ClusterSetup {
+    /// A cluster in front of the origin at that URL, with all its files in `folder`.
     pub(crate) fn new(folder: &Path, origin: &str) -> Self {
         let (folder, program) = (folder.to_owned(), binary("shoal"));
         let setup = Self { folder, flags: Vec::new(), variables: Vec::new(), program };
@@ -43,18 +44,19 @@ impl Setup {
         self
     }
 
-    /// In the environment of all its members.
+    /// Sets an environment variable for all members.
     pub(crate) fn variable(mut self, name: &str, value: &str) -> Self {
         self.variables.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Starts another `shoal` than the one under test. Members that are revived run the latter.
+    /// Starts another `shoal` binary instead of the one under test. Revived members still run the
+    /// binary under test.
     pub(crate) fn program(self, program: &Path) -> Self {
         Self { program: program.to_owned(), ..self }
     }
 
-    /// Starts it on free ports, or on those that its folder remembers.
+    /// Starts the cluster on free ports, or on its earlier ports if its folder already has data.
     pub(crate) fn start(&self) -> Cluster {
         fs::create_dir_all(&self.folder).unwrap();
         let data = self.folder.join("data");
@@ -67,21 +69,21 @@ impl Setup {
         let mut up = Process::start(&mut command, &self.folder.join("up.log"));
         let line = up.first_line(READY_DEADLINE);
         let facts = serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        Cluster { up, facts, folder: self.folder.clone() }
+        Cluster { up, description: facts, folder: self.folder.clone() }
     }
 }
 
 /// A running cluster; stopped when it goes out of scope.
 pub(crate) struct Cluster {
     up: Process,
-    facts: Value,
+    description: Value,
     folder: PathBuf,
 }
 
 impl Cluster {
     fn member(&self, name: &str) -> &Value {
         let both = ["nodes", "super_nodes"].into_iter();
-        let mut all = both.flat_map(|kind| self.facts[kind].as_array().unwrap());
+        let mut all = both.flat_map(|kind| self.description[kind].as_array().unwrap());
         all.find(|member| member["name"] == name).unwrap_or_else(|| panic!("no member {name}"))
     }
 
@@ -104,8 +106,8 @@ impl Cluster {
         Client::new(self.edge_url(i))
     }
 
-    /// Adds a site for that origin under a host of its own, and returns once every node serves it.
-    /// Cases that kill nothing take a site each instead of a cluster.
+    /// Adds a site for that origin under its own host name, and returns once every node serves it.
+    /// Test cases that kill nothing use a site each instead of a cluster each.
     pub(crate) fn add_site(&self, origin: &str) -> Site {
         self.add_site_with(origin, json!({}))
     }
@@ -116,8 +118,8 @@ impl Cluster {
         let name = format!("site-{}", SITES.fetch_add(1, Ordering::Relaxed));
         let host = format!("{name}.test");
         (site["name"], site["hosts"], site["origin"]) = (json!(name), json!([host]), json!(origin));
-        let nodes = self.facts["nodes"].as_array().unwrap().len();
-        // Setting it again changes nothing, and reports who has applied it.
+        let nodes = self.description["nodes"].as_array().unwrap().len();
+        // Setting the site again changes nothing, and reports how many nodes have applied it.
         until(&format!("all nodes serve {name}"), READY_DEADLINE, || {
             let answer = self.call("node-0", ("PUT", &format!("/v1/sites/{name}")), &site);
             (answer["applied_on"] == nodes).then_some(())
@@ -128,7 +130,7 @@ impl Cluster {
     /// All processes, `shoal up` first.
     pub(crate) fn pids(&self) -> Vec<u32> {
         let both = ["nodes", "super_nodes"].into_iter();
-        let all = both.flat_map(|kind| self.facts[kind].as_array().unwrap());
+        let all = both.flat_map(|kind| self.description[kind].as_array().unwrap());
         let pids = all.map(|member| u32::try_from(member["pid"].as_u64().unwrap()).unwrap());
         std::iter::once(self.up.pid()).chain(pids).collect()
     }
@@ -138,25 +140,24 @@ impl Cluster {
         u32::try_from(self.member(name)["pid"].as_u64().unwrap()).unwrap()
     }
 
-    /// SIGKILL to a member.
+    /// Sends SIGKILL to a member.
     pub(crate) fn kill(&self, name: &str) {
         kill(self.pid(name));
     }
 
-    /// SIGSTOP to a member, until the guard goes out of scope.
+    /// Pauses a member with SIGSTOP until the guard goes out of scope.
     pub(crate) fn pause(&self, name: &str) -> Paused {
         Paused::new(self.pid(name))
     }
 
-    /// Starts a member that was killed on the data that it left behind, and waits until it is
-    /// ready.
+    /// Restarts a stopped member on its existing data, and waits until it is ready.
     pub(crate) fn revive(&self, name: &str) -> Process {
         let process = self.launch(name);
         self.until_ready(name);
         process
     }
 
-    /// Starts a member again with one more line in that table of its configuration.
+    /// Restarts a member with one more line in that table of its configuration.
     pub(crate) fn restart_with(&self, name: &str, table: &str, line: &str) -> Process {
         self.stop_member(name);
         let file = self.config_file(name);
@@ -167,29 +168,29 @@ impl Cluster {
         self.revive(name)
     }
 
-    /// Starts a member that was killed, and does not wait for anything.
+    /// Restarts a stopped member without waiting for it.
     pub(crate) fn launch(&self, name: &str) -> Process {
         let config = self.config_file(name);
         let mut command = shoal(&["node", "--config", config.to_str().unwrap()]);
         Process::start(&mut command, &self.folder.join(format!("{name}.log")))
     }
 
-    /// What a member's `/readyz` says, if it answers.
+    /// Returns the status and body of a member's `/readyz`, if it responds.
     pub(crate) fn readiness(&self, name: &str) -> Option<(u16, String)> {
         let reply = Client::new(self.text(name, "admin")).get("/readyz").ok()?;
         Some((reply.head.status, String::from_utf8(reply.body).unwrap()))
     }
 
-    /// A command with the cluster's token, asked of that member.
-    pub(crate) fn control(&self, name: &str, arguments: &[&str]) -> Finished {
-        let token = self.facts["token_file"].as_str().unwrap();
-        let whom = ["--admin", self.text(name, "admin"), "--token-file", token];
-        run(shoal(arguments).args(whom))
+    /// Runs a `shoal` command against that member, with the cluster's token.
+    pub(crate) fn control(&self, name: &str, arguments: &[&str]) -> FinishedCommand {
+        let token = self.description["token_file"].as_str().unwrap();
+        let target_flags = ["--admin", self.text(name, "admin"), "--token-file", token];
+        run(shoal(arguments).args(target_flags))
     }
 
-    /// A control call with the cluster's token, asked of that member: what it answers.
+    /// Sends a control call with the cluster's token to that member, and returns the response.
     pub(crate) fn call(&self, name: &str, (method, path): (&str, &str), body: &Value) -> Value {
-        let token = fs::read_to_string(self.facts["token_file"].as_str().unwrap()).unwrap();
+        let token = fs::read_to_string(self.description["token_file"].as_str().unwrap()).unwrap();
         let bearer = format!("Bearer {}", token.trim());
         let headers = [("authorization", bearer.as_str()), ("content-type", "application/json")];
         let mut admin = Client::new(self.admin_url(name));
@@ -213,7 +214,7 @@ impl Cluster {
         });
     }
 
-    /// Stops a member in order, and waits until it is gone.
+    /// Stops a member gracefully, and waits until it has exited.
     pub(crate) fn stop_member(&self, name: &str) {
         terminate(self.pid(name));
     }
@@ -224,10 +225,10 @@ impl Cluster {
     }
 
     pub(crate) fn data_dir(&self) -> &Path {
-        Path::new(self.facts["data_dir"].as_str().unwrap())
+        Path::new(self.description["data_dir"].as_str().unwrap())
     }
 
-    /// `shoal status --json`, asked of that member.
+    /// Runs `shoal status --json` against that member.
     pub(crate) fn status(&self, name: &str) -> Value {
         let finished = run(&mut shoal(&["status", "--json", "--admin", self.text(name, "admin")]));
         serde_json::from_str(&finished.output)
@@ -250,12 +251,12 @@ impl Cluster {
         &mut self.up
     }
 
-    /// SIGTERM to `shoal up`; how it ended.
+    /// Sends SIGTERM to `shoal up`, and returns its exit status.
     pub(crate) fn stop(mut self) -> ExitStatus {
         self.up.terminate();
         let status = self.up.wait(STOP_DEADLINE);
-        let left: Vec<_> = self.pids().into_iter().filter(|pid| runs(*pid)).collect();
-        assert!(left.is_empty(), "processes {left:?} outlived shoal up: {}", self.up.last_words());
+        let left: Vec<_> = self.pids().into_iter().filter(|pid| is_running(*pid)).collect();
+        assert!(left.is_empty(), "processes {left:?} outlived shoal up: {}", self.up.log_tail());
         status
     }
 }
@@ -276,10 +277,10 @@ impl Site {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            println!("shoal up said:\n{}", self.up.last_words());
+            println!("log of shoal up:\n{}", self.up.log_tail());
         }
-        // Members end with `shoal up`, even when it is killed: the guard of its process does that
-        // when it does not end by itself.
+        // Members exit with `shoal up`, even if it is killed. Its `Process` guard kills it if it
+        // does not exit in time.
         self.up.terminate();
         for _ in 0..STOP_DEADLINE.as_secs() * 20 {
             if self.up.has_ended() {

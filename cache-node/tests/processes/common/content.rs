@@ -1,5 +1,5 @@
-//! Generates and searches large bodies. Tests are not optimised, so a loop over 20 MiB takes them half a
-//! second; these functions leave the loops to dependencies, which are.
+//! Generates and searches large bodies. Tests are built without optimisation, so a loop over 20 MiB
+//! takes half a second; these functions leave the loops to dependencies, which are optimised.
 
 /// Bytes that depend only on `seed` and their position, and in which no part repeats.
 pub(crate) fn generate_bytes(seed: u8, length: usize) -> Vec<u8> {

@@ -1,17 +1,17 @@
-//! A strict HTTP/1.1 client in one page: a body that is shorter than its framing promised is an
-//! error, which is what these tests are about.
+//! A small, strict HTTP/1.1 client. A body that is shorter than its framing declares is an error,
+//! which these tests depend on.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Longest silence of a server.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// How long a server may send or accept nothing.
+const IO_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest line of a head or of chunked framing.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// What takes a body, piece by piece; its error ends the request.
+/// Receives a body piece by piece. An error ends the request.
 pub(crate) type Sink<'a> = dyn FnMut(&[u8]) -> io::Result<()> + 'a;
 
 /// A connection to one server, kept open between requests.
@@ -23,12 +23,12 @@ pub(crate) struct Client {
 
 /// Status and headers.
 #[derive(Clone, Debug)]
-pub(crate) struct Head {
+pub(crate) struct ReplyHead {
     pub(crate) status: u16,
     headers: Vec<(String, String)>,
 }
 
-impl Head {
+impl ReplyHead {
     /// The first header of that lower-case name; empty when there is none.
     pub(crate) fn header(&self, name: &str) -> &str {
         let found = self.headers.iter().find(|(own, _)| own == name);
@@ -39,7 +39,7 @@ impl Head {
 /// A whole response.
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
-    pub(crate) head: Head,
+    pub(crate) head: ReplyHead,
     pub(crate) body: Vec<u8>,
 }
 
@@ -50,7 +50,7 @@ impl Client {
         Self { host: address.clone(), address, connection: None }
     }
 
-    /// The same, but asking for another host.
+    /// Like [`Self::new`], but with another `Host` header.
     pub(crate) fn for_host(url: &str, host: &str) -> Self {
         Self { host: host.to_owned(), ..Self::new(url) }
     }
@@ -68,7 +68,7 @@ impl Client {
         self.send((method, target), headers, "")
     }
 
-    /// The same with a body.
+    /// Like [`Self::request`], but with a body.
     pub(crate) fn send(
         &mut self,
         (method, target): (&str, &str),
@@ -90,7 +90,7 @@ impl Client {
         target: &str,
         headers: &[(&str, &str)],
         sink: &mut Sink<'_>,
-    ) -> io::Result<Head> {
+    ) -> io::Result<ReplyHead> {
         self.exchange((method, target), headers, "", sink)
     }
 
@@ -100,7 +100,7 @@ impl Client {
         headers: &[(&str, &str)],
         sent: &str,
         sink: &mut Sink<'_>,
-    ) -> io::Result<Head> {
+    ) -> io::Result<ReplyHead> {
         let mut text = format!("{method} {target} HTTP/1.1\r\nHost: {}\r\n", self.host);
         for (name, value) in headers {
             text.push_str(&format!("{name}: {value}\r\n"));
@@ -111,20 +111,22 @@ impl Client {
         text.push_str("\r\n");
         text.push_str(sent);
         let kept = self.connection.take();
-        // A server may close a connection that it was not using; a new one is asked once.
+        // A server may close an idle connection, so retry once on a new one.
         let answered = match kept {
-            Some(mut connection) => ask(&mut connection, &text).ok().map(|head| (connection, head)),
+            Some(mut connection) => {
+                send_and_read_head(&mut connection, &text).ok().map(|head| (connection, head))
+            }
             None => None,
         };
         let (mut connection, head) = match answered {
             Some(answered) => answered,
             None => {
                 let mut connection = self.connect()?;
-                let head = ask(&mut connection, &text)?;
+                let head = send_and_read_head(&mut connection, &text)?;
                 (connection, head)
             }
         };
-        let reusable = body(&mut connection, method, &head, sink)?;
+        let reusable = read_body(&mut connection, method, &head, sink)?;
         self.connection = reusable.then_some(connection);
         Ok(head)
     }
@@ -132,34 +134,34 @@ impl Client {
     fn connect(&self) -> io::Result<BufReader<TcpStream>> {
         let stream = TcpStream::connect(&self.address)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(SILENCE_MAX))?;
-        stream.set_write_timeout(Some(SILENCE_MAX))?;
+        stream.set_read_timeout(Some(IO_TIMEOUT))?;
+        stream.set_write_timeout(Some(IO_TIMEOUT))?;
         Ok(BufReader::with_capacity(PIECE_BYTES, stream))
     }
 }
 
-fn ask(connection: &mut BufReader<TcpStream>, text: &str) -> io::Result<Head> {
+fn send_and_read_head(connection: &mut BufReader<TcpStream>, text: &str) -> io::Result<ReplyHead> {
     connection.get_mut().write_all(text.as_bytes())?;
     loop {
-        let line = line(connection)?;
+        let line = read_line(connection)?;
         let mut words = line.split(' ');
         let version = words.next().filter(|version| version.starts_with("HTTP/1."));
         let status = words.next().and_then(|status| status.parse().ok());
         let (Some(_), Some(status)) = (version, status) else {
             return Err(invalid(format!("status line {line:?}")));
         };
-        let headers = fields(connection)?;
-        // Interim responses come before the one that counts.
+        let headers = read_fields(connection)?;
+        // Skip interim (1xx) responses.
         if status >= 200 {
-            return Ok(Head { status, headers });
+            return Ok(ReplyHead { status, headers });
         }
     }
 }
 
-fn fields(connection: &mut BufReader<TcpStream>) -> io::Result<Vec<(String, String)>> {
+fn read_fields(connection: &mut BufReader<TcpStream>) -> io::Result<Vec<(String, String)>> {
     let mut headers = Vec::new();
     loop {
-        let line = line(connection)?;
+        let line = read_line(connection)?;
         if line.is_empty() {
             return Ok(headers);
         }
@@ -169,7 +171,7 @@ fn fields(connection: &mut BufReader<TcpStream>) -> io::Result<Vec<(String, Stri
     }
 }
 
-fn line(connection: &mut BufReader<TcpStream>) -> io::Result<String> {
+fn read_line(connection: &mut BufReader<TcpStream>) -> io::Result<String> {
     let mut bytes = Vec::new();
     connection.take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes)?;
     match bytes.strip_suffix(b"\r\n") {
@@ -178,11 +180,11 @@ fn line(connection: &mut BufReader<TcpStream>) -> io::Result<String> {
     }
 }
 
-/// Reads a body to its end; whether the connection can carry another request.
-fn body(
+/// Reads a body to its end. Returns whether the connection can be reused.
+fn read_body(
     connection: &mut BufReader<TcpStream>,
     method: &str,
-    head: &Head,
+    head: &ReplyHead,
     sink: &mut Sink<'_>,
 ) -> io::Result<bool> {
     let reusable = !head.header("connection").eq_ignore_ascii_case("close");
@@ -191,21 +193,21 @@ fn body(
     }
     if head.header("transfer-encoding").eq_ignore_ascii_case("chunked") {
         loop {
-            let size = line(connection)?;
+            let size = read_line(connection)?;
             let digits = size.split(';').next().unwrap_or_default().trim();
             let size = u64::from_str_radix(digits, 16).map_err(|_| invalid(size.clone()))?;
             if size == 0 {
-                fields(connection)?;
+                read_fields(connection)?;
                 return Ok(reusable);
             }
-            exactly(connection, size, sink)?;
-            if !line(connection)?.is_empty() {
+            read_exactly(connection, size, sink)?;
+            if !read_line(connection)?.is_empty() {
                 return Err(invalid("no line end after a chunk".to_owned()));
             }
         }
     }
     if let Ok(length) = head.header("content-length").parse() {
-        exactly(connection, length, sink)?;
+        read_exactly(connection, length, sink)?;
         return Ok(reusable);
     }
     let mut piece = vec![0; PIECE_BYTES];
@@ -217,7 +219,7 @@ fn body(
     }
 }
 
-fn exactly(
+fn read_exactly(
     connection: &mut BufReader<TcpStream>,
     length: u64,
     sink: &mut Sink<'_>,

@@ -1,4 +1,4 @@
-//! What all process tests share. Every process is stopped when its guard goes out of scope.
+//! Helpers that all process tests share. Every process is stopped when its guard goes out of scope.
 
 mod browser;
 mod cluster;
@@ -19,21 +19,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use socket2::{Domain, Socket, Type};
 
 pub(crate) use browser::Browser;
-pub(crate) use cluster::{Cluster, Setup, Site};
+pub(crate) use cluster::{Cluster, ClusterSetup, Site};
 pub(crate) use content::{contains_bytes, generate_bytes};
-pub(crate) use http::{Client, Head, Reply};
+pub(crate) use http::{Client, Reply, ReplyHead};
 pub(crate) use origin::Origin;
-pub(crate) use process::{Finished, Paused, Process, hang_up, run, shoal, until};
-pub(crate) use scripted::{Asked, Scripted, Then, trickle};
+pub(crate) use process::{FinishedCommand, Paused, Process, run, send_sighup, shoal, until};
+pub(crate) use scripted::{AfterReply, ScriptedOrigin, ScriptedRequest, trickle};
 pub(crate) use shared::{SharedCluster, share_cluster};
 pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
-pub(crate) use versions::{Versions, version_of};
+pub(crate) use versions::{VersionedOrigin, parse_version};
 
-/// From a cluster's base port to the last port it takes.
+/// The span from a cluster's base port to the last port that it uses.
 const CLUSTER_PORTS: u16 = 510;
-/// Ports of clusters. `ci/compat.sh` runs beside these tests, and has those between the two ranges.
+/// The ports for clusters. `ci/compat.sh` runs at the same time as these tests, and uses the ports
+/// between the two ranges.
 const CLUSTER_RANGES: [Range<u16>; 2] = [18_800..26_000, 27_000..32_400];
-/// Ports of single servers, below those that the system gives to outgoing connections.
+/// The ports for single servers. They lie below the system's ephemeral ports.
 const SINGLE_RANGE: Range<u16> = 32_400..32_768;
 
 /// The binary of that name, built into the same folder as `shoal`.
@@ -43,16 +44,16 @@ pub(crate) fn binary(name: &str) -> PathBuf {
     path
 }
 
-/// Holds a port of the loopback for as long as the listener lives.
+/// Occupies a loopback port for as long as the listener lives.
 pub(crate) fn take_port(port: u16) -> std::io::Result<TcpListener> {
     TcpListener::bind((Ipv4Addr::LOCALHOST, port))
 }
 
-/// A free port that no other test of this program gets, and that the system assigns to nobody.
+/// Returns a free port that no other test of this program gets, and that is not an ephemeral port.
 pub(crate) fn free_port() -> u16 {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
-    let apart = (std::process::id() as usize).wrapping_mul(53);
-    let next = || apart.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % SINGLE_RANGE.len();
+    let offset = (std::process::id() as usize).wrapping_mul(53);
+    let next = || offset.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % SINGLE_RANGE.len();
     let mut ports = SINGLE_RANGE.map(|_| SINGLE_RANGE.start + next() as u16);
     ports.find(|port| is_free(*port)).unwrap()
 }
@@ -65,18 +66,18 @@ fn is_free(port: u16) -> bool {
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into()).is_ok()
 }
 
-/// A base port with every port free that `shoal up` derives from it, below the ports that the
-/// system gives to outgoing connections, and with none in common with the clusters of the calls
-/// before: a member that a test has killed leaves ports that are its own. Processes begin their
-/// search apart from one another.
+/// Returns a base port for which all ports that `shoal up` derives are free and below the ephemeral
+/// range. They do not overlap with the ports of earlier calls, because a member that a test has
+/// killed may need its ports again. Different test processes start their search at different
+/// offsets.
 pub(crate) fn free_base_port() -> u16 {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     let blocks = CLUSTER_RANGES
         .into_iter()
         .flat_map(|ports| (ports.start..ports.end - CLUSTER_PORTS).step_by(600));
     let bases: Vec<u16> = blocks.flat_map(|block| (block..block + 100).step_by(10)).collect();
-    let apart = (std::process::id() as usize).wrapping_mul(53);
-    let start = apart.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % bases.len();
+    let offset = (std::process::id() as usize).wrapping_mul(53);
+    let start = offset.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % bases.len();
     let mut search = bases.iter().cycle().skip(start).take(bases.len());
     let free = |base: &u16| {
         let groups = [0, 100, 200, 300, 400, 500];

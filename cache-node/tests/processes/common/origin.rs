@@ -1,4 +1,5 @@
-//! The deterministic origin as a process: it counts what leaves it and can misbehave on request.
+//! Runs the deterministic test origin as a process. It counts what it sends, and can misbehave on
+//! request.
 
 use std::process::Command;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use tempfile::TempDir;
 
 use super::{Client, Process, binary};
 
-/// For the origin to listen.
+/// The deadline for the origin to start listening.
 const READY_DEADLINE: Duration = Duration::from_secs(20);
 
 /// A running `shoal-loadtest origin`.
@@ -19,14 +20,14 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Starts one with further flags.
+    /// Starts an origin with these extra flags.
     pub(crate) fn start(flags: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut command = Command::new(binary("shoal-loadtest"));
         command.args(["origin", "--json", "--listen", "127.0.0.1:0"]).args(flags);
         let mut process = Process::start(&mut command, &folder.path().join("origin.log"));
-        let facts: Value = serde_json::from_str(&process.first_line(READY_DEADLINE)).unwrap();
-        let url = facts["listen"].as_str().unwrap().to_owned();
+        let description: Value = serde_json::from_str(&process.first_line(READY_DEADLINE)).unwrap();
+        let url = description["listen"].as_str().unwrap().to_owned();
         Self { url, _process: process, _folder: folder }
     }
 
@@ -34,12 +35,12 @@ impl Origin {
         &self.url
     }
 
-    /// What the origin itself gives for `target`; this request counts too.
+    /// Fetches `target` directly from the origin. The origin counts this request too.
     pub(crate) fn body(&self, target: &str) -> Vec<u8> {
         Client::new(&self.url).get(target).unwrap().body
     }
 
-    /// Requests of all paths, those for its own pages left out.
+    /// The number of requests for all paths except the origin's own control pages.
     pub(crate) fn requests(&self) -> u64 {
         self.stats()["totals"]["requests"].as_u64().unwrap()
     }

@@ -1,4 +1,4 @@
-//! Child processes with deadlines: nothing waits for ever, nothing is left behind.
+//! Child processes with deadlines, so that no test waits forever or leaves a process behind.
 
 #![expect(clippy::disallowed_methods, reason = "waits for real processes in real time")]
 
@@ -15,17 +15,17 @@ use rustix::process::{Pid, Signal, kill_process};
 /// Shortest and longest pause between two checks of a condition.
 const POLL: Duration = Duration::from_millis(10);
 const POLL_MAX: Duration = Duration::from_millis(250);
-/// For a command that is to end by itself, on a machine that does much else.
+/// The deadline for a command that exits by itself. It allows for a busy machine.
 const RUN_DEADLINE: Duration = Duration::from_secs(120);
 /// Lines of a log that a failure shows.
 const LOG_LINES_MAX: usize = 40;
 
-/// Calls `look` until it returns something. Many checks start a process or render all metrics, so the
-/// pauses grow with the time that has passed.
-pub(crate) fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+/// Calls `check` until it returns a value. Many checks start a process or render all metrics, so
+/// the pauses grow with the time that has passed.
+pub(crate) fn until<T>(what: &str, deadline: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
-        if let Some(found) = look() {
+        if let Some(found) = check() {
             return found;
         }
         assert!(start.elapsed() < deadline, "{what}: not within {deadline:?}");
@@ -33,7 +33,7 @@ pub(crate) fn until<T>(what: &str, deadline: Duration, mut look: impl FnMut() ->
     }
 }
 
-/// A command of the binary under test, with nothing of the caller's configuration in it.
+/// Builds a command for the binary under test, without the caller's `SHOAL_` variables.
 pub(crate) fn shoal(arguments: &[&str]) -> Command {
     let mut command = clean_command(Path::new(env!("CARGO_BIN_EXE_shoal")));
     command.args(arguments);
@@ -58,7 +58,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts `command`, its standard error into the file `log`.
+    /// Starts `command`, with its standard error redirected to the file `log`.
     pub(crate) fn start(command: &mut Command, log: &Path) -> Self {
         let file = File::create(log).unwrap();
         let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(file).spawn();
@@ -86,7 +86,8 @@ impl Process {
         let (send, receive) = mpsc::sync_channel(1);
         thread::spawn(move || {
             let lines = BufReader::new(output).lines().map_while(Result::ok);
-            // When the test has heard enough, nobody receives; the process is still to write.
+            // Once the test has the lines it needs, the receiver is gone. Keep reading, so that the
+            // process can still write.
             lines.for_each(|line| {
                 let _ = send.send(line);
             });
@@ -96,10 +97,10 @@ impl Process {
             match receive.recv_timeout(deadline) {
                 Ok(line) => lines.push(line),
                 Err(RecvTimeoutError::Disconnected) => {
-                    panic!("ended after the words {lines:?}:\n{}", self.last_words())
+                    panic!("exited after the lines {lines:?}:\n{}", self.log_tail())
                 }
                 Err(RecvTimeoutError::Timeout) => {
-                    panic!("only {lines:?} within {deadline:?}:\n{}", self.last_words())
+                    panic!("only {lines:?} within {deadline:?}:\n{}", self.log_tail())
                 }
             }
             if lines.last().is_some_and(|line| is_last(line)) {
@@ -109,7 +110,7 @@ impl Process {
     }
 
     /// The end of its standard error.
-    pub(crate) fn last_words(&self) -> String {
+    pub(crate) fn log_tail(&self) -> String {
         let text = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<_> = text.lines().collect();
         lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n")
@@ -125,9 +126,9 @@ impl Process {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Asks it to stop, as an operator would.
+    /// Sends SIGTERM, as an administrator would.
     pub(crate) fn terminate(&mut self) {
-        // Once it was reaped, its number may be another's.
+        // Once the process is reaped, its ID may belong to another process.
         if !self.has_ended() {
             kill_process(pid(self.pid()), Signal::TERM).unwrap();
         }
@@ -138,7 +139,7 @@ impl Process {
         self.child.try_wait().is_ok_and(|status| status.is_some())
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub(crate) fn wait(&mut self, deadline: Duration) -> ExitStatus {
         let start = Instant::now();
         loop {
@@ -146,7 +147,7 @@ impl Process {
                 return status;
             }
             if start.elapsed() >= deadline {
-                panic!("still runs after {deadline:?}:\n{}", self.last_words());
+                panic!("still runs after {deadline:?}:\n{}", self.log_tail());
             }
             thread::sleep(POLL);
         }
@@ -155,38 +156,38 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // Both fail only when it has ended.
+        // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-fn pid(raw: u32) -> Pid {
-    Pid::from_raw(i32::try_from(raw).unwrap()).unwrap()
+fn pid(raw_pid: u32) -> Pid {
+    Pid::from_raw(i32::try_from(raw_pid).unwrap()).unwrap()
 }
 
-/// SIGKILL to a process that a cluster's facts name, and waits until it is gone.
+/// Sends SIGKILL to a member's process, and waits until it has exited.
 pub(super) fn kill(raw: u32) {
     kill_process(pid(raw), Signal::KILL).unwrap();
-    until("a killed process is gone", RUN_DEADLINE, || (!runs(raw)).then_some(()));
+    until("a killed process is gone", RUN_DEADLINE, || (!is_running(raw)).then_some(()));
 }
 
-/// SIGTERM to a process that a cluster's facts name, and waits until it is gone.
+/// Sends SIGTERM to a member's process, and waits until it has exited.
 pub(super) fn terminate(raw: u32) {
     kill_process(pid(raw), Signal::TERM).unwrap();
-    until("a stopped process is gone", RUN_DEADLINE, || (!runs(raw)).then_some(()));
+    until("a stopped process is gone", RUN_DEADLINE, || (!is_running(raw)).then_some(()));
 }
 
-/// SIGHUP to a process that a cluster's facts name.
-pub(crate) fn hang_up(raw: u32) {
+/// Sends SIGHUP to a member's process.
+pub(crate) fn send_sighup(raw: u32) {
     kill_process(pid(raw), Signal::HUP).unwrap();
 }
 
-/// A process that was stopped in its tracks; goes on when this goes out of scope.
+/// A paused process. It resumes when this guard goes out of scope.
 pub(crate) struct Paused(Pid);
 
 impl Paused {
-    /// SIGSTOP.
+    /// Sends SIGSTOP.
     pub(crate) fn new(raw: u32) -> Self {
         kill_process(pid(raw), Signal::STOP).unwrap();
         Self(pid(raw))
@@ -200,24 +201,24 @@ impl Drop for Paused {
     }
 }
 
-/// Whether a process runs; one that only waits to be reaped does not. Its first thread may wait so
-/// while others still end, and hold its ports and its locks.
-pub(super) fn runs(raw: u32) -> bool {
+/// Whether a process is running. A zombie is not, unless it has other threads that are still
+/// exiting: those still hold its ports and locks.
+pub(super) fn is_running(raw: u32) -> bool {
     let stat = fs::read_to_string(format!("/proc/{raw}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next());
     let threads = || fs::read_dir(format!("/proc/{raw}/task")).map_or(0, Iterator::count);
     state.is_some_and(|state| !matches!(state, 'Z' | 'X') || threads() > 1)
 }
 
-/// A command that has ended.
-pub(crate) struct Finished {
+/// The exit code and output of a finished command.
+pub(crate) struct FinishedCommand {
     pub(crate) code: Option<i32>,
     pub(crate) output: String,
     pub(crate) errors: String,
 }
 
-/// Runs a command that is to end by itself.
-pub(crate) fn run(command: &mut Command) -> Finished {
+/// Runs a command that exits by itself.
+pub(crate) fn run(command: &mut Command) -> FinishedCommand {
     let folder = tempfile::tempdir().unwrap();
     let (output, errors) = (folder.path().join("out"), folder.path().join("err"));
     command.stdin(Stdio::null()).stdout(File::create(&output).unwrap());
@@ -225,5 +226,5 @@ pub(crate) fn run(command: &mut Command) -> Finished {
     let mut process = Process { child, log: errors.clone() };
     let code = process.wait(RUN_DEADLINE).code();
     let text = |path| fs::read_to_string(path).unwrap_or_default();
-    Finished { code, output: text(output), errors: text(errors) }
+    FinishedCommand { code, output: text(output), errors: text(errors) }
 }

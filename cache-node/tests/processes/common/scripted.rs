@@ -1,4 +1,4 @@
-//! An origin that does what a test says, right or wrong, byte by byte.
+//! An origin that sends exactly the bytes that a test's script writes, valid or not.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -6,51 +6,54 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-/// What the origin was asked.
+/// A request that the origin received.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ScriptedRequest {
     pub(crate) target: String,
-    /// The first and the last byte of the range that was asked for; no last one is the end.
+    /// The first and last byte of the requested range. An open range ends at `usize::MAX`.
     pub(crate) range: Option<(usize, usize)>,
-    /// How many requests for the target there were before.
-    pub(crate) before: usize,
+    /// The number of earlier requests for the same target.
+    pub(crate) earlier_requests: usize,
     /// Its request line and headers, in lower case.
     pub(crate) head: String,
 }
 
-/// How an answer ends.
-pub(crate) enum Then {
-    /// The connection stays.
+/// What happens to the connection after a response.
+pub(crate) enum AfterReply {
+    /// The connection stays open.
     Keep,
-    /// The connection is closed in good order.
+    /// The connection is closed gracefully.
     Close,
     /// The connection is reset.
     Reset,
 }
 
-/// The origin; it ends with the test's process.
-pub(crate) struct Scripted {
+/// The scripted origin. It runs until the test process exits.
+pub(crate) struct ScriptedOrigin {
     url: String,
-    asked: Arc<Mutex<Vec<Asked>>>,
+    received: Arc<Mutex<Vec<ScriptedRequest>>>,
 }
 
-impl Scripted {
+impl ScriptedOrigin {
     /// Answers with what `script` writes.
     pub(crate) fn start(
-        script: impl Fn(&Asked, &mut TcpStream) -> std::io::Result<Then> + Send + Sync + 'static,
+        script: impl Fn(&ScriptedRequest, &mut TcpStream) -> std::io::Result<AfterReply>
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let asked: Arc<Mutex<Vec<Asked>>> = Arc::default();
+        let asked: Arc<Mutex<Vec<ScriptedRequest>>> = Arc::default();
         let (seen, script) = (asked.clone(), Arc::new(script));
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let (seen, script) = (seen.clone(), script.clone());
-                // A peer that hangs up is no fault of this origin's.
+                // Ignore errors: clients may disconnect at any time.
                 thread::spawn(move || drop(serve(stream, &seen, script.as_ref())));
             }
         });
-        Self { url, asked }
+        Self { url, received: asked }
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -59,17 +62,17 @@ impl Scripted {
 
     /// How many requests it got so far.
     pub(crate) fn requests(&self) -> usize {
-        self.asked.lock().unwrap().len()
+        self.received.lock().unwrap().len()
     }
 
-    /// What it was asked for `target` so far.
-    pub(crate) fn asked_for(&self, target: &str) -> Vec<Asked> {
-        let asked = self.asked.lock().unwrap();
+    /// Returns the requests for `target` so far.
+    pub(crate) fn requests_for(&self, target: &str) -> Vec<ScriptedRequest> {
+        let asked = self.received.lock().unwrap();
         asked.iter().filter(|asked| asked.target == target).cloned().collect()
     }
 }
 
-/// Writes slowly: a byte, then a pause, again and again.
+/// Writes one byte at a time, with a pause after each.
 pub(crate) fn trickle(out: &mut TcpStream, bytes: &[u8], pause: Duration) -> std::io::Result<()> {
     for byte in bytes {
         out.write_all(std::slice::from_ref(byte))?;
@@ -80,8 +83,8 @@ pub(crate) fn trickle(out: &mut TcpStream, bytes: &[u8], pause: Duration) -> std
 
 fn serve(
     stream: TcpStream,
-    seen: &Mutex<Vec<Asked>>,
-    script: &dyn Fn(&Asked, &mut TcpStream) -> std::io::Result<Then>,
+    requests: &Mutex<Vec<ScriptedRequest>>,
+    script: &dyn Fn(&ScriptedRequest, &mut TcpStream) -> std::io::Result<AfterReply>,
 ) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
@@ -99,21 +102,21 @@ fn serve(
             if let Some((first, last)) =
                 line.strip_prefix("range: bytes=").and_then(|range| range.split_once('-'))
             {
-                // The last so many bytes have no first one.
+                // A suffix range has no first byte.
                 let first = first.parse().ok();
                 range = first.map(|first| (first, last.parse().unwrap_or(usize::MAX)));
             }
         }
         let asked = {
-            let mut seen = seen.lock().unwrap();
+            let mut seen = requests.lock().unwrap();
             let before = seen.iter().filter(|asked| asked.target == target).count();
-            seen.push(Asked { target, range, before, head });
+            seen.push(ScriptedRequest { target, range, earlier_requests: before, head });
             seen.last().cloned().unwrap()
         };
         match script(&asked, &mut out)? {
-            Then::Keep => {}
-            Then::Close => return Ok(()),
-            Then::Reset => {
+            AfterReply::Keep => {}
+            AfterReply::Close => return Ok(()),
+            AfterReply::Reset => {
                 return socket2::SockRef::from(&out).set_linger(Some(Duration::ZERO));
             }
         }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use tempfile::TempDir;
 
-use super::{Cluster, Setup, Turn, turn};
+use super::{Cluster, ClusterSetup, Turn, turn};
 
 /// The default site of a shared cluster is not used; nothing listens on this port.
 const NO_ORIGIN: &str = "http://127.0.0.1:1";
@@ -35,7 +35,7 @@ pub(crate) fn share_cluster(nodes: usize) -> SharedCluster {
     let shared = SharedCluster { cluster, _turn: turn() };
     shared.cluster.get_or_init(|| {
         let folder = tempfile::tempdir().unwrap();
-        (Setup::new(folder.path(), NO_ORIGIN).members(1, nodes).start(), folder)
+        (ClusterSetup::new(folder.path(), NO_ORIGIN).members(1, nodes).start(), folder)
     });
     shared
 }

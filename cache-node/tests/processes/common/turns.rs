@@ -5,11 +5,12 @@
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
-/// Places on the machine. An ordinary test takes one.
-const PLACES: usize = 7;
-/// Places of a test that loads its cluster, or checks its time-outs.
-const WIDE_PLACES: usize = 3;
-/// Such tests at a time. Three loaded clusters starve one another on two slow cores.
+/// The machine's capacity, in slots. An ordinary test takes one.
+const SLOTS: usize = 7;
+/// The slots of a wide test: one that puts its cluster under load, or checks timeouts.
+const WIDE_SLOTS: usize = 3;
+/// The maximum number of concurrent wide tests. Three loaded clusters starve one another on two
+/// slow cores.
 const WIDE_TESTS_MAX: usize = 2;
 /// Ordinary tests yield the processor to wide ones, whose load arrives at a fixed rate.
 const NARROW_NICENESS: i32 = 5;
@@ -23,13 +24,13 @@ enum Width {
 
 /// Tests of one width, which start in the order of their tickets.
 #[derive(Clone, Copy)]
-struct Queue {
+struct TurnQueue {
     tickets: usize,
     admitted: usize,
     running: usize,
 }
 
-impl Queue {
+impl TurnQueue {
     /// Tests that run or wait.
     fn count_unfinished(self) -> usize {
         self.running + self.tickets - self.admitted
@@ -37,53 +38,55 @@ impl Queue {
 }
 
 /// Whether the first waiting test of that width may start.
-fn has_room([narrow, wide, whole]: [Queue; 3], width: Width) -> bool {
-    // Places are reserved for wide tests that wait, or narrow ones would take each place that is freed.
-    let reserved = wide.count_unfinished().min(WIDE_TESTS_MAX) * WIDE_PLACES;
+fn has_room([narrow, wide, whole]: [TurnQueue; 3], width: Width) -> bool {
+    // Reserve slots for waiting wide tests. Otherwise narrow tests would take every slot that is
+    // freed.
+    let reserved = wide.count_unfinished().min(WIDE_TESTS_MAX) * WIDE_SLOTS;
     whole.running == 0
         && match width {
-            Width::Narrow => narrow.running + reserved < PLACES,
+            Width::Narrow => narrow.running + reserved < SLOTS,
             Width::Wide => {
                 wide.running < WIDE_TESTS_MAX
-                    && narrow.running + (wide.running + 1) * WIDE_PLACES <= PLACES
+                    && narrow.running + (wide.running + 1) * WIDE_SLOTS <= SLOTS
             }
             Width::Whole => narrow.count_unfinished() + wide.count_unfinished() == 0,
         }
 }
 
 /// Indexed by [`Width`].
-static QUEUES: Mutex<[Queue; 3]> = Mutex::new([Queue { tickets: 0, admitted: 0, running: 0 }; 3]);
+static QUEUES: Mutex<[TurnQueue; 3]> =
+    Mutex::new([TurnQueue { tickets: 0, admitted: 0, running: 0 }; 3]);
 static CHANGED: Condvar = Condvar::new();
 
-/// The right to have a cluster, until it goes out of scope.
+/// A permit to run a cluster, held until it goes out of scope.
 pub(crate) struct Turn(Width);
 
 /// Waits until few enough other tests of this program have clusters.
 pub(crate) fn turn() -> Turn {
     // Linux applies this to the calling thread, and to the threads and processes that it starts.
     rustix::process::nice(NARROW_NICENESS).unwrap();
-    take_turn(Width::Narrow)
+    acquire_turn(Width::Narrow)
 }
 
 /// Like [`turn`], for a test that loads its cluster, or checks its time-outs.
 pub(crate) fn wide_turn() -> Turn {
-    take_turn(Width::Wide)
+    acquire_turn(Width::Wide)
 }
 
 /// Waits until no other test has a cluster or waits for one, for a test that needs the whole machine.
 pub(crate) fn whole_turn() -> Turn {
-    take_turn(Width::Whole)
+    acquire_turn(Width::Whole)
 }
 
-fn take_turn(width: Width) -> Turn {
-    let own = width as usize;
+fn acquire_turn(width: Width) -> Turn {
+    let index = width as usize;
     let mut queues = QUEUES.lock().unwrap_or_else(PoisonError::into_inner);
-    let ticket = queues[own].tickets;
-    queues[own].tickets += 1;
-    let waits = |all: &mut [Queue; 3]| all[own].admitted < ticket || !has_room(*all, width);
+    let ticket = queues[index].tickets;
+    queues[index].tickets += 1;
+    let waits = |all: &mut [TurnQueue; 3]| all[index].admitted < ticket || !has_room(*all, width);
     let mut queues = CHANGED.wait_while(queues, waits).unwrap_or_else(PoisonError::into_inner);
-    queues[own].admitted += 1;
-    queues[own].running += 1;
+    queues[index].admitted += 1;
+    queues[index].running += 1;
     CHANGED.notify_all();
     Turn(width)
 }

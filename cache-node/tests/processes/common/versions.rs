@@ -1,5 +1,5 @@
-//! An origin whose every response says which version it is of, so that a test can tell an old one
-//! from a new one. All paths change together.
+//! An origin whose responses state their version, so that a test can distinguish old content from
+//! new. All paths change together.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
@@ -15,28 +15,28 @@ const PIECES: usize = 20;
 const PIECE_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
-struct Counts {
+struct VersionCounters {
     version: AtomicU64,
     bodies: AtomicU64,
     not_modified: AtomicU64,
 }
 
-/// The origin; it ends with the test's process.
-pub(crate) struct Versions {
+/// The versioned origin. It runs until the test process exits.
+pub(crate) struct VersionedOrigin {
     url: String,
-    counts: Arc<Counts>,
+    counts: Arc<VersionCounters>,
 }
 
-impl Versions {
+impl VersionedOrigin {
     pub(crate) fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let counts = Arc::new(Counts::default());
+        let counts = Arc::new(VersionCounters::default());
         let shared = counts.clone();
         thread::spawn(move || {
             for stream in listener.incoming().map_while(Result::ok) {
                 let counts = shared.clone();
-                // A peer that hangs up is no fault of this origin's.
+                // Ignore errors: clients may disconnect at any time.
                 thread::spawn(move || drop(serve(stream, &counts)));
             }
         });
@@ -47,7 +47,7 @@ impl Versions {
         &self.url
     }
 
-    /// Everything changes; the version from now on.
+    /// Changes the content of all paths, and returns the new version.
     pub(crate) fn change(&self) -> u64 {
         self.counts.version.fetch_add(1, Ordering::SeqCst) + 1
     }
@@ -57,43 +57,43 @@ impl Versions {
         self.counts.bodies.load(Ordering::SeqCst)
     }
 
-    /// Responses `304` so far.
+    /// The number of 304 responses so far.
     pub(crate) fn not_modified(&self) -> u64 {
         self.counts.not_modified.load(Ordering::SeqCst)
     }
 }
 
-/// The version that a response is of.
-pub(crate) fn version_of(body: &[u8]) -> u64 {
+/// Reads the version from a response body.
+pub(crate) fn parse_version(body: &[u8]) -> u64 {
     assert_eq!(body.len(), BODY_BYTES, "a body is short");
     let text = String::from_utf8_lossy(&body[..20]);
     text.trim().parse().unwrap()
 }
 
-fn serve(stream: TcpStream, counts: &Counts) -> std::io::Result<()> {
+fn serve(stream: TcpStream, counts: &VersionCounters) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let mut lines = BufReader::new(stream.try_clone()?).lines();
     let mut out = stream;
     while let Some(first) = lines.next().transpose()? {
         let target = first.split(' ').nth(1).unwrap_or("/").to_owned();
-        let mut known = String::new();
+        let mut if_none_match = String::new();
         for line in lines.by_ref() {
             let line = line?;
             if line.is_empty() {
                 break;
             }
             if let Some(tag) = line.to_ascii_lowercase().strip_prefix("if-none-match:") {
-                known = tag.trim().to_owned();
+                if_none_match = tag.trim().to_owned();
             }
         }
-        answer(&mut out, counts, (&target, &known))?;
+        answer(&mut out, counts, (&target, &if_none_match))?;
     }
     Ok(())
 }
 
 fn answer(
     out: &mut TcpStream,
-    counts: &Counts,
+    counts: &VersionCounters,
     (target, known): (&str, &str),
 ) -> std::io::Result<()> {
     let version = counts.version.load(Ordering::SeqCst);

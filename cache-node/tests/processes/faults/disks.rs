@@ -1,8 +1,8 @@
-//! Disks that fill up under load.
+//! Tests disks that fill up under load.
 //!
-//! A super-node may not acknowledge what it cannot keep; the others go on, and once there is room it is
-//! part of the tier again. A node cuts no response, says that it stores nothing, and goes on storing
-//! once there is room.
+//! A super-node must not acknowledge what it cannot persist. The others continue, and it rejoins
+//! the tier once there is free space. A node truncates no response, reports that it stores nothing,
+//! and resumes storing once there is free space.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use super::lab::is_root;
-use super::load::{Load, Plan, loadtest};
-use crate::common::{Cluster, Origin, Process, Setup, shoal, until, wide_turn};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, shoal, until, wide_turn};
 
-/// Room for a super-node's start and a few seconds of its work, and less than it sets aside for its
-/// log: with room set aside it would go on for minutes on a full disk.
+/// Enough for a super-node to start and work for a few seconds, but less than it preallocates for
+/// its log. With preallocated space, it would run for minutes on a full disk.
 const SUPER_DISK_SIZE: &str = "16m";
 /// Room for a node's catalog and some bodies.
 const NODE_DISK_SIZE: &str = "160m";
@@ -24,15 +24,16 @@ const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
 const BEFORE_FULL: Duration = Duration::from_secs(3);
 const FULL: Duration = Duration::from_secs(10);
 
-/// A small file system over a folder, seen only by who is started on it. It ends with this.
-struct SmallDisk {
+/// A small file system mounted over a folder, visible only to commands wrapped by
+/// [`Self::wrap_command`]. It is unmounted on drop.
+struct TmpfsDisk {
     holder: Process,
     folder: PathBuf,
 }
 
-impl SmallDisk {
-    /// Mounts it over `folder`, with what is in there copied onto it.
-    fn over(folder: &Path, size: &str, log: &Path) -> Self {
+impl TmpfsDisk {
+    /// Mounts the file system over `folder`, and copies the folder's content onto it.
+    fn mount(folder: &Path, size: &str, log: &Path) -> Self {
         let script = "cp -a \"$1\" \"$1.kept\" && mount -t tmpfs -o size=\"$2\" shoal-test \"$1\" \
                       && cp -a \"$1.kept/.\" \"$1/\" && echo mounted && exec sleep 600";
         let mut command = Command::new("unshare");
@@ -42,63 +43,63 @@ impl SmallDisk {
         Self { holder, folder: folder.to_owned() }
     }
 
-    /// A command that sees it.
-    fn on(&self, command: &Command) -> Command {
+    /// Wraps a command so that it runs in the mount namespace of this file system.
+    fn wrap_command(&self, command: &Command) -> Command {
         let mut inside = Command::new("nsenter");
         inside.args(["--mount", "--target", &self.holder.pid().to_string()]);
         inside.arg(command.get_program()).args(command.get_args());
         inside
     }
 
-    /// Takes everything that is left, until the guard goes out of scope.
-    fn fill(&self) -> Filler {
-        // What a process sees is open to root here.
+    /// Fills all free space until the guard goes out of scope.
+    fn fill(&self) -> FillerFile {
+        // Root can reach another process's mounts through `/proc`.
         let root = Path::new("/proc").join(self.holder.pid().to_string()).join("root");
         let path = root.join(self.folder.strip_prefix("/").unwrap()).join("filler");
-        let filler = Filler(path);
+        let filler = FillerFile(path);
         filler.top_up();
         filler
     }
 }
 
-struct Filler(PathBuf);
+struct FillerFile(PathBuf);
 
-impl Filler {
-    /// Takes what has become free since.
+impl FillerFile {
+    /// Fills the space that has become free since the last call.
     fn top_up(&self) {
         let mut file = File::options().create(true).append(true).open(&self.0).unwrap();
-        // Ends when the disk is full, which is what is wanted; small writes take the last of it.
+        // Write until the disk is full. The small writes take the last free bytes.
         for bytes in [64 * 1024, 512] {
             while file.write_all(&vec![0xa5; bytes]).is_ok() {}
         }
     }
 }
 
-impl Drop for Filler {
+impl Drop for FillerFile {
     fn drop(&mut self) {
         fs::remove_file(&self.0).unwrap();
     }
 }
 
 #[test]
-fn a_super_node_with_a_full_disk_costs_nothing() {
+fn a_super_node_with_a_full_disk_fails_no_request() {
     if !is_root() {
         return;
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 2).start();
     let victim = "super-2";
     cluster.stop_member(victim);
     let config = cluster.config_file(victim);
     let data = config.with_file_name("data");
-    let disk = SmallDisk::over(&data, SUPER_DISK_SIZE, &folder.path().join("disk.log"));
+    let disk = TmpfsDisk::mount(&data, SUPER_DISK_SIZE, &folder.path().join("disk.log"));
     let node = shoal(&["node", "--config", config.to_str().unwrap()]);
-    let start = |log: &str| Process::start(&mut disk.on(&node), &folder.path().join(log));
+    let start = |log: &str| Process::start(&mut disk.wrap_command(&node), &folder.path().join(log));
     let mut process = start("victim.log");
     cluster.until_ready(victim);
-    let load = Load::start(Plan {
+    let load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &[cluster.edge_url(0), cluster.edge_url(1)],
         origin: origin.url(),
@@ -107,16 +108,16 @@ fn a_super_node_with_a_full_disk_costs_nothing() {
     });
     std::thread::sleep(BEFORE_FULL);
     let filler = disk.fill();
-    until("the full disk is told", SETTLE_DEADLINE, || {
-        process.last_words().contains("No space left").then_some(())
+    until("the full disk is logged", SETTLE_DEADLINE, || {
+        process.log_tail().contains("No space left").then_some(())
     });
     std::thread::sleep(FULL);
     drop(filler);
-    // The process goes on, and starts its super-node anew on that disk.
+    // The process keeps running, and restarts its super-node on the same disk.
     cluster.until_ready(victim);
-    assert!(!process.has_ended(), "{}", process.last_words());
-    load.passes();
-    // So does an operator who restarts it.
+    assert!(!process.has_ended(), "{}", process.log_tail());
+    load.assert_passes();
+    // The super-node also starts on that disk after a restart of the process.
     process.terminate();
     process.wait(SETTLE_DEADLINE);
     let again = start("victim-again.log");
@@ -124,14 +125,14 @@ fn a_super_node_with_a_full_disk_costs_nothing() {
     drop(again);
 }
 
-/// Responses at a time.
+/// The number of concurrent responses.
 const CLIENTS: usize = 12;
 /// More than a node holds of an object in memory.
 const LARGE: usize = 9_000_000;
 const SMALL: usize = 1 << 20;
 
-/// Gets `name` of that length from node `node`, and tells `begun` of the first bytes; the
-/// `Cache-Status`.
+/// Downloads and verifies `target` from a node, and increments `begun` when the first bytes arrive.
+/// Returns the `Cache-Status`.
 fn download(
     (cluster, origin): (&Cluster, &Origin),
     node: usize,
@@ -152,7 +153,7 @@ fn download(
 }
 
 #[test]
-fn a_full_disk_cuts_no_response() {
+fn a_full_disk_truncates_no_response() {
     if !is_root() {
         return;
     }
@@ -160,18 +161,19 @@ fn a_full_disk_cuts_no_response() {
     let folder = tempfile::tempdir().unwrap();
     // Slow enough for the disk to fill up meanwhile.
     let origin = Origin::start(&["--rate", "2MiB"]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let victim = "node-0";
     cluster.stop_member(victim);
     let config = cluster.config_file(victim);
     let data = config.with_file_name("data");
-    let disk = SmallDisk::over(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
+    let disk = TmpfsDisk::mount(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
     let node = shoal(&["node", "--config", config.to_str().unwrap()]);
-    let _node = Process::start(&mut disk.on(&node), &folder.path().join("victim.log"));
+    let _node = Process::start(&mut disk.wrap_command(&node), &folder.path().join("victim.log"));
     cluster.until_ready(victim);
     let both = (&cluster, &origin);
 
-    // It fills up while responses are under way, here and on a node that follows.
+    // The disk fills up while responses are in progress, on this node and on a node that follows
+    // its fills.
     let begun = AtomicUsize::new(0);
     let filler = std::thread::scope(|scope| {
         for client in 0..CLIENTS {
@@ -184,7 +186,7 @@ fn a_full_disk_cuts_no_response() {
         });
         disk.fill()
     });
-    // The node evicts what it has to make room, and others take that too.
+    // The node evicts its objects to make room, and the filler file takes that space too.
     let mut before = 0;
     until("the node has nothing left to evict, and reports it", SETTLE_DEADLINE, || {
         filler.top_up();
@@ -194,13 +196,13 @@ fn a_full_disk_cuts_no_response() {
         (is_zero("shoal_store_objects") && is_zero("shoal_store_writable")).then_some(())
     });
     filler.top_up();
-    until("its readiness says so too", SETTLE_DEADLINE, || {
+    until("its readiness reports it too", SETTLE_DEADLINE, || {
         let (status, reason) = cluster.readiness(victim)?;
         (status == 200 && reason.contains("stores nothing")).then_some(())
     });
     for (client, length) in (0..CLIENTS).zip([SMALL, 100, LARGE].into_iter().cycle()) {
-        let told = download(both, 0, &format!("/o/{length}/full-{client}"), &begun);
-        assert!(!told.contains("stored"), "{told}");
+        let cache_status = download(both, 0, &format!("/o/{length}/full-{client}"), &begun);
+        assert!(!cache_status.contains("stored"), "{cache_status}");
     }
 
     drop(filler);
@@ -224,7 +226,7 @@ fn a_node_starts_on_a_full_disk() {
     let _turn = crate::common::turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 1).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let (victim, both, begun) = ("node-0", (&cluster, &origin), AtomicUsize::new(0));
     let stored = 6;
     for number in 0..stored {
@@ -236,12 +238,12 @@ fn a_node_starts_on_a_full_disk() {
     cluster.kill(victim);
     let config = cluster.config_file(victim);
     let data = config.with_file_name("data");
-    let disk = SmallDisk::over(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
+    let disk = TmpfsDisk::mount(&data, NODE_DISK_SIZE, &folder.path().join("disk.log"));
     let _filler = disk.fill();
     let node = shoal(&["node", "--config", config.to_str().unwrap()]);
-    let mut node = Process::start(&mut disk.on(&node), &folder.path().join("victim.log"));
+    let mut node = Process::start(&mut disk.wrap_command(&node), &folder.path().join("victim.log"));
     until("the node is ready", SETTLE_DEADLINE, || {
-        assert!(!node.has_ended(), "{}", node.last_words());
+        assert!(!node.has_ended(), "{}", node.log_tail());
         cluster.readiness(victim).filter(|(status, _)| *status == 200)
     });
     let newest = download(both, 0, &format!("/o/{LARGE}/before-{}", stored - 1), &begun);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use super::lab::{Lab, is_root};
+use super::lab::{NamespaceLab, is_root};
 use crate::common::{Process, run, shoal, turn, until};
 use crate::origin_tls::write_certificate;
 
@@ -21,7 +21,7 @@ fn command(words: &[&str]) -> Command {
 }
 
 /// Starts nginx and tinyproxy in the proxy's namespace.
-fn start_servers(lab: &Lab, folder: &Path) -> [Process; 2] {
+fn start_servers(lab: &NamespaceLab, folder: &Path) -> [Process; 2] {
     let at = folder.display();
     let address = command(&["ip", "address", "add", ORIGIN, "dev", "lo"]);
     assert_eq!(run(&mut lab.on("proxy", &address)).code, Some(0));
@@ -61,7 +61,7 @@ fn origins_are_reached_through_a_proxy() {
         return;
     }
     let _turn = turn();
-    let (lab, folder) = (Lab::new(&["node", "proxy"]), tempfile::tempdir().unwrap());
+    let (lab, folder) = (NamespaceLab::new(&["node", "proxy"]), tempfile::tempdir().unwrap());
     let (folder, data) = (folder.path(), folder.path().join("data"));
     let _servers = start_servers(&lab, folder);
     let (plain, secure) = (format!("http://{ORIGIN}"), format!("https://{ORIGIN}"));

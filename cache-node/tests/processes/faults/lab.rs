@@ -1,6 +1,6 @@
-//! Hosts of our own: one network namespace each, all on one bridge in a namespace of its own, so
-//! that nothing of the machine's network is touched. A line is cut by making the sender believe in
-//! a wrong hardware address: what it sends is lost in silence, and the other direction goes on.
+//! Simulated hosts: one network namespace each, all on one bridge in a separate namespace, so that
+//! the machine's own network is untouched. To cut a link, the sender is given a wrong MAC address
+//! for the receiver. Its packets are then dropped silently, and the other direction still works.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,17 +11,17 @@ use std::time::Duration;
 use serde_json::Value;
 use toml::Table;
 
-use super::load::{Load, Plan, loadtest};
-use crate::common::{Finished, Process, Setup, binary, run, shoal, until};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
+use crate::common::{ClusterSetup, FinishedCommand, Process, binary, run, shoal, until};
 
-/// For a member to be ready, cold, with others busy.
+/// The deadline for a member to be ready after a cold start on a busy machine.
 const READY_DEADLINE: Duration = Duration::from_secs(90);
 const ORIGIN_PORT: u16 = 7000;
 const EDGE_PORT: u16 = 8080;
 const CLUSTER_PORT: u16 = 7400;
 const ADMIN_PORT: u16 = 9400;
-/// Nobody has this address.
-const NOBODY: &str = "02:00:00:00:00:01";
+/// A MAC address that no host has.
+const UNUSED_MAC: &str = "02:00:00:00:00:01";
 
 static LABS: AtomicU32 = AtomicU32::new(0);
 
@@ -34,13 +34,13 @@ pub(super) fn is_root() -> bool {
     root
 }
 
-/// Namespaces, gone when this goes out of scope.
-pub(super) struct Lab {
+/// The hosts' namespaces. They are deleted on drop.
+pub(super) struct NamespaceLab {
     prefix: String,
     hosts: Vec<String>,
 }
 
-impl Lab {
+impl NamespaceLab {
     pub(super) fn new(hosts: &[&str]) -> Self {
         let number = LABS.fetch_add(1, Ordering::Relaxed);
         let prefix = format!("shoal{}x{number}", std::process::id());
@@ -50,7 +50,7 @@ impl Lab {
         ip(&["-n", &hub, "link", "add", "bridge", "type", "bridge"]);
         ip(&["-n", &hub, "link", "set", "bridge", "up"]);
         for (i, host) in lab.hosts.iter().enumerate() {
-            let (space, port) = (lab.space(host), format!("port{i}"));
+            let (space, port) = (lab.namespace(host), format!("port{i}"));
             ip(&["netns", "add", &space]);
             let pair = ["type", "veth", "peer", "name", "eth0", "netns", &space];
             ip(&[&["-n", &hub, "link", "add", &port][..], &pair].concat());
@@ -63,7 +63,7 @@ impl Lab {
         lab
     }
 
-    fn space(&self, host: &str) -> String {
+    fn namespace(&self, host: &str) -> String {
         format!("{}-{host}", self.prefix)
     }
 
@@ -75,7 +75,7 @@ impl Lab {
     /// A command that runs `command` on that host.
     pub(super) fn on(&self, host: &str, command: &Command) -> Command {
         let mut inside = Command::new("ip");
-        inside.args(["netns", "exec", &self.space(host)]);
+        inside.args(["netns", "exec", &self.namespace(host)]);
         inside.arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {
@@ -86,26 +86,29 @@ impl Lab {
         inside
     }
 
-    /// What `from` sends to `to` is lost.
+    /// Drops the packets from `from` to `to`.
     pub(super) fn cut(&self, from: &str, to: &str) {
-        self.neighbour(&["replace", &self.address(to), "lladdr", NOBODY, "nud", "permanent"], from);
+        self.neighbour(
+            &["replace", &self.address(to), "lladdr", UNUSED_MAC, "nud", "permanent"],
+            from,
+        );
     }
 
-    /// What `from` sends to `to` arrives again.
+    /// Restores the link from `from` to `to`.
     pub(super) fn heal(&self, from: &str, to: &str) {
         self.neighbour(&["delete", &self.address(to)], from);
     }
 
     fn neighbour(&self, what: &[&str], host: &str) {
         let (verb, rest) = what.split_at(1);
-        let space = self.space(host);
+        let space = self.namespace(host);
         ip(&[&["-n", &space, "neighbour"][..], verb, rest, &["dev", "eth0"]].concat());
     }
 }
 
-impl Drop for Lab {
+impl Drop for NamespaceLab {
     fn drop(&mut self) {
-        let hosts = self.hosts.iter().map(|host| self.space(host));
+        let hosts = self.hosts.iter().map(|host| self.namespace(host));
         for space in hosts.chain([format!("{}-hub", self.prefix)]) {
             let gone = Command::new("ip").args(["netns", "delete", &space]).status();
             if !gone.is_ok_and(|status| status.success()) {
@@ -116,41 +119,41 @@ impl Drop for Lab {
 }
 
 fn ip(arguments: &[&str]) {
-    let Finished { code, errors, .. } = run(Command::new("ip").args(arguments));
+    let FinishedCommand { code, errors, .. } = run(Command::new("ip").args(arguments));
     assert_eq!(code, Some(0), "ip {}: {errors}", arguments.join(" "));
 }
 
-/// The host of clients and origin; those of the members have the members' names.
+/// The host of the clients and the origin. The other hosts are named after their members.
 pub(super) const CLIENTS: &str = "clients";
 
-/// A cluster with one member a host.
-pub(super) struct Spread {
+/// A cluster with one member per host.
+pub(super) struct LabCluster {
     members: Vec<(String, Process)>,
     _origin: Process,
-    pub(super) lab: Lab,
+    pub(super) lab: NamespaceLab,
     folder: PathBuf,
 }
 
-impl Drop for Spread {
+impl Drop for LabCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (name, process) in &self.members {
-                println!("{name} said:\n{}", process.last_words());
+                println!("log of {name}:\n{}", process.log_tail());
             }
         }
     }
 }
 
-impl Spread {
+impl LabCluster {
     /// Three super-nodes and `nodes` nodes. `shoal up` makes certificates and configurations, which
     /// then get the hosts' addresses.
     pub(super) fn start(folder: &Path, nodes: usize) -> Self {
         let supers = (0..3).map(|i| format!("super-{i}"));
         let names: Vec<_> = supers.chain((0..nodes).map(|i| format!("node-{i}"))).collect();
         let hosts: Vec<_> = names.iter().map(String::as_str).chain([CLIENTS]).collect();
-        let lab = Lab::new(&hosts);
+        let lab = NamespaceLab::new(&hosts);
         let origin_url = format!("http://{}:{ORIGIN_PORT}", lab.address(CLIENTS));
-        let setup = Setup::new(folder, &origin_url).members(3, nodes);
+        let setup = ClusterSetup::new(folder, &origin_url).members(3, nodes);
         assert!(setup.start().stop().success());
         let mut origin = Command::new(binary("shoal-loadtest"));
         origin.args(["origin", "--json", "--listen"]);
@@ -158,15 +161,15 @@ impl Spread {
         let log = folder.join("origin.log");
         let mut origin = Process::start(&mut lab.on(CLIENTS, &origin), &log);
         origin.first_line(READY_DEADLINE);
-        let mut spread =
+        let mut cluster =
             Self { members: Vec::new(), _origin: origin, lab, folder: folder.to_owned() };
         for name in &names {
-            spread.rewrite(name);
-            let process = spread.run(name);
-            spread.members.push((name.clone(), process));
+            cluster.reconfigure(name);
+            let process = cluster.run(name);
+            cluster.members.push((name.clone(), process));
         }
-        names.iter().for_each(|name| spread.ready(name));
-        spread
+        names.iter().for_each(|name| cluster.await_ready(name));
+        cluster
     }
 
     fn member_folder(&self, name: &str) -> PathBuf {
@@ -174,7 +177,7 @@ impl Spread {
     }
 
     /// Gives a member its host's addresses, and an empty data directory.
-    fn rewrite(&self, name: &str) {
+    fn reconfigure(&self, name: &str) {
         let folder = self.member_folder(name);
         fs::remove_dir_all(folder.join("data")).unwrap();
         let path = folder.join("config.toml");
@@ -203,16 +206,16 @@ impl Spread {
         Process::start(&mut self.lab.on(name, &command), &log)
     }
 
-    fn ready(&self, name: &str) {
+    fn await_ready(&self, name: &str) {
         until(&format!("{name} is ready"), READY_DEADLINE, || {
-            (self.sees(name, "state", &"up".into())? == self.members.len()
-                && self.sees(name, "voter", &true.into())? == 3)
+            (self.count_members_with(name, "state", &"up".into())? == self.members.len()
+                && self.count_members_with(name, "voter", &true.into())? == 3)
                 .then_some(())
         });
     }
 
-    /// How many members have that in that member's view.
-    pub(super) fn sees(&self, name: &str, key: &str, value: &Value) -> Option<usize> {
+    /// Counts the members whose `key` has that value in the status of member `name`.
+    pub(super) fn count_members_with(&self, name: &str, key: &str, value: &Value) -> Option<usize> {
         let status = self.status(name)?;
         Some(status["members"].as_array()?.iter().filter(|member| member[key] == *value).count())
     }
@@ -222,7 +225,7 @@ impl Spread {
         self.members.len()
     }
 
-    /// `shoal status --json` of that member, asked from the clients' host.
+    /// Runs `shoal status --json` against that member from the clients' host.
     pub(super) fn status(&self, name: &str) -> Option<Value> {
         let admin = format!("http://{}:{ADMIN_PORT}", self.lab.address(name));
         let command = shoal(&["status", "--json", "--admin", &admin]);
@@ -237,11 +240,11 @@ impl Spread {
     }
 
     /// Starts a load on all nodes from the clients' host.
-    pub(super) fn load(&self, origin_ratio: &str) -> Load {
+    pub(super) fn load(&self, origin_ratio: &str) -> RunningLoad {
         let nodes = self.members.iter().filter(|(name, _)| name.starts_with("node-"));
         let edge = |name: &str| format!("http://{}:{EDGE_PORT}", self.lab.address(name));
         let edges: Vec<_> = nodes.map(|(name, _)| edge(name)).collect();
-        Load::start(Plan {
+        RunningLoad::start(FaultLoadPlan {
             command: self.lab.on(CLIENTS, &loadtest()),
             edges: &edges.iter().map(String::as_str).collect::<Vec<_>>(),
             origin: &format!("http://{}:{ORIGIN_PORT}", self.lab.address(CLIENTS)),

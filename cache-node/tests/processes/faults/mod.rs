@@ -1,8 +1,8 @@
-//! Losses under load: members killed, paused and restarted, lines cut in one or both directions,
-//! disks that fill up. Whatever is lost, no client's request fails and no byte is wrong.
+//! Tests faults under load: members are killed, paused and restarted, links are cut in one or both
+//! directions, and disks fill up. No client request may fail, and no byte may be wrong.
 //!
-//! Cut lines need network namespaces, and a full disk a small file system: both are made by the
-//! tests themselves, which takes root. Without it those tests are skipped.
+//! Cutting links needs network namespaces, and a full disk needs a small file system. The tests
+//! create both, which requires root; without root they are skipped.
 
 mod disks;
 mod egress;

@@ -1,14 +1,14 @@
-//! The whole tier killed and brought back while clients go on reading: nodes find one another
-//! without it, the origin is asked for each new object's bytes once, and afterwards the index knows
-//! what happened meanwhile.
+//! Kills and restarts the whole tier while clients keep reading. Nodes find one another without the
+//! tier, the origin sends each new object once, and afterwards the index learns what happened in
+//! the meantime.
 
 use std::time::Duration;
 
-use crate::common::{Cluster, Origin, Process, Setup, shoal, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, shoal, until, wide_turn};
 
-use super::load::{Load, Plan, loadtest};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 
-/// For a session lease to run out, and for a tier to be one again.
+/// The deadline for a session lease to expire, and for the tier to form again.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
 const SUPERS: [&str; 3] = ["super-0", "super-1", "super-2"];
 const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
@@ -20,9 +20,9 @@ fn until_mode(cluster: &Cluster, nodes: &[&str], mode: &str) {
     });
 }
 
-/// The same objects at the same moment from every node; each body whole.
-fn ask_everywhere(cluster: &Cluster, targets: &[String]) {
-    let asked = NODES.iter().enumerate().map(|(i, _)| {
+/// Requests the same objects from all nodes concurrently, and checks that each body is complete.
+fn get_from_all_nodes(cluster: &Cluster, targets: &[String]) {
+    let threads = NODES.iter().enumerate().map(|(i, _)| {
         let (mut client, targets) = (cluster.edge(i), targets.to_vec());
         std::thread::spawn(move || {
             for target in &targets {
@@ -35,7 +35,7 @@ fn ask_everywhere(cluster: &Cluster, targets: &[String]) {
             }
         })
     });
-    let asked: Vec<_> = asked.collect();
+    let asked: Vec<_> = threads.collect();
     asked.into_iter().for_each(|thread| thread.join().unwrap());
 }
 
@@ -50,7 +50,7 @@ fn length(target: &str) -> usize {
 }
 
 /// Fails unless the origin sent each object's bytes exactly once.
-fn sent_once(origin: &Origin, targets: &[String]) {
+fn assert_sent_once(origin: &Origin, targets: &[String]) {
     for target in targets {
         assert_eq!(origin.bytes_for(target), length(target) as u64, "{target}");
     }
@@ -71,11 +71,11 @@ fn the_tier_is_lost_and_comes_back_under_load() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     until_mode(&cluster, &NODES, "super-node");
     let (before, during) = (targets("before"), targets("during"));
-    ask_everywhere(&cluster, &before);
-    let mut load = Load::start(Plan {
+    get_from_all_nodes(&cluster, &before);
+    let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &[cluster.edge_url(0), cluster.edge_url(1), cluster.edge_url(2)],
         origin: origin.url(),
@@ -88,27 +88,29 @@ fn the_tier_is_lost_and_comes_back_under_load() {
     let status = cluster.status("node-0");
     assert_eq!(status["mode"]["name"], "pure", "{status}");
 
-    // What was there is served, what is new is fetched once, asked for at once or one by one.
-    ask_everywhere(&cluster, &before);
-    ask_everywhere(&cluster, &during);
-    ask_everywhere(&cluster, &during);
-    sent_once(&origin, &before);
-    sent_once(&origin, &during);
+    // Stored objects are served, and new ones are fetched once, for concurrent and for sequential
+    // requests.
+    get_from_all_nodes(&cluster, &before);
+    get_from_all_nodes(&cluster, &during);
+    get_from_all_nodes(&cluster, &during);
+    assert_sent_once(&origin, &before);
+    assert_sent_once(&origin, &during);
     let alone = targets("alone");
     for target in &alone {
         assert_eq!(cluster.edge(0).get(target).unwrap().body.len(), length(target));
     }
-    load.still_runs();
+    load.assert_running();
 
     let _revived = start_all(&cluster, folder.path());
     until_mode(&cluster, &NODES, "super-node");
-    load.passes();
-    // The index knows what one node filled without it: the others need no origin.
+    load.assert_passes();
+    // The index has learned what one node filled during the outage, so the other nodes do not need
+    // the origin.
     let requests = || alone.iter().map(|target| origin.requests_for(target)).sum::<u64>();
-    let asked = requests();
-    ask_everywhere(&cluster, &alone);
-    assert_eq!(requests(), asked, "the origin was asked for what a node had");
-    sent_once(&origin, &alone);
+    let before_requests = requests();
+    get_from_all_nodes(&cluster, &alone);
+    assert_eq!(requests(), before_requests, "the origin got a request for a cached object");
+    assert_sent_once(&origin, &alone);
     assert!(cluster.metric("node-0", "shoal_mode_changes_total") >= 3.0);
 }
 
@@ -117,7 +119,7 @@ fn an_invalidation_without_the_tier_reaches_it_later() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(1, 2).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     until_mode(&cluster, &NODES[..2], "hybrid");
     let target = "/o/5000/changed";
     for node in 0..2 {
@@ -132,7 +134,7 @@ fn an_invalidation_without_the_tier_reaches_it_later() {
 
     let _revived = cluster.revive("super-0");
     until_mode(&cluster, &NODES[..2], "hybrid");
-    // A purge works again: the other node has to fetch it anew.
+    // The invalidation is now applied as a purge, so the other node has to fetch the object again.
     until("the other node's copy is purged", SETTLE_DEADLINE, || {
         assert_eq!(cluster.edge(1).get(target).unwrap().body.len(), 5_000);
         (origin.bytes_for(target) == after + 5_000).then_some(())

@@ -1,8 +1,8 @@
-//! Lines cut between hosts, in both directions and in one, under load from everywhere.
+//! Cuts links between hosts, in one or both directions, while all nodes are under load.
 
 use std::time::Duration;
 
-use super::lab::{Spread, is_root};
+use super::lab::{LabCluster, is_root};
 use crate::common::{until, wide_turn};
 
 /// Longer than an election and than a session lease.
@@ -15,33 +15,33 @@ fn others(name: &str) -> Vec<&'static str> {
     SUPERS.into_iter().filter(|other| *other != name).collect()
 }
 
-/// The one leader that all super-nodes name.
-fn agreed(spread: &Spread) -> Option<(String, u64)> {
-    let mut named = SUPERS.iter().map(|name| spread.leader(name)).collect::<Option<Vec<_>>>()?;
+/// Returns the leader and term if all super-nodes agree on them.
+fn agreed_leader(cluster: &LabCluster) -> Option<(String, u64)> {
+    let mut named = SUPERS.iter().map(|name| cluster.leader(name)).collect::<Option<Vec<_>>>()?;
     named.dedup();
     (named.len() == 1).then(|| named.remove(0))
 }
 
-type Cut = (String, String);
+type CutLink = (String, String);
 
-/// Cuts lines for a while under load, and sees all agree in the end.
-fn survives(spread: &Spread, origin_ratio: &str, cuts: impl Fn(&str) -> Vec<Cut>) {
-    let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed(spread));
+/// Cuts links for a while under load, and checks that all super-nodes agree on a leader afterwards.
+fn assert_survives(cluster: &LabCluster, origin_ratio: &str, cuts: impl Fn(&str) -> Vec<CutLink>) {
+    let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed_leader(cluster));
     let cuts = cuts(&leader);
-    let load = spread.load(origin_ratio);
+    let load = cluster.load(origin_ratio);
     std::thread::sleep(BEFORE_CUT);
-    cuts.iter().for_each(|(from, to)| spread.lab.cut(from, to));
+    cuts.iter().for_each(|(from, to)| cluster.lab.cut(from, to));
     std::thread::sleep(CUT);
-    cuts.iter().for_each(|(from, to)| spread.lab.heal(from, to));
-    let (_, last) = until("all agree again", SETTLE_DEADLINE, || agreed(spread));
+    cuts.iter().for_each(|(from, to)| cluster.lab.heal(from, to));
+    let (_, last) = until("all agree again", SETTLE_DEADLINE, || agreed_leader(cluster));
     assert!(last >= term, "the term went back from {term} to {last}");
-    load.passes();
+    load.assert_passes();
 }
 
-/// Everything that goes from some to others.
-fn lines<'a>(from: &[&'a str], to: &[&'a str]) -> Vec<Cut> {
-    let line = |from: &'a str, to: &'a str| (from.to_owned(), to.to_owned());
-    from.iter().flat_map(|from| to.iter().map(move |to| line(from, to))).collect()
+/// Lists the links from each host in `from` to each host in `to`.
+fn links<'a>(from: &[&'a str], to: &[&'a str]) -> Vec<CutLink> {
+    let link = |from: &'a str, to: &'a str| (from.to_owned(), to.to_owned());
+    from.iter().flat_map(|from| to.iter().map(move |to| link(from, to))).collect()
 }
 
 #[test]
@@ -51,9 +51,9 @@ fn a_leader_without_its_followers_is_replaced() {
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let spread = Spread::start(folder.path(), 2);
-    survives(&spread, "1.1", |leader| {
-        [lines(&[leader], &others(leader)), lines(&others(leader), &[leader])].concat()
+    let cluster = LabCluster::start(folder.path(), 2);
+    assert_survives(&cluster, "1.1", |leader| {
+        [links(&[leader], &others(leader)), links(&others(leader), &[leader])].concat()
     });
 }
 
@@ -64,36 +64,38 @@ fn a_leader_is_replaced_when_one_direction_is_lost() {
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let spread = Spread::start(folder.path(), 2);
-    survives(&spread, "1.1", |leader| lines(&others(leader), &[leader]));
-    survives(&spread, "1.1", |leader| lines(&[leader], &others(leader)));
+    let cluster = LabCluster::start(folder.path(), 2);
+    assert_survives(&cluster, "1.1", |leader| links(&others(leader), &[leader]));
+    assert_survives(&cluster, "1.1", |leader| links(&[leader], &others(leader)));
 }
 
 #[test]
-fn a_node_without_the_tier_goes_on() {
+fn a_node_cut_off_from_the_tier_keeps_serving() {
     if !is_root() {
         return;
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let spread = Spread::start(folder.path(), 2);
-    // What it needs it fetches itself; the others, who still have the tier, may have it already.
-    survives(&spread, "2.0", |_| {
-        [lines(&["node-0"], &SUPERS), lines(&SUPERS, &["node-0"])].concat()
+    let cluster = LabCluster::start(folder.path(), 2);
+    // The isolated node fetches from the origin itself, even objects that the other nodes already
+    // have.
+    assert_survives(&cluster, "2.0", |_| {
+        [links(&["node-0"], &SUPERS), links(&SUPERS, &["node-0"])].concat()
     });
-    until("the node is with the tier again", SETTLE_DEADLINE, || {
-        (spread.sees("node-0", "state", &"up".into())? == spread.count()).then_some(())
+    until("the node reaches the tier again", SETTLE_DEADLINE, || {
+        (cluster.count_members_with("node-0", "state", &"up".into())? == cluster.count())
+            .then_some(())
     });
 }
 
 #[test]
-fn nodes_that_cannot_meet_still_serve() {
+fn nodes_cut_off_from_each_other_keep_serving() {
     if !is_root() {
         return;
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let spread = Spread::start(folder.path(), 2);
-    // Nobody can hand anything over: both fetch what they need.
-    survives(&spread, "2.0", |_| lines(&["node-0"], &["node-1"]));
+    let cluster = LabCluster::start(folder.path(), 2);
+    // The nodes cannot transfer objects to each other, so both fetch from the origin.
+    assert_survives(&cluster, "2.0", |_| links(&["node-0"], &["node-1"]));
 }

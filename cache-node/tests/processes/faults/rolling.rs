@@ -1,21 +1,21 @@
-//! Every member restarted in order, one after the other, while clients go on reading.
+//! Restarts every member gracefully, one after the other, while clients keep reading.
 
 use std::time::Duration;
 
-use super::load::{Load, Plan, loadtest};
-use crate::common::{Origin, Setup, wide_turn};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
+use crate::common::{ClusterSetup, Origin, wide_turn};
 
-/// A node that is told to stop is given no new requests from here on, as behind a service.
+/// How long a node gets no new requests before it is stopped, as behind a Kubernetes Service.
 pub(super) const DRAIN: Duration = Duration::from_millis(1_200);
 
 #[test]
-fn a_rolling_restart_is_noticed_by_nobody() {
+fn a_rolling_restart_fails_no_request() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 3).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
     let edges: Vec<_> = (0..3).map(|i| cluster.edge_url(i)).collect();
-    let mut load = Load::start(Plan {
+    let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &edges,
         origin: origin.url(),
@@ -26,7 +26,7 @@ fn a_rolling_restart_is_noticed_by_nobody() {
     for i in 0..3 {
         cluster.stop_member(&format!("super-{i}"));
         restarted.push(cluster.revive(&format!("super-{i}")));
-        load.still_runs();
+        load.assert_running();
     }
     for i in 0..3 {
         let left: Vec<_> = edges.iter().filter(|edge| **edge != edges[i]).copied().collect();
@@ -35,7 +35,7 @@ fn a_rolling_restart_is_noticed_by_nobody() {
         cluster.stop_member(&format!("node-{i}"));
         restarted.push(cluster.revive(&format!("node-{i}")));
         load.use_edges(&edges);
-        load.still_runs();
+        load.assert_running();
     }
-    load.passes();
+    load.assert_passes();
 }

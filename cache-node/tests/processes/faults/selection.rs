@@ -1,29 +1,30 @@
-//! Nodes that choose the super-nodes among themselves: how many they become, who takes over from
-//! whom, and what a restart, a pause and a return cost.
+//! Tests nodes that select the super-nodes among themselves: the number of voters, which node
+//! replaces a lost voter, and the effect of a restart, a pause and a return.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::load::{Load, Plan, loadtest};
-use crate::common::{Cluster, Origin, Setup, until, wide_turn};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
+use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
 
-/// For the wanted number of voters after a start, and for a member that is back to be seen.
+/// The deadline for reaching the desired number of voters after a start, and for a returning member
+/// to appear.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
-/// A voter that is away for longer is replaced: the flag, and what follows from it with two seconds
-/// to notice and some to catch up on a busy machine.
+/// A voter that is unreachable for longer than this is replaced. The deadline below adds two
+/// seconds to detect the loss, and time to catch up on a busy machine.
 const REPLACE_AFTER: &str = "12s";
 const REPLACED_DEADLINE: Duration = Duration::from_secs(24);
 
-/// What a node that is not about to be lost says.
-struct Seen {
+/// The tier's membership, as one node reports it.
+struct ReportedVoters {
     leader: String,
     voters: BTreeSet<String>,
     standbys: BTreeSet<String>,
 }
 
-fn seen(cluster: &Cluster, asked: &str) -> Option<Seen> {
-    let status = cluster.status(asked);
-    let mut seen = Seen {
+fn read_voters(cluster: &Cluster, queried: &str) -> Option<ReportedVoters> {
+    let status = cluster.status(queried);
+    let mut seen = ReportedVoters {
         leader: status["leader"].as_str()?.to_owned(),
         voters: BTreeSet::new(),
         standbys: BTreeSet::new(),
@@ -40,35 +41,35 @@ fn seen(cluster: &Cluster, asked: &str) -> Option<Seen> {
     Some(seen)
 }
 
-/// Waits until `count` vote and all others of `all` stand by.
-fn settled(cluster: &Cluster, asked: &str, (count, all): (usize, usize)) -> Seen {
+/// Waits until `count` of `all` nodes are voters and the others are standbys.
+fn await_voters(cluster: &Cluster, member: &str, (count, all): (usize, usize)) -> ReportedVoters {
     until(&format!("{count} voters of {all}"), SETTLE_DEADLINE, || {
-        let seen = seen(cluster, asked)?;
+        let seen = read_voters(cluster, member)?;
         (seen.voters.len() == count && seen.standbys.len() == all - count).then_some(seen)
     })
 }
 
-/// A voter to be lost, and another that can be asked meanwhile.
-fn victim(seen: &Seen) -> (String, String) {
+/// Picks a follower to kill or pause. Also returns the leader, which can be queried meanwhile.
+fn pick_victim(seen: &ReportedVoters) -> (String, String) {
     let mut followers = seen.voters.iter().filter(|name| **name != seen.leader);
     (followers.next_back().unwrap().clone(), seen.leader.clone())
 }
 
-fn edges<'a>(cluster: &'a Cluster, but: &str) -> Vec<&'a str> {
-    let others = (0..5).filter(|i| format!("node-{i}") != but);
+fn edges<'a>(cluster: &'a Cluster, except: &str) -> Vec<&'a str> {
+    let others = (0..5).filter(|i| format!("node-{i}") != except);
     others.map(|i| cluster.edge_url(i)).collect()
 }
 
 #[test]
-fn three_of_five_vote_and_a_lost_one_is_replaced() {
+fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let flags = ["--auto", "5", "--replace-after", REPLACE_AFTER];
-    let cluster = Setup::new(folder.path(), origin.url()).flags(&flags).start();
-    let first = settled(&cluster, "node-0", (3, 5));
-    let (victim, asked) = victim(&first);
-    let mut load = Load::start(Plan {
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
+    let first = await_voters(&cluster, "node-0", (3, 5));
+    let (victim, leader) = pick_victim(&first);
+    let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &edges(&cluster, ""),
         origin: origin.url(),
@@ -77,17 +78,17 @@ fn three_of_five_vote_and_a_lost_one_is_replaced() {
     });
     load.use_edges(&edges(&cluster, &victim));
     cluster.kill(&victim);
-    let then = until("another votes in its place", REPLACED_DEADLINE, || {
-        let seen = seen(&cluster, &asked)?;
+    let then = until("another node replaces the voter", REPLACED_DEADLINE, || {
+        let seen = read_voters(&cluster, &leader)?;
         (seen.voters.len() == 3 && !seen.voters.contains(&victim)).then_some(seen)
     });
     let new: Vec<_> = then.voters.difference(&first.voters).collect();
     assert!(new.len() == 1 && first.standbys.contains(new[0]), "{new:?}");
-    load.still_runs();
+    load.assert_running();
     let mut revived = vec![cluster.revive(&victim)];
-    let back = settled(&cluster, &asked, (3, 5));
-    assert_eq!(back.voters, then.voters, "who comes back stands by");
-    load.passes();
+    let back = await_voters(&cluster, &leader, (3, 5));
+    assert_eq!(back.voters, then.voters, "the returning node becomes a standby");
+    load.assert_passes();
 
     for i in 0..5 {
         let name = format!("node-{i}");
@@ -101,34 +102,34 @@ fn three_of_five_vote_and_a_lost_one_is_replaced() {
         }
         revived.push(cluster.revive(&name));
     }
-    let after = settled(&cluster, "node-0", (3, 5));
-    assert_eq!(after.voters, then.voters, "restarts in time cost no change");
+    let after = await_voters(&cluster, "node-0", (3, 5));
+    assert_eq!(after.voters, then.voters, "quick restarts do not change the voters");
     assert_eq!(cluster.edge(0).get("/o/1000/after").unwrap().head.status, 200);
 }
 
 #[test]
-fn a_voter_that_slept_stands_by_and_is_chosen_again() {
+fn a_paused_voter_becomes_a_standby_and_is_selected_again() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let flags = ["--auto", "4", "--replace-after", REPLACE_AFTER];
-    let cluster = Setup::new(folder.path(), origin.url()).flags(&flags).start();
-    let first = settled(&cluster, "node-0", (3, 4));
-    let (sleeper, asked) = victim(&first);
-    let asleep = cluster.pause(&sleeper);
-    until("another votes in its place", REPLACED_DEADLINE, || {
-        let seen = seen(&cluster, &asked)?;
-        (seen.voters.len() == 3 && !seen.voters.contains(&sleeper)).then_some(())
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
+    let first = await_voters(&cluster, "node-0", (3, 4));
+    let (paused_voter, leader) = pick_victim(&first);
+    let paused = cluster.pause(&paused_voter);
+    until("another node replaces the voter", REPLACED_DEADLINE, || {
+        let seen = read_voters(&cluster, &leader)?;
+        (seen.voters.len() == 3 && !seen.voters.contains(&paused_voter)).then_some(())
     });
-    drop(asleep);
-    let then = settled(&cluster, &asked, (3, 4));
-    assert!(then.standbys.contains(&sleeper));
+    drop(paused);
+    let then = await_voters(&cluster, &leader, (3, 4));
+    assert!(then.standbys.contains(&paused_voter));
 
-    let (victim, asked) = victim(&then);
+    let (victim, asked) = pick_victim(&then);
     cluster.kill(&victim);
-    until("it is chosen again, on the log that it kept", REPLACED_DEADLINE, || {
-        let seen = seen(&cluster, &asked)?;
-        (seen.voters.contains(&sleeper) && !seen.voters.contains(&victim)).then_some(())
+    until("the standby votes again, with its old log", REPLACED_DEADLINE, || {
+        let seen = read_voters(&cluster, &asked)?;
+        (seen.voters.contains(&paused_voter) && !seen.voters.contains(&victim)).then_some(())
     });
     let asked: usize = asked.trim_start_matches("node-").parse().unwrap();
     assert_eq!(cluster.edge(asked).get("/o/1000/after").unwrap().head.status, 200);

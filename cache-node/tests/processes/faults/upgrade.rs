@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use super::load::{Load, Plan, loadtest};
+use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use super::rolling::DRAIN;
-use crate::common::{Client, Cluster, Origin, Setup, Versions, until, version_of, wide_turn};
+use crate::common::{
+    Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, wide_turn,
+};
 
 const NODES: usize = 3;
-/// For a site change to reach every node, and for a member to show its new version.
+/// The deadline for a site change to reach every node, and for a member to report its new version.
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The host of the site that the release creates, and that is purged at every stage.
 const HOST: &str = "purged.test";
@@ -25,13 +27,14 @@ fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
     assert_eq!(done.code, Some(0), "node-{node}: {arguments:?}: {}{}", done.output, done.errors);
 }
 
-/// The version of the page that a node serves; none unless a site leads to the [`Versions`] origin.
+/// The version of the page that a node serves; `None` unless a site leads to the
+/// [`VersionedOrigin`].
 fn fetch_version(cluster: &Cluster, node: usize, (host, path): (&str, &str)) -> Option<u64> {
     let mut client = Client::for_host(cluster.edge_url(node), host);
     let token = [("authorization", "Bearer reader")];
     let headers = if host == PRIVATE_HOST { &token[..] } else { &[] };
     let reply = client.request("GET", path, headers).unwrap();
-    (reply.head.status == 200).then(|| version_of(&reply.body))
+    (reply.head.status == 200).then(|| parse_version(&reply.body))
 }
 
 fn await_site(cluster: &Cluster, host: &str, exists: bool) {
@@ -42,14 +45,14 @@ fn await_site(cluster: &Cluster, host: &str, exists: bool) {
     }
 }
 
-fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &Versions) {
+fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &VersionedOrigin) {
     let (hosts, origin) = (format!("hosts=[{host:?}]"), format!("origin={}", pages.url()));
     control(cluster, node, &["site", "set", name, &hosts, &origin]);
     await_site(cluster, host, true);
 }
 
 /// Sends every kind of purge and a site change to every node, and checks the effect on all nodes.
-fn check_stage(cluster: &Cluster, pages: &Versions, stage: &str) {
+fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
     println!("stage {stage}");
     let purges: [((&str, &str), &[&str]); 7] = [
         ((HOST, PAGE), &["http://purged.test/pages/a"]),
@@ -95,15 +98,15 @@ fn upgrade(order: [&str; 6]) {
     };
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let (origin, pages) = (Origin::start(&[]), Versions::start());
-    let setup = Setup::new(folder.path(), origin.url()).members(3, NODES);
+    let (origin, pages) = (Origin::start(&[]), VersionedOrigin::start());
+    let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, NODES);
     let cluster = setup.program(Path::new(&release)).start();
     assert_eq!(list_upgraded(&cluster), BTreeSet::new(), "the release has this tree's version");
     add_site(&cluster, 0, ("purged", HOST), &pages);
     add_site(&cluster, 0, ("private", PRIVATE_HOST), &pages);
     control(&cluster, 0, &["site", "set", "private", "access=\"origin\""]);
     let edges: Vec<_> = (0..NODES).map(|node| cluster.edge_url(node)).collect();
-    let mut load = Load::start(Plan {
+    let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &edges,
         origin: origin.url(),
@@ -127,9 +130,9 @@ fn upgrade(order: [&str; 6]) {
             (list_upgraded(&cluster) == upgraded).then_some(())
         });
         check_stage(&cluster, &pages, member);
-        load.still_runs();
+        load.assert_running();
     }
-    load.passes();
+    load.assert_passes();
 }
 
 #[test]

@@ -1,20 +1,21 @@
-//! Where a site's secret goes, what a client can make it do, and what comes back of it.
+//! Tests the limits on a site's secret: which servers receive it, what a client can do with it, and
+//! that no response reveals it.
 
 use std::io::Write;
 use std::net::TcpStream;
 
-use super::{Bench, PASSWORD, answer, header};
-use crate::common::{Asked, Client, Reply, Scripted, Then, turn};
+use super::{LoginFixture, PASSWORD, answer, header};
+use crate::common::{AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, turn};
 
-/// In lower case, as the scripted origin keeps and quotes heads.
+/// In lower case, because the scripted origin records and quotes heads in lower case.
 const TOKEN: &str = "hf_4711token";
 const OPEN: &str = "credentials.secret=login credentials.everyone_may_read=true";
 
-fn plain(_: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+fn serve_plain(_: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
     answer(out, "200 OK", "", b"content")
 }
 
-fn get_with(bench: &Bench, site: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
+fn get_with(bench: &LoginFixture, site: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
     let mut client = Client::for_host(bench.cluster.edge_url(0), &format!("{site}.test"));
     client.request("GET", target, headers).unwrap()
 }
@@ -22,16 +23,16 @@ fn get_with(bench: &Bench, site: &str, target: &str, headers: &[(&str, &str)]) -
 #[test]
 fn a_client_cannot_change_what_the_secret_does() {
     let _turn = turn();
-    let origin = Scripted::start(plain);
-    let bench = Bench::new(&origin, 1);
-    bench.keep("login", TOKEN);
+    let origin = ScriptedOrigin::start(serve_plain);
+    let bench = LoginFixture::new(&origin, 1);
+    bench.write_secret("login", TOKEN);
     let more = "credentials.scheme=bearer credentials.paths=[\"/pub/*\",\"/api/*\"] \
                 path=[{prefix=\"/api/\",bypass=true}] upgrade.protocols=[\"websocket\"] \
                 key.headers=[\"x-theme\"] request_headers.set.x-own=site";
     bench.set("api", origin.url(), &format!("{OPEN} {more}"));
     let sent = |target: &str, headers: &[(&str, &str)]| {
         get_with(&bench, "api", target, headers);
-        origin.asked_for(target).pop().unwrap()
+        origin.requests_for(target).pop().unwrap()
     };
     let foreign = [
         "sudo",
@@ -65,12 +66,12 @@ fn a_client_cannot_change_what_the_secret_does() {
 }
 
 /// Quotes the request in the way that the path names.
-fn quoting(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
-    let head = &asked.head;
+fn echo_request(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
+    let head = &request.head;
     let quote =
-        format!("{} {}", header(asked, "authorization"), header(asked, "x-amz-security-token"));
+        format!("{} {}", header(request, "authorization"), header(request, "x-amz-security-token"));
     let lines = format!("x-was: {quote}\r\nset-cookie: sid=of-the-site\r\nx-error-code: Gated\r\n");
-    match asked.target.trim_start_matches("/bucket") {
+    match request.target.trim_start_matches("/bucket") {
         "/s3" => {
             let body = format!("<Error><Code>NoSuchKey</Code><Request>{head}</Request></Error>");
             answer(out, "404 Not Found", &lines, body.as_bytes())
@@ -90,13 +91,13 @@ fn quoting(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
                 "HTTP/1.1 200 OK\r\n{lines}transfer-encoding: chunked\r\ntrailer: x-was\r\n"
             )?;
             write!(out, "\r\n7\r\ncontent\r\n0\r\nx-was: {quote}\r\n\r\n")?;
-            Ok(Then::Keep)
+            Ok(AfterReply::Keep)
         }
     }
 }
 
 /// Every byte of the response, also of one that is aborted.
-fn raw_response(bench: &Bench, site: &str, target: &str) -> String {
+fn raw_response(bench: &LoginFixture, site: &str, target: &str) -> String {
     let address = bench.cluster.edge_url(0).trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).unwrap();
     let lines = format!("host: {site}.test\r\nte: trailers\r\nconnection: close");
@@ -107,12 +108,12 @@ fn raw_response(bench: &Bench, site: &str, target: &str) -> String {
 }
 
 #[test]
-fn the_secret_returns_to_no_client() {
+fn no_response_reveals_the_secret() {
     let _turn = turn();
-    let origin = Scripted::start(quoting);
-    let bench = Bench::new(&origin, 1);
-    bench.keep("login", TOKEN);
-    bench.keep("key", &format!("id:secret:{TOKEN}"));
+    let origin = ScriptedOrigin::start(echo_request);
+    let bench = LoginFixture::new(&origin, 1);
+    bench.write_secret("login", TOKEN);
+    bench.write_secret("key", &format!("id:secret:{TOKEN}"));
     bench.set("hub", origin.url(), &format!("{OPEN} credentials.scheme=bearer"));
     let more = "credentials.scheme=s3 credentials.secret=key bypass=true";
     bench.set("bucket", origin.url(), &format!("credentials.everyone_may_read=true {more}"));
@@ -128,20 +129,20 @@ fn the_secret_returns_to_no_client() {
         ] {
             let target = &format!("/bucket{target}");
             let text = raw_response(&bench, site, target);
-            assert!(!origin.asked_for(target).is_empty(), "{target}");
+            assert!(!origin.requests_for(target).is_empty(), "{target}");
             assert!(parts.iter().all(|part| text.contains(part)), "{site}{target}: {text}");
             assert!(!text.contains(TOKEN) && !text.contains("of-the-site"), "{target}: {text}");
         }
     }
-    bench.has_nowhere(&[TOKEN]);
+    bench.assert_no_leak(&[TOKEN]);
 }
 
 #[test]
 fn the_password_reaches_only_servers_that_site_and_owner_list() {
     let _turn = turn();
-    let other = Scripted::start(plain);
+    let other = ScriptedOrigin::start(serve_plain);
     let elsewhere = format!("location: {}/stolen\r\n", other.url());
-    let tokens = Scripted::start(move |asked, out| match asked.target.contains("moved") {
+    let tokens = ScriptedOrigin::start(move |asked, out| match asked.target.contains("moved") {
         true => answer(out, "307 Temporary Redirect", &elsewhere, b""),
         false => answer(out, "200 OK", "", b"{\"token\":\"issued\"}"),
     });
@@ -149,14 +150,14 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
         "www-authenticate: Bearer realm=\"{}/token\",scope=\"repository:all:pull,push\"\r\n",
         tokens.url()
     );
-    let origin = Scripted::start(move |asked, out| match header(asked, "authorization") {
-        "bearer issued" => plain(asked, out),
+    let origin = ScriptedOrigin::start(move |asked, out| match header(asked, "authorization") {
+        "bearer issued" => serve_plain(asked, out),
         _ => answer(out, "401 Unauthorized", &challenge, b""),
     });
-    let bench = Bench::new(&origin, 1);
+    let bench = LoginFixture::new(&origin, 1);
     let set = |site: &str, hosts: &str, more: &str| {
-        bench.keep(site, PASSWORD);
-        bench.keep(&format!("{site}.hosts"), hosts);
+        bench.write_secret(site, PASSWORD);
+        bench.write_secret(&format!("{site}.hosts"), hosts);
         let credentials = "credentials.scheme=registry credentials.everyone_may_read=true";
         bench.set(site, origin.url(), &format!("{credentials} credentials.secret={site}{more}"));
     };
@@ -175,7 +176,7 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
 
     set("right", &format!("{} {}", origin.url(), tokens.url()), listed);
     assert_eq!(bench.status("right", manifest), 200);
-    assert_eq!(tokens.asked_for("/token?scope=repository:app:pull").len(), 1);
+    assert_eq!(tokens.requests_for("/token?scope=repository:app:pull").len(), 1);
     assert_eq!(bench.status("right", "/v2/moved/manifests/1"), 401);
     assert_eq!((tokens.requests(), other.requests()), (2, 0));
 }

@@ -1,5 +1,5 @@
-//! Origins that want credentials: the site's own, from the node's directory of secrets, and clients'
-//! signatures, which must arrive as they were made.
+//! Tests origins that require credentials: the site's own, from the node's secrets directory, and
+//! clients' signatures, which must arrive unchanged.
 
 mod identities;
 mod limits;
@@ -14,44 +14,52 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Asked, Client, Cluster, Reply, Scripted, Setup, Then, turn, until};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
+};
 
 const MIB: usize = 1024 * 1024;
-/// For a replaced secret to be used, and for a token to expire.
+/// The deadline for a replaced secret to be used, and for a token to expire.
 const DEADLINE: Duration = Duration::from_secs(20);
 const PASSWORD: &str = "me:open-Sesame-4711";
 const PASSWORD_BASE64: &str = "bWU6b3Blbi1TZXNhbWUtNDcxMQ==";
 
-fn header<'a>(asked: &'a Asked, name: &str) -> &'a str {
-    let lines = asked.head.lines().skip(1).filter_map(|line| line.split_once(": "));
+fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
+    let lines = request.head.lines().skip(1).filter_map(|line| line.split_once(": "));
     lines.clone().find(|(own, _)| *own == name).map_or("", |(_, value)| value)
 }
 
-fn answer(out: &mut TcpStream, status: &str, lines: &str, body: &[u8]) -> std::io::Result<Then> {
+fn answer(
+    out: &mut TcpStream,
+    status: &str,
+    lines: &str,
+    body: &[u8],
+) -> std::io::Result<AfterReply> {
     let head = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n{lines}\r\n", body.len());
     out.write_all(head.as_bytes())?;
     out.write_all(body)?;
-    Ok(Then::Keep)
+    Ok(AfterReply::Keep)
 }
 
 /// A cluster whose nodes may read secrets from a directory.
-struct Bench {
+struct LoginFixture {
     cluster: Cluster,
     secrets: PathBuf,
     folder: tempfile::TempDir,
 }
 
-impl Bench {
-    fn new(origin: &Scripted, nodes: usize) -> Self {
+impl LoginFixture {
+    fn new(origin: &ScriptedOrigin, nodes: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let secrets = folder.path().join("secrets");
         fs::create_dir(&secrets).unwrap();
-        let setup = Setup::new(&folder.path().join("cluster"), origin.url()).members(1, nodes);
+        let setup =
+            ClusterSetup::new(&folder.path().join("cluster"), origin.url()).members(1, nodes);
         let setup = setup.variable("SHOAL_SECRETS_DIR", secrets.to_str().unwrap());
         Self { cluster: setup.start(), secrets, folder }
     }
 
-    fn keep(&self, name: &str, text: &str) {
+    fn write_secret(&self, name: &str, text: &str) {
         let draft = self.folder.path().join("draft");
         fs::write(&draft, text).unwrap();
         fs::rename(draft, self.secrets.join(name)).unwrap();
@@ -78,8 +86,8 @@ impl Bench {
         fs::read_to_string(logs.join("node-0.log")).unwrap()
     }
 
-    /// Neither files nor pages of the members have any of these words.
-    fn has_nowhere(&self, words: &[&str]) {
+    /// Asserts that no file and no admin page of the members contains any of these words.
+    fn assert_no_leak(&self, words: &[&str]) {
         let mut texts = vec![];
         read_all(self.cluster.data_dir(), &mut texts);
         for page in ["/metrics", "/status", "/cluster", "/v1/sites"] {
@@ -106,15 +114,15 @@ fn read_all(folder: &Path, texts: &mut Vec<(PathBuf, Vec<u8>)>) {
     }
 }
 
-/// Lets in who has the password, the token or a valid signature, as the path wants it.
-fn guarded(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
-    let authorization = header(asked, "authorization");
-    let right = match asked.target.split('/').nth(1) {
+/// An origin that requires the password, the token or a valid signature, depending on the path.
+fn serve_guarded(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
+    let authorization = header(request, "authorization");
+    let is_allowed = match request.target.split('/').nth(1) {
         Some("basic") => authorization == format!("basic {PASSWORD_BASE64}").to_ascii_lowercase(),
         Some("bearer") => authorization == "bearer hf_4711token",
-        _ => signature::is_valid(asked),
+        _ => signature::is_valid(request),
     };
-    match right {
+    match is_allowed {
         true => answer(out, "200 OK", "cache-control: max-age=600\r\n", b"private"),
         // A cache must not keep a refusal, whatever the origin says.
         false => answer(out, "403 Forbidden", "cache-control: max-age=600\r\n", b"refused"),
@@ -124,8 +132,8 @@ fn guarded(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
 #[test]
 fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
     let _turn = turn();
-    let origin = Scripted::start(guarded);
-    let bench = Bench::new(&origin, 2);
+    let origin = ScriptedOrigin::start(serve_guarded);
+    let bench = LoginFixture::new(&origin, 2);
     let s3 = format!("{}:{}", signature::KEY_ID, signature::SECRET);
     let s3_scheme = "s3 credentials.region=eu-west-1";
     for (scheme, secret, target) in [
@@ -150,15 +158,15 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
         assert_eq!(origin.requests(), before, "{site}");
         // A wrong secret is refused by the origin, each time.
         let wrong = secret.replace("4711", "4712").replace("EXAMPLE", "EXAMPEL");
-        bench.keep(&format!("{site}-login"), &wrong);
+        bench.write_secret(&format!("{site}-login"), &wrong);
         until("the wrong secret is used", DEADLINE, || {
             (bench.status(site, target) == 403).then_some(())
         });
         let before = origin.requests();
         assert_eq!(bench.status(site, target), 403);
         assert_eq!(origin.requests(), before + 1, "{site}: a refusal was stored");
-        // The right one, as an editor on Windows leaves it.
-        bench.keep(&format!("{site}-login"), &format!("\u{feff}{secret}\r\n"));
+        // The correct secret, with a byte order mark and CRLF, as a Windows editor saves it.
+        bench.write_secret(&format!("{site}-login"), &format!("\u{feff}{secret}\r\n"));
         until("the right secret is used", DEADLINE, || {
             (bench.status(site, target) == 200).then_some(())
         });
@@ -167,7 +175,8 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
         let before = origin.requests();
         assert_eq!(bench.get(1, site, &shared).body, b"private");
         assert_eq!(origin.requests(), before, "{site}: it is shared between nodes");
-        // Who may read must not write, and a client's own credentials are judged as they are.
+        // Read access does not allow writes, and a client's own credentials are forwarded
+        // unchanged.
         let host = format!("{site}.test");
         let mut client = Client::for_host(bench.cluster.edge_url(0), &host);
         for method in ["PUT", "DELETE", "POST"] {
@@ -178,22 +187,22 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
         assert_eq!(client.request("GET", &other, &own).unwrap().head.status, 403, "{site}");
     }
     let password = PASSWORD.split(':').nth(1).unwrap();
-    bench.has_nowhere(&[password, PASSWORD_BASE64, "hf_4711token", signature::SECRET]);
+    bench.assert_no_leak(&[password, PASSWORD_BASE64, "hf_4711token", signature::SECRET]);
 }
 
-/// A registry that wants tokens, and issues them to who has the password: each for one repository. Those
-/// for `brief` expire after two seconds.
-fn registry(
-    asked: &Asked,
+/// A registry that requires tokens, and issues them for the password, each for one repository.
+/// Tokens for `brief` expire after two seconds.
+fn serve_registry(
+    request: &ScriptedRequest,
     out: &mut TcpStream,
     issued: &Mutex<Vec<String>>,
-) -> std::io::Result<Then> {
-    let host = header(asked, "host").to_owned();
-    if let Some((_, scope)) = asked.target.split_once("scope=") {
-        // All that arrive meanwhile have to wait for this one.
+) -> std::io::Result<AfterReply> {
+    let host = header(request, "host").to_owned();
+    if let Some((_, scope)) = request.target.split_once("scope=") {
+        // Delay the token, so that concurrent requests have to wait for it.
         std::thread::sleep(Duration::from_millis(300));
         let login = format!("basic {PASSWORD_BASE64}").to_ascii_lowercase();
-        if header(asked, "authorization") != login {
+        if header(request, "authorization") != login {
             return answer(out, "401 Unauthorized", "", b"");
         }
         let mut issued = issued.lock().unwrap();
@@ -202,15 +211,15 @@ fn registry(
         let token = format!("{{\"token\":\"t{}\",\"expires_in\":{lifetime_s}}}", issued.len());
         return answer(out, "200 OK", "", token.as_bytes());
     }
-    let name = asked.target.split('/').nth(2).unwrap();
+    let name = request.target.split('/').nth(2).unwrap();
     let scope = format!("repository:{name}:pull");
-    let token = header(asked, "authorization").strip_prefix("bearer t");
-    let of = token.and_then(|number| number.parse::<usize>().ok());
+    let token = header(request, "authorization").strip_prefix("bearer t");
+    let token_number = token.and_then(|number| number.parse::<usize>().ok());
     let issued = issued.lock().unwrap();
-    if of.and_then(|number| issued.get(number - 1)) == Some(&scope) {
+    if token_number.and_then(|number| issued.get(number - 1)) == Some(&scope) {
         return answer(out, "200 OK", "cache-control: max-age=600\r\n", b"layer");
     }
-    // Tokens come from the same process by another name.
+    // The same server issues the tokens, under another host name.
     let port = host.rsplit(':').next().unwrap();
     let challenge = format!(
         "www-authenticate: Bearer realm=\"http://localhost:{port}/token\",service=\"r\",\
@@ -224,9 +233,9 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
     let _turn = turn();
     let issued: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let seen = issued.clone();
-    let origin = Scripted::start(move |asked, out| registry(asked, out, &seen));
-    let bench = Bench::new(&origin, 1);
-    bench.keep("hub", PASSWORD);
+    let origin = ScriptedOrigin::start(move |asked, out| serve_registry(asked, out, &seen));
+    let bench = LoginFixture::new(&origin, 1);
+    bench.write_secret("hub", PASSWORD);
     let credentials = "credentials.scheme=registry credentials.secret=hub \
                        credentials.everyone_may_read=true";
     bench.set("hub", origin.url(), credentials);
@@ -247,11 +256,11 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
     let many = |name: &str| {
         std::thread::scope(|scope| {
             let bench = &bench;
-            let asked = (1..9).map(|layer| {
+            let threads = (1..9).map(|layer| {
                 let target = format!("/v2/{name}/blobs/{layer}");
                 scope.spawn(move || assert_eq!(bench.get(0, "hub", &target).body, b"layer"))
             });
-            let asked: Vec<_> = asked.collect();
+            let asked: Vec<_> = threads.collect();
             asked.into_iter().for_each(|thread| thread.join().unwrap());
         });
     };
@@ -262,11 +271,11 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
     assert_eq!(bench.status("hub", "/v2/brief/blobs/0"), 200);
     assert_eq!(issued.lock().unwrap().len(), 3);
     std::thread::sleep(Duration::from_secs(2));
-    // It is renewed before it is used, so that the registry refuses nothing.
+    // An expired token is renewed before use, so the registry refuses no request.
     assert_eq!(bench.status("hub", "/v2/brief/blobs/late"), 200);
-    assert_eq!(origin.asked_for("/v2/brief/blobs/late").len(), 1);
+    assert_eq!(origin.requests_for("/v2/brief/blobs/late").len(), 1);
     assert_eq!(issued.lock().unwrap().len(), 4);
-    // One of the registries behind a mirror has credentials, the other one none.
+    // A mirror has credentials for only one of its two registries.
     let url = origin.url();
     let more = format!(
         "registries=[\"hub.test={url}\",\"other.test={url}\"] credentials.everyone_may_read=true \
@@ -276,44 +285,45 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
     for (ns, status) in [("hub.test", 200), ("other.test", 401)] {
         assert_eq!(bench.status("mirror", &format!("/v2/app/blobs/7?ns={ns}")), status, "{ns}");
     }
-    bench.has_nowhere(&[PASSWORD.split(':').nth(1).unwrap(), PASSWORD_BASE64]);
+    bench.assert_no_leak(&[PASSWORD.split(':').nth(1).unwrap(), PASSWORD_BASE64]);
 }
 
-/// A registry that wants a token for everything, and gives one to anybody: it opens only public images.
-fn public_registry(
-    asked: &Asked,
+/// A registry that requires a token for everything. Anybody gets one, but it opens only public
+/// images.
+fn serve_public_registry(
+    request: &ScriptedRequest,
     out: &mut TcpStream,
     is_down: &AtomicBool,
-) -> std::io::Result<Then> {
+) -> std::io::Result<AfterReply> {
     if is_down.load(Ordering::Relaxed) {
-        return Ok(Then::Close);
+        return Ok(AfterReply::Close);
     }
-    if asked.target.starts_with("/token") {
+    if request.target.starts_with("/token") {
         return answer(out, "200 OK", "", b"{\"token\":\"anybody\",\"expires_in\":300}");
     }
-    let is_public = asked.target.contains("/open/");
-    match header(asked, "authorization") {
+    let is_public = request.target.contains("/open/");
+    match header(request, "authorization") {
         "bearer anybody" if is_public => {}
         "bearer ann" => {}
         _ => {
             let challenge = format!(
                 "www-authenticate: Bearer realm=\"http://{}/token\",service=\"r\"\r\n",
-                header(asked, "host")
+                header(request, "host")
             );
             return answer(out, "401 Unauthorized", &challenge, b"");
         }
     }
-    let body: &[u8] = if asked.head.starts_with("head ") { b"" } else { b"manifest" };
+    let body: &[u8] = if request.head.starts_with("head ") { b"" } else { b"manifest" };
     answer(out, "200 OK", "etag: \"1\"\r\n", body)
 }
 
 #[test]
-fn public_images_need_no_token_and_outlast_an_outage() {
+fn public_images_need_no_token_and_are_served_during_an_outage() {
     let _turn = turn();
     let is_down = std::sync::Arc::new(AtomicBool::new(false));
     let seen = is_down.clone();
-    let origin = Scripted::start(move |asked, out| public_registry(asked, out, &seen));
-    let bench = Bench::new(&origin, 1);
+    let origin = ScriptedOrigin::start(move |asked, out| serve_public_registry(asked, out, &seen));
+    let bench = LoginFixture::new(&origin, 1);
     let more = "access=origin credentials.scheme=registry \
                 rights={unreachable=\"allow\",remember_s=1}";
     bench.set("hub", origin.url(), more);
@@ -333,23 +343,26 @@ fn public_images_need_no_token_and_outlast_an_outage() {
     assert_eq!(get(open, "Bearer new").body, b"manifest", "anybody may read it");
     assert_eq!(get(private, "Bearer ann").body, b"manifest", "it was allowed before");
     for token in ["Bearer new", "Bearer anybody"] {
-        assert_eq!(get(private, token).head.status, 502, "nobody can confirm {token}");
+        assert_eq!(get(private, token).head.status, 502, "the registry cannot confirm {token}");
     }
 }
 
-/// An object store with one large object, for valid signatures alone.
-fn store(asked: &Asked, out: &mut TcpStream) -> std::io::Result<Then> {
+/// An object store with one large object, which it serves only for valid signatures.
+fn serve_object_store(
+    request: &ScriptedRequest,
+    out: &mut TcpStream,
+) -> std::io::Result<AfterReply> {
     const LINES: &str = "cache-control: public, max-age=600\r\netag: \"1\"\r\n\
                          x-amz-checksum-crc32: AAAAAA==\r\n";
-    if asked.head.starts_with("head ") {
+    if request.head.starts_with("head ") {
         // A body would be taken for the next response.
         return answer(out, "403 Forbidden", "", b"");
     }
-    if !signature::is_valid(asked) {
+    if !signature::is_valid(request) {
         return answer(out, "403 Forbidden", "", b"SignatureDoesNotMatch");
     }
     let body = body();
-    let Some((first, last)) = asked.range else { return answer(out, "200 OK", LINES, &body) };
+    let Some((first, last)) = request.range else { return answer(out, "200 OK", LINES, &body) };
     let last = last.min(body.len() - 1);
     let lines = format!("{LINES}content-range: bytes {first}-{last}/{}\r\n", body.len());
     answer(out, "206 Partial Content", &lines, &body[first..=last])
@@ -359,13 +372,13 @@ fn body() -> Vec<u8> {
     crate::common::generate_bytes(0, 10 * MIB)
 }
 
-/// Standard clients sign `Range` and conditions too: what Shoal requests for itself must not take
-/// their place.
+/// Standard clients also sign `Range` and conditional headers, so Shoal must not replace them with
+/// its own.
 #[test]
 fn signed_requests_reach_an_object_store_as_they_were_signed() {
     let _turn = turn();
-    let origin = Scripted::start(store);
-    let bench = Bench::new(&origin, 1);
+    let origin = ScriptedOrigin::start(serve_object_store);
+    let bench = LoginFixture::new(&origin, 1);
     bench.set("s3", origin.url(), "host_header=client");
     let body = body();
     let mut client = Client::for_host(bench.cluster.edge_url(0), "s3.test");
@@ -382,7 +395,8 @@ fn signed_requests_reach_an_object_store_as_they_were_signed() {
         "/b/~%7e*?partNumber=2&versionId=a%2Fb%2b",
         "/b?list-type=2&prefix=a%20b&delimiter=%2F",
     ] {
-        // More than once, and side by side as tools do: what the first left must not matter.
+        // Two rounds of consecutive ranges, as tools request them. What the first round stored must
+        // not affect the second.
         for round in 0..2 {
             for first in (0..10 * MIB).step_by(3 * MIB) {
                 let last = (first + 3 * MIB).min(body.len()) - 1;
@@ -408,14 +422,14 @@ fn signed_requests_reach_an_object_store_as_they_were_signed() {
     assert_eq!(plain.get("/b/other").unwrap().head.status, 403);
 }
 
-/// The origin confirms each client's own signature, and the site's credentials fetch what is shared:
-/// also other ranges than those that clients have signed.
+/// The origin confirms each client's own signature, and the site's credentials fetch the shared
+/// bytes, including ranges that no client has signed.
 #[test]
-fn clients_who_sign_share_ranges_of_a_site_with_credentials() {
+fn signing_clients_share_ranges_if_the_site_has_credentials() {
     let _turn = turn();
-    let origin = Scripted::start(store);
-    let bench = Bench::new(&origin, 1);
-    bench.keep("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
+    let origin = ScriptedOrigin::start(serve_object_store);
+    let bench = LoginFixture::new(&origin, 1);
+    bench.write_secret("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
     let more = "host_header=client access=origin credentials.scheme=s3 credentials.secret=key \
                 credentials.region=eu-west-1";
     bench.set("both", origin.url(), more);
@@ -436,7 +450,7 @@ fn clients_who_sign_share_ranges_of_a_site_with_credentials() {
         assert!(reply.body == body[4 * MIB..4 * MIB + 10]);
         reply.head.header("cache-status").contains("hit").then_some(())
     });
-    // Neither the stored object nor the site's credentials are for those without a signature.
+    // A client without a signature can use neither the stored object nor the site's credentials.
     assert_eq!(bench.status("both", target), 403, "{}", bench.log());
     assert_eq!(bench.status("both", "/b/other"), 403);
 }

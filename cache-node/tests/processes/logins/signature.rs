@@ -1,9 +1,9 @@
-//! AWS signature version 4 once more, independent of Shoal's: it signs for clients, and checks for
-//! an origin what arrives there.
+//! A second implementation of AWS Signature Version 4, independent of Shoal's. It signs clients'
+//! requests, and verifies requests at the mock origin.
 
 use sha2::{Digest, Sha256};
 
-use crate::common::Asked;
+use crate::common::ScriptedRequest;
 
 pub(super) const KEY_ID: &str = "akid";
 pub(super) const SECRET: &str = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
@@ -28,8 +28,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Decodes and encodes, as an object store does before it compares.
-fn recoded(text: &str, kept: char) -> String {
+/// Percent-decodes and re-encodes a text, as an object store does before it compares signatures.
+fn reencode(text: &str, kept: char) -> String {
     let mut bytes = Vec::new();
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -76,13 +76,16 @@ pub(super) fn compute_signature(
         .split('&')
         .filter(|pair| !pair.is_empty() && !pair.starts_with("X-Amz-Signature="))
         .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(name, value)| format!("{}={}", recoded(name, '~'), recoded(value, '~')))
+        .map(|(name, value)| format!("{}={}", reencode(name, '~'), reencode(value, '~')))
         .collect();
     query.sort();
     let lines: String =
         signed.split(';').map(|name| format!("{name}:{}\n", header(name))).collect();
-    let request =
-        format!("{method}\n{}\n{}\n{lines}\n{signed}\n{hash}", recoded(path, '/'), query.join("&"));
+    let request = format!(
+        "{method}\n{}\n{}\n{lines}\n{signed}\n{hash}",
+        reencode(path, '/'),
+        query.join("&")
+    );
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&sha256(request.as_bytes())));
     let key =
         scope.split('/').fold(format!("AWS4{secret}").into_bytes(), |key, part| hmac(&key, part));
@@ -110,7 +113,7 @@ pub(super) fn sign(
     sent.chain([("authorization".to_owned(), authorization)]).collect()
 }
 
-/// A URL's path and query that may be read without headers for a while.
+/// Returns the path and query of a presigned URL, which needs no headers.
 pub(super) fn presign(path: &str, host: &str) -> String {
     let scope = format!("{}/eu-west-1/s3/aws4_request", &TIME[..8]);
     let target = format!(
@@ -123,16 +126,16 @@ pub(super) fn presign(path: &str, host: &str) -> String {
 }
 
 /// Whether what arrived at the origin is what was signed.
-pub(super) fn is_valid(asked: &Asked) -> bool {
-    let method = asked.head.split(' ').next().unwrap().to_ascii_uppercase();
+pub(super) fn is_valid(request: &ScriptedRequest) -> bool {
+    let method = request.head.split(' ').next().unwrap().to_ascii_uppercase();
     let header = |name: &str| {
-        let lines = asked.head.lines().skip(1).filter_map(|line| line.split_once(": "));
+        let lines = request.head.lines().skip(1).filter_map(|line| line.split_once(": "));
         let found = lines.clone().find(|(own, _)| *own == name);
         let value = found.map_or(String::new(), |(_, value)| value.to_owned());
         // The origin keeps heads in lower case.
         if name == "x-amz-date" { value.to_ascii_uppercase() } else { value }
     };
-    let target = asked.target.as_str();
+    let target = request.target.as_str();
     if let Some((_, signature_sent)) = target.split_once("X-Amz-Signature=") {
         let scope = format!("{}/eu-west-1/s3/aws4_request", &TIME[..8]);
         return signature((&method, target), (TIME, &scope), "host", header) == signature_sent;
@@ -148,10 +151,10 @@ pub(super) fn is_valid(asked: &Asked) -> bool {
         return false;
     };
     let Some((KEY_ID, scope)) = credential.split_once('/') else { return false };
-    // Object stores refuse headers of their own that are not signed.
-    let names = asked.head.lines().skip(1).filter_map(|line| line.split_once(": "));
-    let mut amazons = names.map(|(name, _)| name).filter(|name| name.starts_with("x-amz-"));
-    let all_signed = amazons.all(|name| signed.split(';').any(|own| own == name));
+    // Object stores refuse unsigned `x-amz-` headers.
+    let names = request.head.lines().skip(1).filter_map(|line| line.split_once(": "));
+    let mut amz_headers = names.map(|(name, _)| name).filter(|name| name.starts_with("x-amz-"));
+    let all_signed = amz_headers.all(|name| signed.split(';').any(|own| own == name));
     let time = header("x-amz-date");
     all_signed && signature((&method, target), (&time, scope), &signed, header) == sent
 }

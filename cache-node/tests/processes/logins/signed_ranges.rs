@@ -4,25 +4,25 @@ use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::{Bench, MIB, body, header, signature, store};
-use crate::common::{Client, Scripted, Then, turn};
+use super::{LoginFixture, MIB, body, header, serve_object_store, signature};
+use crate::common::{AfterReply, Client, ScriptedOrigin, turn};
 
 #[test]
 fn each_range_leaves_the_store_once_although_the_site_has_a_key() {
     let _turn = turn();
     let sent = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&sent);
-    let origin = Scripted::start(move |asked, out| {
+    let origin = ScriptedOrigin::start(move |asked, out| {
         if signature::is_valid(asked) && header(asked, "if-none-match") == "\"1\"" {
             out.write_all(b"HTTP/1.1 304 Not Modified\r\netag: \"1\"\r\n\r\n")?;
-            return Ok(Then::Keep);
+            return Ok(AfterReply::Keep);
         }
         let (first, last) = asked.range.unwrap_or((0, usize::MAX));
         counted.fetch_add(last.min(10 * MIB - 1) + 1 - first, Ordering::Relaxed);
-        store(asked, out)
+        serve_object_store(asked, out)
     });
-    let bench = Bench::new(&origin, 2);
-    bench.keep("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
+    let bench = LoginFixture::new(&origin, 2);
+    bench.write_secret("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
     let keys =
         "preset=s3 credentials.scheme=s3 credentials.secret=key credentials.region=eu-west-1";
     bench.set("keyed", origin.url(), keys);

@@ -1,23 +1,23 @@
-//! The pictures in the documents, taken from what runs: `make pictures`.
+//! Takes the documentation's screenshots from a running cluster: `make pictures`.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Browser, Origin, Process, Setup, binary, turn, until};
+use crate::common::{Browser, ClusterSetup, Origin, Process, binary, turn, until};
 
 const FOLDER: &str = "../docs/images";
-/// For the charts of the page to have something to show.
+/// Long enough to fill the page's charts.
 const LOAD: &str = "70s";
-/// Until the load has ended and its report is written.
-const REPORT: Duration = Duration::from_secs(120);
+/// The deadline for the load to finish and write its report.
+const REPORT_DEADLINE: Duration = Duration::from_secs(120);
 const WIDE: u32 = 1200;
-/// Largest file of a picture, in bytes.
+/// The maximum file size of a picture, in bytes.
 const PICTURE_BYTES_MAX: usize = 200_000;
 
-fn keep(browser: &mut Browser, name: &str, height: u32) {
-    let picture = browser.picture((WIDE, height));
+fn save_picture(browser: &mut Browser, name: &str, height: u32) {
+    let picture = browser.capture_webp((WIDE, height));
     assert!(picture.len() < PICTURE_BYTES_MAX, "{name}: {} bytes", picture.len());
     fs::write(Path::new(FOLDER).join(name), picture).unwrap();
 }
@@ -30,7 +30,7 @@ fn pictures_for_the_documents() {
     let Some(mut browser) = Browser::start(folder.path()) else { return };
     fs::create_dir_all(FOLDER).unwrap();
     let origin = Origin::start(&[]);
-    let cluster = Setup::new(folder.path(), origin.url()).members(3, 4).start();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 4).start();
     let report = folder.path().join("report.html");
     let mut load = Command::new(binary("shoal-loadtest"));
     load.args(["run", "--origin", origin.url(), "--duration", LOAD, "--rate", "250"]);
@@ -38,19 +38,19 @@ fn pictures_for_the_documents() {
         load.args(["--edge", cluster.edge_url(node)]);
     }
     load.arg("--html").arg(&report);
-    browser.width(WIDE);
+    browser.set_width(WIDE);
     browser.open(&format!("{}/", cluster.admin_url("node-0")));
     let load = Process::start(&mut load, &folder.path().join("load.log"));
-    browser.until_says("#requests", "2 min ago", REPORT);
-    keep(&mut browser, "status-page.webp", 853);
-    browser.dark(true);
-    keep(&mut browser, "status-page-dark.webp", 853);
-    browser.dark(false);
-    until("the report is written", REPORT, || {
+    browser.await_text("#requests", "2 min ago", REPORT_DEADLINE);
+    save_picture(&mut browser, "status-page.webp", 853);
+    browser.set_dark_mode(true);
+    save_picture(&mut browser, "status-page-dark.webp", 853);
+    browser.set_dark_mode(false);
+    until("the report is written", REPORT_DEADLINE, || {
         let whole = fs::read_to_string(&report).ok()?.contains("</html>");
         whole.then_some(())
     });
     browser.open(&format!("file://{}", report.display()));
-    keep(&mut browser, "load-test.webp", 1000);
+    save_picture(&mut browser, "load-test.webp", 1000);
     drop(load);
 }

@@ -1,11 +1,11 @@
-//! Words that stand for a client's secrets, and the search for them in whatever form.
+//! Canary strings that represent a client's secrets, and a search for them in every encoding.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-/// Where a client puts its secrets. Each word stands nowhere else. Path and query hold a letter in
-/// percent-encoding, so that they are searched for as sent and as they read.
+/// The canaries, by where a client puts them. Each is unique. Path and query contain a
+/// percent-encoded letter, so that they are searched for both as sent and decoded.
 pub(super) const PATH: &str = "/o/5000/cnry%50ath7f3a";
 pub(super) const QUERY: &str = "who=cnry%51uery91bd";
 pub(super) const COOKIE: &str = "cnryCookie55e2";
@@ -28,14 +28,15 @@ const WORDS: [&str; 9] = [
     CLIENT,
 ];
 
-/// What is looked for, with the word that it stands for.
-pub(super) struct Search {
+/// The byte patterns to search for, each with a description of its canary.
+pub(super) struct CanarySearch {
     forms: Vec<(Vec<u8>, String)>,
-    /// Whether any form begins with two given bytes. Arrays are quick without optimisation too.
+    /// Whether any pattern begins with two given bytes. An array is fast even in unoptimised
+    /// builds.
     begins: Box<[bool; 1 << 16]>,
 }
 
-impl Search {
+impl CanarySearch {
     pub(super) fn new() -> Self {
         let mut forms = Vec::new();
         for word in WORDS {
@@ -57,29 +58,29 @@ impl Search {
         Self { forms, begins }
     }
 
-    /// What is found in `bytes`, in one pass for all forms.
+    /// Returns the canaries in `bytes`, in one pass for all patterns.
     pub(super) fn find(&self, bytes: &[u8]) -> Vec<&str> {
         let mut found = BTreeSet::new();
         let mut at = 0;
         while at + 1 < bytes.len() {
             if self.begins[pair(bytes[at], bytes[at + 1])] {
-                let here = self.forms.iter().filter(|(form, _)| bytes[at..].starts_with(form));
-                found.extend(here.map(|(_, name)| name.as_str()));
+                let matching = self.forms.iter().filter(|(form, _)| bytes[at..].starts_with(form));
+                found.extend(matching.map(|(_, name)| name.as_str()));
             }
             at += 1;
         }
         found.into_iter().collect()
     }
 
-    /// Fails when a file below `folder` holds a word; says how many bytes were read.
-    pub(super) fn files(&self, folder: &Path) -> u64 {
+    /// Asserts that no file below `folder` contains a canary. Returns the number of bytes read.
+    pub(super) fn check_files(&self, folder: &Path) -> u64 {
         let mut read = 0;
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
-            // A store at work deletes files.
+            // A running store deletes files.
             let Ok(meta) = fs::symlink_metadata(&path) else { continue };
             if meta.is_dir() {
-                read += self.files(&path);
+                read += self.check_files(&path);
             } else if let Ok(bytes) = fs::read(&path) {
                 let found = self.find(&bytes);
                 assert!(found.is_empty(), "{}: {found:?}", path.display());
@@ -94,7 +95,7 @@ fn pair(first: u8, second: u8) -> usize {
     usize::from(first) << 8 | usize::from(second)
 }
 
-/// The characters that base64 makes of `word` alone, wherever it stands in a longer text.
+/// The base64 characters that depend only on `word`, at that offset within a longer text.
 fn base64_inside(word: &[u8], shift: usize, last: &str) -> Vec<u8> {
     let letters: Vec<u8> =
         (b'A'..=b'Z').chain(b'a'..=b'z').chain(b'0'..=b'9').chain(last.bytes()).collect();
@@ -111,7 +112,7 @@ fn base64_inside(word: &[u8], shift: usize, last: &str) -> Vec<u8> {
 
 #[test]
 fn the_search_finds_every_form() {
-    let search = Search::new();
+    let search = CanarySearch::new();
     assert!(search.find(b"GET /o/5000/nothing HTTP/1.1").is_empty());
     assert!(!search.find(b"cookie: session=cnryCookie55e2; a=b").is_empty());
     assert!(!search.find(b"..\x7f\x4d\x0d\x09..").is_empty());

@@ -1,11 +1,11 @@
-//! What clients ask and who they are is nobody's business but their node's and the origin's. A
-//! cluster at work is asked in every way with words that stand nowhere else: in path and query,
-//! cookie, `Authorization`, user agent, and the client's own address. Then every file of every
-//! member, before and after its stop, every log, every admin page, and every message between
-//! members is searched for them, as they are, percent-decoded, in hexadecimal and in base64.
+//! Tests that only a client's node and the origin learn what the client requests and who it is. A
+//! running cluster gets every kind of request, with unique canary strings in the path, query,
+//! cookie, `Authorization`, user agent and the client's address. The test then searches every
+//! member's files, before and after its stop, every log, every admin page and every message between
+//! members for the canaries: verbatim, percent-decoded, in hexadecimal and in base64.
 //!
-//! The members talk in plain text here (`insecure`), through a tap that takes HTTP/2 apart. Files
-//! are searched at work too, while RocksDB's logs still hold everything uncompressed.
+//! The members use plain text here (`insecure`), through a tap that decodes HTTP/2. Files are also
+//! searched while the members run, because RocksDB's logs are still uncompressed then.
 
 mod canaries;
 mod tap;
@@ -18,23 +18,23 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use self::canaries::{AGENT, CLIENT, COOKIE, FORWARDED, PATH, QUERY, Search, TOKEN};
+use self::canaries::{AGENT, CLIENT, COOKIE, CanarySearch, FORWARDED, PATH, QUERY, TOKEN};
 use self::tap::Tap;
 use crate::common::{Client, Origin, Process, free_base_port, run, shoal, turn, until};
 
 const READY_DEADLINE: Duration = Duration::from_secs(90);
-/// Where members say that they are: the tap listens there.
+/// The address that members advertise. The tap listens on it.
 const TAPPED: &str = "127.77.1.1";
 const SUPERS: usize = 3;
 const NODES: usize = 3;
 
-struct Cluster {
+struct TappedCluster {
     folder: PathBuf,
     base: u16,
     origin: String,
 }
 
-impl Cluster {
+impl TappedCluster {
     fn name(&self, i: usize) -> String {
         if i < SUPERS { format!("super-{i}") } else { format!("node-{}", i - SUPERS) }
     }
@@ -47,8 +47,8 @@ impl Cluster {
         format!("http://127.0.0.1:{}", self.port(100, i))
     }
 
-    /// From where the tap listens to where the member does.
-    fn line(&self, i: usize) -> (SocketAddr, SocketAddr) {
+    /// The tap's address for member `i`, and the member's real address.
+    fn route(&self, i: usize) -> (SocketAddr, SocketAddr) {
         let at = |host: &str| format!("{host}:{}", self.port(200, i)).parse().unwrap();
         (at(TAPPED), at("127.0.0.1"))
     }
@@ -57,7 +57,7 @@ impl Cluster {
         let folder = self.folder.to_str().unwrap();
         let (name, super_node) = (self.name(i), i < SUPERS);
         let role = if super_node { "super" } else { "node" };
-        let seeds: Vec<_> = (0..SUPERS).map(|i| format!("\"{}\"", self.line(i).0)).collect();
+        let seeds: Vec<_> = (0..SUPERS).map(|i| format!("\"{}\"", self.route(i).0)).collect();
         let mut text = format!(
             "[node]\nname = {name:?}\nrole = {role:?}\ndata_dir = \"{folder}/data/{name}\"\n\
              advertise = {TAPPED:?}\n\
@@ -65,7 +65,7 @@ impl Cluster {
              secret_file = \"{folder}/secret\"\ninsecure = true\n\
              [admin]\nlisten = \"127.0.0.1:{}\"\n\
              tokens = [{{ name = \"test\", file = \"{folder}/token\", scopes = [\"*\"] }}]\n",
-            self.line(i).1,
+            self.route(i).1,
             seeds.join(", "),
             i == 0,
             self.port(100, i),
@@ -110,7 +110,7 @@ impl Cluster {
     }
 
     /// Sends a request from the client's own address and reads the whole answer.
-    fn ask(&self, node: usize, method: &str, target: &str, extra: &str) -> String {
+    fn send(&self, node: usize, method: &str, target: &str, extra: &str) -> String {
         let port = self.port(0, SUPERS + node);
         let text = format!(
             "{method} {target} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n\
@@ -131,28 +131,28 @@ impl Cluster {
         runtime.unwrap().block_on(answer)
     }
 
-    /// Everything that a client may do, on both nodes, under paths that `tag` tells apart.
-    fn ask_all(&self, tag: &str) {
+    /// Sends every kind of request to all nodes, under paths that contain `tag`.
+    fn send_all(&self, tag: &str) {
         let path = format!("{PATH}-{tag}?{QUERY}");
         let large = format!("/o/3000000{}-{tag}?{QUERY}", &PATH[7..]);
         let basic = format!("Authorization: Bearer {TOKEN}\r\n");
         for node in [0, 1, 2, 0] {
             for target in [&path, &large] {
-                let answer = self.ask(node, "GET", target, "");
+                let answer = self.send(node, "GET", target, "");
                 assert!(answer.starts_with("HTTP/1.1 200"), "{target}: {}", &answer[..40]);
             }
-            self.ask(node, "HEAD", &path, "");
-            self.ask(node, "GET", &path, "Range: bytes=5-9\r\n");
-            self.ask(node, "GET", &path, "If-None-Match: \"cnryToken4c1e\"\r\n");
-            self.ask(node, "GET", &format!("{path}&private=1"), &basic);
-            self.ask(node, "GET", &format!("{path}&cc=no-store"), &basic);
-            self.ask(node, "GET", &format!("{path}&status=503"), "");
-            self.ask(node, "GET", &format!("{path}&cut=100"), "");
-            self.ask(node, "NONSENSE\u{1}", &path, "");
-            self.ask(node, "GET", &path, &format!("Host: {TOKEN}\r\n"));
+            self.send(node, "HEAD", &path, "");
+            self.send(node, "GET", &path, "Range: bytes=5-9\r\n");
+            self.send(node, "GET", &path, "If-None-Match: \"cnryToken4c1e\"\r\n");
+            self.send(node, "GET", &format!("{path}&private=1"), &basic);
+            self.send(node, "GET", &format!("{path}&cc=no-store"), &basic);
+            self.send(node, "GET", &format!("{path}&status=503"), "");
+            self.send(node, "GET", &format!("{path}&cut=100"), "");
+            self.send(node, "NONSENSE\u{1}", &path, "");
+            self.send(node, "GET", &path, &format!("Host: {TOKEN}\r\n"));
         }
-        self.ask(1, "DELETE", &path, "");
-        self.ask(0, "GET", &path, "");
+        self.send(1, "DELETE", &path, "");
+        self.send(0, "GET", &path, "");
     }
 
     fn purge(&self, tag: &str) {
@@ -170,7 +170,7 @@ impl Cluster {
         assert_eq!(purged.code, Some(0), "{}", purged.errors);
     }
 
-    /// What every member shows.
+    /// Returns every member's admin pages.
     fn pages(&self) -> Vec<(String, Vec<u8>)> {
         let mut pages = Vec::new();
         for i in 0..SUPERS + NODES {
@@ -183,68 +183,68 @@ impl Cluster {
     }
 }
 
-fn searched(search: &Search, cluster: &Cluster) {
+fn assert_no_canaries(search: &CanarySearch, cluster: &TappedCluster) {
     for (page, body) in cluster.pages() {
         assert_eq!(search.find(&body), [""; 0], "{page}");
     }
-    let read = search.files(&cluster.folder.join("data"));
+    let read = search.check_files(&cluster.folder.join("data"));
     assert!(read > 100_000, "only {read} bytes on disk");
-    assert!(search.files(&cluster.folder.join("logs")) > 500, "hardly a line was logged");
+    assert!(search.check_files(&cluster.folder.join("logs")) > 500, "hardly a line was logged");
 }
 
-fn set_up(folder: &Path, origin: &Origin) -> Cluster {
+fn set_up(folder: &Path, origin: &Origin) -> TappedCluster {
     fs::create_dir_all(folder.join("logs")).unwrap();
     fs::write(folder.join("secret"), "5e".repeat(32)).unwrap();
     fs::write(folder.join("token"), "70".repeat(32)).unwrap();
     let origin = origin.url().to_owned();
-    Cluster { folder: folder.to_owned(), base: free_base_port(), origin }
+    TappedCluster { folder: folder.to_owned(), base: free_base_port(), origin }
 }
 
 #[test]
-fn nothing_of_a_client_is_kept_told_or_shown() {
+fn no_client_data_is_stored_sent_to_members_or_shown() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = set_up(folder.path(), &origin);
-    let lines: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.line(i)).collect();
+    let lines: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.route(i)).collect();
     let tap = Tap::start(&lines);
     let mut members: Vec<_> = (0..SUPERS + NODES).map(|i| cluster.start(i)).collect();
     cluster.until_ready(0..SUPERS + NODES);
     cluster.until_mode("super-node");
-    cluster.ask_all("tier");
+    cluster.send_all("tier");
     cluster.purge("tier");
 
-    // Without the tier nodes ask one another; then they tell the tier what they did.
+    // Without the tier, nodes query one another. Afterwards they report their changes to the tier.
     members.drain(..SUPERS).for_each(drop);
     cluster.until_mode("pure");
-    cluster.ask_all("pure");
+    cluster.send_all("pure");
     members.extend((0..SUPERS).map(|i| cluster.start(i)));
     cluster.until_ready(0..SUPERS);
     cluster.until_mode("super-node");
-    cluster.ask_all("again");
+    cluster.send_all("again");
 
-    let search = Search::new();
-    let said = tap.said();
+    let search = CanarySearch::new();
+    let traffic = tap.recorded();
     for service in ["Index/Acquire", "Index/Publish", "Index/Announce", "Index/Purge"]
         .into_iter()
         .chain(["Peer/GetManifest", "Peer/TakeCopy", "Home/Acquire", "Raft/Append"])
     {
         let path = format!("/shoal.v1.{service}");
-        let heard = crate::common::contains_bytes(&said, path);
-        assert!(heard, "{service} was never heard");
+        let was_called = crate::common::contains_bytes(&traffic, path);
+        assert!(was_called, "{service} was never called");
     }
-    assert_eq!(search.find(&said), [""; 0], "in {} bytes between members", said.len());
-    searched(&search, &cluster);
+    assert_eq!(search.find(&traffic), [""; 0], "in {} bytes between members", traffic.len());
+    assert_no_canaries(&search, &cluster);
 
-    // An origin that is gone makes errors, which are logged; a stop flushes everything.
+    // A dead origin causes errors, which are logged. Stopping the members flushes everything.
     assert!(origin.requests_for(&format!("{PATH}-tier?{QUERY}")) > 0);
     drop(origin);
-    let gone = cluster.ask(0, "GET", &format!("{PATH}-gone?{QUERY}"), "");
+    let gone = cluster.send(0, "GET", &format!("{PATH}-gone?{QUERY}"), "");
     assert!(gone.starts_with("HTTP/1.1 502"), "{gone}");
-    searched(&search, &cluster);
+    assert_no_canaries(&search, &cluster);
     members.iter_mut().for_each(Process::terminate);
     members.iter_mut().for_each(|member| assert!(member.wait(READY_DEADLINE).success()));
-    search.files(&cluster.folder.join("data"));
-    search.files(&cluster.folder.join("logs"));
-    assert_eq!(search.find(&tap.said()), [""; 0]);
+    search.check_files(&cluster.folder.join("data"));
+    search.check_files(&cluster.folder.join("logs"));
+    assert_eq!(search.find(&tap.recorded()), [""; 0]);
 }

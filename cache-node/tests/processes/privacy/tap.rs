@@ -1,6 +1,6 @@
-//! Listens in between members: an HTTP/2 proxy on the address that a member advertises, which takes
-//! each message apart before it passes it on. So header compression hides nothing: what is kept are
-//! decoded headers, the bytes of bodies, and trailers.
+//! Records the traffic between members: an HTTP/2 proxy on each member's advertised address, which
+//! decodes each message before it forwards it. It records decoded headers, body bytes and trailers,
+//! so header compression hides nothing.
 
 #![expect(clippy::disallowed_methods, reason = "a proxy of the test, not of the product")]
 
@@ -19,41 +19,41 @@ use hyper_util::server::conn::auto;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// More than the longest form of a word.
+/// Longer than the longest encoding of a canary.
 const OVERLAP_BYTES: usize = 64;
 
-type Body = UnsyncBoxBody<Bytes, hyper::Error>;
-type Forward = Client<HttpConnector, Body>;
+type TappedBody = UnsyncBoxBody<Bytes, hyper::Error>;
+type Forward = Client<HttpConnector, TappedBody>;
 
-/// Everything that members said to one another.
+/// Records everything that members send to one another.
 pub(super) struct Tap {
-    said: Arc<Mutex<Vec<u8>>>,
+    recorded: Arc<Mutex<Vec<u8>>>,
     _runtime: Runtime,
 }
 
 impl Tap {
-    /// Listens at each first address, and passes on to the second.
-    pub(super) fn start(lines: &[(SocketAddr, SocketAddr)]) -> Self {
+    /// Listens on the first address of each pair, and forwards to the second.
+    pub(super) fn start(routes: &[(SocketAddr, SocketAddr)]) -> Self {
         let runtime = Runtime::new().unwrap();
-        let said = Arc::<Mutex<Vec<u8>>>::default();
-        for (from, to) in lines.iter().copied() {
+        let recorded = Arc::<Mutex<Vec<u8>>>::default();
+        for (from, to) in routes.iter().copied() {
             let listener = runtime.block_on(TcpListener::bind(from)).unwrap();
-            runtime.spawn(listen(listener, to, said.clone()));
+            runtime.spawn(listen(listener, to, recorded.clone()));
         }
-        Self { said, _runtime: runtime }
+        Self { recorded, _runtime: runtime }
     }
 
-    pub(super) fn said(&self) -> Vec<u8> {
-        self.said.lock().unwrap().clone()
+    pub(super) fn recorded(&self) -> Vec<u8> {
+        self.recorded.lock().unwrap().clone()
     }
 }
 
-async fn listen(listener: TcpListener, to: SocketAddr, said: Arc<Mutex<Vec<u8>>>) {
+async fn listen(listener: TcpListener, to: SocketAddr, recorded: Arc<Mutex<Vec<u8>>>) {
     let client: Forward = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
-        let (client, said) = (client.clone(), said.clone());
-        let service = service_fn(move |request| pass(request, to, client.clone(), said.clone()));
+        let (client, said) = (client.clone(), recorded.clone());
+        let service = service_fn(move |request| forward(request, to, client.clone(), said.clone()));
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new()).http2_only();
             // A member that was killed leaves its connections broken.
@@ -62,50 +62,50 @@ async fn listen(listener: TcpListener, to: SocketAddr, said: Arc<Mutex<Vec<u8>>>
     }
 }
 
-async fn pass(
+async fn forward(
     request: Request<Incoming>,
     to: SocketAddr,
     client: Forward,
-    said: Arc<Mutex<Vec<u8>>>,
-) -> Result<Response<Body>, hyper_util::client::legacy::Error> {
+    recorded: Arc<Mutex<Vec<u8>>>,
+) -> Result<Response<TappedBody>, hyper_util::client::legacy::Error> {
     let (mut head, body) = request.into_parts();
-    note(&said, head.uri.to_string().as_bytes());
-    note_headers(&said, &head.headers);
+    record(&recorded, head.uri.to_string().as_bytes());
+    record_headers(&recorded, &head.headers);
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     head.uri = Uri::try_from(format!("http://{to}{path}")).unwrap();
-    let response = client.request(Request::from_parts(head, listened(body, &said))).await?;
+    let response = client.request(Request::from_parts(head, record_body(body, &recorded))).await?;
     let (head, body) = response.into_parts();
-    note_headers(&said, &head.headers);
-    Ok(Response::from_parts(head, listened(body, &said)))
+    record_headers(&recorded, &head.headers);
+    Ok(Response::from_parts(head, record_body(body, &recorded)))
 }
 
-fn listened(body: Incoming, said: &Arc<Mutex<Vec<u8>>>) -> Body {
-    let said = said.clone();
+fn record_body(body: Incoming, recorded: &Arc<Mutex<Vec<u8>>>) -> TappedBody {
+    let said = recorded.clone();
     let mut end = Vec::new();
     body.map_frame(move |frame: Frame<Bytes>| {
         if let Some(data) = frame.data_ref() {
-            // A word may stand across two frames: each is kept with the end of the one before it.
+            // A canary may span two frames, so record each frame with the end of the previous one.
             end.extend_from_slice(data);
-            note(&said, &end);
+            record(&said, &end);
             end.drain(..end.len().saturating_sub(OVERLAP_BYTES));
         }
         if let Some(trailers) = frame.trailers_ref() {
-            note_headers(&said, trailers);
+            record_headers(&said, trailers);
         }
         frame
     })
     .boxed_unsync()
 }
 
-fn note_headers(said: &Mutex<Vec<u8>>, headers: &HeaderMap) {
+fn record_headers(recorded: &Mutex<Vec<u8>>, headers: &HeaderMap) {
     for (name, value) in headers {
-        note(said, name.as_str().as_bytes());
-        note(said, value.as_bytes());
+        record(recorded, name.as_str().as_bytes());
+        record(recorded, value.as_bytes());
     }
 }
 
-fn note(said: &Mutex<Vec<u8>>, bytes: &[u8]) {
-    let mut said = said.lock().unwrap();
+fn record(recorded: &Mutex<Vec<u8>>, bytes: &[u8]) {
+    let mut said = recorded.lock().unwrap();
     said.extend_from_slice(bytes);
     said.push(b'\n');
 }

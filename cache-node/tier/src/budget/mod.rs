@@ -37,14 +37,14 @@ pub const REQUEST_RATE: usize = 1;
 /// Index of the bytes per second.
 pub const BYTE_RATE: usize = 2;
 
-/// What a node wants of a budget.
+/// A node's demand for a budget.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     /// For requests of clients.
     pub clients: Amounts,
     /// For all requests, including prefetches and copies.
     pub total: Amounts,
-    /// Requests that are running. They keep their places even if the share shrinks.
+    /// Requests that are running. They keep their slots even if the share shrinks.
     pub running: u64,
     /// How long the node's next request has waited, in milliseconds.
     pub waited_ms: u64,

@@ -1,4 +1,5 @@
-//! Scripts for the division of a budget, and seeded histories with lost messages and new leaders.
+//! Tests the division of a budget, with fixed cases and with seeded histories that lose messages
+//! and change leaders.
 
 use super::*;
 use shoal_proto::NodeId;
@@ -6,10 +7,10 @@ use shoal_proto::NodeId;
 const BUDGET: Amounts = [16, 50_000, 1 << 20];
 const NODES: usize = 5;
 
-/// SplitMix64, so that a seed is a history.
-struct Dice(u64);
+/// A SplitMix64 generator, so that a seed determines the whole history.
+struct SeededRng(u64);
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -29,31 +30,31 @@ impl Dice {
 
 /// Runs one history and checks the invariant at every step. Returns the largest sum of concurrency shares.
 fn run_history(seed: u64) -> u64 {
-    let (mut dice, mut home) = (Dice(seed), BudgetHome::new(0));
+    let (mut rng, mut home) = (SeededRng(seed), BudgetHome::new(0));
     let (mut leases, mut latest) = ([ShareLease::default(); NODES], [0; NODES]);
     let mut requests: Vec<(u64, usize, ShareRequest)> = Vec::new();
     let mut replies: Vec<(u64, usize, u64, Amounts)> = Vec::new();
     let mut largest = 0;
     for now_ms in (50..60_000).step_by(50) {
-        if dice.below(150) == 0 {
+        if rng.below(150) == 0 {
             home = BudgetHome::new(now_ms);
         }
         for node in 0..NODES {
-            if dice.below(4 + 8 * node as u64) > 0 {
+            if rng.below(4 + 8 * node as u64) > 0 {
                 continue;
             }
-            let total = BUDGET.map(|limit| dice.below(2) * dice.below(2 * limit));
-            let clients = total.map(|total| dice.below(total + 1));
-            let demand = Demand { clients, total, running: 0, waited_ms: dice.below(500) };
+            let total = BUDGET.map(|limit| rng.below(2) * rng.below(2 * limit));
+            let clients = total.map(|total| rng.below(total + 1));
+            let demand = Demand { clients, total, running: 0, waited_ms: rng.below(500) };
             let held = leases[node].leased(now_ms).unwrap_or_default();
             let request =
                 ShareRequest { sequence: now_ms, budget: BUDGET, held, demand, pauses: Vec::new() };
             latest[node] = now_ms;
-            requests.extend(dice.arrival_ms(now_ms).map(|at_ms| (at_ms, node, request)));
+            requests.extend(rng.arrival_ms(now_ms).map(|at_ms| (at_ms, node, request)));
         }
         for (_, node, request) in requests.extract_if(.., |request| request.0 <= now_ms) {
             let grant = home.lease(now_ms, ("site", NodeId(node as u64)), &request);
-            let reply = grant.zip(dice.arrival_ms(now_ms));
+            let reply = grant.zip(rng.arrival_ms(now_ms));
             replies.extend(reply.map(|(it, at_ms)| (at_ms, node, request.sequence, it.share)));
         }
         for (_, node, sent_ms, share) in replies.extract_if(.., |reply| reply.0 <= now_ms) {

@@ -11,19 +11,19 @@ use shoal_proto::{ErrorKind, NodeId, ObjectId, ObjectKey, ObjectRef};
 use tokio::sync::mpsc;
 
 use super::Directory;
-use super::homes::Index;
+use super::homes::SuperNodeClient;
 use crate::ms;
 
 /// Most changes that wait to be sent. If the queue is full, callers wait.
 pub(super) const QUEUE_MAX: usize = 4_096;
-/// How long changes gather, in milliseconds.
+/// How long changes are collected for one batch, in milliseconds.
 const GATHER_MS: u64 = 10;
 /// Pause after a batch that could not be committed, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 200;
 
 /// How much of an object is held.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Held {
+pub enum HeldChunks {
     /// Every chunk.
     All,
     /// Chunks whose bits are set, least significant first.
@@ -32,7 +32,7 @@ pub enum Held {
     Nothing,
 }
 
-impl Held {
+impl HeldChunks {
     /// The size in an announcement, in bytes.
     fn bytes(&self) -> usize {
         OBJECT_REF_BYTES + if let Self::Some(bits) = self { bits.len() } else { 0 }
@@ -41,27 +41,27 @@ impl Held {
 
 /// A change in what this node holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub struct HoldingChange {
     /// The object's key.
     pub key: ObjectKey,
     /// The object.
     pub object: ObjectId,
-    /// What is held of it now.
-    pub held: Held,
+    /// The chunks that this node now holds.
+    pub held: HeldChunks,
 }
 
-impl Change {
-    /// Describes an object of which `holding` is stored now: the stored object, and bits as in
-    /// [`Held::Some`] if some of its chunks are missing.
-    pub fn of(
+impl HoldingChange {
+    /// Builds the change for `object` from what the store holds for its key. `holding` is the
+    /// stored object, with a bitmap as in [`HeldChunks::Some`] if chunks are missing.
+    pub fn from_stored(
         key: ObjectKey,
         object: ObjectId,
         holding: Option<(ObjectId, Option<Vec<u8>>)>,
     ) -> Self {
-        let held = match holding.filter(|(here, _)| *here == object) {
-            Some((_, None)) => Held::All,
-            Some((_, Some(bits))) => Held::Some(bits),
-            None => Held::Nothing,
+        let held = match holding.filter(|(stored, _)| *stored == object) {
+            Some((_, None)) => HeldChunks::All,
+            Some((_, Some(bits))) => HeldChunks::Some(bits),
+            None => HeldChunks::Nothing,
         };
         Self { key, object, held }
     }
@@ -69,7 +69,7 @@ impl Change {
 
 impl Directory {
     /// Sends the changes as they come.
-    pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<Change>) {
+    pub(super) async fn send_changes(self: Arc<Self>, mut changes: mpsc::Receiver<HoldingChange>) {
         let mut batch = Vec::new();
         while changes.recv_many(&mut batch, ANNOUNCE_CHANGES_MAX).await > 0 {
             tokio::time::sleep(ms(GATHER_MS)).await;
@@ -78,18 +78,20 @@ impl Directory {
             {
                 batch.push(change);
             }
-            for part in parts(&batch) {
-                self.send_part(part).await;
+            for part in split_into_batches(&batch) {
+                self.send_batch(part).await;
             }
             batch.clear();
         }
     }
 
-    async fn send_part(&self, changes: &[Change]) {
+    async fn send_batch(&self, changes: &[HoldingChange]) {
         // Every super-node accepts announcements. The first key spreads them over the tier.
         let Some(key) = changes.first().map(|change| change.key) else { return };
-        let request = pack(self.node_id(), changes);
-        while let Err(error) = self.call(&key, WRITE_DEADLINE_MS, &request, Index::announce).await {
+        let request = build_announcement(self.node_id(), changes);
+        while let Err(error) =
+            self.call(&key, WRITE_DEADLINE_MS, &request, SuperNodeClient::announce).await
+        {
             if matches!(error.kind, ErrorKind::Invalid | ErrorKind::Denied) {
                 tracing::error!(%error, "an announcement was refused");
                 return;
@@ -101,7 +103,7 @@ impl Directory {
 }
 
 /// PURE. Splits the changes so that each part fits into an announcement.
-fn parts(mut changes: &[Change]) -> Vec<&[Change]> {
+fn split_into_batches(mut changes: &[HoldingChange]) -> Vec<&[HoldingChange]> {
     let mut parts = Vec::new();
     while !changes.is_empty() {
         let mut bytes = 0;
@@ -117,20 +119,20 @@ fn parts(mut changes: &[Change]) -> Vec<&[Change]> {
     parts
 }
 
-/// PURE. Creates the announcement of `changes`. Per object, only the last change counts.
-fn pack(node: NodeId, changes: &[Change]) -> v1::AnnounceRequest {
-    let last: BTreeMap<ObjectRef, &Held> =
+/// PURE. Creates the announcement of `changes`, with only the last change of each object.
+fn build_announcement(node: NodeId, changes: &[HoldingChange]) -> v1::AnnounceRequest {
+    let last: BTreeMap<ObjectRef, &HeldChunks> =
         changes.iter().map(|change| (ObjectRef::from(&change.object), &change.held)).collect();
-    let refs = |held: Held| -> Vec<u8> {
+    let refs = |held: HeldChunks| -> Vec<u8> {
         last.iter().filter(|(_, holds)| ***holds == held).flat_map(|(object, _)| object.0).collect()
     };
-    let (complete, gone) = (refs(Held::All).into(), refs(Held::Nothing).into());
-    let some = |(object, held): (&ObjectRef, &&Held)| match held {
-        Held::Some(bits) => Some(v1::PartialHolding {
+    let (complete, gone) = (refs(HeldChunks::All).into(), refs(HeldChunks::Nothing).into());
+    let some = |(object, held): (&ObjectRef, &&HeldChunks)| match held {
+        HeldChunks::Some(bits) => Some(v1::PartialHolding {
             object_ref: object.0.to_vec().into(),
             chunks: bits.clone().into(),
         }),
-        Held::All | Held::Nothing => None,
+        HeldChunks::All | HeldChunks::Nothing => None,
     };
     let partial = last.iter().filter_map(some).collect();
     v1::AnnounceRequest { node_id: node.0, complete, gone, partial }
@@ -141,21 +143,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_several_changes_of_an_object_the_last_counts() {
-        let change = |n: u8, held| Change {
+    fn only_the_last_change_of_an_object_is_announced() {
+        let change = |n: u8, held| HoldingChange {
             key: ObjectKey::new([n; 32]),
             object: ObjectId::new([n; 32]),
             held,
         };
         let changes = [
-            change(2, Held::All),
-            change(1, Held::Nothing),
-            change(3, Held::All),
-            change(1, Held::All),
-            change(2, Held::Nothing),
-            change(3, Held::Some(vec![5])),
+            change(2, HeldChunks::All),
+            change(1, HeldChunks::Nothing),
+            change(3, HeldChunks::All),
+            change(1, HeldChunks::All),
+            change(2, HeldChunks::Nothing),
+            change(3, HeldChunks::Some(vec![5])),
         ];
-        let packed = pack(NodeId(7), &changes);
+        let packed = build_announcement(NodeId(7), &changes);
         let [partial] = &packed.partial[..] else { panic!("{packed:?}") };
         assert_eq!((&partial.object_ref[..], &partial.chunks[..]), (&[3; 12][..], &[5][..]));
         assert_eq!((&packed.complete[..], &packed.gone[..]), (&[1; 12][..], &[2; 12][..]));
@@ -163,12 +165,15 @@ mod tests {
     }
 
     #[test]
-    fn no_announcement_is_longer_than_it_may_be() {
-        let change =
-            |held| Change { key: ObjectKey::new([1; 32]), object: ObjectId::new([1; 32]), held };
+    fn announcements_stay_within_the_size_limit() {
+        let change = |held| HoldingChange {
+            key: ObjectKey::new([1; 32]),
+            object: ObjectId::new([1; 32]),
+            held,
+        };
         let bits = vec![1; shoal_proto::limits::BITMAP_BYTES_MAX];
-        let many: Vec<_> = (0..300).map(|_| change(Held::Some(bits.clone()))).collect();
-        let parts = parts(&many);
+        let many: Vec<_> = (0..300).map(|_| change(HeldChunks::Some(bits.clone()))).collect();
+        let parts = split_into_batches(&many);
         assert_eq!(parts.iter().map(|part| part.len()).sum::<usize>(), 300);
         assert!(parts.len() > 2);
         for part in parts {

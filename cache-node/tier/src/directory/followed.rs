@@ -16,26 +16,26 @@ const FILE: &str = "tier";
 
 /// The tier that is followed; `None` before the first session.
 #[derive(Debug, Default)]
-pub struct Followed {
-    /// `None` if nothing outlives the process.
+pub struct FollowedTier {
+    /// `None` if the node has no data directory.
     path: Option<PathBuf>,
     known: RwLock<Option<TierId>>,
-    /// See [`Followed::unnamed_since_us`].
+    /// See [`FollowedTier::unnamed_since_us`].
     unnamed_since_us: AtomicU64,
 }
 
-impl Followed {
-    /// Reads the tier from `data_dir`. `sites_stored_us` is when the node last stored a tier's
-    /// sites, in Unix microseconds. If it has, a missing file means that the data names no tier.
+impl FollowedTier {
+    /// Reads the tier's id from `data_dir`. `sites_stored_us` is when the node last stored a tier's
+    /// sites, in Unix microseconds. If it is set and the file is missing, the data belongs to an
+    /// unnamed tier.
     ///
-    /// # Errors
-    /// When the file cannot be read.
+    /// # Errors When the file cannot be read.
     pub fn open(data_dir: &Path, sites_stored_us: Option<u64>) -> Result<Self, FileError> {
         let path = data_dir.join(FILE);
         let text = files::read_small(&path)?;
         let read = text.map(|text| {
             text.parse::<TierId>().unwrap_or_else(|error| {
-                tracing::warn!(path = %path.display(), error, "taken for a tier without a name");
+                tracing::warn!(path = %path.display(), error, "invalid tier id; assuming an unnamed tier");
                 TierId::default()
             })
         });
@@ -48,7 +48,8 @@ impl Followed {
         })
     }
 
-    /// While the data names no tier: when the node last stored a tier's sites. Otherwise 0.
+    /// When the node last stored a tier's sites, if its data belongs to an unnamed tier;
+    /// otherwise 0.
     pub(super) fn unnamed_since_us(&self) -> u64 {
         self.unnamed_since_us.load(Ordering::Relaxed)
     }
@@ -62,7 +63,7 @@ impl Followed {
     pub(super) async fn set(&self, tier: TierId) -> Result<(), RpcError> {
         if let Some(path) = self.path.clone() {
             let write = move || {
-                files::write_whole(&path, format!("{tier}\n").as_bytes(), files::PLAIN_MODE)
+                files::write_atomically(&path, format!("{tier}\n").as_bytes(), files::PLAIN_MODE)
             };
             let written = tasks::blocking("tier", write).await;
             written.map_err(RpcError::retry)?.map_err(RpcError::retry)?;
@@ -78,15 +79,15 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_tier_is_remembered_and_old_data_has_one_without_a_name() {
+    async fn tier_id_is_persisted_and_old_data_belongs_to_an_unnamed_tier() {
         let folder = tempfile::tempdir().unwrap();
         let open = |stored_us| {
-            let followed = Followed::open(folder.path(), stored_us).unwrap();
+            let followed = FollowedTier::open(folder.path(), stored_us).unwrap();
             (followed.get(), followed.unnamed_since_us())
         };
         assert_eq!((open(None), open(Some(5))), ((None, 0), (Some(TierId::default()), 5)));
         let tier = TierId { founded_us: 7, generation: 1, replaces_lost: true, lost_us: 3 };
-        Followed::open(folder.path(), None).unwrap().set(tier).await.unwrap();
+        FollowedTier::open(folder.path(), None).unwrap().set(tier).await.unwrap();
         assert_eq!(open(Some(5)), (Some(tier), 0));
     }
 }

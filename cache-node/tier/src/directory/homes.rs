@@ -17,43 +17,43 @@ use crate::membership::{Member, placement};
 use crate::rpc::{Channel, with_deadline};
 use crate::{clock, ms};
 
-/// How long a member that failed is asked last, in milliseconds.
+/// How long a member that failed is tried last, in milliseconds.
 const AVOID_MS: u64 = 1_000;
-/// Pause before the whole list is asked again, in milliseconds.
+/// Pause before all super-nodes are tried again, in milliseconds.
 const ROUND_PAUSE_MS: u64 = 50;
 
 /// A client for a super-node.
-pub(super) type Index = IndexClient<Channel>;
+pub(super) type SuperNodeClient = IndexClient<Channel>;
 
 /// How long a call may take.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Deadline {
-    /// Until it is given up.
-    pub(super) all: Duration,
-    /// Until the next super-node is tried.
-    pub(super) each: Duration,
+    /// Timeout of the whole call.
+    pub(super) total: Duration,
+    /// Timeout of one attempt, after which the next super-node is tried.
+    pub(super) per_attempt: Duration,
 }
 
 impl From<u64> for Deadline {
     fn from(milliseconds: u64) -> Self {
-        Self { all: ms(milliseconds), each: ms(milliseconds) }
+        Self { total: ms(milliseconds), per_attempt: ms(milliseconds) }
     }
 }
 
-/// Members that failed a moment ago, and until when they are asked last.
+/// Members that failed recently, and until when they are tried last.
 #[derive(Debug, Default)]
-pub(super) struct Avoided(Mutex<HashMap<NodeId, Instant>>);
+pub(super) struct RecentFailures(Mutex<HashMap<NodeId, Instant>>);
 
-impl Avoided {
-    /// Returns the same members, those that just failed last.
-    pub(super) fn last(&self, mut ranked: Vec<NodeId>) -> Vec<NodeId> {
+impl RecentFailures {
+    /// Moves the members that failed recently to the end of the list.
+    pub(super) fn move_failed_last(&self, mut ranked: Vec<NodeId>) -> Vec<NodeId> {
         let (avoided, now) = (self.0.lock(), clock::monotonic());
         ranked.sort_by_key(|id| avoided.get(id).is_some_and(|until| *until > now));
         ranked
     }
 
-    /// Notes how a call to a member went.
-    pub(super) fn note(&self, id: NodeId, failed: bool) {
+    /// Records the outcome of a call to a member.
+    pub(super) fn record(&self, id: NodeId, failed: bool) {
         let mut avoided = self.0.lock();
         if failed {
             avoided.insert(id, clock::monotonic() + ms(AVOID_MS));
@@ -64,8 +64,8 @@ impl Avoided {
 }
 
 impl Directory {
-    pub(super) fn index_client(&self, member: &Member) -> Result<Index, RpcError> {
-        let channel = self.channels.to(&member.cluster_address, &member.name)?;
+    pub(super) fn index_client(&self, member: &Member) -> Result<SuperNodeClient, RpcError> {
+        let channel = self.channels.channel_to(&member.cluster_address, &member.name)?;
         Ok(IndexClient::new(channel)
             .max_decoding_message_size(RPC_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(RPC_MESSAGE_BYTES_MAX))
@@ -75,7 +75,7 @@ impl Directory {
     pub(super) fn homes(&self, key: &ObjectKey) -> Vec<Member> {
         let voters = self.voters.read().clone();
         let ranked = placement::rank(key, voters.iter().map(|member| member.id));
-        let ranked = self.avoided.last(ranked).into_iter();
+        let ranked = self.avoided.move_failed_last(ranked).into_iter();
         ranked.filter_map(|id| voters.iter().find(|member| member.id == id).cloned()).collect()
     }
 
@@ -86,9 +86,9 @@ impl Directory {
         key: &ObjectKey,
         deadline: impl Into<Deadline>,
         request: &R,
-        call: impl AsyncFn(&mut Index, R) -> Result<Response<T>, Status>,
+        call: impl AsyncFn(&mut SuperNodeClient, R) -> Result<Response<T>, Status>,
     ) -> Result<T, RpcError> {
-        let Deadline { all, each } = deadline.into();
+        let Deadline { total: all, per_attempt: each } = deadline.into();
         let start = clock::monotonic();
         let mut last = RpcError::retry("no super-node is known");
         while clock::since(start) < all {
@@ -98,8 +98,8 @@ impl Directory {
                     Ok(mut client) => with_deadline(left, call(&mut client, request.clone())).await,
                     Err(error) => Err(error),
                 };
-                let failed = answer.as_ref().is_err_and(worth_another);
-                self.avoided.note(member.id, failed);
+                let failed = answer.as_ref().is_err_and(should_fail_over);
+                self.avoided.record(member.id, failed);
                 if !failed {
                     return answer;
                 }
@@ -112,7 +112,7 @@ impl Directory {
     }
 }
 
-pub(super) fn worth_another(error: &RpcError) -> bool {
+pub(super) fn should_fail_over(error: &RpcError) -> bool {
     matches!(
         error.kind,
         ErrorKind::Retry | ErrorKind::Busy | ErrorKind::Redirect | ErrorKind::Closed

@@ -15,67 +15,68 @@ use shoal_proto::limits::{FILL_LEASE_MS, FILL_RENEW_MS, RENEW_LEASES_MAX, RPC_DE
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey};
 
-use super::{Directory, Giver, Lease};
+use super::{Directory, GrantedLease, Grantor};
 use crate::membership::Member;
 use crate::ms;
 use crate::rpc::with_deadline;
 
 /// How many homes of a key know a lease: the first, and the one that takes over from it.
-pub(super) const HOMES_TOLD: usize = 2;
+pub(super) const HOMES_NOTIFIED: usize = 2;
 /// How long a fill waits for its second home before it starts, in milliseconds.
 const SHADOW_DEADLINE_MS: u64 = 250;
-/// Leases that are sent one by one at the same time, to a home that does not adopt unknown ones.
-const TOLD_AT_ONCE: usize = 32;
+/// How many leases are reported concurrently to a home that does not adopt unknown leases on
+/// renewal.
+const REPORTS_AT_ONCE: usize = 32;
 
 /// The leases held now.
 #[derive(Debug, Default)]
-pub(super) struct HeldLeases(Mutex<HashMap<(ObjectKey, Giver), Lease>>);
+pub(super) struct HeldLeases(Mutex<HashMap<(ObjectKey, Grantor), GrantedLease>>);
 
 impl HeldLeases {
-    pub(super) fn insert(&self, key: ObjectKey, lease: Lease) {
-        self.0.lock().insert((key, lease.giver), lease);
+    pub(super) fn insert(&self, key: ObjectKey, lease: GrantedLease) {
+        self.0.lock().insert((key, lease.grantor), lease);
     }
 
-    pub(super) fn remove(&self, key: ObjectKey, lease: Lease) {
-        if let Entry::Occupied(held) = self.0.lock().entry((key, lease.giver))
+    pub(super) fn remove(&self, key: ObjectKey, lease: GrantedLease) {
+        if let Entry::Occupied(held) = self.0.lock().entry((key, lease.grantor))
             && held.get().id == lease.id
         {
             held.remove();
         }
     }
 
-    pub(super) fn of(&self, giver: Giver) -> Vec<(ObjectKey, Lease)> {
+    pub(super) fn granted_by(&self, grantor: Grantor) -> Vec<(ObjectKey, GrantedLease)> {
         let held = self.0.lock();
-        let of_giver = held.iter().filter(|((_, by), _)| *by == giver);
-        of_giver.map(|((key, _), lease)| (*key, *lease)).collect()
+        let granted = held.iter().filter(|((_, by), _)| *by == grantor);
+        granted.map(|((key, _), lease)| (*key, *lease)).collect()
     }
 }
 
 impl Directory {
     /// Whether this node still holds the lease.
-    pub fn holds(&self, key: ObjectKey, lease: Lease) -> bool {
-        self.held.0.lock().get(&(key, lease.giver)).is_some_and(|held| held.id == lease.id)
+    pub fn holds_lease(&self, key: ObjectKey, lease: GrantedLease) -> bool {
+        self.held_leases.0.lock().get(&(key, lease.grantor)).is_some_and(|held| held.id == lease.id)
     }
 
     /// Keeps a new lease, and reports it to the key's second home. Does not wait for a lost or slow
     /// one.
-    pub(super) async fn hold_lease(&self, key: ObjectKey, lease: Lease) {
-        self.held.insert(key, lease);
+    pub(super) async fn hold_lease(&self, key: ObjectKey, lease: GrantedLease) {
+        self.held_leases.insert(key, lease);
         if let Some(second) = self.homes(&key).get(1) {
             self.shadow(second, self.shadow_request(key, lease), SHADOW_DEADLINE_MS).await;
         }
     }
 
     /// Removes a lease that has ended, and reports this to the key's homes.
-    pub(super) async fn end_lease(&self, key: ObjectKey, lease: Lease) {
-        self.held.remove(key, lease);
+    pub(super) async fn end_lease(&self, key: ObjectKey, lease: GrantedLease) {
+        self.held_leases.remove(key, lease);
         let request = v1::ShadowRequest { ended: true, ..self.shadow_request(key, lease) };
         let homes = self.homes(&key);
-        let told = homes.iter().take(HOMES_TOLD);
-        join_all(told.map(|home| self.shadow(home, request.clone(), RPC_DEADLINE_MS))).await;
+        let notified = homes.iter().take(HOMES_NOTIFIED);
+        join_all(notified.map(|home| self.shadow(home, request.clone(), RPC_DEADLINE_MS))).await;
     }
 
-    pub(super) fn shadow_request(&self, key: ObjectKey, lease: Lease) -> v1::ShadowRequest {
+    pub(super) fn shadow_request(&self, key: ObjectKey, lease: GrantedLease) -> v1::ShadowRequest {
         v1::ShadowRequest {
             key: key.to_wire(),
             lease_id: lease.id.0,
@@ -87,11 +88,11 @@ impl Directory {
     }
 
     async fn shadow(&self, home: &Member, request: v1::ShadowRequest, deadline_ms: u64) {
-        let told = async {
+        let report = async {
             let mut client = self.index_client(home)?;
             with_deadline(ms(deadline_ms), client.shadow(request)).await
         };
-        if let Err(error) = told.await {
+        if let Err(error) = report.await {
             tracing::debug!(home = home.name, %error, "a lease was not reported to a home");
         }
     }
@@ -100,9 +101,10 @@ impl Directory {
     pub(super) async fn renew_leases(self: Arc<Self>) {
         loop {
             tokio::time::sleep(ms(FILL_RENEW_MS.into())).await;
-            let mut by_home: HashMap<NodeId, (Member, Vec<(ObjectKey, Lease)>)> = HashMap::new();
-            for (key, lease) in self.held.of(Giver::Tier) {
-                for home in self.homes(&key).into_iter().take(HOMES_TOLD) {
+            let mut by_home: HashMap<NodeId, (Member, Vec<(ObjectKey, GrantedLease)>)> =
+                HashMap::new();
+            for (key, lease) in self.held_leases.granted_by(Grantor::Tier) {
+                for home in self.homes(&key).into_iter().take(HOMES_NOTIFIED) {
                     let (_, leases) = by_home.entry(home.id).or_insert_with(|| (home, Vec::new()));
                     leases.push((key, lease));
                 }
@@ -116,8 +118,8 @@ impl Directory {
 
     /// Renews leases at one home. A home of an older version does not adopt unknown leases with a
     /// renewal, so these are reported one by one.
-    async fn renew_at(&self, home: &Member, leases: &[(ObjectKey, Lease)]) {
-        let to_wire = |(key, lease): &(ObjectKey, Lease)| v1::LeaseRef {
+    async fn renew_at(&self, home: &Member, leases: &[(ObjectKey, GrantedLease)]) {
+        let to_wire = |(key, lease): &(ObjectKey, GrantedLease)| v1::LeaseRef {
             key: key.to_wire(),
             lease_id: lease.id.0,
             fence_position: lease.fence_position,
@@ -136,9 +138,9 @@ impl Directory {
             }
         };
         let unknown = leases.iter().filter(|(_, lease)| lost.contains(&lease.id.0));
-        let request = |(key, lease): &(ObjectKey, Lease)| self.shadow_request(*key, *lease);
-        let told: Vec<_> =
+        let request = |(key, lease): &(ObjectKey, GrantedLease)| self.shadow_request(*key, *lease);
+        let reports: Vec<_> =
             unknown.map(|held| self.shadow(home, request(held), RPC_DEADLINE_MS)).collect();
-        futures::stream::iter(told).buffer_unordered(TOLD_AT_ONCE).collect::<()>().await;
+        futures::stream::iter(reports).buffer_unordered(REPORTS_AT_ONCE).collect::<()>().await;
     }
 }

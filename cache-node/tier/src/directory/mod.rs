@@ -1,28 +1,28 @@
-//! A node's client of the tier: members, fences, sites, the holders and fillers of keys, and what
-//! this node holds. It knows the tier only through its RPCs.
+//! A node's client of the tier. It receives members, fences and sites, looks up the holders and
+//! fillers of keys, and announces what this node holds. It uses the tier only through its RPCs.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | who has a key, and who fills it |
-//! | `session` | heartbeats up; view, fences, sites and the session lease down |
+//! | `mod` | acquires, publishes and releases keys |
+//! | `session` | sends heartbeats; receives the view, fences, sites and the session lease |
 //! | `sites` | reads and changes the cluster's sites |
-//! | `purge` | requests purges, and applies them here |
+//! | `purge` | requests purges, and applies them on this node |
 //! | `budget` | requests shares of origin budgets |
-//! | `homes` | calls to a key's home and past it |
-//! | `leases` | keeps held fill leases alive at two homes |
-//! | `followed` | which tier this node follows, on disk |
-//! | `announce`, `others` | reports what this node holds; finds out what others hold |
+//! | `homes` | calls a key's home, with failover |
+//! | `leases` | renews this node's fill leases at two homes |
+//! | `followed` | stores on disk which tier this node follows |
+//! | `announce`, `holders` | reports what this node holds; queries what other nodes hold |
 //! | `tierless` | home nodes, while no super-node answers |
-//! | `types` | requests and answers |
-//! | `owed` | PURE: changes that the tier must receive once it answers again |
+//! | `types` | requests and replies |
+//! | `backlog` | PURE: changes that the tier must receive once it answers again |
 
 mod announce;
+mod backlog;
 mod budget;
 mod followed;
+mod holders;
 mod homes;
 mod leases;
-mod others;
-mod owed;
 mod purge;
 mod session;
 mod sites;
@@ -42,21 +42,22 @@ use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{Manifest, ManifestId, NodeId, ObjectKey, RpcError};
 use tokio::sync::{mpsc, watch};
 
-pub use announce::{Change, Held};
-pub use followed::Followed;
-pub use others::{OTHERS_OBJECTS_MAX, Others, PartHolder};
-pub use owed::{Debt, Part, Url};
+pub use announce::{HeldChunks, HoldingChange};
+pub use backlog::{BacklogBatch, PendingChange, UrlPurge};
+pub use followed::FollowedTier;
+pub use holders::{ChunkHolder, OTHERS_OBJECTS_MAX, OtherHolders};
 pub use tierless::HomeService;
 pub use types::{
-    Acquired, DirectoryConfig, Giver, HeldHere, Known, Lease, Local, Secret, SitesHere,
+    AcquireHints, AcquireOutcome, DirectoryConfig, GrantedLease, Grantor, NodeHooks,
+    SecretFingerprint, SitesHook, StoredObjectLookup,
 };
 
-use homes::{Avoided, Deadline, Index};
+use homes::{Deadline, RecentFailures, SuperNodeClient};
 use types::index_head;
-pub(crate) use types::read_answer;
+pub(crate) use types::parse_acquire_reply;
 
-pub use crate::fences::table::{FenceTable, Pass};
-pub use crate::fences::{Fenced, Matcher, Verdict};
+pub use crate::fences::table::{FenceTable, PurgePass};
+pub use crate::fences::{FenceRule, FenceVerdict, Matcher};
 use crate::membership::changes::ViewChanges;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::DirectoryMetrics;
@@ -66,14 +67,14 @@ use crate::{clock, ms};
 
 /// How long a node without a session lease waits for a super-node before it continues without the
 /// tier, in milliseconds.
-const ALONE_AFTER_MS: u64 = 500;
-/// Between two checks of the lease meanwhile, in milliseconds.
-const LOOK_EVERY_MS: u64 = 25;
+const TIERLESS_AFTER_MS: u64 = 500;
+/// Interval at which the lease is polled during that wait, in milliseconds.
+const LEASE_POLL_INTERVAL_MS: u64 = 25;
 
 /// A node's client of the tier.
 pub struct Directory {
     config: DirectoryConfig,
-    local: Local,
+    local: NodeHooks,
     channels: Channels,
     metrics: DirectoryMetrics,
     view: watch::Sender<ClusterView>,
@@ -82,13 +83,13 @@ pub struct Directory {
     voters: RwLock<Arc<[Member]>>,
     fences: RwLock<FenceTable>,
     /// The position up to which every fence is known.
-    fenced: watch::Sender<u64>,
+    fences_known_upto: watch::Sender<u64>,
     /// When the session lease expires, or expired.
     lease_until: RwLock<Instant>,
     /// A super-node has accepted a session of this node.
-    welcomed: watch::Sender<bool>,
+    is_accepted: watch::Sender<bool>,
     /// Why a super-node refuses this node; empty while none does.
-    refused: watch::Sender<String>,
+    refusal_reason: watch::Sender<String>,
     /// How often this node was asked to announce everything that it holds.
     inventories: watch::Sender<u64>,
     /// The revision of the sites that were last applied completely; 0 before the first.
@@ -97,11 +98,11 @@ pub struct Directory {
     last_session_id: AtomicU64,
     /// This node is about to leave.
     draining: watch::Sender<bool>,
-    changes: mpsc::Sender<Change>,
-    owed: Mutex<owed::Owed>,
-    held: leases::HeldLeases,
+    changes: mpsc::Sender<HoldingChange>,
+    backlog: Mutex<backlog::Backlog>,
+    held_leases: leases::HeldLeases,
     /// Super-nodes that failed a moment ago.
-    avoided: Avoided,
+    avoided: RecentFailures,
     home: tierless::HomeNode,
 }
 
@@ -112,7 +113,7 @@ impl Directory {
         channels: &Channels,
         tasks: &Tasks,
         metrics: DirectoryMetrics,
-        local: Local,
+        local: NodeHooks,
     ) -> Arc<Self> {
         let (directory, changes) = Self::new(config, channels.clone(), metrics, local);
         let directory = Arc::new(directory);
@@ -127,11 +128,11 @@ impl Directory {
         config: DirectoryConfig,
         channels: Channels,
         metrics: DirectoryMetrics,
-        local: Local,
-    ) -> (Self, mpsc::Receiver<Change>) {
+        local: NodeHooks,
+    ) -> (Self, mpsc::Receiver<HoldingChange>) {
         let position = config.fence_position;
         let mut fences = FenceTable::after_pass(position);
-        fences.begin_tier(config.followed.get().map_or(0, |tier| tier.begins_at()));
+        fences.begin_tier(config.followed.get().map_or(0, |tier| tier.first_position()));
         let (changes, queue) = mpsc::channel(announce::QUEUE_MAX);
         let directory = Self {
             channels,
@@ -140,18 +141,18 @@ impl Directory {
             changes_known: Mutex::default(),
             voters: RwLock::default(),
             fences: RwLock::new(fences),
-            fenced: watch::Sender::new(position),
+            fences_known_upto: watch::Sender::new(position),
             lease_until: RwLock::new(clock::monotonic()),
-            welcomed: watch::Sender::default(),
-            refused: watch::Sender::default(),
+            is_accepted: watch::Sender::default(),
+            refusal_reason: watch::Sender::default(),
             inventories: watch::Sender::new(1),
             sites_revision: local.sites.revision.into(),
             last_session_id: AtomicU64::new(0),
             draining: watch::Sender::default(),
             changes,
-            owed: Mutex::default(),
-            held: Default::default(),
-            avoided: Avoided::default(),
+            backlog: Mutex::default(),
+            held_leases: Default::default(),
+            avoided: RecentFailures::default(),
             home: tierless::HomeNode::new(),
             config,
             local,
@@ -180,14 +181,14 @@ impl Directory {
     }
 
     /// Waits until a super-node has accepted a session of this node.
-    pub async fn welcomed(&self) {
+    pub async fn wait_until_accepted(&self) {
         // The sender exists as long as this directory.
-        let _ = self.welcomed.subscribe().wait_for(|welcomed| *welcomed).await;
+        let _ = self.is_accepted.subscribe().wait_for(|welcomed| *welcomed).await;
     }
 
     /// The reason why a super-node refuses this node; empty if none does.
     pub fn refusals(&self) -> watch::Receiver<String> {
-        self.refused.subscribe()
+        self.refusal_reason.subscribe()
     }
 
     /// Changes whenever this node must announce everything that it holds. This includes the start,
@@ -197,7 +198,7 @@ impl Directory {
     }
 
     /// Whether this node has a session lease. Without it, nothing is fresh.
-    pub fn session_holds(&self) -> bool {
+    pub fn has_session_lease(&self) -> bool {
         let holds = !self.lease_left().is_zero();
         self.metrics.session.set(i64::from(holds));
         holds
@@ -210,105 +211,113 @@ impl Directory {
     /// Whether this node must work without the tier: its session lease has expired and was not
     /// renewed within a moment. It must then validate everything that it serves.
     pub async fn is_tierless(&self) -> bool {
-        while !self.session_holds() {
-            let alone_at = *self.lease_until.read() + ms(ALONE_AFTER_MS);
-            let left = alone_at.saturating_duration_since(clock::monotonic());
+        while !self.has_session_lease() {
+            let tierless_at = *self.lease_until.read() + ms(TIERLESS_AFTER_MS);
+            let left = tierless_at.saturating_duration_since(clock::monotonic());
             if left.is_zero() {
                 return true;
             }
-            tokio::time::sleep(left.min(ms(LOOK_EVERY_MS))).await;
+            tokio::time::sleep(left.min(ms(LEASE_POLL_INTERVAL_MS))).await;
         }
         false
     }
 
-    /// Asks the key's home who holds the key, who fills it, or for the lease to fill it.
+    /// Queries the key's home, which returns the key's holders, its current filler, or a lease to
+    /// fill it.
     ///
-    /// # Errors
-    /// When no super-node answers.
+    /// # Errors When no super-node answers.
     pub async fn acquire(
         &self,
         key: ObjectKey,
         site: &str,
-        known: &Known,
-    ) -> Result<Acquired, RpcError> {
-        let request = self.acquire_request(key, site, known);
+        hints: &AcquireHints,
+    ) -> Result<AcquireOutcome, RpcError> {
+        let request = self.acquire_request(key, site, hints);
         let start = clock::monotonic();
         let reply = loop {
             // While this node has a session lease, the tier exists, but may be slow or electing a
             // leader. Waiting delays this request. Continuing without the tier could fetch the same
             // bytes from the origin twice.
-            let patience = self.lease_left() + ms(ALONE_AFTER_MS);
-            let deadline = Deadline { all: patience, each: ms(RPC_DEADLINE_MS) };
-            let called = self.call(&key, deadline, &request, Index::acquire).await;
+            let total_timeout = self.lease_left() + ms(TIERLESS_AFTER_MS);
+            let deadline = Deadline { total: total_timeout, per_attempt: ms(RPC_DEADLINE_MS) };
+            let called = self.call(&key, deadline, &request, SuperNodeClient::acquire).await;
             let waited = || clock::since(start) >= ms(WRITE_DEADLINE_MS);
             match called {
-                Err(error) if !homes::worth_another(&error) => return Err(error),
-                Err(_) if self.session_holds() && !waited() => {}
+                Err(error) if !homes::should_fail_over(&error) => return Err(error),
+                Err(_) if self.has_session_lease() && !waited() => {}
                 answered => break answered?,
             }
         };
-        let acquired = read_answer(reply, (Giver::Tier, request.fence_position))?;
-        if let Acquired::Fill(lease) = acquired {
+        let acquired = parse_acquire_reply(reply, (Grantor::Tier, request.fence_position))?;
+        if let AcquireOutcome::Fill(lease) = acquired {
             self.hold_lease(key, lease).await;
         }
         Ok(acquired)
     }
 
-    /// Asks the key's home node for the same, while no super-node answers.
+    /// Like [`Directory::acquire`], but queries the key's home node. Used while no super-node
+    /// answers.
     ///
-    /// # Errors
-    /// When nobody answers, this node included.
+    /// # Errors When no node answers, including this one.
     pub async fn acquire_tierless(
         &self,
         key: ObjectKey,
         site: &str,
-        known: &Known,
-    ) -> Result<Acquired, RpcError> {
-        let request = self.acquire_request(key, site, known);
-        let acquired = read_answer(self.ask_home_nodes(&request).await?, (Giver::Node, 0))?;
-        if let Acquired::Fill(lease) = acquired {
-            self.held.insert(key, lease);
+        hints: &AcquireHints,
+    ) -> Result<AcquireOutcome, RpcError> {
+        let request = self.acquire_request(key, site, hints);
+        let acquired =
+            parse_acquire_reply(self.acquire_at_home_nodes(&request).await?, (Grantor::Node, 0))?;
+        if let AcquireOutcome::Fill(lease) = acquired {
+            self.held_leases.insert(key, lease);
             self.shadow_at_home_nodes(key, lease).await;
         }
         Ok(acquired)
     }
 
-    /// Whether another node holds or fills the object, as the key's home knows. Takes no lease.
+    /// Whether another node holds or fills the object, according to the key's home. Takes no lease.
     pub async fn is_known(&self, key: ObjectKey, site: &str) -> bool {
-        self.look(key, site).await.is_some()
+        self.lookup(key, site).await.is_some()
     }
 
     /// The other nodes that hold the object, fresh or not, or the one that fills it. Takes no lease.
-    pub async fn look(&self, key: ObjectKey, site: &str) -> Option<Acquired> {
-        let known = Known::default();
+    pub async fn lookup(&self, key: ObjectKey, site: &str) -> Option<AcquireOutcome> {
+        let hints = AcquireHints::default();
         let request =
-            v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &known) };
-        let giver = (Giver::Tier, request.fence_position);
-        let asked = self.call(&key, RPC_DEADLINE_MS, &request, Index::acquire).await;
-        match asked.and_then(|reply| read_answer(reply, giver)) {
-            Ok(known @ (Acquired::Have { .. } | Acquired::Follow { .. })) => Some(known),
-            // An older super-node gives a lease all the same.
-            Ok(Acquired::Fill(lease)) => {
+            v1::AcquireRequest { only_look: true, ..self.acquire_request(key, site, &hints) };
+        let grantor = (Grantor::Tier, request.fence_position);
+        let result = self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::acquire).await;
+        match result.and_then(|reply| parse_acquire_reply(reply, grantor)) {
+            Ok(known @ (AcquireOutcome::Have { .. } | AcquireOutcome::Follow { .. })) => {
+                Some(known)
+            }
+            // An older super-node ignores `only_look` and grants a lease.
+            Ok(AcquireOutcome::Fill(lease)) => {
                 self.release(key, Some(lease), 0).await;
                 None
             }
-            Ok(Acquired::Pass) | Err(_) => None,
+            Ok(AcquireOutcome::Pass) | Err(_) => None,
         }
     }
 
-    fn acquire_request(&self, key: ObjectKey, site: &str, known: &Known) -> v1::AcquireRequest {
+    fn acquire_request(
+        &self,
+        key: ObjectKey,
+        site: &str,
+        hints: &AcquireHints,
+    ) -> v1::AcquireRequest {
         let (suspect_node_id, suspect_lease_id) =
-            known.suspect.map_or((0, 0), |(node, lease)| (node.0, lease.0));
+            hints.suspect.map_or((0, 0), |(node, lease)| (node.0, lease.0));
         v1::AcquireRequest {
             key: key.to_wire(),
             site: site.to_owned(),
             node_id: self.config.me.node_id,
-            stale_manifest_id: known.stale.map(ManifestId::to_wire).unwrap_or_default(),
+            stale_manifest_id: hints.stale.map(ManifestId::to_wire).unwrap_or_default(),
             suspect_node_id,
             suspect_lease_id,
-            failed_holders: known.failed.iter().map(|id| id.0).collect(),
+            failed_holders: hints.failed.iter().map(|id| id.0).collect(),
             fence_position: self.fence_position(),
-            since_position: known.since,
+            since_position: hints.since,
             only_look: false,
         }
     }
@@ -321,7 +330,7 @@ impl Directory {
     /// When the tier could not commit it in time.
     pub async fn publish(
         &self,
-        lease: Option<Lease>,
+        lease: Option<GrantedLease>,
         manifest: &Manifest,
     ) -> Result<bool, RpcError> {
         let key = manifest.head().key;
@@ -330,21 +339,21 @@ impl Directory {
             lease_id: lease.map_or(0, |lease| lease.id.0),
             head: Some(index_head(manifest, self.node_id())),
         };
-        let (of_node, of_tier) = match lease {
-            Some(lease) if lease.giver == Giver::Node => (Some(lease), None),
+        let (node_lease, tier_lease) = match lease {
+            Some(lease) if lease.grantor == Grantor::Node => (Some(lease), None),
             lease => (None, lease),
         };
-        if let Some(lease) = of_node {
-            self.held.remove(key, lease);
-            self.tell_homes(&key, &request, Self::publish_here, HomeClient::publish).await;
+        if let Some(lease) = node_lease {
+            self.held_leases.remove(key, lease);
+            self.notify_home_nodes(&key, &request, Self::handle_publish, HomeClient::publish).await;
             request.lease_id = 0;
         }
-        if !self.session_holds() {
-            self.owed.lock().record(key, Debt::Publish(manifest.object_id()));
+        if !self.has_session_lease() {
+            self.backlog.lock().record(key, PendingChange::Publish(manifest.object_id()));
             return Ok(true);
         }
-        let reply = self.call(&key, WRITE_DEADLINE_MS, &request, Index::publish).await?;
-        if let Some(lease) = of_tier {
+        let reply = self.call(&key, WRITE_DEADLINE_MS, &request, SuperNodeClient::publish).await?;
+        if let Some(lease) = tier_lease {
             self.end_lease(key, lease).await;
         }
         Ok(reply.current)
@@ -352,7 +361,7 @@ impl Directory {
 
     /// Ends a fill without an object. For `pass_ms`, nobody waits for another node's fill of the
     /// key.
-    pub async fn release(&self, key: ObjectKey, lease: Option<Lease>, pass_ms: u32) {
+    pub async fn release(&self, key: ObjectKey, lease: Option<GrantedLease>, pass_ms: u32) {
         let Some(lease) = lease else { return };
         let request = v1::ReleaseRequest {
             key: key.to_wire(),
@@ -360,50 +369,53 @@ impl Directory {
             lease_id: lease.id.0,
             pass_ms,
         };
-        if lease.giver == Giver::Node {
-            self.held.remove(key, lease);
+        if lease.grantor == Grantor::Node {
+            self.held_leases.remove(key, lease);
             let remote = HomeClient::release;
-            return self.tell_homes(&key, &request, Self::release_here, remote).await;
+            return self.notify_home_nodes(&key, &request, Self::handle_release, remote).await;
         }
-        if let Err(error) = self.call(&key, RPC_DEADLINE_MS, &request, Index::release).await {
+        if let Err(error) =
+            self.call(&key, RPC_DEADLINE_MS, &request, SuperNodeClient::release).await
+        {
             tracing::debug!(%error, "a lease was not released, it will expire");
         }
         self.end_lease(key, lease).await;
     }
 
-    /// Has all super-nodes hash their whole index as of one position, and compares.
+    /// Makes all super-nodes hash their whole index at the same log position, and compares the
+    /// hashes.
     ///
-    /// # Errors
-    /// When no super-node could have it done in time.
+    /// # Errors When no super-node completes the check in time.
     pub async fn verify(&self) -> Result<v1::VerifyReply, RpcError> {
         let request = v1::VerifyRequest { node_id: self.config.me.node_id };
         let deadline = VERIFY_DEADLINE_MS + WRITE_DEADLINE_MS;
-        self.call(&self.any_key(), deadline, &request, Index::verify).await
+        self.call(&self.any_key(), deadline, &request, SuperNodeClient::verify).await
     }
 
     /// Announces a change in what this node holds; waits while the queue is full. Without the tier,
     /// it is announced to the key's home node, and to the tier once that answers again.
-    pub async fn announce(&self, change: Change) {
-        if self.session_holds() {
+    pub async fn announce(&self, change: HoldingChange) {
+        if self.has_session_lease() {
             // The queue closes only when the node stops.
             let _ = self.changes.send(change).await;
             return;
         }
-        let Change { key, object, held } = &change;
-        let is_dropped = *held == Held::Nothing;
-        let debt = if is_dropped { Debt::Dropped(*object) } else { Debt::Held(*object) };
-        self.owed.lock().record(*key, debt);
-        self.tell_home_nodes(&[change]).await;
+        let HoldingChange { key, object, held } = &change;
+        let is_dropped = *held == HeldChunks::Nothing;
+        let pending =
+            if is_dropped { PendingChange::Dropped(*object) } else { PendingChange::Held(*object) };
+        self.backlog.lock().record(*key, pending);
+        self.announce_to_home_nodes(&[change]).await;
     }
 
-    /// Takes at most `max` entries that the tier has yet to receive. The caller sends them, or puts
+    /// Takes at most `max` entries from the backlog for the tier. The caller sends them, or puts
     /// them back.
-    pub fn take_owed(&self, max: usize) -> Part {
-        self.owed.lock().take(max)
+    pub fn take_backlog(&self, max: usize) -> BacklogBatch {
+        self.backlog.lock().take(max)
     }
 
-    /// Puts back what could not be sent.
-    pub fn put_back(&self, part: Part) {
-        self.owed.lock().put_back(part);
+    /// Returns unsent entries to the backlog.
+    pub fn restore_backlog(&self, part: BacklogBatch) {
+        self.backlog.lock().put_back(part);
     }
 }

@@ -6,8 +6,8 @@ use shoal_proto::limits::{SESSION_LEASE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 
-use super::homes::Index;
-use super::{Directory, FenceTable, Fenced, Url, Verdict};
+use super::homes::SuperNodeClient;
+use super::{Directory, FenceRule, FenceTable, FenceVerdict, UrlPurge};
 use crate::gauge;
 
 impl Directory {
@@ -16,12 +16,12 @@ impl Directory {
     ///
     /// # Errors
     /// When the tier is there and could not commit it in time.
-    pub async fn invalidate(&self, url: Url) -> Result<(), RpcError> {
-        if !self.session_holds() {
-            self.owed.lock().purge(url);
+    pub async fn invalidate(&self, url: UrlPurge) -> Result<(), RpcError> {
+        if !self.has_session_lease() {
+            self.backlog.lock().purge(url);
             return Ok(());
         }
-        let fences = url.matchers().map(|matcher| Fenced { matcher, soft: false });
+        let fences = url.matchers().map(|matcher| FenceRule { matcher, soft: false });
         futures::future::try_join_all(fences.iter().map(|fenced| self.purge(fenced))).await?;
         Ok(())
     }
@@ -30,31 +30,32 @@ impl Directory {
     ///
     /// # Errors
     /// When the tier could not commit it in time.
-    pub async fn purge(&self, fenced: &Fenced) -> Result<v1::PurgeReply, RpcError> {
+    pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
         // A purge by a tier that refuses this node would not reach this node.
-        let refused = self.refused.borrow().clone();
+        let refused = self.refusal_reason.borrow().clone();
         if !refused.is_empty() {
             return Err(RpcError::denied(refused));
         }
         let matcher = v1::FenceMatcher::from(fenced);
-        // Every super-node can do it. Different purges are spread, a repeated one goes the same
-        // way.
+        // Any super-node can purge. Hashing the matcher spreads purges over the tier, and sends a
+        // repeated purge to the same super-node.
         let spread = ObjectKey::new(*blake3::hash(&matcher.encode_to_vec()).as_bytes());
         let request = v1::PurgeRequest { matcher: Some(matcher), node_id: self.config.me.node_id };
         let deadline = WRITE_DEADLINE_MS + u64::from(SESSION_LEASE_MS);
-        self.call(&spread, deadline, &request, Index::purge).await
+        self.call(&spread, deadline, &request, SuperNodeClient::purge).await
     }
 
     /// Applies fences. From then on, this node serves nothing that they cover. Returns the position
     /// up to which it knows every fence, which it may acknowledge.
-    pub(super) fn take_fences(&self, batch: &v1::FenceBatch) -> u64 {
+    pub(super) fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
         let mut fences = self.fences.write();
         batch.fences.iter().for_each(|fence| fences.add(fence));
         fences.advance(batch.position);
         let position = fences.position();
         self.metrics.fence_position.set(gauge(position));
         self.metrics.fences.set(gauge(fences.count()));
-        self.fenced.send_if_modified(|last| std::mem::replace(last, position) != position);
+        self.fences_known_upto
+            .send_if_modified(|last| std::mem::replace(last, position) != position);
         position
     }
 
@@ -63,7 +64,7 @@ impl Directory {
         read(&self.fences.read())
     }
 
-    /// Changes what this node knows of fences.
+    /// Modifies this node's fence table.
     pub fn fences_mut<T>(&self, change: impl FnOnce(&mut FenceTable) -> T) -> T {
         change(&mut self.fences.write())
     }
@@ -75,16 +76,16 @@ impl Directory {
 
     /// Follows [`Directory::fence_position`].
     pub fn watch_fences(&self) -> tokio::sync::watch::Receiver<u64> {
-        self.fenced.subscribe()
+        self.fences_known_upto.subscribe()
     }
 
-    /// What purges leave of a stored object.
-    pub fn verdict(&self, head: &ObjectHead) -> Verdict {
+    /// Returns the effect of purges on a stored object.
+    pub fn verdict(&self, head: &ObjectHead) -> FenceVerdict {
         self.fences(|fences| fences.verdict(&head.into()))
     }
 
     /// Whether a hard purge covers the object.
-    pub fn fenced(&self, head: &ObjectHead) -> bool {
-        self.verdict(head) == Verdict::Gone
+    pub fn is_purged(&self, head: &ObjectHead) -> bool {
+        self.verdict(head) == FenceVerdict::Gone
     }
 }

@@ -31,12 +31,13 @@ const UP_QUEUE_MAX: usize = 16;
 /// How long a heartbeat may be unanswered before another super-node is tried, in milliseconds.
 const UNANSWERED_MS_MAX: u64 = 4 * HEARTBEAT_MS as u64;
 /// Pause after every known super-node has failed, in milliseconds. It doubles up to
-/// [`ROUND_PAUSE_MS_MAX`] while they go on to fail.
+/// [`ROUND_PAUSE_MS_MAX`] while they keep failing.
 const ROUND_PAUSE_MS: u64 = 200;
 /// The longest such pause.
 const ROUND_PAUSE_MS_MAX: u64 = 1_600;
-/// A node that was away for longer announces everything that it holds. The index forgets that after ten
-/// minutes, and its question may have been lost with an earlier welcome.
+/// A node that was disconnected for longer than this announces everything that it holds. The index
+/// drops its holdings after ten minutes, and the request to announce them may have been lost with
+/// an earlier welcome.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
 /// The pause if a super-node has refused this node, which rarely changes soon.
 const REFUSED_PAUSE_MS: u64 = 1_000;
@@ -49,10 +50,10 @@ impl Directory {
             let (mut is_refused, mut causes) = (false, Vec::new());
             let last_session_id = self.last_session_id.load(Ordering::Relaxed);
             for (address, name) in self.super_nodes() {
-                match self.session(&address, &name, &mut pause_ms).await {
+                match self.run_session(&address, &name, &mut pause_ms).await {
                     Err(error) if error.kind == ErrorKind::Denied => {
                         is_refused = true;
-                        self.refused(&address, &error);
+                        self.log_refusal(&address, &error);
                     }
                     Err(error) => {
                         tracing::debug!(address, %error, "no session with this super-node");
@@ -76,9 +77,9 @@ impl Directory {
     }
 
     /// Logs a refusal, once per reason.
-    fn refused(&self, address: &str, error: &RpcError) {
+    fn log_refusal(&self, address: &str, error: &RpcError) {
         let why = &error.message;
-        let is_new = self.refused.send_if_modified(|now| {
+        let is_new = self.refusal_reason.send_if_modified(|now| {
             let is_new = now != why;
             now.clone_from(why);
             is_new
@@ -119,9 +120,14 @@ impl Directory {
         }
     }
 
-    /// Serves one session until it ends. Once it has begun, `pause_ms` is short again.
-    async fn session(&self, address: &str, name: &str, pause_ms: &mut u64) -> Result<(), RpcError> {
-        let channel = self.channels.to(address, name)?;
+    /// Runs one session until it ends. Resets `pause_ms` once the session is established.
+    async fn run_session(
+        &self,
+        address: &str,
+        name: &str,
+        pause_ms: &mut u64,
+    ) -> Result<(), RpcError> {
+        let channel = self.channels.channel_to(address, name)?;
         let (up, queue) = mpsc::channel(UP_QUEUE_MAX);
         let mut role = self.config.role.clone();
         let now = v1::Role::from(*role.borrow_and_update());
@@ -138,24 +144,25 @@ impl Directory {
         let mut client = IndexClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let deadline = ms(RPC_DEADLINE_MS);
         let mut down = with_deadline(deadline, client.session(outgoing)).await?;
-        let late = |_| RpcError::retry("no welcome in time");
+        let timed_out = |_| RpcError::retry("no welcome in time");
         let deadline = ms(WELCOME_DEADLINE_MS);
-        let first = tokio::time::timeout(deadline, next(&mut down)).await.map_err(late)??;
+        let first =
+            tokio::time::timeout(deadline, next_event(&mut down)).await.map_err(timed_out)??;
         let Down::Welcome(welcome) = first else {
             return Err(RpcError::bug("a session began without a welcome"));
         };
         if let Some(tier) = welcome.tier {
             self.follow(tier.into()).await?;
         }
-        self.refused.send_if_modified(|why| !std::mem::take(why).is_empty());
+        self.refusal_reason.send_if_modified(|why| !std::mem::take(why).is_empty());
         match welcome.view {
-            Some(view) => self.take_view(view)?,
+            Some(view) => self.apply_full_view(view)?,
             None => {
                 let changes = self.catch_up(&mut down, welcome.members_position);
-                tokio::time::timeout(deadline, changes).await.map_err(late)??;
+                tokio::time::timeout(deadline, changes).await.map_err(timed_out)??;
             }
         }
-        self.take_fences(&welcome.fences.unwrap_or_default());
+        self.apply_fences(&welcome.fences.unwrap_or_default());
         let lease = ms(welcome.lease_ms.into());
         let is_forgotten = clock::since(*self.lease_until.read()) >= FORGOTTEN_AFTER;
         self.extend_lease(sent_at + lease);
@@ -164,25 +171,26 @@ impl Directory {
         *pause_ms = ROUND_PAUSE_MS;
         // If this node has other sites, it is ready once it has received the new ones.
         if welcome.sites_revision == sites_revision {
-            self.welcomed.send_replace(true);
+            self.is_accepted.send_replace(true);
         }
         if welcome.announce_all || is_forgotten {
             self.inventories.send_modify(|count| *count += 1);
         }
         tracing::info!(address, session = welcome.session_id, "session begun");
         tokio::select! {
-            ended = self.keep(&up, &mut down, (lease, welcome.heartbeat_ms)) => ended,
-            Ok(()) = role.changed() => Err(RpcError::retry("this node is something else now")),
+            ended = self.exchange_messages(&up, &mut down, (lease, welcome.heartbeat_ms)) => ended,
+            Ok(()) = role.changed() => Err(RpcError::retry("this node's role has changed")),
         }
     }
 
-    async fn keep(
+    async fn exchange_messages(
         &self,
         up: &mpsc::Sender<v1::SessionUp>,
         down: &mut Streaming<v1::SessionDown>,
         (lease, heartbeat_ms): (Duration, u32),
     ) -> Result<(), RpcError> {
-        // A node whose capability matters reports it often.
+        // A node with the role `auto` sends heartbeats at the highest rate, because the tier needs
+        // its current capability.
         let every = if self.config.me.auto { 1 } else { (heartbeat_ms / HEARTBEAT_MS).max(1) };
         let mut ticks = 0_u32;
         let mut beat = tokio::time::interval(ms(HEARTBEAT_MS.into()));
@@ -205,7 +213,7 @@ impl Directory {
                     let stats = Some(v1::NodeStats { draining, ..(self.local.stats)() });
                     send(up, Up::Heartbeat(v1::Heartbeat { sequence, stats })).await?;
                 }
-                event = next(down) => match event? {
+                event = next_event(down) => match event? {
                     Down::HeartbeatAck(ack) => {
                         let answered = |beat: &mut (u64, Instant)| beat.0 <= ack.sequence;
                         while let Some((_, sent_at)) = unanswered.pop_front_if(answered) {
@@ -213,19 +221,19 @@ impl Directory {
                             self.compare_clocks(sent_at, ack.time_ms);
                         }
                     }
-                    Down::View(view) => self.take_view(view)?,
-                    Down::ViewChange(part) => drop(self.take_change(part)?),
+                    Down::View(view) => self.apply_full_view(view)?,
+                    Down::ViewChange(part) => drop(self.apply_view_change(part)?),
                     Down::Fences(batch) => {
-                        let position = self.take_fences(&batch);
+                        let position = self.apply_fences(&batch);
                         send(up, Up::FenceAck(v1::FenceAck { position })).await?;
                     }
                     Down::Sites(table) => {
                         let revision = table.revision;
-                        if (self.local.sites.take)(table) {
+                        if (self.local.sites.apply)(table) {
                             self.sites_revision.store(revision, Ordering::Relaxed);
                             send(up, Up::SitesAck(v1::SitesAck { revision })).await?;
                         }
-                        self.welcomed.send_replace(true);
+                        self.is_accepted.send_replace(true);
                     }
                     Down::Welcome(_) => return Err(RpcError::bug("a second welcome")),
                 }
@@ -233,9 +241,10 @@ impl Directory {
         }
     }
 
-    /// Exports how this node's clock differs from the time in an answer; 0 means that it has none.
-    fn compare_clocks(&self, asked: Instant, theirs_ms: u64) {
-        let skew_ms = if theirs_ms > 0 { clock::measure_skew_ms(asked, theirs_ms) } else { 0 };
+    /// Exports the skew between this node's clock and the time in a reply. `theirs_ms` is 0 if the
+    /// reply has no time.
+    fn compare_clocks(&self, sent_at: Instant, theirs_ms: u64) {
+        let skew_ms = if theirs_ms > 0 { clock::measure_skew_ms(sent_at, theirs_ms) } else { 0 };
         self.metrics.clock_skew_seconds.set(skew_ms as f64 / 1e3);
     }
 
@@ -248,7 +257,7 @@ impl Directory {
     /// tier's log.
     async fn follow(&self, tier: TierId) -> Result<(), RpcError> {
         let known = self.config.followed.get();
-        // Only the super-node can judge data that names no tier, and it has.
+        // If the data names no tier, only the super-node can check it, and it has already done so.
         if self.config.followed.unnamed_since_us() == 0 {
             if known == Some(tier) {
                 return Ok(());
@@ -258,10 +267,10 @@ impl Directory {
         self.config.followed.set(tier).await?;
         if tier.replaces_lost && known.is_some_and(|known| !known.is_same(&tier)) {
             tracing::warn!(%tier, "this node follows the tier that replaces the lost one");
-            self.fences.write().begin_tier(tier.begins_at());
+            self.fences.write().begin_tier(tier.first_position());
         }
         // Positions of changes belong to the tier's log.
-        self.changes_known.lock().forget();
+        self.changes_known.lock().reset();
         Ok(())
     }
 
@@ -272,35 +281,35 @@ impl Directory {
         position: u64,
     ) -> Result<(), RpcError> {
         loop {
-            let Down::ViewChange(part) = next(down).await? else {
+            let Down::ViewChange(part) = next_event(down).await? else {
                 return Err(RpcError::bug("a session began without a view"));
             };
-            if self.take_change(part)? && self.changes_known.lock().position() >= position {
+            if self.apply_view_change(part)? && self.changes_known.lock().position() >= position {
                 return Ok(());
             }
         }
     }
 
     /// Applies a change of the view; returns false while parts of it are missing.
-    fn take_change(&self, part: Bytes) -> Result<bool, RpcError> {
+    fn apply_view_change(&self, part: Bytes) -> Result<bool, RpcError> {
         let part = v1::ViewChange::decode(part).map_err(RpcError::bug)?;
-        let view = self.changes_known.lock().take(&self.view(), part)?;
-        let is_whole = view.is_some();
-        view.into_iter().for_each(|view| self.show_view(view));
-        Ok(is_whole)
+        let view = self.changes_known.lock().add_part(&self.view(), part)?;
+        let is_complete = view.is_some();
+        view.into_iter().for_each(|view| self.publish_view(view));
+        Ok(is_complete)
     }
 
-    /// Takes a whole view, which a super-node of an earlier version sends.
-    fn take_view(&self, wire: v1::View) -> Result<(), RpcError> {
+    /// Applies a complete view, as sent by super-nodes of earlier versions.
+    fn apply_full_view(&self, wire: v1::View) -> Result<(), RpcError> {
         let view = ClusterView::try_from(wire)?;
         if view.epoch >= self.view.borrow().epoch {
-            self.changes_known.lock().forget();
-            self.show_view(view);
+            self.changes_known.lock().reset();
+            self.publish_view(view);
         }
         Ok(())
     }
 
-    fn show_view(&self, view: ClusterView) {
+    fn publish_view(&self, view: ClusterView) {
         *self.voters.write() = view.voters().cloned().collect();
         self.view.send_if_modified(|current| {
             let differs = *current != view;
@@ -325,7 +334,7 @@ async fn send(up: &mpsc::Sender<v1::SessionUp>, event: Up) -> Result<(), RpcErro
     sent.map_err(|_| RpcError::retry("the session's stream has ended"))
 }
 
-async fn next(down: &mut Streaming<v1::SessionDown>) -> Result<Down, RpcError> {
+async fn next_event(down: &mut Streaming<v1::SessionDown>) -> Result<Down, RpcError> {
     match down.message().await? {
         Some(message) => {
             message.event.ok_or_else(|| RpcError::bug("an empty message on the session"))

@@ -6,7 +6,7 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ObjectKey, RpcError};
 
 use super::Directory;
-use super::homes::{Deadline, Index};
+use super::homes::{Deadline, SuperNodeClient};
 use crate::{ms, support};
 
 impl Directory {
@@ -16,15 +16,15 @@ impl Directory {
     /// When no super-node could read them in time.
     pub async fn sites(&self) -> Result<v1::SiteTable, RpcError> {
         let request = v1::SitesRequest { node_id: self.config.me.node_id };
-        let deadline = Deadline { all: ms(WRITE_DEADLINE_MS), each: ms(2 * RPC_DEADLINE_MS) };
-        self.call(&self.any_key(), deadline, &request, Index::sites).await
+        let deadline =
+            Deadline { total: ms(WRITE_DEADLINE_MS), per_attempt: ms(2 * RPC_DEADLINE_MS) };
+        self.call(&self.any_key(), deadline, &request, SuperNodeClient::sites).await
     }
 
-    /// Changes sites; returns when all nodes that can be heard have applied it. After an error it
-    /// may have been made all the same.
+    /// Changes sites; returns when all reachable nodes have applied the change. The change may have
+    /// been made even if an error is returned.
     ///
-    /// # Errors
-    /// When the tier could not commit it in time, or a member cannot read a site.
+    /// # Errors When the tier could not commit it in time, or a member cannot read a site.
     pub async fn change_sites(
         &self,
         change: v1::ChangeSites,
@@ -35,7 +35,7 @@ impl Directory {
         let request =
             v1::ChangeSitesRequest { node_id: self.config.me.node_id, change: Some(change) };
         let deadline = WRITE_DEADLINE_MS + u64::from(SITES_APPLY_MS) + RPC_DEADLINE_MS;
-        self.call(&self.any_key(), deadline, &request, Index::change_sites).await
+        self.call(&self.any_key(), deadline, &request, SuperNodeClient::change_sites).await
     }
 
     /// A key for requests that every super-node can answer. It spreads the nodes over the tier.

@@ -9,11 +9,11 @@ use shoal_proto::{
 };
 use tokio::sync::watch;
 
-use super::followed::Followed;
+use super::followed::FollowedTier;
 use crate::membership::{Member, Role};
 
 /// This text is hashed with the secret. No cache key has the same input.
-const FINGERPRINT_OF: &[u8] = b"shoal: which secret is this";
+const FINGERPRINT_INPUT: &[u8] = b"shoal: which secret is this";
 /// Enough to distinguish secrets.
 const FINGERPRINT_BYTES: usize = 16;
 
@@ -33,24 +33,24 @@ pub struct DirectoryConfig {
     /// This node's current role. A change begins a new session.
     pub role: watch::Receiver<Role>,
     /// The tier that this node has followed so far.
-    pub followed: Followed,
+    pub followed: FollowedTier,
     /// The cluster's secret, as this node has it.
-    pub secret: Secret,
+    pub secret: SecretFingerprint,
 }
 
 /// What other members may know about the cluster's secret.
 #[derive(Clone, Debug, Default)]
-pub struct Secret {
+pub struct SecretFingerprint {
     /// A hash that is keyed with the secret.
     pub fingerprint: Bytes,
     /// The secret's file, for messages.
     pub file: String,
 }
 
-impl Secret {
+impl SecretFingerprint {
     /// Creates the description of the secret in `file`.
     pub fn new(secret: &[u8; 32], file: String) -> Self {
-        let hash = blake3::keyed_hash(secret, FINGERPRINT_OF);
+        let hash = blake3::keyed_hash(secret, FINGERPRINT_INPUT);
         let (fingerprint, _) = hash.as_bytes().split_at(FINGERPRINT_BYTES);
         Self { fingerprint: Bytes::copy_from_slice(fingerprint), file }
     }
@@ -58,7 +58,7 @@ impl Secret {
 
 /// A home's answer to a node that needs a key.
 #[derive(Clone, Debug)]
-pub enum Acquired {
+pub enum AcquireOutcome {
     /// Other nodes hold the object.
     Have {
         /// The object's head in the index.
@@ -72,29 +72,29 @@ pub enum Acquired {
     Follow {
         /// The fill's lease.
         lease: LeaseId,
-        /// Who.
+        /// The node that fills it.
         filler: Member,
     },
-    /// This node is to fetch it.
-    Fill(Lease),
+    /// This node must fetch the object from the origin.
+    Fill(GrantedLease),
     /// Its last response could not be stored, so every request goes to the origin without waiting.
     Pass,
 }
 
-/// The right to fill a key from its origin, and the duty to report the end.
+/// The right to fill a key from its origin. Its holder must report when the fill ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease {
+pub struct GrantedLease {
     /// The lease's id.
     pub id: LeaseId,
     /// Fences after this position cover the fill.
     pub fence_position: u64,
-    /// Who gave the lease and must learn of its end.
-    pub giver: Giver,
+    /// The home that granted the lease, and must be notified when it ends.
+    pub grantor: Grantor,
 }
 
-/// The home that gave a lease.
+/// The kind of home that granted a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Giver {
+pub enum Grantor {
     /// The key's home super-node.
     Tier,
     /// The key's home node, while no super-node answers.
@@ -102,31 +102,31 @@ pub enum Giver {
 }
 
 /// Returns the object that the local store holds for a key.
-pub type HeldHere = Arc<dyn Fn(&ObjectKey) -> Option<ObjectId> + Send + Sync>;
+pub type StoredObjectLookup = Arc<dyn Fn(&ObjectKey) -> Option<ObjectId> + Send + Sync>;
 
-/// The connection to the node's sites.
+/// Delivers site updates to the node.
 #[derive(Clone)]
-pub struct SitesHere {
+pub struct SitesHook {
     /// The revision with which the node starts; 0 for none.
     pub revision: u64,
     /// Applies new sites; returns true if the node uses all of them from then on. Must not wait.
-    pub take: Arc<dyn Fn(v1::SiteTable) -> bool + Send + Sync>,
+    pub apply: Arc<dyn Fn(v1::SiteTable) -> bool + Send + Sync>,
 }
 
 /// What a directory needs from its node.
 #[derive(Clone)]
-pub struct Local {
-    /// Returns the node's figures.
+pub struct NodeHooks {
+    /// Returns the node's statistics.
     pub stats: Arc<dyn Fn() -> v1::NodeStats + Send + Sync>,
     /// Returns the stored object of a key.
-    pub held: HeldHere,
-    /// Its sites.
-    pub sites: SitesHere,
+    pub held: StoredObjectLookup,
+    /// Receives site updates.
+    pub sites: SitesHook,
 }
 
 /// What the node already knows about a key.
 #[derive(Clone, Debug, Default)]
-pub struct Known {
+pub struct AcquireHints {
     /// The stale manifest that the node has.
     pub stale: Option<ManifestId>,
     /// The filler that the node could not reach, and the filler's lease.
@@ -154,10 +154,10 @@ pub(super) fn index_head(manifest: &Manifest, publisher: NodeId) -> v1::IndexHea
 }
 
 /// Reads a home's answer. The home knew all fences up to `fence_position`.
-pub(crate) fn read_answer(
+pub(crate) fn parse_acquire_reply(
     reply: v1::AcquireReply,
-    (giver, fence_position): (Giver, u64),
-) -> Result<Acquired, RpcError> {
+    (grantor, fence_position): (Grantor, u64),
+) -> Result<AcquireOutcome, RpcError> {
     use v1::acquire_reply::Answer;
     let missing = |what: &str| RpcError::bug(format!("an answer without {what}"));
     let member = |info: v1::NodeInfo| {
@@ -169,17 +169,17 @@ pub(crate) fn read_answer(
             let head = have.head.ok_or_else(|| missing("a head"))?;
             let nodes = have.holders.into_iter().filter_map(|holder| holder.node);
             let holders = nodes.map(member).collect::<Result<Vec<_>, _>>()?;
-            Ok(Acquired::Have { head, holders, fence_position })
+            Ok(AcquireOutcome::Have { head, holders, fence_position })
         }
         Answer::Follow(follow) => {
             let filler = follow.filler.ok_or_else(|| missing("a filler"))?;
-            Ok(Acquired::Follow { lease: LeaseId(follow.lease_id), filler: member(filler)? })
+            Ok(AcquireOutcome::Follow { lease: LeaseId(follow.lease_id), filler: member(filler)? })
         }
-        Answer::Fill(fill) => Ok(Acquired::Fill(Lease {
+        Answer::Fill(fill) => Ok(AcquireOutcome::Fill(GrantedLease {
             id: LeaseId(fill.lease_id),
             fence_position: fill.fence_position,
-            giver,
+            grantor,
         })),
-        Answer::Pass(_) => Ok(Acquired::Pass),
+        Answer::Pass(_) => Ok(AcquireOutcome::Pass),
     }
 }

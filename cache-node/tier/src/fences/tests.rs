@@ -1,4 +1,4 @@
-//! What covers what, and that a table answers as a plain list of all fences would.
+//! Tests which objects a fence covers, and that `Fences` agrees with a plain list of all fences.
 
 use proptest::prelude::*;
 
@@ -8,16 +8,16 @@ fn key(n: u8) -> ObjectKey {
     ObjectKey::new([n; 32])
 }
 
-fn hard(matcher: Matcher) -> Fenced {
-    Fenced { matcher, soft: false }
+fn hard(matcher: Matcher) -> FenceRule {
+    FenceRule { matcher, soft: false }
 }
 
-fn soft(matcher: Matcher) -> Fenced {
-    Fenced { matcher, soft: true }
+fn soft(matcher: Matcher) -> FenceRule {
+    FenceRule { matcher, soft: true }
 }
 
-fn subject<'a>(key: &'a ObjectKey, labels: &'a [u64], fence_position: u64) -> Subject<'a> {
-    Subject { key, site: "docs", labels, every_tag: false, fence_position }
+fn subject<'a>(key: &'a ObjectKey, labels: &'a [u64], fence_position: u64) -> FenceSubject<'a> {
+    FenceSubject { key, site: "docs", labels, every_tag: false, fence_position }
 }
 
 #[test]
@@ -32,39 +32,43 @@ fn a_fence_covers_older_fills_of_what_it_matches() {
     for matcher in matching {
         let (k, mut fences) = (key(1), Fences::default());
         fences.add(5, hard(matcher.clone()));
-        assert_eq!(fences.verdict(&subject(&k, &[7], 4)), Verdict::Gone, "{matcher:?}");
-        assert_eq!(fences.verdict(&subject(&k, &[7], 5)), Verdict::Clear, "{matcher:?}");
+        assert_eq!(fences.verdict(&subject(&k, &[7], 4)), FenceVerdict::Gone, "{matcher:?}");
+        assert_eq!(fences.verdict(&subject(&k, &[7], 5)), FenceVerdict::Clear, "{matcher:?}");
         fences.add(9, soft(matcher));
-        assert_eq!(fences.verdict(&subject(&k, &[7], 4)), Verdict::Gone);
-        assert_eq!(fences.verdict(&subject(&k, &[7], 5)), Verdict::Stale);
-        assert_eq!(fences.verdict(&subject(&k, &[7], 9)), Verdict::Clear);
+        assert_eq!(fences.verdict(&subject(&k, &[7], 4)), FenceVerdict::Gone);
+        assert_eq!(fences.verdict(&subject(&k, &[7], 5)), FenceVerdict::Stale);
+        assert_eq!(fences.verdict(&subject(&k, &[7], 9)), FenceVerdict::Clear);
     }
     let other = || "apt".to_owned();
     for matcher in [Matcher::Key(key(2)), Matcher::Site(other()), Matcher::Tag(docs(), 8)] {
         let (k, mut fences) = (key(1), Fences::default());
         fences.add(5, hard(matcher.clone()));
-        assert_eq!(fences.verdict(&subject(&k, &[7], 0)), Verdict::Clear, "{matcher:?}");
+        assert_eq!(fences.verdict(&subject(&k, &[7], 0)), FenceVerdict::Clear, "{matcher:?}");
     }
 }
 
 #[test]
-fn what_nobody_knows_the_labels_of_is_covered() {
+fn objects_with_unknown_labels_are_covered() {
     let k = key(1);
     for matcher in [Matcher::Prefix("docs".into(), 7), Matcher::Tag("docs".into(), 7)] {
         let mut fences = Fences::default();
         fences.add(5, hard(matcher));
-        assert_eq!(fences.verdict(&subject(&k, &[], 4)), Verdict::Gone);
-        assert_eq!(fences.verdict(&subject(&k, &[], 5)), Verdict::Clear);
-        let elsewhere = Subject { site: "apt", ..subject(&k, &[], 4) };
-        assert_eq!(fences.verdict(&elsewhere), Verdict::Clear);
+        assert_eq!(fences.verdict(&subject(&k, &[], 4)), FenceVerdict::Gone);
+        assert_eq!(fences.verdict(&subject(&k, &[], 5)), FenceVerdict::Clear);
+        let elsewhere = FenceSubject { site: "apt", ..subject(&k, &[], 4) };
+        assert_eq!(fences.verdict(&elsewhere), FenceVerdict::Clear);
     }
     let mut fences = Fences::default();
     fences.add(5, hard(Matcher::Tag("docs".into(), 7)));
     fences.add(6, hard(Matcher::Prefix("docs".into(), 8)));
-    let tagged = Subject { every_tag: true, ..subject(&k, &[1], 4) };
-    assert_eq!(fences.verdict(&tagged), Verdict::Gone);
-    let later = Subject { fence_position: 5, ..tagged };
-    assert_eq!(fences.verdict(&later), Verdict::Clear, "a prefix is no tag");
+    let tagged = FenceSubject { every_tag: true, ..subject(&k, &[1], 4) };
+    assert_eq!(fences.verdict(&tagged), FenceVerdict::Gone);
+    let later = FenceSubject { fence_position: 5, ..tagged };
+    assert_eq!(
+        fences.verdict(&later),
+        FenceVerdict::Clear,
+        "`every_tag` does not match prefix fences"
+    );
 }
 
 #[test]
@@ -77,10 +81,10 @@ fn matchers_round_trip_and_wrong_ones_are_refused() {
         Matcher::Tag(site(), u64::MAX),
     ] {
         for fenced in [hard(matcher.clone()), soft(matcher.clone())] {
-            assert_eq!(Fenced::try_from(&v1::FenceMatcher::from(&fenced)), Ok(fenced));
+            assert_eq!(FenceRule::try_from(&v1::FenceMatcher::from(&fenced)), Ok(fenced));
         }
     }
-    let refused = |matcher| Fenced::try_from(&v1::FenceMatcher { matcher, soft: false });
+    let refused = |matcher| FenceRule::try_from(&v1::FenceMatcher { matcher, soft: false });
     assert_eq!(refused(None).unwrap_err().field, "matcher");
     assert_eq!(refused(Some(Wire::Key(vec![1; 31].into()))).unwrap_err().field, "key");
     for name in [String::new(), "x".repeat(NAME_BYTES_MAX + 1)] {
@@ -90,7 +94,7 @@ fn matchers_round_trip_and_wrong_ones_are_refused() {
     }
 }
 
-fn any_fenced() -> impl Strategy<Value = Fenced> {
+fn any_fence_rule() -> impl Strategy<Value = FenceRule> {
     let site = prop_oneof![Just("docs".to_owned()), Just("apt".to_owned())];
     let matcher = (0..4u8, site, 0..4u8).prop_map(|(kind, site, n)| match kind {
         0 => Matcher::Key(key(n)),
@@ -98,10 +102,10 @@ fn any_fenced() -> impl Strategy<Value = Fenced> {
         2 => Matcher::Prefix(site, n.into()),
         _ => Matcher::Tag(site, n.into()),
     });
-    (matcher, any::<bool>()).prop_map(|(matcher, soft)| Fenced { matcher, soft })
+    (matcher, any::<bool>()).prop_map(|(matcher, soft)| FenceRule { matcher, soft })
 }
 
-fn matches(matcher: &Matcher, subject: &Subject<'_>) -> bool {
+fn matches(matcher: &Matcher, subject: &FenceSubject<'_>) -> bool {
     let unknown = subject.labels.is_empty();
     match matcher {
         Matcher::Key(key) => key == subject.key,
@@ -118,8 +122,8 @@ fn matches(matcher: &Matcher, subject: &Subject<'_>) -> bool {
 
 proptest! {
     #[test]
-    fn a_table_answers_as_the_list_of_all_fences_would(
-        fences in prop::collection::vec((1..60u64, any_fenced()), 0..40),
+    fn verdicts_match_a_plain_list_of_all_fences(
+        fences in prop::collection::vec((1..60u64, any_fence_rule()), 0..40),
         forgotten in 0..60u64,
         (k, labels, every_tag, at) in
             (0..4u8, prop::collection::vec(0..6u64, 0..6), any::<bool>(), 0..60u64),
@@ -130,20 +134,20 @@ proptest! {
         }
         table.forget_upto(forgotten);
         let k = key(k);
-        let subject = Subject { key: &k, site: "docs", labels: &labels, every_tag, fence_position: at };
+        let subject = FenceSubject { key: &k, site: "docs", labels: &labels, every_tag, fence_position: at };
         let newest = |soft: bool| {
-            let of = fences.iter().filter(|(position, fenced)| {
-                // What is forgotten of a matcher is forgotten for good: its newest position counts.
+            let matching = fences.iter().filter(|(position, fenced)| {
+                // A matcher is remembered only if its newest position is after the forgotten one.
                 let newest = fences.iter().filter(|(_, other)| other == fenced).map(|(p, _)| *p).max();
                 fenced.soft == soft && newest > Some(forgotten) && *position > forgotten
                     && matches(&fenced.matcher, &subject)
             });
-            of.map(|(position, _)| *position).max().unwrap_or(0)
+            matching.map(|(position, _)| *position).max().unwrap_or(0)
         };
         let expected = match () {
-            () if at < newest(false) => Verdict::Gone,
-            () if at < newest(true) => Verdict::Stale,
-            () => Verdict::Clear,
+            () if at < newest(false) => FenceVerdict::Gone,
+            () if at < newest(true) => FenceVerdict::Stale,
+            () => FenceVerdict::Clear,
         };
         prop_assert_eq!(table.verdict(&subject), expected);
         let covering = newest(false).max(newest(true));

@@ -1,4 +1,4 @@
-//! PURE. Selects the holders of an object that are named to a node.
+//! PURE. Selects which holders of an object are returned to a node.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(crate) struct LiveHolder {
 }
 
 /// Whether these holders have all of an object's chunks between them.
-pub(crate) fn cover(holders: &[LiveHolder], chunk_count: u32) -> bool {
+pub(crate) fn have_all_chunks(holders: &[LiveHolder], chunk_count: u32) -> bool {
     if holders.iter().any(|holder| holder.holding == Holding::Complete) {
         return true;
     }
@@ -40,18 +40,18 @@ pub(crate) fn cover(holders: &[LiveHolder], chunk_count: u32) -> bool {
     !holders.is_empty() && (0..chunk_count).all(has)
 }
 
-/// Selects at most [`HOLDERS_ANSWERED_MAX`] holders for `asker`. First the publisher, which has the
-/// newest manifest; then complete holders before partial ones, and those in the asker's zone before
-/// others. The rest of the order differs per asker, so that the load is spread.
-pub(crate) fn choose(
+/// Selects at most [`HOLDERS_ANSWERED_MAX`] holders for `requester`. First the publisher, which has
+/// the newest manifest; then complete holders before partial ones, and those in the requester's
+/// zone before others. The rest of the order differs per requester, so that the load is spread.
+pub(crate) fn select_holders(
     mut holders: Vec<LiveHolder>,
     publisher: NodeId,
-    asker: Option<&Member>,
+    requester: Option<&Member>,
 ) -> Vec<LiveHolder> {
-    let asker_id = asker.map_or(0, |member| member.id.0);
-    let zone = asker.map_or("", |member| member.zone.as_str());
+    let requester_id = requester.map_or(0, |member| member.id.0);
+    let zone = requester.map_or("", |member| member.zone.as_str());
     let mut seed = [0; 32];
-    seed[..8].copy_from_slice(&asker_id.to_le_bytes());
+    seed[..8].copy_from_slice(&requester_id.to_le_bytes());
     let ids = holders.iter().map(|holder| holder.member.id);
     let ranked = placement::rank(&ObjectKey::new(seed), ids);
     let order: HashMap<NodeId, usize> = ranked.into_iter().zip(0..).collect();
@@ -90,15 +90,15 @@ mod tests {
     #[test]
     fn partial_holders_may_cover_an_object_together() {
         let part = |bits: u8| holder(1, "", Holding::Bitmap(vec![bits, 0]));
-        assert!(cover(&[part(0b0101_0101), part(0b1010_1010)], 8));
-        assert!(!cover(&[part(0b0101_0101)], 8));
-        assert!(!cover(&[part(0b1111_1111)], 9));
-        assert!(cover(&[part(0), holder(2, "", Holding::Complete)], 9));
-        assert!(!cover(&[], 0), "nobody to ask");
+        assert!(have_all_chunks(&[part(0b0101_0101), part(0b1010_1010)], 8));
+        assert!(!have_all_chunks(&[part(0b0101_0101)], 8));
+        assert!(!have_all_chunks(&[part(0b1111_1111)], 9));
+        assert!(have_all_chunks(&[part(0), holder(2, "", Holding::Complete)], 9));
+        assert!(!have_all_chunks(&[], 0), "there is no holder");
     }
 
     #[test]
-    fn the_publisher_comes_first_then_the_near() {
+    fn publisher_comes_first_then_holders_in_the_same_zone() {
         let some = Holding::Bitmap(vec![1]);
         let holders = vec![
             holder(1, "a", some),
@@ -106,15 +106,15 @@ mod tests {
             holder(3, "a", Holding::Complete),
             holder(4, "b", Holding::Complete),
         ];
-        let chosen = choose(holders, NodeId(4), Some(&member(9, "a")));
+        let chosen = select_holders(holders, NodeId(4), Some(&member(9, "a")));
         assert_eq!(chosen.iter().map(|h| h.member.id.0).collect::<Vec<_>>(), [4, 3, 2, 1]);
     }
 
     #[test]
-    fn many_holders_are_spread_over_askers() {
+    fn many_holders_are_spread_over_requesters() {
         let all = || (1..=100).map(|id| holder(id, "", Holding::Complete)).collect::<Vec<_>>();
-        let first = |asker| choose(all(), NodeId(0), Some(&member(asker, "")))[0].member.id;
-        assert_eq!(choose(all(), NodeId(0), None).len(), HOLDERS_ANSWERED_MAX);
+        let first = |asker| select_holders(all(), NodeId(0), Some(&member(asker, "")))[0].member.id;
+        assert_eq!(select_holders(all(), NodeId(0), None).len(), HOLDERS_ANSWERED_MAX);
         let firsts: std::collections::BTreeSet<_> = (1_000..1_050).map(first).collect();
         assert!(firsts.len() > 20, "{firsts:?}");
     }

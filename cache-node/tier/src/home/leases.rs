@@ -14,14 +14,15 @@ use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectKey};
 
 /// Most leases of one home. When the table is full, other nodes go to the origin without a lease.
 const LEASES_MAX: usize = 262_144;
-/// Most keys that are remembered as passed. Without this, their requests wait for one another.
+/// Most keys that are remembered as uncacheable (`Pass`). Requests for any further such key wait
+/// for one another.
 const PASSES_MAX: usize = 65_536;
 /// Longest time for which a key is passed, in milliseconds.
 const PASS_MS_MAX: u64 = 120_000;
 
 /// A node's request for a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ask {
+pub(crate) struct KeyQuery {
     pub(crate) key: ObjectKey,
     pub(crate) node: NodeId,
     /// The stale manifest that the node has.
@@ -34,9 +35,9 @@ pub(crate) struct Ask {
     pub(crate) since: u64,
 }
 
-/// The lease that is given if nobody has the object.
+/// The lease to grant if no node has the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub(crate) struct NewLease {
     /// An id that was never used before.
     pub(crate) id: LeaseId,
     /// The newest fence that this home knows.
@@ -45,17 +46,17 @@ pub(crate) struct Grant {
 
 /// What the home knows about the holder of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Filler {
+pub(crate) enum FillerStatus {
     Up,
     /// Its session lease has expired, or it did not answer a probe.
     Gone,
-    /// It is not a member, so nobody can be sent to it.
+    /// It is not a member, so no node can follow it.
     Unknown,
 }
 
-/// A lease as its holder names it.
+/// Identifies a lease, as its holder reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct LeaseClaim {
     pub(crate) key: ObjectKey,
     pub(crate) id: LeaseId,
     pub(crate) node: NodeId,
@@ -63,7 +64,7 @@ pub(crate) struct Claim {
 
 /// A fill lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Lease {
+pub(crate) struct LeaseRecord {
     pub(crate) id: LeaseId,
     pub(crate) node: NodeId,
     /// Fences after this position cover the fill; `None` if another home gave the lease and the
@@ -73,7 +74,7 @@ pub(crate) struct Lease {
     publishing: bool,
 }
 
-impl Lease {
+impl LeaseRecord {
     /// Whether the fill may have begun before `position`.
     fn is_before(&self, position: u64) -> bool {
         self.fence_position.is_none_or(|began| began < position)
@@ -82,24 +83,24 @@ impl Lease {
 
 /// The answer to a node's request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum LeaseAnswer {
     /// Other nodes hold the object.
     Have,
     /// Another node is filling it.
-    Follow(Lease),
+    Follow(LeaseRecord),
     /// The node must fill it.
-    Fill(Lease),
+    Fill(LeaseRecord),
     /// The node must ask the origin without waiting for others.
     Pass,
     /// No answer yet: the home must probe the filler and decide again.
-    Probe(Lease),
+    Probe(LeaseRecord),
 }
 
 /// The leases of one home. Times are monotonic milliseconds.
 #[derive(Debug)]
 pub(crate) struct LeaseTable {
     lease_ms: u64,
-    leases: HashMap<ObjectKey, Lease>,
+    leases: HashMap<ObjectKey, LeaseRecord>,
     passes: HashMap<ObjectKey, u64>,
     /// The time of the last sweep; 0 before the first.
     swept_ms: u64,
@@ -121,47 +122,49 @@ impl LeaseTable {
     pub(crate) fn acquire(
         &mut self,
         now_ms: u64,
-        ask: &Ask,
-        (have, grant): (bool, Grant),
-        filler: impl Fn(&Lease) -> Filler,
-    ) -> Answer {
+        query: &KeyQuery,
+        (have, grant): (bool, NewLease),
+        filler: impl Fn(&LeaseRecord) -> FillerStatus,
+    ) -> LeaseAnswer {
         if have {
-            return Answer::Have;
+            return LeaseAnswer::Have;
         }
         let mut fence_position = grant.fence_position;
-        if ask.since > 0
-            && self.leases.get(&ask.key).is_some_and(|lease| lease.is_before(ask.since))
+        if query.since > 0
+            && self.leases.get(&query.key).is_some_and(|lease| lease.is_before(query.since))
         {
-            // A purge already covers this fill, so nobody else must wait for it.
-            self.leases.remove(&ask.key);
+            // A purge already covers this fill, so other nodes must not wait for it.
+            self.leases.remove(&query.key);
         }
-        if let Some(lease) = self.filler(now_ms, &ask.key) {
-            if lease.node == ask.node {
-                return Answer::Fill(self.extend(now_ms, ask.key, lease));
+        if let Some(lease) = self.live_lease(now_ms, &query.key) {
+            if lease.node == query.node {
+                return LeaseAnswer::Fill(self.extend(now_ms, query.key, lease));
             }
-            let suspected = ask.suspect == Some((lease.node, lease.id)) && !lease.publishing;
+            let suspected = query.suspect == Some((lease.node, lease.id)) && !lease.publishing;
             match (filler(&lease), suspected) {
-                (Filler::Up, true) => return Answer::Probe(lease),
-                (Filler::Up, false) | (Filler::Gone, false) => return Answer::Follow(lease),
+                (FillerStatus::Up, true) => return LeaseAnswer::Probe(lease),
+                (FillerStatus::Up, false) | (FillerStatus::Gone, false) => {
+                    return LeaseAnswer::Follow(lease);
+                }
                 // The next filler may continue with bytes from before the newest fence.
-                (Filler::Gone, true) | (Filler::Unknown, _) => {
+                (FillerStatus::Gone, true) | (FillerStatus::Unknown, _) => {
                     fence_position = fence_position.min(lease.fence_position.unwrap_or(u64::MAX));
-                    self.leases.remove(&ask.key);
+                    self.leases.remove(&query.key);
                 }
             }
         }
-        let passed = self.passes.get(&ask.key).is_some_and(|until| now_ms < *until);
+        let passed = self.passes.get(&query.key).is_some_and(|until| now_ms < *until);
         if passed || self.leases.len() >= LEASES_MAX {
-            return Answer::Pass;
+            return LeaseAnswer::Pass;
         }
-        let claim = Claim { key: ask.key, id: grant.id, node: ask.node };
-        Answer::Fill(self.insert(now_ms, claim, Some(fence_position)))
+        let claim = LeaseClaim { key: query.key, id: grant.id, node: query.node };
+        LeaseAnswer::Fill(self.insert(now_ms, claim, Some(fence_position)))
     }
 
     /// Notes or renews a lease that the key's other home gave. Returns false if another lease is
     /// live here.
-    pub(crate) fn shadow(&mut self, now_ms: u64, claim: Claim, began: Option<u64>) -> bool {
-        if self.filler(now_ms, &claim.key).is_some() {
+    pub(crate) fn shadow(&mut self, now_ms: u64, claim: LeaseClaim, began: Option<u64>) -> bool {
+        if self.live_lease(now_ms, &claim.key).is_some() {
             return self.renew(now_ms, claim);
         }
         let has_room = self.leases.len() < LEASES_MAX;
@@ -172,15 +175,15 @@ impl LeaseTable {
     }
 
     /// Renews a lease. Returns false if it is not live here.
-    pub(crate) fn renew(&mut self, now_ms: u64, claim: Claim) -> bool {
-        let lease = self.filler(now_ms, &claim.key);
+    pub(crate) fn renew(&mut self, now_ms: u64, claim: LeaseClaim) -> bool {
+        let lease = self.live_lease(now_ms, &claim.key);
         let lease = lease.filter(|lease| (lease.id, lease.node) == (claim.id, claim.node));
         lease.map(|lease| self.extend(now_ms, claim.key, lease)).is_some()
     }
 
     /// Ends a lease without an object. For `pass_ms` nobody waits for another node's fill.
-    pub(crate) fn release(&mut self, now_ms: u64, claim: Claim, pass_ms: u32) {
-        if !self.end(claim) && self.filler(now_ms, &claim.key).is_some() {
+    pub(crate) fn release(&mut self, now_ms: u64, claim: LeaseClaim, pass_ms: u32) {
+        if !self.end(claim) && self.live_lease(now_ms, &claim.key).is_some() {
             return;
         }
         let pass_ms = u64::from(pass_ms).min(PASS_MS_MAX);
@@ -190,7 +193,7 @@ impl LeaseTable {
     }
 
     /// Removes a lease that has ended here or at the key's other home; returns whether it was here.
-    pub(crate) fn end(&mut self, claim: Claim) -> bool {
+    pub(crate) fn end(&mut self, claim: LeaseClaim) -> bool {
         let ends = self.claimed(claim).is_some();
         if ends {
             self.leases.remove(&claim.key);
@@ -200,7 +203,7 @@ impl LeaseTable {
 
     /// The holder publishes its object, which takes at most `deadline_ms`. Meanwhile the lease does
     /// not expire, and its holder cannot be suspected.
-    pub(crate) fn publish_begun(&mut self, now_ms: u64, claim: Claim, deadline_ms: u64) {
+    pub(crate) fn publish_begun(&mut self, now_ms: u64, claim: LeaseClaim, deadline_ms: u64) {
         if let Some(lease) = self.claimed(claim) {
             lease.publishing = true;
             lease.until_ms = lease.until_ms.max(now_ms + deadline_ms);
@@ -208,7 +211,7 @@ impl LeaseTable {
     }
 
     /// The holder has published its object, or failed to: then the lease continues as if renewed.
-    pub(crate) fn publish_ended(&mut self, now_ms: u64, claim: Claim, done: bool) {
+    pub(crate) fn publish_ended(&mut self, now_ms: u64, claim: LeaseClaim, done: bool) {
         let until_ms = now_ms + self.lease_ms;
         if done {
             self.end(claim);
@@ -220,7 +223,7 @@ impl LeaseTable {
     }
 
     /// The live lease of a key.
-    pub(crate) fn filler(&self, now_ms: u64, key: &ObjectKey) -> Option<Lease> {
+    pub(crate) fn live_lease(&self, now_ms: u64, key: &ObjectKey) -> Option<LeaseRecord> {
         self.leases.get(key).copied().filter(|lease| now_ms < lease.until_ms)
     }
 
@@ -237,21 +240,26 @@ impl LeaseTable {
         self.passes.retain(|_, until| now_ms < *until);
     }
 
-    fn claimed(&mut self, claim: Claim) -> Option<&mut Lease> {
+    fn claimed(&mut self, claim: LeaseClaim) -> Option<&mut LeaseRecord> {
         let lease = self.leases.get_mut(&claim.key)?;
         ((lease.id, lease.node) == (claim.id, claim.node)).then_some(lease)
     }
 
-    fn insert(&mut self, now_ms: u64, claim: Claim, fence_position: Option<u64>) -> Lease {
-        let Claim { key, id, node } = claim;
+    fn insert(
+        &mut self,
+        now_ms: u64,
+        claim: LeaseClaim,
+        fence_position: Option<u64>,
+    ) -> LeaseRecord {
+        let LeaseClaim { key, id, node } = claim;
         let until_ms = now_ms + self.lease_ms;
-        let lease = Lease { id, node, fence_position, until_ms, publishing: false };
+        let lease = LeaseRecord { id, node, fence_position, until_ms, publishing: false };
         self.leases.insert(key, lease);
         lease
     }
 
-    fn extend(&mut self, now_ms: u64, key: ObjectKey, lease: Lease) -> Lease {
-        let lease = Lease { until_ms: lease.until_ms.max(now_ms + self.lease_ms), ..lease };
+    fn extend(&mut self, now_ms: u64, key: ObjectKey, lease: LeaseRecord) -> LeaseRecord {
+        let lease = LeaseRecord { until_ms: lease.until_ms.max(now_ms + self.lease_ms), ..lease };
         self.leases.insert(key, lease);
         lease
     }

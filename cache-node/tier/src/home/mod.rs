@@ -1,12 +1,12 @@
-//! Who has a key, and who fills it. Each key has a *home*, which decides this: a super-node, or a
-//! node while no super-node answers. Both run the steps in this file, and so does the simulation.
-//! They only differ in where they look up the holders.
+//! Decides which nodes serve a key, and which node fills it. Each key has a *home* that makes this
+//! decision: a super-node, or a node while no super-node answers. Both run the steps in this file,
+//! and so does the simulation. They only differ in where they look up the holders.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | the steps from a node's request to the answer |
+//! | `mod` | the steps from a node's request to the reply |
 //! | `leases` | PURE: the fill leases |
-//! | `holders` | PURE: which holders to name |
+//! | `holders` | PURE: which holders to return |
 //! | `probe` | asks a filler whether it still holds its lease |
 //! | `wire` | PURE: checks requests against the limits |
 
@@ -23,19 +23,19 @@ use shoal_proto::{ErrorKind, LeaseId, NodeId, RpcError};
 use crate::membership::Member;
 
 pub use holders::Holding;
-pub(crate) use holders::{LiveHolder, choose, cover};
-pub(crate) use leases::{Answer, Ask, Claim, Lease, LeaseTable};
+pub(crate) use holders::{LiveHolder, have_all_chunks, select_holders};
+pub(crate) use leases::{KeyQuery, LeaseAnswer, LeaseClaim, LeaseRecord, LeaseTable};
 pub(crate) use probe::Probes;
-pub(crate) use wire::lease_id;
+pub(crate) use wire::validate_lease;
 
-use leases::{Filler, Grant};
+use leases::{FillerStatus, NewLease};
 
-/// What a home has found for a node's request.
+/// The result of looking up the holders of a key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Found {
+pub(crate) struct HolderLookup {
     /// The object's head; only if the holders have all of the object between them.
     pub(crate) head: Option<v1::IndexHead>,
-    /// The holders to be named, the preferred ones first.
+    /// The holders to return, the preferred ones first.
     pub(crate) holders: Vec<LiveHolder>,
     /// The node can use the object as it is.
     pub(crate) fresh: bool,
@@ -43,8 +43,8 @@ pub(crate) struct Found {
 
 /// A decision of the lease table.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Decision {
-    pub(crate) answer: Answer,
+pub(crate) struct LeaseDecision {
+    pub(crate) answer: LeaseAnswer,
     /// The answer is a lease that did not exist before.
     pub(crate) is_new: bool,
 }
@@ -52,7 +52,8 @@ pub(crate) struct Decision {
 /// What a home needs from the member that it runs on.
 pub(crate) trait Home: Send + Sync {
     /// Looks up who holds the key.
-    fn find(&self, ask: &Ask) -> impl Future<Output = Result<Found, RpcError>> + Send;
+    fn find(&self, query: &KeyQuery)
+    -> impl Future<Output = Result<HolderLookup, RpcError>> + Send;
 
     /// Runs `use_leases` with the current time in monotonic milliseconds.
     fn leases<T>(&self, use_leases: impl FnOnce(u64, &mut LeaseTable) -> T) -> T;
@@ -70,13 +71,13 @@ pub(crate) trait Home: Send + Sync {
     fn find_member(&self, id: NodeId) -> Option<Member>;
 
     /// Asks a filler whether it still holds its lease.
-    fn probe(&self, filler: Claim) -> impl Future<Output = bool> + Send;
+    fn probe(&self, filler: LeaseClaim) -> impl Future<Output = bool> + Send;
 
     /// Is called after each decision.
-    fn decided(&self, _ask: &Ask, _decision: &Decision) {}
+    fn on_decision(&self, _query: &KeyQuery, _decision: &LeaseDecision) {}
 
-    /// Takes back a lease that nobody has heard of yet.
-    fn withdraw(&self, claim: Claim) {
+    /// Withdraws a lease that has not been sent to any node yet.
+    fn withdraw(&self, claim: LeaseClaim) {
         self.leases(|_, leases| leases.end(claim));
     }
 }
@@ -85,24 +86,27 @@ pub(crate) trait Home: Send + Sync {
 ///
 /// # Errors
 /// `Retry` when the filler has just left, or the holders cannot be looked up now.
-pub(crate) async fn acquire(home: &impl Home, ask: &Ask) -> Result<v1::AcquireReply, RpcError> {
-    let found = home.find(ask).await?;
-    let mut decision = decide(home, ask, found.fresh, None)?;
-    if let Answer::Probe(lease) = decision.answer {
-        let fills = home.probe(Claim { key: ask.key, id: lease.id, node: lease.node }).await;
-        let settled = Ask { suspect: ask.suspect.filter(|_| !fills), ..ask.clone() };
-        decision = decide(home, &settled, found.fresh, (!fills).then_some(lease.id))?;
+pub(crate) async fn acquire(
+    home: &impl Home,
+    query: &KeyQuery,
+) -> Result<v1::AcquireReply, RpcError> {
+    let found = home.find(query).await?;
+    let mut decision = decide_lease(home, query, found.fresh, None)?;
+    if let LeaseAnswer::Probe(lease) = decision.answer {
+        let fills = home.probe(LeaseClaim { key: query.key, id: lease.id, node: lease.node }).await;
+        let settled = KeyQuery { suspect: query.suspect.filter(|_| !fills), ..query.clone() };
+        decision = decide_lease(home, &settled, found.fresh, (!fills).then_some(lease.id))?;
     }
-    let (Answer::Fill(lease), true) = (decision.answer, decision.is_new) else {
-        return reply(home, decision.answer, found);
+    let (LeaseAnswer::Fill(lease), true) = (decision.answer, decision.is_new) else {
+        return build_reply(home, decision.answer, found);
     };
     // A publish may have ended the previous lease after the look-up. The object is there now, and a
     // second fill is not needed.
-    match home.find(ask).await {
-        Ok(found) if !found.fresh => reply(home, decision.answer, found),
+    match home.find(query).await {
+        Ok(found) if !found.fresh => build_reply(home, decision.answer, found),
         published => {
-            home.withdraw(Claim { key: ask.key, id: lease.id, node: lease.node });
-            reply(home, Answer::Have, published?)
+            home.withdraw(LeaseClaim { key: query.key, id: lease.id, node: lease.node });
+            build_reply(home, LeaseAnswer::Have, published?)
         }
     }
 }
@@ -111,59 +115,64 @@ pub(crate) async fn acquire(home: &impl Home, ask: &Ask) -> Result<v1::AcquireRe
 ///
 /// # Errors
 /// As [`acquire`].
-pub(crate) async fn peek(home: &impl Home, ask: &Ask) -> Result<v1::AcquireReply, RpcError> {
-    // First: a lease ends when the object is published, so that one of both is there.
-    let filler = home.leases(|now_ms, leases| leases.filler(now_ms, &ask.key));
-    let found = home.find(ask).await?;
+pub(crate) async fn peek(home: &impl Home, query: &KeyQuery) -> Result<v1::AcquireReply, RpcError> {
+    // Read the lease first. It ends only after the object is published, so either the lease or the
+    // object is found.
+    let filler = home.leases(|now_ms, leases| leases.live_lease(now_ms, &query.key));
+    let found = home.find(query).await?;
     let answer = match (&found.head, filler) {
-        (Some(_), _) => Answer::Have,
-        (None, Some(lease)) => Answer::Follow(lease),
-        (None, None) => Answer::Pass,
+        (Some(_), _) => LeaseAnswer::Have,
+        (None, Some(lease)) => LeaseAnswer::Follow(lease),
+        (None, None) => LeaseAnswer::Pass,
     };
-    reply(home, answer, found)
+    build_reply(home, answer, found)
 }
 
 /// Consults the lease table. `gone` is a lease whose holder did not answer a probe.
-fn decide(
+fn decide_lease(
     home: &impl Home,
-    ask: &Ask,
+    query: &KeyQuery,
     have: bool,
     gone: Option<LeaseId>,
-) -> Result<Decision, RpcError> {
+) -> Result<LeaseDecision, RpcError> {
     let id = home.new_lease_id()?;
-    let grant = Grant { id, fence_position: home.known_fence() };
-    let filler = |lease: &Lease| match home.find_member(lease.node) {
-        None => Filler::Unknown,
-        Some(member) if !member.up || gone == Some(lease.id) => Filler::Gone,
-        Some(_) => Filler::Up,
+    let grant = NewLease { id, fence_position: home.known_fence() };
+    let filler = |lease: &LeaseRecord| match home.find_member(lease.node) {
+        None => FillerStatus::Unknown,
+        Some(member) if !member.up || gone == Some(lease.id) => FillerStatus::Gone,
+        Some(_) => FillerStatus::Up,
     };
-    let answer = home.leases(|now_ms, leases| leases.acquire(now_ms, ask, (have, grant), filler));
-    let is_new = matches!(answer, Answer::Fill(lease) if lease.id == id);
-    let decision = Decision { answer, is_new };
-    home.decided(ask, &decision);
+    let answer = home.leases(|now_ms, leases| leases.acquire(now_ms, query, (have, grant), filler));
+    let is_new = matches!(answer, LeaseAnswer::Fill(lease) if lease.id == id);
+    let decision = LeaseDecision { answer, is_new };
+    home.on_decision(query, &decision);
     Ok(decision)
 }
 
-fn reply(home: &impl Home, answer: Answer, found: Found) -> Result<v1::AcquireReply, RpcError> {
+fn build_reply(
+    home: &impl Home,
+    answer: LeaseAnswer,
+    found: HolderLookup,
+) -> Result<v1::AcquireReply, RpcError> {
     use acquire_reply::Answer as Wire;
-    let Found { head, holders, fresh: _ } = found;
+    let HolderLookup { head, holders, fresh: _ } = found;
     let answer = match answer {
-        Answer::Have => {
+        LeaseAnswer::Have => {
             let holders = holders.into_iter().map(v1::Holder::from).collect();
             Wire::Have(v1::Have { head, holders })
         }
-        Answer::Fill(lease) => Wire::Fill(v1::FillLease {
+        LeaseAnswer::Fill(lease) => Wire::Fill(v1::FillLease {
             lease_id: lease.id.0,
             lease_ms: home.lease_ms(),
             fence_position: lease.fence_position.unwrap_or_else(|| home.known_fence()),
             head,
         }),
-        Answer::Follow(lease) | Answer::Probe(lease) => {
+        LeaseAnswer::Follow(lease) | LeaseAnswer::Probe(lease) => {
             let left = || RpcError::new(ErrorKind::Retry, "the filler has just left, ask again");
             let filler = home.find_member(lease.node).ok_or_else(left)?;
             Wire::Follow(v1::FollowFill { lease_id: lease.id.0, filler: Some((&filler).into()) })
         }
-        Answer::Pass => Wire::Pass(v1::Pass {}),
+        LeaseAnswer::Pass => Wire::Pass(v1::Pass {}),
     };
     Ok(v1::AcquireReply { answer: Some(answer) })
 }

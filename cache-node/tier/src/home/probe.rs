@@ -10,7 +10,7 @@ use shoal_proto::LeaseId;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::peer_client::PeerClient;
 
-use super::Claim;
+use super::LeaseClaim;
 use crate::membership::Member;
 use crate::rpc::{Channels, with_deadline};
 
@@ -31,7 +31,7 @@ impl Probes {
         &self,
         channels: &Channels,
         member: Member,
-        claim: Claim,
+        claim: LeaseClaim,
     ) -> bool {
         let running = {
             let mut probes = self.0.lock();
@@ -52,8 +52,10 @@ impl Probes {
     }
 }
 
-async fn ping(channels: Channels, member: Member, claim: Claim) -> bool {
-    let Ok(channel) = channels.to(&member.cluster_address, &member.name) else { return false };
+async fn ping(channels: Channels, member: Member, claim: LeaseClaim) -> bool {
+    let Ok(channel) = channels.channel_to(&member.cluster_address, &member.name) else {
+        return false;
+    };
     let request = v1::PingRequest { key: claim.key.to_wire(), lease_id: claim.id.0 };
     let deadline = Duration::from_millis(PROBE_DEADLINE_MS);
     match with_deadline(deadline, PeerClient::new(channel).ping(request)).await {

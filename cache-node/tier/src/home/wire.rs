@@ -4,9 +4,9 @@ use shoal_proto::limits::{FILL_LEASE_MS, MEMBERS_MAX};
 use shoal_proto::wire::{WireError, id_from, v1};
 use shoal_proto::{LeaseId, ManifestId, NodeId};
 
-use super::Ask;
+use super::KeyQuery;
 
-impl TryFrom<v1::AcquireRequest> for Ask {
+impl TryFrom<v1::AcquireRequest> for KeyQuery {
     type Error = WireError;
 
     fn try_from(request: v1::AcquireRequest) -> Result<Self, WireError> {
@@ -34,7 +34,7 @@ impl TryFrom<v1::AcquireRequest> for Ask {
 ///
 /// # Errors
 /// When its id is 0, or its duration too long.
-pub(crate) fn lease_id(id: u64, lease_ms: u32) -> Result<LeaseId, WireError> {
+pub(crate) fn validate_lease(id: u64, lease_ms: u32) -> Result<LeaseId, WireError> {
     if id == 0 {
         return Err(WireError::field("lease_id", 0, "a number above 0"));
     }

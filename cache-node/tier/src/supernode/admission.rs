@@ -1,10 +1,11 @@
-//! Decides which members of the cluster may begin a session. Their data must belong to this tier,
-//! or to one that it replaces, and they must have the same secret as the others. With another
-//! secret, a node would hash URLs and tags to other keys, and purges would not find its objects.
+//! Decides which members of the cluster may open a session. Their data must belong to this tier, or
+//! to one that it replaces, and they must have the same secret as the others. With a different
+//! secret, a node would hash URLs and tags to different keys, and purges would not find its
+//! objects.
 //!
 //! Secrets are compared by a keyed hash. The open sessions, here and at the other super-nodes, show
-//! which secret is in use. If two nodes with different secrets begin sessions at two super-nodes at
-//! the same time, [`settle`] ends the later one.
+//! which secret is in use. If two nodes with different secrets open sessions at two super-nodes at
+//! the same time, [`end_conflicting_sessions`] ends the later session.
 
 use futures::future::join_all;
 use shoal_proto::wire::v1;
@@ -16,11 +17,11 @@ use crate::membership::tier::TierId;
 use crate::ms;
 
 /// How long other super-nodes may take to report the secret in use, in milliseconds.
-const ASK_DEADLINE_MS: u64 = 300;
+const SECRET_QUERY_DEADLINE_MS: u64 = 300;
 /// Longest fingerprint, in bytes.
 const FINGERPRINT_BYTES_MAX: usize = 64;
 
-/// PURE. Returns the secret of the member that has been here longest, except for one member.
+/// PURE. Returns the secret of the oldest open session, ignoring the member `except`.
 pub(super) fn find_secret(
     sessions: &OpenSessions,
     except: Option<NodeId>,
@@ -30,29 +31,29 @@ pub(super) fn find_secret(
     secrets.min_by_key(|secret| secret.since_position).cloned()
 }
 
-/// PURE. Returns the sessions with another secret than `stands` that are younger than it.
-fn find_against(sessions: &OpenSessions, stands: &v1::SecretInUse) -> Vec<u64> {
-    let is_against = |secret: &v1::SecretInUse| {
-        secret.fingerprint != stands.fingerprint && secret.since_position > stands.since_position
+/// PURE. Returns the sessions whose secret differs from `oldest` and came into use after it.
+fn find_conflicting_sessions(sessions: &OpenSessions, oldest: &v1::SecretInUse) -> Vec<u64> {
+    let conflicts = |secret: &v1::SecretInUse| {
+        secret.fingerprint != oldest.fingerprint && secret.since_position > oldest.since_position
     };
-    let against =
-        sessions.iter().filter(|(_, session)| session.secret.as_ref().is_some_and(is_against));
-    against.map(|(id, _)| *id).collect()
+    let conflicting =
+        sessions.iter().filter(|(_, session)| session.secret.as_ref().is_some_and(conflicts));
+    conflicting.map(|(id, _)| *id).collect()
 }
 
 /// What the index knows of a node's past in this tier.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct History {
+pub(super) struct NodeHistory {
     /// The node had a session with this tier.
     pub(super) is_member: bool,
     /// The revision of the tier's sites.
     pub(super) sites_revision: u64,
 }
 
-/// PURE. Whether data that names no tier belongs to `ours`. The first builds of release 0.1 joined
+/// PURE. Whether data without a tier id belongs to `ours`. The first builds of release 0.1 joined
 /// any tier without recording which. The index forgets a member after ten minutes, so sites that
-/// the node stored after the tier's founding are evidence too.
-fn has_followed(ours: &TierId, history: History, hello: &v1::Hello) -> bool {
+/// the node stored after the tier's founding also count as evidence.
+fn has_followed(ours: &TierId, history: NodeHistory, hello: &v1::Hello) -> bool {
     let has_our_sites =
         hello.unnamed_since_us > ours.founded_us && hello.sites_revision <= history.sites_revision;
     hello.unnamed_since_us > 0 && (history.is_member || has_our_sites)
@@ -64,7 +65,7 @@ fn has_followed(ours: &TierId, history: History, hello: &v1::Hello) -> bool {
 /// `Denied` when the node must not follow this tier.
 pub(super) fn check_tier(
     ours: Option<TierId>,
-    history: History,
+    history: NodeHistory,
     name: &str,
     hello: &v1::Hello,
 ) -> Result<(), RpcError> {
@@ -75,10 +76,9 @@ pub(super) fn check_tier(
     admitted.map_err(|why| RpcError::denied(format!("{name} is refused: {why}")))
 }
 
-/// Checks that a member has the secret that the others have.
+/// Checks that a member has the same secret as the others.
 ///
-/// # Errors
-/// `Denied` when it has another.
+/// # Errors `Denied` when its secret differs.
 pub(super) async fn check_secret(
     node: &SuperNode,
     info: &v1::NodeInfo,
@@ -90,41 +90,45 @@ pub(super) async fn check_secret(
     if fingerprint.len() > FINGERPRINT_BYTES_MAX {
         return Err(RpcError::invalid("secret_fingerprint is too long"));
     }
-    let here = node.sessions.open(|open| find_secret(open, Some(NodeId(info.node_id))));
-    let in_use = match here {
+    let local_secret =
+        node.sessions.with_open(|open| find_secret(open, Some(NodeId(info.node_id))));
+    let in_use = match local_secret {
         Some(secret) => Some(secret),
-        None => find_elsewhere(node).await.filter(|secret| secret.name != info.name),
+        None => query_secret_in_use(node).await.filter(|secret| secret.name != info.name),
     };
     match in_use {
-        Some(secret) if secret.fingerprint != fingerprint => Err(other_secret(info, &secret)),
+        Some(secret) if secret.fingerprint != fingerprint => {
+            Err(secret_mismatch_error(info, &secret))
+        }
         _ => Ok(()),
     }
 }
 
-fn other_secret(info: &v1::NodeInfo, in_use: &v1::SecretInUse) -> RpcError {
+fn secret_mismatch_error(info: &v1::NodeInfo, in_use: &v1::SecretInUse) -> RpcError {
     let (name, other) = (&info.name, &in_use.name);
     RpcError::denied(format!(
-        "{name} is refused: the secret in its cluster.secret_file is not the one that {other} has, \
-         so that no purge would reach what {name} stores; give all nodes the same file"
+        "{name} is refused: the secret in its cluster.secret_file is not the one that {other} \
+         has, so purges would not reach the objects that {name} stores; give all nodes the same \
+         file"
     ))
 }
 
-async fn find_elsewhere(node: &SuperNode) -> Option<v1::SecretInUse> {
+async fn query_secret_in_use(node: &SuperNode) -> Option<v1::SecretInUse> {
     let others = node.super_nodes().into_iter().filter(|other| other.up && other.id != node.id());
-    let asked = others.map(|other| async move {
-        let asking = node.introduce_to(&other.cluster_address);
-        tokio::time::timeout(ms(ASK_DEADLINE_MS), asking).await.ok()?.ok()?.secret
+    let queries = others.map(|other| async move {
+        let query = node.introduce_to(&other.cluster_address);
+        tokio::time::timeout(ms(SECRET_QUERY_DEADLINE_MS), query).await.ok()?.ok()?.secret
     });
-    let found = join_all(asked).await.into_iter().flatten();
+    let found = join_all(queries).await.into_iter().flatten();
     found.min_by_key(|secret| secret.since_position)
 }
 
-/// Ends sessions of members whose secret differs from an older one elsewhere.
-pub(super) fn settle(node: &SuperNode, elsewhere: Vec<v1::SecretInUse>) {
-    let stands = elsewhere.into_iter().min_by_key(|secret| secret.since_position);
-    let Some(stands) = stands else { return };
-    for session in node.sessions.open(|open| find_against(open, &stands)) {
-        tracing::warn!(other = stands.name, "a member has another secret than the cluster's");
+/// Ends the sessions whose secret differs from an older one in use at another super-node.
+pub(super) fn end_conflicting_sessions(node: &SuperNode, elsewhere: Vec<v1::SecretInUse>) {
+    let oldest = elsewhere.into_iter().min_by_key(|secret| secret.since_position);
+    let Some(stands) = oldest else { return };
+    for session in node.sessions.with_open(|open| find_conflicting_sessions(open, &stands)) {
+        tracing::warn!(other = stands.name, "a member's secret differs from the cluster's");
         node.sessions.end(session);
     }
 }
@@ -142,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_secret_that_was_there_first_stands() {
+    fn oldest_secret_wins_a_conflict() {
         let mut open = OpenSessions::default();
         assert_eq!(find_secret(&open, None), None);
         let session = |id, secret| OpenSession {
@@ -154,26 +158,29 @@ mod tests {
         open.insert(2, session(2, secret(1, 10)));
         assert_eq!(find_secret(&open, None), Some(secret(1, 10)));
         assert_eq!(find_secret(&open, Some(NodeId(2))), Some(secret(1, 20)));
-        assert!(find_against(&open, &secret(1, 5)).is_empty(), "it is the same one");
-        assert_eq!(find_against(&open, &secret(2, 15)), [1], "2 was there before");
-        assert!(find_against(&open, &secret(2, 30)).is_empty());
+        assert!(
+            find_conflicting_sessions(&open, &secret(1, 5)).is_empty(),
+            "the secrets are equal"
+        );
+        assert_eq!(find_conflicting_sessions(&open, &secret(2, 15)), [1], "session 2 is older");
+        assert!(find_conflicting_sessions(&open, &secret(2, 30)).is_empty());
         open.clear();
         assert_eq!(find_secret(&open, None), None);
     }
 
     #[test]
-    fn data_that_names_no_tier_needs_evidence_that_it_is_of_this_one() {
+    fn data_without_tier_id_is_admitted_only_with_evidence() {
         let ours = Some(TierId { founded_us: 100, ..TierId::default() });
         let is_admitted = |is_member, unnamed_since_us, sites_revision| {
             let tier = Some(TierId::default().into());
             let hello = v1::Hello { tier, unnamed_since_us, sites_revision, ..Default::default() };
-            check_tier(ours, History { is_member, sites_revision: 9 }, "node-0", &hello).is_ok()
+            check_tier(ours, NodeHistory { is_member, sites_revision: 9 }, "node-0", &hello).is_ok()
         };
         assert!(is_admitted(true, 50, 9), "its clock was slow");
         assert!(is_admitted(false, 150, 9), "the index has forgotten it");
         assert!(!is_admitted(false, 50, 9), "this tier was founded after the node's last session");
         assert!(!is_admitted(false, 150, 10), "this tier never had its sites");
-        assert!(!is_admitted(true, 0, 9), "its data names the tier without a time of founding");
+        assert!(!is_admitted(true, 0, 9), "its data names a tier that has no founding time");
     }
 
     #[test]
@@ -184,12 +191,13 @@ mod tests {
             fence_position: 7,
             ..Default::default()
         };
-        assert!(check_tier(Some(named(5)), History::default(), "node-0", &hello(5)).is_ok());
+        assert!(check_tier(Some(named(5)), NodeHistory::default(), "node-0", &hello(5)).is_ok());
         assert!(
-            check_tier(Some(named(5)), History::default(), "node-0", &v1::Hello::default()).is_ok()
+            check_tier(Some(named(5)), NodeHistory::default(), "node-0", &v1::Hello::default())
+                .is_ok()
         );
         let refused =
-            check_tier(Some(named(5)), History::default(), "node-0", &hello(4)).unwrap_err();
+            check_tier(Some(named(5)), NodeHistory::default(), "node-0", &hello(4)).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::Denied);
         assert!(refused.message.contains("cluster.replace_lost_tier"), "{refused:?}");
     }

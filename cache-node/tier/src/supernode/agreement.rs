@@ -1,6 +1,6 @@
-//! Checks regularly whether this super-node's index equals the other voters', by running digests. A
-//! replica that differs from most of them stops serving, fetches the state of one of them, and
-//! stops. The next start uses the fetched state.
+//! Periodically compares this super-node's index with the other voters', using running digests. A
+//! replica that differs from the majority stops serving, fetches the state of a voter in that
+//! majority, and exits. The next start uses the fetched state.
 //!
 //! Invariant: only a majority of the voters decides which state is right. Without one, as with two
 //! voters, the difference is only reported.
@@ -16,8 +16,8 @@ use super::SuperNode;
 use super::index::DigestAt;
 use crate::ms;
 
-/// Between two attempts to fetch another state, in milliseconds.
-const ABANDON_PAUSE_MS: u64 = 500;
+/// Pause between attempts to fetch another voter's state, in milliseconds.
+const FETCH_STATE_PAUSE_MS: u64 = 500;
 
 /// Compares digests regularly.
 pub(super) async fn run(node: Arc<SuperNode>) {
@@ -26,29 +26,29 @@ pub(super) async fn run(node: Arc<SuperNode>) {
         tokio::time::sleep(ms(node.timing.agree_every_ms())).await;
         let voters = node.raft.state().voters;
         let others = voters.iter().filter(|id| **id != node.id());
-        let asked = others.map(async |id| Some((*id, node.raft.fetch_digests(*id).await.ok()?)));
-        let theirs: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
-        let verdict = judge(&node.index.digests(), &theirs, voters.len());
-        if let Verdict::Differs { position, right } = verdict {
-            return give_up(&node, position, &right).await;
+        let fetches = others.map(async |id| Some((*id, node.raft.fetch_digests(*id).await.ok()?)));
+        let theirs: Vec<_> = join_all(fetches).await.into_iter().flatten().collect();
+        let verdict = compare_digests(&node.index.digests(), &theirs, voters.len());
+        if let DigestVerdict::Differs { position, majority: right } = verdict {
+            return replace_diverged_index(&node, position, &right).await;
         }
-        if let Verdict::Disputed { position } = verdict
+        if let DigestVerdict::Disputed { position } = verdict
             && !is_disputed
         {
             node.metrics.digest_mismatches.inc();
             tracing::error!(
                 position,
-                "super-nodes' indexes differ, and no majority says whose is right: compare them \
-                 with `shoal verify`, and replace the one that is wrong"
+                "super-nodes' indexes differ, and no majority agrees on one of them: compare \
+                 them with `shoal verify`, and replace the one that is wrong"
             );
         }
-        is_disputed = verdict != Verdict::Agrees;
+        is_disputed = verdict != DigestVerdict::Agrees;
     }
 }
 
 /// The result of comparing digests.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum DigestVerdict {
     /// All comparable digests are equal.
     Agrees,
     /// Some digests differ, but no majority shares another one.
@@ -61,13 +61,17 @@ enum Verdict {
         /// The first position known to differ.
         position: u64,
         /// The voters that share it.
-        right: Vec<NodeId>,
+        majority: Vec<NodeId>,
     },
 }
 
 /// PURE. Compares digests of the same positions.
-fn judge(mine: &[DigestAt], theirs: &[(NodeId, Vec<DigestAt>)], voters: usize) -> Verdict {
-    let mut verdict = Verdict::Agrees;
+fn compare_digests(
+    mine: &[DigestAt],
+    theirs: &[(NodeId, Vec<DigestAt>)],
+    voters: usize,
+) -> DigestVerdict {
+    let mut verdict = DigestVerdict::Agrees;
     for at in mine {
         let mut by_digest: BTreeMap<_, Vec<NodeId>> = BTreeMap::new();
         for (id, digests) in theirs {
@@ -78,35 +82,35 @@ fn judge(mine: &[DigestAt], theirs: &[(NodeId, Vec<DigestAt>)], voters: usize) -
             }
         }
         if let Some((_, right)) = by_digest.iter().find(|(_, ids)| 2 * ids.len() > voters) {
-            return Verdict::Differs { position: at.position, right: right.clone() };
+            return DigestVerdict::Differs { position: at.position, majority: right.clone() };
         }
-        if !by_digest.is_empty() && verdict == Verdict::Agrees {
-            verdict = Verdict::Disputed { position: at.position };
+        if !by_digest.is_empty() && verdict == DigestVerdict::Agrees {
+            verdict = DigestVerdict::Disputed { position: at.position };
         }
     }
     verdict
 }
 
-async fn give_up(node: &SuperNode, position: u64, right: &[NodeId]) {
+async fn replace_diverged_index(node: &SuperNode, position: u64, majority: &[NodeId]) {
     node.metrics.digest_mismatches.inc();
     tracing::error!(
         position,
-        "this super-node's index differs from the tier's: it serves nobody, takes another's and \
-         has to be started again"
+        "this super-node's index differs from the tier's: it stops serving, fetches another \
+         voter's index and must be restarted"
     );
     node.diverged.store(position, Ordering::Relaxed);
     node.sessions.end_all();
     if let Err(error) = node.raft.transfer_leader_away().await {
-        tracing::warn!(%error, "leadership could not be handed on");
+        tracing::warn!(%error, "could not transfer leadership");
     }
-    for from in right.iter().cycle() {
+    for from in majority.iter().cycle() {
         match node.raft.abandon_state(*from).await {
             Ok(()) => break,
-            Err(error) => tracing::warn!(%from, %error, "its state could not be taken yet"),
+            Err(error) => tracing::warn!(%from, %error, "could not fetch the voter's state yet"),
         }
-        tokio::time::sleep(ms(ABANDON_PAUSE_MS)).await;
+        tokio::time::sleep(ms(FETCH_STATE_PAUSE_MS)).await;
     }
-    tracing::error!("this super-node ends: its next start begins with the tier's index");
+    tracing::error!("this super-node is stopping: it will use the tier's index after a restart");
     node.tasks.stop();
 }
 
@@ -118,17 +122,17 @@ mod tests {
         of.iter().map(|(position, n)| DigestAt { position: *position, digest: [*n; 32] }).collect()
     }
 
-    fn verdict(theirs: &[&[(u64, u8)]], voters: usize) -> Verdict {
+    fn verdict(theirs: &[&[(u64, u8)]], voters: usize) -> DigestVerdict {
         let mine = digests(&[(64, 1), (128, 2), (130, 3)]);
         let theirs: Vec<_> = (2..).map(NodeId).zip(theirs.iter().map(|of| digests(of))).collect();
-        judge(&mine, &theirs, voters)
+        compare_digests(&mine, &theirs, voters)
     }
 
     #[test]
-    fn a_majority_says_what_is_right() {
-        let differs = |position, ids: &[u64]| Verdict::Differs {
+    fn replica_that_differs_from_majority_is_detected() {
+        let differs = |position, ids: &[u64]| DigestVerdict::Differs {
             position,
-            right: ids.iter().copied().map(NodeId).collect(),
+            majority: ids.iter().copied().map(NodeId).collect(),
         };
         assert_eq!(verdict(&[&[(64, 1), (128, 9)], &[(128, 9)]], 3), differs(128, &[2, 3]));
         assert_eq!(
@@ -140,8 +144,8 @@ mod tests {
     }
 
     #[test]
-    fn without_a_majority_it_is_a_dispute() {
-        let disputed = |position| Verdict::Disputed { position };
+    fn difference_without_majority_is_disputed() {
+        let disputed = |position| DigestVerdict::Disputed { position };
         assert_eq!(verdict(&[&[(128, 9)], &[(128, 2)]], 3), disputed(128), "the other is wrong");
         assert_eq!(verdict(&[&[(128, 9)], &[(128, 8)]], 3), disputed(128));
         assert_eq!(verdict(&[&[(64, 9)]], 2), disputed(64));
@@ -149,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn positions_that_only_one_remembers_say_nothing() {
-        assert_eq!(verdict(&[&[(64, 1), (192, 7)], &[(129, 5)], &[]], 3), Verdict::Agrees);
-        assert_eq!(verdict(&[], 1), Verdict::Agrees);
+    fn positions_known_to_one_replica_are_ignored() {
+        assert_eq!(verdict(&[&[(64, 1), (192, 7)], &[(129, 5)], &[]], 3), DigestVerdict::Agrees);
+        assert_eq!(verdict(&[], 1), DigestVerdict::Agrees);
     }
 }

@@ -1,5 +1,5 @@
-//! Gathers commands for some milliseconds or kilobytes, and proposes them as one entry of the log.
-//! This gives throughput without weaker guarantees.
+//! Collects commands up to a time or size limit, and proposes them as one log entry. This raises
+//! throughput without weakening any guarantee.
 //!
 //! Invariants: every caller receives the outcome of its own command; the queue is bounded, and
 //! callers wait while it is full; several batches are proposed at once, so that a slow one does not
@@ -18,34 +18,34 @@ use super::raft::Proposed;
 use crate::ms;
 use crate::tasks::Tasks;
 
-/// Most commands that wait to be gathered.
+/// Maximum number of queued commands.
 const QUEUE_MAX: usize = 4_096;
-/// How long commands gather, in milliseconds.
+/// How long a batch collects commands, in milliseconds.
 const GATHER_MS: u64 = 3;
 /// A batch is closed at this size, in bytes.
 const BATCH_BYTES: usize = 512 * 1024;
 /// Most commands in a batch.
 const BATCH_COMMANDS_MAX: usize = 4_096;
-/// Most commands that wait or are being proposed, in KiB.
+/// Maximum total size of the commands that are queued or being proposed, in KiB.
 const QUEUE_KIB_MAX: u32 = 64 * 1024;
 /// Most batches that are proposed at once.
 const IN_FLIGHT_MAX: usize = 8;
 
 /// The outcome of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Outcome {
+pub(super) struct CommandOutcome {
     /// Its position in the log.
     pub(super) position: u64,
     /// The result of applying it.
     pub(super) reply: v1::CommandReply,
 }
 
-struct Item {
+struct QueuedCommand {
     command: v1::Command,
     bytes: usize,
-    done: oneshot::Sender<Result<Outcome, RpcError>>,
+    done: oneshot::Sender<Result<CommandOutcome, RpcError>>,
     /// Held until the command is committed.
-    _room: OwnedSemaphorePermit,
+    _queue_permit: OwnedSemaphorePermit,
 }
 
 type Propose =
@@ -54,8 +54,8 @@ type Propose =
 /// Proposes commands in batches.
 #[derive(Clone, Debug)]
 pub(super) struct Batcher {
-    queue: mpsc::Sender<Item>,
-    room: Arc<Semaphore>,
+    queue: mpsc::Sender<QueuedCommand>,
+    queue_capacity: Arc<Semaphore>,
 }
 
 impl Batcher {
@@ -70,27 +70,28 @@ impl Batcher {
         let (queue, items) = mpsc::channel(QUEUE_MAX);
         let propose: Arc<Propose> = Arc::new(move |batch| propose(batch).boxed());
         tasks.spawn_until_stopped("tier-batches", run(tasks.clone(), items, propose));
-        Self { queue, room: Arc::new(Semaphore::new(QUEUE_KIB_MAX as usize)) }
+        Self { queue, queue_capacity: Arc::new(Semaphore::new(QUEUE_KIB_MAX as usize)) }
     }
 
-    /// Has the tier agree on a command.
+    /// Commits a command through Raft.
     ///
-    /// # Errors
-    /// `Retry` when it is not known to be committed in time, `Closed` when this super-node stops.
-    pub(super) async fn submit(&self, command: Command) -> Result<Outcome, RpcError> {
+    /// # Errors `Retry` when it is not known to be committed in time, `Closed` when this super-node
+    /// stops.
+    pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         let closed = || RpcError::new(ErrorKind::Closed, "this super-node is shutting down");
         let (done, outcome) = oneshot::channel();
         let command = v1::Command { command: Some(command) };
         let bytes = command.encoded_len();
         let kib = u32::try_from(bytes / 1024 + 1).unwrap_or(u32::MAX).min(QUEUE_KIB_MAX);
-        let room = Arc::clone(&self.room).acquire_many_owned(kib).await;
-        let item = Item { command, bytes, done, _room: room.map_err(|_| closed())? };
+        let room = Arc::clone(&self.queue_capacity).acquire_many_owned(kib).await;
+        let item =
+            QueuedCommand { command, bytes, done, _queue_permit: room.map_err(|_| closed())? };
         self.queue.send(item).await.map_err(|_| closed())?;
         outcome.await.map_err(|_| closed())?
     }
 }
 
-async fn run(tasks: Tasks, mut items: mpsc::Receiver<Item>, propose: Arc<Propose>) {
+async fn run(tasks: Tasks, mut items: mpsc::Receiver<QueuedCommand>, propose: Arc<Propose>) {
     let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     while let Some(first) = items.recv().await {
         let batch = gather(first, &mut items).await;
@@ -98,12 +99,15 @@ async fn run(tasks: Tasks, mut items: mpsc::Receiver<Item>, propose: Arc<Propose
         let propose = propose.clone();
         tasks.spawn_until_stopped("tier-propose", async move {
             let _permit = permit;
-            deliver(batch, &*propose).await;
+            propose_and_reply(batch, &*propose).await;
         });
     }
 }
 
-async fn gather(first: Item, items: &mut mpsc::Receiver<Item>) -> Vec<Item> {
+async fn gather(
+    first: QueuedCommand,
+    items: &mut mpsc::Receiver<QueuedCommand>,
+) -> Vec<QueuedCommand> {
     let mut bytes = first.bytes;
     let mut batch = vec![first];
     let gathering = async {
@@ -118,14 +122,14 @@ async fn gather(first: Item, items: &mut mpsc::Receiver<Item>) -> Vec<Item> {
     batch
 }
 
-async fn deliver(mut batch: Vec<Item>, propose: &Propose) {
+async fn propose_and_reply(mut batch: Vec<QueuedCommand>, propose: &Propose) {
     let commands = batch.iter_mut().map(|item| std::mem::take(&mut item.command)).collect();
     let proposed = propose(v1::CommandBatch { commands }).await;
     let outcome = |at: usize| {
         let Proposed { position, replies } = proposed.as_ref().map_err(RpcError::clone)?;
         let missing = || RpcError::bug("a command without a reply");
         let reply = *replies.get(at).ok_or_else(missing)?;
-        Ok(Outcome { position: *position, reply })
+        Ok(CommandOutcome { position: *position, reply })
     };
     for (at, item) in batch.into_iter().enumerate() {
         // The caller may have given up.
@@ -155,13 +159,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_commands_make_few_entries_and_each_hears_its_own_reply() {
+    async fn commands_are_batched_and_each_gets_its_own_reply() {
         let tasks = Tasks::new();
         let sizes = Arc::new(Mutex::new(Vec::new()));
         let position = Arc::new(AtomicU64::new(0));
-        let seen = sizes.clone();
+        let recorded = sizes.clone();
         let batcher = Batcher::start(&tasks, move |batch: v1::CommandBatch| {
-            seen.lock().push(batch.commands.len());
+            recorded.lock().push(batch.commands.len());
             let position = position.fetch_add(1, Ordering::Relaxed) + 1;
             async move { Ok(Proposed { position, replies: refuse_odd(&batch.commands) }) }
         });
@@ -179,9 +183,9 @@ mod tests {
     async fn a_large_batch_is_closed_early() {
         let tasks = Tasks::new();
         let sizes = Arc::new(Mutex::new(Vec::new()));
-        let seen = sizes.clone();
+        let recorded = sizes.clone();
         let batcher = Batcher::start(&tasks, move |batch: v1::CommandBatch| {
-            seen.lock().push(batch.encoded_len());
+            recorded.lock().push(batch.encoded_len());
             let replies = refuse_odd(&batch.commands);
             async move { Ok(Proposed { position: 1, replies }) }
         });
@@ -195,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_failure_reaches_everybody_in_the_batch() {
+    async fn failure_is_returned_to_every_caller_in_the_batch() {
         let tasks = Tasks::new();
         let batcher =
             Batcher::start(&tasks, |_| async { Err(RpcError::new(ErrorKind::Retry, "no leader")) });
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn after_a_stop_nothing_is_taken() {
+    async fn commands_are_refused_after_shutdown() {
         let tasks = Tasks::new();
         let batcher = Batcher::start(&tasks, |_| std::future::pending());
         let waiting = batcher.submit(down(1));

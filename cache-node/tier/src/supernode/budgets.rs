@@ -10,7 +10,7 @@ use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, RpcError};
 
 use super::SuperNode;
-use super::environment::Environment;
+use super::environment::SuperNodeEnv;
 use crate::budget::{BudgetHome, SHARE_LEASE_MS};
 use crate::ms;
 

@@ -10,49 +10,51 @@ use prost::Message;
 use shoal_proto::limits::VIEW_PART_BYTES_MAX;
 use shoal_proto::wire::v1;
 
-use super::index::{Members, MembersSince};
+use super::index::{MemberTable, MembersSince};
 use super::raft::TierState;
 
-/// Most known states whose changes are kept.
-const KEPT_MAX: usize = 64;
+/// Maximum number of cached changes.
+const CACHED_CHANGES_MAX: usize = 64;
 
 /// An encoded change.
 #[derive(Clone, Debug)]
 pub(super) struct EncodedChange {
-    /// Each is one message.
+    /// One message per part.
     pub(super) parts: Arc<[Bytes]>,
     /// The position that the member knows afterwards.
     pub(super) position: u64,
 }
 
-/// Changes to the current view.
+/// Caches the encoded changes that lead to the current view.
 #[derive(Debug, Default)]
-pub(super) struct ChangeCache(Mutex<KeptChanges>);
+pub(super) struct ChangeCache(Mutex<CachedChanges>);
 
 #[derive(Debug, Default)]
-struct KeptChanges {
-    /// The members of that view. All changes end at their position, whenever they are encoded, so that
-    /// their receivers need the same change next time.
-    of_view: Option<Arc<Members>>,
-    /// By the position that a member knows.
-    by_known: BTreeMap<u64, EncodedChange>,
+struct CachedChanges {
+    /// The members of the current view. All changes end at their position, whenever they are
+    /// encoded, so that their receivers need the same change next time.
+    view_members: Option<Arc<MemberTable>>,
+    /// Keyed by the position that the receiving member knows.
+    by_known_position: BTreeMap<u64, EncodedChange>,
 }
 
 impl ChangeCache {
-    /// Starts over for a new view with these members.
-    pub(super) fn begin(&self, members: Arc<Members>) {
-        *self.0.lock() = KeptChanges { of_view: Some(members), by_known: BTreeMap::new() };
+    /// Empties the cache for a new view with these members.
+    pub(super) fn reset(&self, members: Arc<MemberTable>) {
+        *self.0.lock() =
+            CachedChanges { view_members: Some(members), by_known_position: BTreeMap::new() };
     }
 
-    /// Returns the change for members that know the state at `known`. Others wait while it is
-    /// encoded, and then use it too.
+    /// Returns the change for members that know the state at `known`. Concurrent callers wait while
+    /// it is encoded, and then share it.
     pub(super) fn get(
         &self,
         known: u64,
-        encode: impl FnOnce(Option<&Arc<Members>>) -> EncodedChange,
+        encode: impl FnOnce(Option<&Arc<MemberTable>>) -> EncodedChange,
     ) -> EncodedChange {
-        let KeptChanges { of_view, by_known } = &mut *self.0.lock();
-        if by_known.len() >= KEPT_MAX {
+        let CachedChanges { view_members: of_view, by_known_position: by_known } =
+            &mut *self.0.lock();
+        if by_known.len() >= CACHED_CHANGES_MAX {
             by_known.clear();
         }
         by_known.entry(known).or_insert_with(|| encode(of_view.as_ref())).clone()
@@ -125,7 +127,7 @@ mod tests {
         for (at, part) in change.parts.iter().enumerate() {
             assert!(part.len() < 2 * VIEW_PART_BYTES_MAX, "{}", part.len());
             let part = v1::ViewChange::decode(part.clone()).unwrap();
-            let taken = changes.take(&view, part).unwrap();
+            let taken = changes.add_part(&view, part).unwrap();
             assert_eq!(taken.is_some(), at + 1 == change.parts.len());
             view = taken.unwrap_or(view);
         }
@@ -134,14 +136,14 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_encoded_once_for_all_who_know_the_same() {
+    fn change_is_encoded_once_per_known_position() {
         let cache = ChangeCache::default();
         let change = |position| EncodedChange { parts: Arc::default(), position };
         assert_eq!(cache.get(5, |_| change(7)).position, 7);
         assert_eq!(cache.get(5, |_| change(8)).position, 7);
         assert_eq!(cache.get(6, |_| change(8)).position, 8);
-        let members = Arc::new(Members::default());
-        cache.begin(Arc::clone(&members));
+        let members = Arc::new(MemberTable::default());
+        cache.reset(Arc::clone(&members));
         let again = cache.get(5, |of_view| {
             assert!(of_view.is_some_and(|of_view| Arc::ptr_eq(of_view, &members)));
             change(9)

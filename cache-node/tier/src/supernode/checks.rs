@@ -9,14 +9,14 @@ use shoal_proto::wire::{WireError, check_node_info, id_from, v1};
 use shoal_proto::{ClusterId, ObjectKey, ObjectRef, RpcError};
 
 use super::index::{check_head, check_partial, count_changes, count_refs};
-use crate::fences::Fenced;
+use crate::fences::FenceRule;
 
-/// A command of holder changes is cut at this size, in bytes.
+/// Holder changes are split into commands of at most this size, in bytes.
 const HOLDERS_COMMAND_BYTES: usize = 256 * 1024;
 
 const _: () = assert!(ANNOUNCE_CHANGES_MAX * OBJECT_REF_BYTES <= HOLDERS_COMMAND_BYTES);
 
-pub(super) fn cluster(ours: &ClusterId, theirs: &str) -> Result<(), RpcError> {
+pub(super) fn check_cluster(ours: &ClusterId, theirs: &str) -> Result<(), RpcError> {
     if ours.as_str() == theirs {
         return Ok(());
     }
@@ -24,8 +24,8 @@ pub(super) fn cluster(ours: &ClusterId, theirs: &str) -> Result<(), RpcError> {
 }
 
 /// Checks a member's description, which must contain its address.
-pub(super) fn member(info: Option<v1::NodeInfo>) -> Result<v1::NodeInfo, WireError> {
-    let info = info.ok_or_else(|| WireError::field("node", "missing", "a node's facts"))?;
+pub(super) fn check_member(info: Option<v1::NodeInfo>) -> Result<v1::NodeInfo, WireError> {
+    let info = info.ok_or_else(|| WireError::field("node", "missing", "node information"))?;
     check_node_info(&info)?;
     if info.cluster_address.is_empty() {
         return Err(WireError::field("cluster_address", "empty", "host:port"));
@@ -34,7 +34,9 @@ pub(super) fn member(info: Option<v1::NodeInfo>) -> Result<v1::NodeInfo, WireErr
 }
 
 /// Checks the reports of another super-node.
-pub(super) fn standbys(reply: v1::StandbysReply) -> Result<Vec<v1::StandbyReport>, WireError> {
+pub(super) fn check_standbys(
+    reply: v1::StandbysReply,
+) -> Result<Vec<v1::StandbyReport>, WireError> {
     let count = reply.standbys.len();
     if count > MEMBERS_MAX {
         return Err(WireError::field("standbys", count, format!("at most {MEMBERS_MAX}")));
@@ -42,8 +44,8 @@ pub(super) fn standbys(reply: v1::StandbysReply) -> Result<Vec<v1::StandbyReport
     Ok(reply.standbys)
 }
 
-/// The leases to be renewed, each with its key.
-pub(super) fn leases(
+/// Returns the leases to be renewed, each with its key.
+pub(super) fn parse_leases(
     request: v1::RenewRequest,
 ) -> Result<Vec<(ObjectKey, v1::LeaseRef)>, WireError> {
     let count = request.leases.len();
@@ -54,7 +56,7 @@ pub(super) fn leases(
 }
 
 /// Checks a new head, which `publisher` publishes.
-pub(super) fn head(
+pub(super) fn check_published_head(
     head: Option<v1::IndexHead>,
     publisher: u64,
 ) -> Result<(ObjectKey, v1::IndexHead), WireError> {
@@ -67,7 +69,9 @@ pub(super) fn head(
 }
 
 /// Splits holder changes into commands of a size that can be batched.
-pub(super) fn holders(request: v1::AnnounceRequest) -> Result<Vec<v1::NodeHolders>, WireError> {
+pub(super) fn split_announcement(
+    request: v1::AnnounceRequest,
+) -> Result<Vec<v1::NodeHolders>, WireError> {
     let v1::AnnounceRequest { node_id, complete, gone, partial } = request;
     let changes = count_changes(&complete, &gone, &partial)?;
     if changes > ANNOUNCE_CHANGES_MAX {
@@ -98,7 +102,7 @@ pub(super) fn holders(request: v1::AnnounceRequest) -> Result<Vec<v1::NodeHolder
 }
 
 /// Reads the objects to be located.
-pub(super) fn objects(packed: &[u8]) -> Result<Vec<ObjectRef>, WireError> {
+pub(super) fn parse_object_refs(packed: &[u8]) -> Result<Vec<ObjectRef>, WireError> {
     match count_refs("object_refs", packed)? {
         count if count > LOCATE_OBJECTS_MAX => {
             Err(WireError::field("object_refs", count, "at most 1,024 objects"))
@@ -107,9 +111,9 @@ pub(super) fn objects(packed: &[u8]) -> Result<Vec<ObjectRef>, WireError> {
     }
 }
 
-pub(super) fn fenced(request: &v1::PurgeRequest) -> Result<Fenced, WireError> {
+pub(super) fn parse_purge_matcher(request: &v1::PurgeRequest) -> Result<FenceRule, WireError> {
     let missing = || WireError::field("matcher", "missing", "a key, site, prefix or tag");
-    Fenced::try_from(request.matcher.as_ref().ok_or_else(missing)?)
+    FenceRule::try_from(request.matcher.as_ref().ok_or_else(missing)?)
 }
 
 #[cfg(test)]
@@ -127,21 +131,21 @@ mod tests {
     }
 
     #[test]
-    fn announcements_are_cut_by_size() {
+    fn announcements_are_split_by_size() {
         let packed = vec![1; 12 * ANNOUNCE_CHANGES_MAX];
         let one = v1::AnnounceRequest { complete: packed.into(), ..announcement() };
-        assert_eq!(holders(one).unwrap().len(), 1);
+        assert_eq!(split_announcement(one).unwrap().len(), 1);
         let large =
             v1::AnnounceRequest { partial: vec![partial(BITMAP_BYTES_MAX); 70], ..announcement() };
-        let cut = holders(large).unwrap();
+        let cut = split_announcement(large).unwrap();
         assert_eq!(cut.iter().map(|c| c.partial.len()).collect::<Vec<_>>(), [31, 31, 8]);
         assert!(cut.iter().all(|command| command.node_id == 3));
-        assert!(holders(v1::AnnounceRequest::default()).unwrap().is_empty());
+        assert!(split_announcement(v1::AnnounceRequest::default()).unwrap().is_empty());
     }
 
     #[test]
-    fn announcements_that_break_a_limit_are_named() {
-        let refused = |request| holders(request).unwrap_err().field;
+    fn invalid_announcement_error_names_the_field() {
+        let refused = |request| split_announcement(request).unwrap_err().field;
         let packed = |count: usize| bytes::Bytes::from(vec![1; 12 * count]);
         let many =
             v1::AnnounceRequest { complete: packed(8_192), gone: packed(8_193), ..announcement() };
@@ -154,24 +158,24 @@ mod tests {
         assert_eq!(refused(some(vec![partial(8_192); 128])), "partial");
         let nameless = v1::PartialHolding { object_ref: vec![1; 32].into(), ..partial(1) };
         assert_eq!(refused(some(vec![nameless])), "object_ref");
-        assert_eq!(objects(&[1; 12 * 3]).unwrap().len(), 3);
-        assert_eq!(objects(&packed(1_025)).unwrap_err().field, "object_refs");
+        assert_eq!(parse_object_refs(&[1; 12 * 3]).unwrap().len(), 3);
+        assert_eq!(parse_object_refs(&packed(1_025)).unwrap_err().field, "object_refs");
     }
 
     #[test]
-    fn what_breaks_a_limit_is_named() {
-        use crate::home::Ask;
+    fn invalid_request_error_names_the_field() {
+        use crate::home::KeyQuery;
 
         let short = v1::AcquireRequest { key: vec![1; 31].into(), ..Default::default() };
-        assert_eq!(Ask::try_from(short).unwrap_err().field, "key");
-        assert_eq!(fenced(&v1::PurgeRequest::default()).unwrap_err().field, "matcher");
-        let nowhere = v1::NodeInfo {
+        assert_eq!(KeyQuery::try_from(short).unwrap_err().field, "key");
+        assert_eq!(parse_purge_matcher(&v1::PurgeRequest::default()).unwrap_err().field, "matcher");
+        let without_address = v1::NodeInfo {
             node_id: 1,
             name: "a".into(),
             role: v1::Role::Node.into(),
             ..Default::default()
         };
-        assert_eq!(member(Some(nowhere)).unwrap_err().field, "cluster_address");
+        assert_eq!(check_member(Some(without_address)).unwrap_err().field, "cluster_address");
         let forged = v1::IndexHead {
             key: vec![1; 32].into(),
             object_id: vec![1; 32].into(),
@@ -179,6 +183,6 @@ mod tests {
             publisher_node_id: 2,
             ..Default::default()
         };
-        assert_eq!(head(Some(forged), 3).unwrap_err().field, "publisher_node_id");
+        assert_eq!(check_published_head(Some(forged), 3).unwrap_err().field, "publisher_node_id");
     }
 }

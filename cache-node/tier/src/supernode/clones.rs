@@ -1,16 +1,16 @@
-//! Refuses a second process that claims the name of a running member, as the clone of a server does.
+//! Refuses a second process that claims the name of a running member, as a cloned server does.
 //!
-//! The process that answers at the address in the index keeps the name. If none answers, the newcomer
-//! is admitted, since the member may have moved. Purges do not depend on this decision: the ledger
-//! waits for every instance that has a lease.
+//! The process that answers at the address in the index keeps the name. If none answers, the
+//! newcomer is admitted, since the member may have moved. Purges do not depend on this decision:
+//! the ledger waits for every instance that has a lease.
 
 use futures::future::join_all;
 use shoal_proto::RpcError;
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::index_client::IndexClient;
 
-use super::environment::Environment;
-use super::index::Record;
+use super::environment::SuperNodeEnv;
+use super::index::MemberEntry;
 use super::{SuperConfig, checks};
 use crate::facts::{self, IDENTIFY_DEADLINE_MS};
 use crate::membership::Member;
@@ -25,9 +25,10 @@ pub(super) fn read_instance(hello: &v1::Hello) -> u64 {
     }
 }
 
-/// PURE. Whether the member of `record` may be another process than the sender of `hello`. After the
-/// loss of a super-node thousands of nodes begin sessions, and none of them must cost a call.
-fn may_be_another(record: &Record, info: &v1::NodeInfo, hello: &v1::Hello) -> bool {
+/// PURE. Whether the member of `record` may be a different process from the sender of `hello`.
+/// After the loss of a super-node thousands of nodes open new sessions, and those must not cost an
+/// extra call each.
+fn may_be_another_process(record: &MemberEntry, info: &v1::NodeInfo, hello: &v1::Hello) -> bool {
     let has_moved = record.member.cluster_address != info.cluster_address;
     let continues = record.session_id == hello.last_session_id;
     has_moved || record.member.up && hello.instance != 0 && !continues
@@ -37,10 +38,13 @@ fn may_be_another(record: &Record, info: &v1::NodeInfo, hello: &v1::Hello) -> bo
 ///
 /// # Errors
 /// `Denied` when one does.
-pub(super) async fn check_hello(env: &impl Environment, hello: &v1::Hello) -> Result<(), RpcError> {
+pub(super) async fn check_hello(
+    env: &impl SuperNodeEnv,
+    hello: &v1::Hello,
+) -> Result<(), RpcError> {
     let Some(info) = &hello.node else { return Ok(()) };
-    let record = env.index().members_now().find_named(&info.name).cloned();
-    let Some(record) = record.filter(|record| may_be_another(record, info, hello)) else {
+    let record = env.index().members_snapshot().find_named(&info.name).cloned();
+    let Some(record) = record.filter(|record| may_be_another_process(record, info, hello)) else {
         return Ok(());
     };
     check_running(&record.member, env.identify(&record.member).await, hello.instance)
@@ -59,10 +63,10 @@ pub async fn check_not_cloned(
     let me = &config.me;
     let others = config.seeds.iter().filter(|seed| **seed != me.cluster_address);
     let queries = others.map(|address| async move {
-        let mut client = IndexClient::new(channels.to(address, "").ok()?);
+        let mut client = IndexClient::new(channels.channel_to(address, "").ok()?);
         let whois = client.whois(v1::WhoisRequest::default());
         let reply = with_deadline(ms(IDENTIFY_DEADLINE_MS), whois).await.ok()?;
-        checks::cluster(&config.cluster_id, &reply.cluster_id).ok()?;
+        checks::check_cluster(&config.cluster_id, &reply.cluster_id).ok()?;
         let mut known = reply.node.into_iter().chain(reply.super_nodes);
         let info = known.find(|it| it.name == me.name && it.cluster_address != me.cluster_address);
         let member = Member::try_from(v1::Member { info, ..Default::default() }).ok()?;
@@ -71,7 +75,8 @@ pub async fn check_not_cloned(
     join_all(queries).await.into_iter().flatten().next().map_or(Ok(()), Err)
 }
 
-/// PURE. `running` is the process that answers at the address of `member`.
+/// PURE. Fails if `running`, the process at the address of `member`, is another instance with the
+/// same name.
 fn check_running(
     member: &Member,
     running: Option<v1::IdentifyReply>,
@@ -99,21 +104,21 @@ mod tests {
     }
 
     #[test]
-    fn only_a_member_that_does_not_continue_its_session_costs_a_call() {
-        let costs = |up, address, last_session_id| {
+    fn member_is_probed_only_if_it_does_not_resume_its_session() {
+        let needs_probe = |up, address, last_session_id| {
             let known = member("here:1", up).into();
             let record =
-                Record { member: known, session_id: 7, super_node: NodeId(9), position: 1 };
+                MemberEntry { member: known, session_id: 7, super_node: NodeId(9), position: 1 };
             let hello = v1::Hello { instance: 5, last_session_id, ..Default::default() };
-            may_be_another(&record, &(&member(address, true)).into(), &hello)
+            may_be_another_process(&record, &(&member(address, true)).into(), &hello)
         };
-        assert!(!costs(true, "here:1", 7) && !costs(false, "here:1", 0));
-        assert!(costs(true, "here:1", 0), "a clone may advertise the original's address");
-        assert!(costs(true, "there:1", 0) && costs(false, "there:1", 0));
+        assert!(!needs_probe(true, "here:1", 7) && !needs_probe(false, "here:1", 0));
+        assert!(needs_probe(true, "here:1", 0), "a clone may advertise the original's address");
+        assert!(needs_probe(true, "there:1", 0) && needs_probe(false, "there:1", 0));
     }
 
     #[test]
-    fn only_another_instance_of_the_same_name_is_a_reason_to_refuse() {
+    fn only_another_instance_with_the_same_name_is_refused() {
         let check = |name: &str, instance| {
             let running = v1::IdentifyReply { name: name.into(), instance };
             check_running(&member("here:1", true), Some(running), 5)

@@ -1,5 +1,5 @@
-//! What the steps of a super-node need from where they run. The product runs them over Raft and
-//! sockets (`tier`), the simulation over its own network in virtual time (`sim/node`).
+//! The interface between a super-node's logic and its runtime. Production implements it over Raft
+//! and sockets (`node`), the simulation over its own network in virtual time (`sim/node`).
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -7,10 +7,10 @@ use std::future::Future;
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{NodeId, RpcError};
 
-use super::batch::Outcome;
+use super::batch::CommandOutcome;
 use super::changes::{self, EncodedChange};
 use super::index::Index;
-use super::ledger::{Debt, Ledger};
+use super::ledger::{FenceAckState, SessionLedger};
 use super::purge::Absences;
 use super::raft::TierState;
 use super::timing::Timing;
@@ -19,9 +19,9 @@ use crate::home::Home;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
 
-/// The surroundings of one running super-node. Times are its monotonic milliseconds.
-pub(super) trait Environment: Home {
-    /// This super-node as it introduces itself.
+/// The runtime of one super-node. Times are its monotonic milliseconds.
+pub(super) trait SuperNodeEnv: Home {
+    /// The node information that this super-node advertises.
     fn info(&self) -> &v1::NodeInfo;
 
     /// This super-node's id.
@@ -29,13 +29,13 @@ pub(super) trait Environment: Home {
         NodeId(self.info().node_id)
     }
 
-    /// The id of this process's own membership.
-    fn life(&self) -> u64;
+    /// The session id under which this process is registered as a member.
+    fn incarnation(&self) -> u64;
 
     /// The tier whose index is kept here.
     fn tier_id(&self) -> Option<TierId>;
 
-    /// The tier's times.
+    /// The tier's timeouts and intervals.
     fn timing(&self) -> Timing;
 
     /// The current time.
@@ -44,7 +44,7 @@ pub(super) trait Environment: Home {
     /// The system's clock in Unix milliseconds, which may be wrong.
     fn wall_ms(&self) -> u64;
 
-    /// Waits.
+    /// Sleeps for `ms` milliseconds.
     fn sleep(&self, ms: u64) -> impl Future<Output = ()> + Send;
 
     /// The replicated state.
@@ -59,23 +59,25 @@ pub(super) trait Environment: Home {
         view::build(&members, epoch, &self.tier_state())
     }
 
-    /// What has changed of the view for a member that knows the members at the position `known`. It
-    /// may lack the newest changes.
+    /// Returns the view change for a member that knows the members at position `known`. It may lack
+    /// the newest changes.
     fn view_change(&self, known: u64) -> EncodedChange {
-        changes::encode(&self.index().members_now().since(known), &self.tier_state())
+        changes::encode(&self.index().members_snapshot().since(known), &self.tier_state())
     }
 
     /// Runs `use_ledger` with the sessions.
-    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut Ledger) -> T) -> T;
+    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut SessionLedger) -> T) -> T;
 
     /// Runs `use_absences` with the absent super-nodes.
     fn absences<T>(&self, use_absences: impl FnOnce(&mut Absences) -> T) -> T;
 
-    /// Has the tier agree on a command.
+    /// Commits a command through Raft.
     ///
-    /// # Errors
-    /// `Retry` when it is not known to be committed in time.
-    fn commit(&self, command: Command) -> impl Future<Output = Result<Outcome, RpcError>> + Send;
+    /// # Errors `Retry` when it is not known to be committed in time.
+    fn commit(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<CommandOutcome, RpcError>> + Send;
 
     /// Waits until the log is applied here up to `position`.
     ///
@@ -93,30 +95,30 @@ pub(super) trait Environment: Home {
     /// `Retry` when no quorum answers in time.
     fn read_barrier(&self, deadline_ms: u64) -> impl Future<Output = Result<(), RpcError>> + Send;
 
-    /// Notes that everything committed up to this time is known here.
-    fn touched(&self, at_ms: u64);
+    /// Records that everything committed up to this time has been applied here.
+    fn mark_in_touch(&self, at_ms: u64);
 
-    /// Whether everything committed up to a moment ago is known here.
+    /// Whether everything committed up to a moment ago has been applied here.
     fn in_touch(&self) -> bool;
 
     /// Whether this super-node is the leader.
     fn is_leader(&self) -> bool;
 
-    /// On the leader: whether another super-node answered lately.
-    fn is_heard(&self, id: NodeId) -> bool;
+    /// On the leader: whether another super-node has responded recently.
+    fn is_responsive(&self, id: NodeId) -> bool;
 
-    /// Which members here have yet to acknowledge the fence at `position`, and until when members
-    /// may trust an earlier life of this super-node.
-    fn debts(&self, position: u64) -> (BTreeMap<NodeId, Debt>, u64) {
+    /// Returns each local member's acknowledgement state for the fence at `position`, and until
+    /// when members may hold leases from an earlier process of this super-node.
+    fn fence_acks(&self, position: u64) -> (BTreeMap<NodeId, FenceAckState>, u64) {
         let now_ms = self.now_ms();
-        self.ledger(|ledger| (ledger.debts(now_ms, position), ledger.former_until_ms()))
+        self.ledger(|ledger| (ledger.fence_acks(now_ms, position), ledger.former_until_ms()))
     }
 
-    /// Calls `look` until it returns a value: after each acknowledgement of a member, and
-    /// regularly.
-    fn after_acks<T: Send>(
+    /// Calls `check` until it returns a value: after each acknowledgement from a member, and
+    /// periodically.
+    fn poll_after_acks<T: Send>(
         &self,
-        look: impl FnMut() -> Option<T> + Send,
+        check: impl FnMut() -> Option<T> + Send,
     ) -> impl Future<Output = T> + Send;
 
     /// Queries the process at a member's address; `None` if none answers.
@@ -126,7 +128,7 @@ pub(super) trait Environment: Home {
     ///
     /// # Errors
     /// When it does not answer in time.
-    fn ask_confirmed(
+    fn request_confirmation(
         &self,
         other: &Member,
         position: u64,

@@ -23,8 +23,8 @@ const GROUP_PAUSE_MS: u64 = 100;
 impl SuperNode {
     /// Ends all sessions, and transfers leadership.
     pub(super) async fn hand_over(&self) {
-        if self.sessions.open(|open| open.len()) > LAST_GROUP_SESSIONS {
-            self.turns.close();
+        if self.sessions.with_open(|open| open.len()) > LAST_GROUP_SESSIONS {
+            self.session_gate.close();
             // Each new session needs a commit, which a later change of leader would delay.
             self.give_up_leadership().await;
             end_in_groups(&self.sessions).await;
@@ -44,7 +44,7 @@ impl SuperNode {
 /// Ends all sessions except the last group.
 async fn end_in_groups(sessions: &Sessions) {
     let ids: Vec<u64> =
-        sessions.open(|open| open.keys().copied().skip(LAST_GROUP_SESSIONS).collect());
+        sessions.with_open(|open| open.keys().copied().skip(LAST_GROUP_SESSIONS).collect());
     for group in ids.chunks(ids.len().div_ceil(GROUPS_MAX).max(GROUP_SESSIONS_MIN)) {
         group.iter().for_each(|id| sessions.end(*id));
         tokio::time::sleep(ms(GROUP_PAUSE_MS)).await;
@@ -58,16 +58,16 @@ mod tests {
     use futures::poll;
 
     use super::super::Timing;
-    use super::super::ledger::Ledger;
+    use super::super::ledger::SessionLedger;
     use super::super::session::OpenSession;
     use super::*;
 
     #[tokio::test]
     async fn many_sessions_end_in_groups() {
-        let sessions = Sessions::new(Ledger::new(Timing::default(), 0));
-        sessions.open(|open| open.extend((0..420).map(|id| (id, OpenSession::default()))));
+        let sessions = Sessions::new(SessionLedger::new(Timing::default(), 0));
+        sessions.with_open(|open| open.extend((0..420).map(|id| (id, OpenSession::default()))));
         let count_ended =
-            || sessions.open(|open| open.values().filter(|it| it.end.is_cancelled()).count());
+            || sessions.with_open(|open| open.values().filter(|it| it.end.is_cancelled()).count());
         let mut ending = pin!(end_in_groups(&sessions));
         assert!(poll!(&mut ending).is_pending());
         assert_eq!(count_ended(), GROUP_SESSIONS_MIN);

@@ -1,16 +1,16 @@
-//! The join path of a super-node, from its start to its vote.
+//! How a super-node joins the tier and becomes a voter.
 //!
 //! 1. With an empty disk it founds a tier or joins one: `may_found` decides.
-//! 2. It introduces itself to every known address ([`SuperNode::introduce`]), and learns who the leader is.
-//!    The others learn its address from this ([`SuperNode::answer_whois`]).
+//! 2. It introduces itself to every known address ([`SuperNode::introduce`]), and learns who the
+//!    leader is. The others learn its address from this ([`SuperNode::answer_whois`]).
 //! 3. It asks the leader to be admitted ([`SuperNode::request_admission`]).
-//! 4. The leader checks it ([`SuperNode::admit`]) and takes it in as a learner. Once it has caught up, it
-//!    becomes a voter. If it lost its disk, it has a new id, and replaces its former self. The
+//! 4. The leader checks it ([`SuperNode::admit`]) and adds it as a learner. Once it has caught up,
+//!    it becomes a voter. If it lost its disk, it has a new id, which replaces the old one. The
 //!    changes are planned by `raft/plan`.
 //!
-//! The same path leads back into the tier after a restart, and whenever committed entries do not
-//! arrive here. A super-node whose role the tier selects does not ask for admission: the leader
-//! takes it in, see `selecting`. Caching nodes do not join: they begin a session, see `session`.
+//! The same steps rejoin the tier after a restart, and whenever committed entries stop arriving. A
+//! super-node whose role the tier selects does not ask for admission: the leader adds it, see
+//! `selector`. Caching nodes do not join: they open a session, see `session`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::{ErrorKind, NodeId, RpcError};
 use tonic::Request;
 
-use super::environment::Environment;
-use super::raft::Ended;
+use super::environment::SuperNodeEnv;
+use super::raft::StopReason;
 use super::{SuperNode, admission, checks};
 use crate::membership::Role;
 use crate::membership::tier::TierId;
@@ -35,16 +35,16 @@ use crate::{clock, ms};
 const PAUSE_MS_MIN: u64 = 250;
 const PAUSE_MS_MAX: u64 = 2_000;
 
-/// Between two introductions while this super-node has its place, in milliseconds: there may be
+/// Interval between introductions once this super-node has joined, in milliseconds: there may be
 /// super-nodes that do not know this tier yet.
 const INTRODUCE_EVERY_MS: u64 = 10_000;
 
-/// Keeps this super-node in a tier with a leader: as a voter, or as a learner that is held back.
-/// Ends when it no longer takes part.
+/// Keeps this super-node in a tier with a leader, as a voter or as a learner that is held back.
+/// Returns when it stops taking part in Raft.
 pub(super) async fn run(node: Arc<SuperNode>, seeds: Vec<String>) {
     let mut ended = node.raft.ended();
     tokio::select! {
-        () = node.keep_place(&seeds) => return,
+        () = node.stay_joined(&seeds) => return,
         _ = ended.wait_for(Option::is_some) => {}
     }
     // The members begin sessions with other super-nodes at once.
@@ -52,18 +52,18 @@ pub(super) async fn run(node: Arc<SuperNode>, seeds: Vec<String>) {
 }
 
 impl SuperNode {
-    async fn keep_place(&self, seeds: &[String]) {
+    async fn stay_joined(&self, seeds: &[String]) {
         self.introduce(seeds).await;
-        self.raft.stand();
+        self.raft.activate();
         let mut introduced = clock::monotonic();
         let mut raft = self.raft.watch();
         let (mut pause_ms, mut reminder) = (PAUSE_MS_MIN, Reminder::default());
         loop {
             let state = raft.borrow_and_update().clone();
-            let placed = state.voters.contains(&self.id()) || state.held_back.contains(&self.id());
-            // To know a leader is not enough: after a restart it may be an old one, while the tier
-            // looks for this super-node at its old address.
-            if placed && state.leader.is_some() && self.in_touch() {
+            let joined = state.voters.contains(&self.id()) || state.held_back.contains(&self.id());
+            // Knowing a leader is not enough: after a restart it may be a former leader, while the
+            // tier looks for this super-node at its old address.
+            if joined && state.leader.is_some() && self.in_touch() {
                 pause_ms = PAUSE_MS_MIN;
                 reminder.reset();
                 if let Ok(Err(_)) = tokio::time::timeout(ms(PAUSE_MS_MAX), raft.changed()).await {
@@ -77,13 +77,13 @@ impl SuperNode {
             }
             let (leaders, causes) = self.introduce(seeds).await;
             introduced = clock::monotonic();
-            if !placed
+            if !joined
                 && !self.info.auto
                 && let Err(error) = self.request_admission(leaders).await
                 && reminder.note_failure(clock::monotonic())
             {
                 let unreachable = causes.join("; ");
-                tracing::warn!(%error, unreachable, "not taken into the tier yet");
+                tracing::warn!(%error, unreachable, "not admitted to the tier yet");
             }
             tokio::time::sleep(ms(pause_ms)).await;
             pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
@@ -118,13 +118,13 @@ impl SuperNode {
             skews_ms.extend(skew_ms.filter(|(id, _)| *id != self.info.node_id));
             secrets.extend(reply.secret);
             for info in reply.super_nodes.into_iter().chain(reply.node) {
-                let leads = info.node_id == reply.leader_node_id;
-                candidates.entry((!leads, info.node_id)).or_insert(info.cluster_address);
+                let is_leader = info.node_id == reply.leader_node_id;
+                candidates.entry((!is_leader, info.node_id)).or_insert(info.cluster_address);
             }
         }
         let skew_ms = clock::median_skew_ms(skews_ms.into_values());
         self.metrics.clock_skew_seconds.set(skew_ms as f64 / 1e3);
-        admission::settle(self, secrets);
+        admission::end_conflicting_sessions(self, secrets);
         candidates.retain(|(_, id), _| *id != self.info.node_id);
         (candidates.into_values().collect(), causes)
     }
@@ -134,7 +134,7 @@ impl SuperNode {
     /// # Errors
     /// When no super-node of this cluster and this tier answers.
     pub(super) async fn introduce_to(&self, address: &str) -> Result<v1::WhoisReply, RpcError> {
-        let mut client = IndexClient::new(self.channels.to(address, "")?);
+        let mut client = IndexClient::new(self.channels.channel_to(address, "")?);
         let request = v1::WhoisRequest {
             node: Some(self.info.clone()),
             cluster_id: self.cluster_id.to_string(),
@@ -142,20 +142,20 @@ impl SuperNode {
             tier: self.raft.tier().map(Into::into),
         };
         let reply = with_deadline(ms(RPC_DEADLINE_MS), client.whois(request)).await?;
-        checks::cluster(&self.cluster_id, &reply.cluster_id)?;
-        if self.is_second(&reply) {
-            self.raft.end(Ended::Second);
+        checks::check_cluster(&self.cluster_id, &reply.cluster_id)?;
+        if self.founded_second_tier(&reply) {
+            self.raft.stop_permanently(StopReason::SecondTier);
         }
         if let (Some(node), Some(theirs)) = (&reply.node, reply.tier) {
-            self.raft.hear_name(NodeId(node.node_id), theirs.into());
+            self.raft.adopt_name_if_unnamed(NodeId(node.node_id), theirs.into());
         }
         self.raft.expect_tier(reply.tier.map(TierId::from))?;
-        self.raft.meet(reply.generation).await?;
+        self.raft.reconcile_generation(reply.generation).await?;
         if reply.removed {
-            self.raft.end(Ended::Removed);
+            self.raft.stop_permanently(StopReason::Removed);
         }
-        // Only what the super-node says about itself is certain.
-        let itself = checks::member(reply.node.clone())?;
+        // Only the super-node's information about itself is reliable.
+        let itself = checks::check_member(reply.node.clone())?;
         if itself.role() == v1::Role::Super && itself.node_id != self.info.node_id {
             self.raft.learn_address(&itself);
         }
@@ -167,7 +167,7 @@ impl SuperNode {
     /// # Errors
     /// When no super-node of this cluster and this tier answers.
     pub async fn whois(&self, address: &str) -> Result<v1::NodeInfo, RpcError> {
-        Ok(checks::member(self.introduce_to(address).await?.node)?)
+        Ok(checks::check_member(self.introduce_to(address).await?.node)?)
     }
 
     /// The answering side of [`SuperNode::introduce_to`]: learns the caller's address, unless its
@@ -178,18 +178,18 @@ impl SuperNode {
     /// `Denied` when the caller belongs to another cluster or tier.
     pub(super) async fn answer_whois(&self, request: &v1::WhoisRequest) -> Result<bool, RpcError> {
         let Some(info) = request.node.clone() else { return Ok(false) };
-        let info = checks::member(Some(info))?;
+        let info = checks::check_member(Some(info))?;
         if info.role() != v1::Role::Super || info.node_id == self.info.node_id {
             return Ok(false);
         }
-        checks::cluster(&self.cluster_id, &request.cluster_id)?;
+        checks::check_cluster(&self.cluster_id, &request.cluster_id)?;
         let is_obsolete = request.generation < self.raft.generation()
             || self.raft.expect_tier(request.tier.map(TierId::from)).is_err();
         if is_obsolete {
             // The caller sees this in the reply.
             return Ok(false);
         }
-        self.raft.meet(request.generation).await?;
+        self.raft.reconcile_generation(request.generation).await?;
         let known = self.index.member(NodeId(info.node_id));
         let is_another = known.is_some_and(|m| m.name != info.name || m.role != Role::Super);
         let removed = self.index.is_retired(NodeId(info.node_id));
@@ -199,10 +199,9 @@ impl SuperNode {
         Ok(removed)
     }
 
-    /// Whether this super-node founded a second tier: it is alone in its own tier, which nobody has
-    /// joined, and the answering one belongs to a tier that continues without it. Nothing is lost
-    /// with such a tier.
-    fn is_second(&self, reply: &v1::WhoisReply) -> bool {
+    /// Whether this super-node founded a second tier: nobody has joined its own tier, and the
+    /// responder belongs to a tier that continues without it. Abandoning such a tier loses nothing.
+    fn founded_second_tier(&self, reply: &v1::WhoisReply) -> bool {
         let is_alone = || self.raft.state().voters.len() == 1 && self.index.members().0.len() <= 1;
         let ours = self.raft.tier();
         ours.is_some_and(|ours| follows_another(self.info.node_id, &ours, reply) && is_alone())
@@ -210,24 +209,24 @@ impl SuperNode {
 
     /// Asks one address after the other for admission, until the leader grants it.
     async fn request_admission(&self, addresses: Vec<String>) -> Result<(), RpcError> {
-        let mut last = RpcError::retry("no super-node answers at the seed addresses");
+        let mut last_error = RpcError::retry("no super-node answers at the seed addresses");
         for address in addresses {
-            let mut asked = self.request_admission_at(&address).await;
-            if let Err(RpcError { kind: ErrorKind::Redirect, address, .. }) = &asked
+            let mut result = self.request_admission_at(&address).await;
+            if let Err(RpcError { kind: ErrorKind::Redirect, address, .. }) = &result
                 && !address.is_empty()
             {
-                asked = self.request_admission_at(&address.clone()).await;
+                result = self.request_admission_at(&address.clone()).await;
             }
-            match asked {
+            match result {
                 Ok(()) => return Ok(()),
-                Err(error) => last = error,
+                Err(error) => last_error = error,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     async fn request_admission_at(&self, address: &str) -> Result<(), RpcError> {
-        let mut client = IndexClient::new(self.channels.to(address, "")?);
+        let mut client = IndexClient::new(self.channels.channel_to(address, "")?);
         let request = v1::JoinRequest {
             cluster_id: self.cluster_id.to_string(),
             node: Some(self.info.clone()),
@@ -235,19 +234,19 @@ impl SuperNode {
             tier: self.raft.tier().map(Into::into),
         };
         with_deadline(ms(WRITE_DEADLINE_MS), client.join(request)).await?;
-        tracing::info!(address, "taken into the tier");
+        tracing::info!(address, "admitted to the tier");
         Ok(())
     }
 
-    /// On the leader: admits a super-node to the tier. Returns the position of the membership then.
+    /// On the leader: admits a super-node to the tier. Returns the log position of the resulting
+    /// membership.
     ///
-    /// # Errors
-    /// `Redirect` when another super-node is the leader, `Denied` when the caller does not belong
-    /// here.
+    /// # Errors `Redirect` when another super-node is the leader, `Denied` when the caller does not
+    /// belong here.
     pub(super) async fn admit(&self, request: Request<v1::JoinRequest>) -> Result<u64, RpcError> {
         let v1::JoinRequest { cluster_id, node, generation, tier } = request.get_ref();
-        checks::cluster(&self.cluster_id, cluster_id)?;
-        let info = checks::member(node.clone())?;
+        checks::check_cluster(&self.cluster_id, cluster_id)?;
+        let info = checks::check_member(node.clone())?;
         rpc::check_caller(self.channels.security(), &request, &info.name)?;
         self.raft.expect_tier(tier.map(TierId::from))?;
         self.raft.expect_generation(*generation)?;
@@ -255,17 +254,17 @@ impl SuperNode {
     }
 }
 
-/// PURE. Whether the answering super-node belongs to another tier than `ours`, which `me` founded,
-/// and ours must be given up.
+/// PURE. Whether the responder belongs to a different tier from `ours`, which `me` founded, and
+/// ours must be abandoned.
 fn follows_another(me: u64, ours: &TierId, reply: &v1::WhoisReply) -> bool {
     // A super-node that is just joining our tier follows us before it knows the tier.
     let follows_us = reply.leader_node_id == me || reply.tier_node_ids.contains(&me);
     let is_theirs = reply.leader_node_id != 0 && !follows_us;
     let theirs = reply.tier.map(TierId::from).unwrap_or_default();
-    // If both are alone, the later one is given up.
-    let is_later = reply.tier_node_ids.len() > 1 || ours.founded_us > theirs.founded_us;
+    // If both tiers have a single member, the one founded later is abandoned.
+    let ours_must_yield = reply.tier_node_ids.len() > 1 || ours.founded_us > theirs.founded_us;
     let replaces_theirs = ours.replaces_lost && theirs.check_replaceable(ours.lost_us).is_ok();
-    is_theirs && !replaces_theirs && !ours.is_same(&theirs) && is_later
+    is_theirs && !replaces_theirs && !ours.is_same(&theirs) && ours_must_yield
 }
 
 #[cfg(test)]
@@ -276,31 +275,39 @@ mod tests {
         TierId { founded_us: 100, ..TierId::default() }
     }
 
-    /// What a super-node answers that follows `leader` in the tier of `members`.
-    fn answer(leader: u64, members: &[u64], founded_us: u64) -> v1::WhoisReply {
+    /// The reply of a super-node that follows `leader` in the tier of `members`.
+    fn whois_reply(leader: u64, members: &[u64], founded_us: u64) -> v1::WhoisReply {
         let tier = (founded_us > 0).then(|| TierId { founded_us, ..TierId::default() }.into());
         let tier_node_ids = members.to_vec();
         v1::WhoisReply { leader_node_id: leader, tier_node_ids, tier, ..Default::default() }
     }
 
     #[test]
-    fn who_is_being_taken_in_is_no_other_tier() {
-        for joining in [answer(0, &[], 0), answer(1, &[], 0), answer(1, &[1, 2], 100)] {
+    fn joining_super_node_is_not_mistaken_for_another_tier() {
+        for joining in
+            [whois_reply(0, &[], 0), whois_reply(1, &[], 0), whois_reply(1, &[1, 2], 100)]
+        {
             assert!(!follows_another(1, &ours(), &joining), "{joining:?}");
         }
     }
 
     #[test]
-    fn a_tier_beside_one_that_stood_before_gives_way() {
-        assert!(follows_another(1, &ours(), &answer(2, &[2], 90)));
-        assert!(follows_another(1, &ours(), &answer(2, &[2, 3], 110)), "it has members");
-        assert!(follows_another(1, &ours(), &answer(2, &[2], 0)), "from before tiers had names");
-        assert!(!follows_another(1, &ours(), &answer(2, &[2], 110)), "the other one is later");
+    fn second_tier_yields_to_an_established_one() {
+        assert!(follows_another(1, &ours(), &whois_reply(2, &[2], 90)));
+        assert!(follows_another(1, &ours(), &whois_reply(2, &[2, 3], 110)), "it has members");
+        assert!(
+            follows_another(1, &ours(), &whois_reply(2, &[2], 0)),
+            "from before tiers had names"
+        );
+        assert!(!follows_another(1, &ours(), &whois_reply(2, &[2], 110)), "the other one is later");
         let replaces = TierId { replaces_lost: true, ..ours() };
-        assert!(!follows_another(1, &replaces, &answer(2, &[2, 3], 90)));
+        assert!(!follows_another(1, &replaces, &whois_reply(2, &[2, 3], 90)));
         let tier = Some(TierId { founded_us: 90, ..replaces }.into());
-        let replacement = v1::WhoisReply { tier, ..answer(2, &[2, 3], 90) };
-        assert!(follows_another(1, &replaces, &replacement), "the key was left in the file");
+        let replacement = v1::WhoisReply { tier, ..whois_reply(2, &[2, 3], 90) };
+        assert!(
+            follows_another(1, &replaces, &replacement),
+            "the option was left in the configuration"
+        );
         assert!(!follows_another(1, &TierId { lost_us: 90, ..replaces }, &replacement));
     }
 }

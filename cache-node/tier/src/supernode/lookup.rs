@@ -1,57 +1,59 @@
-//! A super-node as the home of keys: looks up holders in the index, and takes in filled objects.
+//! A super-node as the home of keys: looks up holders in the index, and publishes filled objects.
 
 use shoal_proto::limits::{HOLDERS_ANSWERED_MAX, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{LeaseId, NodeId, ObjectId, ObjectRef, RpcError, wire};
 
-use super::environment::Environment;
-use super::index::{Holders, Index, Interest};
-use crate::home::{self, Ask, Claim, Found, LiveHolder};
+use super::environment::SuperNodeEnv;
+use super::index::{HolderSample, Index, IndexedHolders};
+use crate::home::{self, HolderLookup, KeyQuery, LeaseClaim, LiveHolder};
 
 /// Finds the object of a key, if live holders have all of it between them.
 pub(super) fn find(
     index: &Index,
-    ask: &Ask,
+    request: &KeyQuery,
     now_unix_ms: u64,
     is_live: impl Fn(NodeId) -> bool,
-) -> Result<Found, RpcError> {
-    let Some(head) = index.head(&ask.key).map_err(RpcError::bug)? else {
-        return Ok(Found::default());
+) -> Result<HolderLookup, RpcError> {
+    let Some(head) = index.head(&request.key).map_err(RpcError::bug)? else {
+        return Ok(HolderLookup::default());
     };
     let object = wire::id_from::<ObjectId>("object_id", &head.object_id)?;
     let publisher = NodeId(head.publisher_node_id);
     // A node that could not get the object from some holders is given others.
-    let turn = ask.node.0.wrapping_add(ask.failed.len() as u64);
-    let mut known = find_holders(index, &object, Interest { preferred: publisher, turn })?;
-    known.retain(|holder| holder.member.id != ask.node && !ask.failed.contains(&holder.member.id));
+    let rotation = request.node.0.wrapping_add(request.failed.len() as u64);
+    let mut known = find_holders(index, &object, HolderSample { preferred: publisher, rotation })?;
+    known.retain(|holder| {
+        holder.member.id != request.node && !request.failed.contains(&holder.member.id)
+    });
     let mut holders = known.clone();
     holders.retain(|holder| is_live(holder.member.id));
-    if !home::cover(&holders, head.chunk_count) {
+    if !home::have_all_chunks(&holders, head.chunk_count) {
         // A broken session does not prove that the node is lost. Once its lease has ended too, it is
         // down, and clients must not wait for it.
         holders = known;
         holders.retain(|holder| holder.member.up);
     }
-    if !home::cover(&holders, head.chunk_count) {
-        return Ok(Found::default());
+    if !home::have_all_chunks(&holders, head.chunk_count) {
+        return Ok(HolderLookup::default());
     }
     let known_stale =
-        ask.stale.is_some_and(|stale| stale.as_bytes().as_slice() == head.manifest_id.as_ref());
+        request.stale.is_some_and(|stale| stale.as_bytes().as_slice() == head.manifest_id.as_ref());
     // A node may know a purge that this index does not, from a tier that this one replaces.
-    let is_purged = head.fence_position < ask.since;
+    let is_purged = head.fence_position < request.since;
     let fresh = now_unix_ms < head.fresh_until_ms && !known_stale && !is_purged;
-    let asker = index.member(ask.node);
-    let holders = home::choose(holders, publisher, asker.as_ref());
-    Ok(Found { head: Some(head), holders, fresh })
+    let requester = index.member(request.node);
+    let holders = home::select_holders(holders, publisher, requester.as_ref());
+    Ok(HolderLookup { head: Some(head), holders, fresh })
 }
 
 /// Returns the holders of an object, or some of very many, whether or not they are live.
 pub(super) fn find_holders(
     index: &Index,
     object: &ObjectId,
-    interest: Interest,
+    interest: HolderSample,
 ) -> Result<Vec<LiveHolder>, RpcError> {
-    let all = index.some_holders(object, interest).map_err(RpcError::bug)?.into_iter();
+    let all = index.sample_holders(object, interest).map_err(RpcError::bug)?.into_iter();
     Ok(all
         .filter_map(|(id, holding)| Some(LiveHolder { member: index.record(id)?.member, holding }))
         .collect())
@@ -67,7 +69,7 @@ pub(super) fn locate(
         let live = nodes.into_iter().filter(|node| is_live(*node));
         live.take(HOLDERS_ANSWERED_MAX).map(|node| node.0).collect()
     };
-    let located = |found: Holders| v1::Located {
+    let located = |found: IndexedHolders| v1::Located {
         complete: live(found.complete),
         partial: live(found.partial),
     };
@@ -80,13 +82,13 @@ pub(super) fn locate(
 /// # Errors
 /// `Retry` when it could not be committed in time: the lease then continues.
 pub(super) async fn publish(
-    env: &impl Environment,
-    lease: Claim,
+    env: &impl SuperNodeEnv,
+    lease: LeaseClaim,
     known: Option<v1::IndexHead>,
     head: v1::IndexHead,
 ) -> Result<v1::PublishReply, RpcError> {
-    // A fill without a lease began without knowledge of the known version. If that one is fresh for
-    // longer, it stays.
+    // A fill without a lease began without knowing the indexed version. If that version stays fresh
+    // longer, it is kept.
     let is_outdated = |known: v1::IndexHead| {
         known.object_id != head.object_id && known.fresh_until_ms > head.fresh_until_ms
     };

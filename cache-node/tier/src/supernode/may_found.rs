@@ -1,6 +1,6 @@
-//! Whether a super-node with an empty disk may found a tier, although its configuration says that
-//! it is the founder. It may not while a configured member knows a tier, and not before silent
-//! members had time to start.
+//! Decides whether a super-node that has an empty disk and is configured as the founder may found a
+//! tier. It may not if a configured member knows a tier, or before unresponsive members have had
+//! time to start.
 
 use futures::future::join_all;
 use shoal_proto::limits::RPC_DEADLINE_MS;
@@ -9,43 +9,47 @@ use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::wire::v1::index_client::IndexClient;
 use shoal_proto::{ClusterId, RpcError};
 
-use crate::membership::tier::{Foreign, TierId};
+use crate::membership::tier::{TierId, TierMismatch};
 use crate::rpc::{Channels, with_deadline};
 use crate::{as_ms, clock, ms};
 
 /// How long a founder waits for configured members that do not answer, in milliseconds: they may be
 /// starting, with data. It does not wait if all answer.
-const LATE_MS: u64 = 15_000;
-/// Between two rounds of requests, in milliseconds.
+const STARTUP_GRACE_MS: u64 = 15_000;
+/// Pause between rounds of requests, in milliseconds.
 const PAUSE_MS: u64 = 250;
 
 /// The answer of a configured member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum MemberReply {
     /// It knows a tier.
-    Tier,
+    KnowsTier,
     /// It knows no tier.
-    Nothing,
+    KnowsNoTier,
     /// It does not answer.
     Silent,
 }
 
 /// What a founder does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum FounderAction {
     Found,
     Join,
-    AskAgain,
+    Retry,
 }
 
 /// PURE. Decides after `waited_ms`. If a lost tier is replaced, silent members are known to be
 /// lost.
-pub(super) fn decide(answers: &[Answer], waited_ms: u64, replaces_lost: bool) -> Step {
-    if answers.contains(&Answer::Tier) {
-        return Step::Join;
+pub(super) fn decide_founder_action(
+    answers: &[MemberReply],
+    waited_ms: u64,
+    replaces_lost: bool,
+) -> FounderAction {
+    if answers.contains(&MemberReply::KnowsTier) {
+        return FounderAction::Join;
     }
-    let is_waiting = answers.contains(&Answer::Silent) && waited_ms < LATE_MS;
-    if is_waiting && !replaces_lost { Step::AskAgain } else { Step::Found }
+    let is_waiting = answers.contains(&MemberReply::Silent) && waited_ms < STARTUP_GRACE_MS;
+    if is_waiting && !replaces_lost { FounderAction::Retry } else { FounderAction::Found }
 }
 
 /// Asks the members at `addresses` until it is certain whether a tier may be founded. `lost_us` is
@@ -58,11 +62,15 @@ pub async fn may_found(
     let begun = clock::monotonic();
     let mut is_first = true;
     loop {
-        let asked = addresses.iter().map(|to| query_member(cluster_id, channels, to, lost_us));
-        match decide(&join_all(asked).await, as_ms(clock::since(begun)), lost_us.is_some()) {
-            Step::Found => return true,
-            Step::Join => return false,
-            Step::AskAgain => {}
+        let queries = addresses.iter().map(|to| query_member(cluster_id, channels, to, lost_us));
+        match decide_founder_action(
+            &join_all(queries).await,
+            as_ms(clock::since(begun)),
+            lost_us.is_some(),
+        ) {
+            FounderAction::Found => return true,
+            FounderAction::Join => return false,
+            FounderAction::Retry => {}
         }
         if std::mem::take(&mut is_first) {
             let addresses = addresses.join(", ");
@@ -77,16 +85,16 @@ async fn query_member(
     channels: &Channels,
     address: &str,
     lost_us: Option<u64>,
-) -> Answer {
-    let asked = async {
-        let mut client = IndexClient::new(channels.to(address, "")?);
+) -> MemberReply {
+    let whois = async {
+        let mut client = IndexClient::new(channels.channel_to(address, "")?);
         with_deadline(ms(RPC_DEADLINE_MS), client.whois(v1::WhoisRequest::default())).await
     };
     let followed = async {
-        let mut client = HomeClient::new(channels.to(address, "")?);
+        let mut client = HomeClient::new(channels.channel_to(address, "")?);
         with_deadline(ms(RPC_DEADLINE_MS), client.followed(v1::FollowedRequest {})).await
     };
-    let knows = match asked.await {
+    let knows = match whois.await {
         Ok(reply) => {
             let named = reply.leader_node_id != 0 || !reply.super_nodes.is_empty();
             reply.cluster_id == cluster_id.as_str() && (named || reply.tier.is_some())
@@ -94,16 +102,16 @@ async fn query_member(
         // The member may be a node with `role = "auto"` that is not a super-node now.
         Err(_) => match followed.await {
             Ok(reply) => reply.tier.is_some_and(|tier| !is_lost(tier.into(), lost_us)),
-            Err(RpcError { .. }) => return Answer::Silent,
+            Err(RpcError { .. }) => return MemberReply::Silent,
         },
     };
-    if knows { Answer::Tier } else { Answer::Nothing }
+    if knows { MemberReply::KnowsTier } else { MemberReply::KnowsNoTier }
 }
 
 /// Whether the tier that a node follows is the one to be replaced.
 fn is_lost(followed: TierId, lost_us: Option<u64>) -> bool {
     let Some(lost_us) = lost_us else { return false };
-    let log = |error: &Foreign| tracing::warn!(%error, "the nodes' tier is not replaced");
+    let log = |error: &TierMismatch| tracing::warn!(%error, "the nodes' tier is not replaced");
     followed.check_replaceable(lost_us).inspect_err(log).is_ok()
 }
 
@@ -112,18 +120,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_tier_is_founded_once_nobody_can_know_of_another() {
-        use Answer::{Nothing, Silent, Tier};
-        assert_eq!(decide(&[], 0, false), Step::Found, "it is the only one");
-        assert_eq!(decide(&[Nothing, Nothing], 0, false), Step::Found);
-        assert_eq!(decide(&[Nothing, Silent], 0, false), Step::AskAgain);
-        assert_eq!(decide(&[Nothing, Silent], LATE_MS, false), Step::Found);
-        assert_eq!(decide(&[Silent, Tier], LATE_MS, false), Step::Join);
+    fn tier_is_founded_only_if_no_member_knows_one() {
+        use MemberReply::{KnowsNoTier, KnowsTier, Silent};
+        assert_eq!(
+            decide_founder_action(&[], 0, false),
+            FounderAction::Found,
+            "it is the only one"
+        );
+        assert_eq!(
+            decide_founder_action(&[KnowsNoTier, KnowsNoTier], 0, false),
+            FounderAction::Found
+        );
+        assert_eq!(decide_founder_action(&[KnowsNoTier, Silent], 0, false), FounderAction::Retry);
+        assert_eq!(
+            decide_founder_action(&[KnowsNoTier, Silent], STARTUP_GRACE_MS, false),
+            FounderAction::Found
+        );
+        assert_eq!(
+            decide_founder_action(&[Silent, KnowsTier], STARTUP_GRACE_MS, false),
+            FounderAction::Join
+        );
     }
 
     #[test]
-    fn whoever_replaces_a_lost_tier_waits_for_nobody_and_still_joins_a_living_one() {
-        assert_eq!(decide(&[Answer::Silent], 0, true), Step::Found);
-        assert_eq!(decide(&[Answer::Silent, Answer::Tier], 0, true), Step::Join);
+    fn replacing_a_lost_tier_skips_the_wait_but_joins_a_live_tier() {
+        assert_eq!(decide_founder_action(&[MemberReply::Silent], 0, true), FounderAction::Found);
+        assert_eq!(
+            decide_founder_action(&[MemberReply::Silent, MemberReply::KnowsTier], 0, true),
+            FounderAction::Join
+        );
     }
 }

@@ -41,36 +41,36 @@ mod batch;
 mod budgets;
 mod changes;
 mod checks;
-mod clearing;
+mod cleanup;
 mod clones;
 mod environment;
 mod handover;
 pub mod index;
 mod join;
 mod ledger;
-mod line;
 mod lookup;
 mod may_found;
 mod node;
 mod purge;
 pub mod raft;
 mod reaper;
-mod selecting;
+mod registration;
 pub mod selection;
+mod selector;
 mod service;
 mod session;
+mod session_gate;
+mod session_sender;
 #[cfg(test)]
 mod sim;
 mod since;
 mod sites;
 pub mod standby;
 mod standbys;
-mod standing;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod timing;
-mod turns;
 mod verify;
 mod view;
 
@@ -86,10 +86,10 @@ use shoal_proto::{ClusterId, NodeId, RpcError};
 use tokio::sync::watch;
 
 use self::batch::Batcher;
-use self::environment::Environment;
-use self::ledger::Ledger;
-use self::raft::{Ended, Mark, Raft, RaftConfig, RaftError};
-use self::selection::Wanted;
+use self::environment::SuperNodeEnv;
+use self::ledger::SessionLedger;
+use self::raft::{MembershipVersion, Raft, RaftConfig, RaftError, StopReason};
+use self::selection::SelectionConfig;
 use self::session::Sessions;
 use crate::home::{Home, LeaseTable};
 use crate::metrics::IndexMetrics;
@@ -100,12 +100,12 @@ use crate::{clock, ms};
 pub use self::clones::check_not_cloned;
 pub use self::may_found::may_found;
 pub use self::node::SuperNode;
-pub use self::selecting::{LastChange, Selected};
+pub use self::selector::{LastChange, SelectorStatus};
 pub use self::service::{IndexService, services};
 pub use self::timing::Timing;
 
-/// How long a graceful stop waits until it is committed, in milliseconds.
-const FAREWELL_DEADLINE_MS: u64 = 1_000;
+/// How long a graceful stop waits for its `MemberDown` command to be committed, in milliseconds.
+const MEMBER_DOWN_DEADLINE_MS: u64 = 1_000;
 
 /// The configuration of a super-node.
 #[derive(Clone, Debug)]
@@ -124,18 +124,18 @@ pub struct SuperConfig {
     pub lost_us: u64,
     /// Addresses of other super-nodes.
     pub seeds: Vec<String>,
-    /// The tier's times.
+    /// The tier's timeouts and intervals.
     pub timing: Timing,
     /// How the tier selects voters among nodes with `role = "auto"`.
-    pub wanted: Wanted,
+    pub wanted: SelectionConfig,
 }
 
-/// A super-node cannot start.
+/// Why a super-node cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum SuperError {
-    /// Its own description breaks a limit.
-    #[error("this super-node's facts: {0}")]
-    Facts(#[from] WireError),
+    /// Its own node information exceeds a limit.
+    #[error("invalid node information for this super-node: {0}")]
+    NodeInfo(#[from] WireError),
     /// Consensus cannot start.
     #[error(transparent)]
     Raft(#[from] RaftError),
@@ -147,20 +147,21 @@ pub enum SuperError {
 impl SuperError {
     /// Whether a later attempt may succeed: the disk failed, but the data is not damaged and
     /// belongs to this super-node.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
-            Self::Raft(error) => error.may_pass(),
-            Self::Facts(_) | Self::Random(_) => false,
+            Self::Raft(error) => error.is_transient(),
+            Self::NodeInfo(_) | Self::Random(_) => false,
         }
     }
 
-    /// The data's folder, if the tier was recovered without this data, or it is of a second tier. Then
-    /// nobody counts on its votes.
-    pub fn outdated(&self) -> Option<&Path> {
+    /// The data directory, if the tier was recovered without this data or the data belongs to a
+    /// second tier. In both cases no tier depends on its votes.
+    pub fn outdated_dir(&self) -> Option<&Path> {
         match self {
-            Self::Raft(RaftError::Ended { path, ended: Ended::Superseded | Ended::Second }) => {
-                Some(path)
-            }
+            Self::Raft(RaftError::Ended {
+                path,
+                ended: StopReason::Superseded | StopReason::SecondTier,
+            }) => Some(path),
             _ => None,
         }
     }
@@ -169,7 +170,7 @@ impl SuperError {
 /// The state of a super-node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuperStatus {
-    /// The leader, where known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The term.
     pub term: u64,
@@ -179,15 +180,15 @@ pub struct SuperStatus {
     pub voter: bool,
     /// It is a learner that must not become a voter by itself.
     pub held_back: bool,
-    /// It is a member and knows everything that was committed up to a moment ago, so it serves
+    /// It is a member and has recently applied everything that was committed, so it serves
     /// sessions.
     pub in_touch: bool,
-    /// The position from which its index differs from the tier's; it then serves nobody.
+    /// The position from which its index differs from the tier's. If set, it serves no requests.
     pub diverged: Option<u64>,
     /// The newest fence's position.
     pub fence_position: u64,
-    /// Why it no longer takes part.
-    pub ended: Option<Ended>,
+    /// Why it stopped taking part in Raft.
+    pub ended: Option<StopReason>,
     /// Sessions open here.
     pub sessions: usize,
     /// Fill leases of this home.
@@ -197,11 +198,10 @@ pub struct SuperStatus {
 }
 
 impl SuperNode {
-    /// Opens the data and starts. The super-node joins the tier in the background; its services
-    /// must be served for this.
+    /// Opens the data and starts the super-node. It joins the tier in the background, which
+    /// requires its services to be served.
     ///
-    /// # Errors
-    /// When the data cannot be opened.
+    /// # Errors When the data cannot be opened.
     pub async fn start(
         config: SuperConfig,
         channels: Channels,
@@ -211,25 +211,35 @@ impl SuperNode {
         let SuperConfig {
             cluster_id, me, dir, replaces_lost, lost_us, seeds, timing, wanted, ..
         } = config;
-        let info = checks::member(Some(me))?;
-        // With data there was an earlier process, and members may still trust it.
-        let lived = tokio::fs::try_exists(dir.join("raft")).await.unwrap_or(true);
+        let info = checks::check_member(Some(me))?;
+        // Existing data means that an earlier process ran here, and members may still hold its
+        // leases.
+        let has_run_before = tokio::fs::try_exists(dir.join("raft")).await.unwrap_or(true);
         let others = seeds.iter().filter(|seed| **seed != info.cluster_address);
-        let asked = (&*others.cloned().collect::<Vec<_>>(), replaces_lost.then_some(lost_us));
-        // Without history it may have been about to join: it asks again, or it would found a second tier.
+        let founding_query =
+            (&*others.cloned().collect::<Vec<_>>(), replaces_lost.then_some(lost_us));
+        // Without Raft history it may have been about to join, so check again to avoid founding a
+        // second tier.
         let bootstrap = config.bootstrap
             && (raft::has_history(&dir.join("raft"))
-                || may_found(&cluster_id, &channels, asked).await);
+                || may_found(&cluster_id, &channels, founding_query).await);
         if config.bootstrap && !bootstrap {
-            tracing::warn!("there is a tier already: joining it instead of founding one");
+            tracing::warn!("a tier already exists: joining it instead of founding one");
         }
         let (started, life) = (clock::monotonic(), clock::random_u64()?);
-        let (cluster, me, stands) = (cluster_id.clone(), info.clone(), !lived);
-        let raft =
-            RaftConfig { cluster_id: cluster, me, dir, bootstrap, replaces_lost, lost_us, stands };
+        let (cluster, me, may_campaign) = (cluster_id.clone(), info.clone(), !has_run_before);
+        let raft = RaftConfig {
+            cluster_id: cluster,
+            me,
+            dir,
+            bootstrap,
+            replaces_lost,
+            lost_us,
+            starts_active: may_campaign,
+        };
         let (raft, index) =
             Raft::start(raft, channels.clone(), tasks.clone(), metrics.clone()).await?;
-        let former_until_ms = timing.former_until_ms(lived, bootstrap && replaces_lost);
+        let former_until_ms = timing.former_until_ms(has_run_before, bootstrap && replaces_lost);
         let proposing = raft.clone();
         let propose = move |batch| {
             let raft = proposing.clone();
@@ -239,14 +249,14 @@ impl SuperNode {
             cluster_id,
             info,
             timing,
-            life,
+            incarnation: life,
             batcher: Batcher::start(&tasks, propose),
             raft,
             index,
-            reads: node::read_places(),
+            reads: node::new_read_semaphore(),
             leases: Mutex::new(LeaseTable::new(timing.fill_lease_ms.into())),
-            sessions: Arc::new(Sessions::new(Ledger::new(timing, former_until_ms))),
-            turns: turns::Turns::new(metrics.sessions_waiting.clone()),
+            sessions: Arc::new(Sessions::new(SessionLedger::new(timing, former_until_ms))),
+            session_gate: session_gate::SessionGate::new(metrics.sessions_waiting.clone()),
             reports: Default::default(),
             selected: watch::Sender::default(),
             absences: Mutex::default(),
@@ -254,7 +264,7 @@ impl SuperNode {
             probes: Default::default(),
             view: watch::Sender::default(),
             changes: Default::default(),
-            touched: watch::Sender::default(),
+            in_touch_at: watch::Sender::default(),
             leaving: AtomicBool::new(false),
             diverged: AtomicU64::new(0),
             refused: Default::default(),
@@ -265,11 +275,11 @@ impl SuperNode {
         });
         tasks.spawn_until_stopped("tier-view", view::run(node.clone()));
         tasks.spawn_until_stopped("tier-sessions", session::end_outdated(node.clone()));
-        tasks.spawn_until_stopped("tier-standing", standing::run(node.clone()));
+        tasks.spawn_until_stopped("tier-standing", registration::run(node.clone()));
         tasks.spawn_until_stopped("tier-reaper", reaper::run(node.clone()));
         tasks.spawn_until_stopped("tier-agreement", agreement::run(node.clone()));
-        tasks.spawn_until_stopped("tier-clearing", clearing::run(node.clone()));
-        tasks.spawn_until_stopped("tier-selecting", selecting::run(node.clone(), wanted));
+        tasks.spawn_until_stopped("tier-clearing", cleanup::run(node.clone()));
+        tasks.spawn_until_stopped("tier-selecting", selector::run(node.clone(), wanted));
         tasks.spawn_until_stopped("tier-budgets", budgets::run(node.clone()));
         tasks.spawn_until_stopped("tier-join", join::run(node.clone(), seeds));
         Ok(node)
@@ -301,18 +311,18 @@ impl SuperNode {
         state.failed.filter(|_| state.disk_failed)
     }
 
-    /// How it selects voters, while it is the leader.
-    pub fn selected(&self) -> watch::Receiver<Option<Selected>> {
+    /// Watches the state of voter selection, which is set while this super-node is the leader.
+    pub fn selected(&self) -> watch::Receiver<Option<SelectorStatus>> {
         self.selected.subscribe()
     }
 
-    /// Whether the index knows this very super-node as a member.
+    /// Whether the index lists this super-node process as a member.
     pub fn is_registered(&self) -> bool {
-        standing::is_registered(self)
+        registration::is_registered(self)
     }
 
-    /// Returns a function that tells, after all other handles were dropped, whether the databases
-    /// are closed.
+    /// Returns a function that reports whether the databases are closed, which happens once all
+    /// other handles are dropped.
     pub fn released(self: &Arc<Self>) -> impl Fn() -> bool + Send + use<> {
         let node = Arc::downgrade(self);
         move || node.strong_count() == 0
@@ -326,14 +336,14 @@ impl SuperNode {
         self.raft.members(ms(WRITE_DEADLINE_MS)).await
     }
 
-    /// Makes the leader change the membership, if that is still the `expected` one.
+    /// Asks the leader to change the membership, provided that it still equals `expected`.
     ///
-    /// # Errors
-    /// `Retry` when the outcome is not known in time. A refusal by a rule is part of the reply.
+    /// # Errors `Retry` when the outcome is not known in time. A change that a rule forbids is
+    /// reported in the reply.
     pub async fn change_membership(
         &self,
         change: v1::change_membership_request::Change,
-        expected: Mark,
+        expected: MembershipVersion,
     ) -> Result<v1::ChangeMembershipReply, RpcError> {
         let request = v1::ChangeMembershipRequest {
             node_id: self.info.node_id,
@@ -350,8 +360,8 @@ impl SuperNode {
     }
 
     /// Stops the super-node while its process continues as a node. It has already left the tier's
-    /// membership. Its members begin sessions elsewhere, and it answers purges until nobody can
-    /// trust it any more. The process reports its new role to the tier by itself.
+    /// membership. Its members open sessions elsewhere, and it confirms purges until all leases
+    /// that it granted have expired. The process reports its new role to the tier by itself.
     pub async fn retire(&self) {
         self.hand_over().await;
         let until_ms = self.ledger(|ledger| ledger.trusted_until_ms());
@@ -360,15 +370,15 @@ impl SuperNode {
         self.raft.shutdown().await;
     }
 
-    /// Stops in order: members begin sessions elsewhere, the tier learns of the stop, and
-    /// leadership is handed over.
+    /// Stops gracefully: members open sessions elsewhere, the tier records the stop, and leadership
+    /// is transferred.
     pub async fn shutdown(&self) {
         self.hand_over().await;
-        let down = v1::MemberDown { node_id: self.info.node_id, session_id: self.life };
-        let farewell = self.submit(Command::MemberDown(down));
-        let told = tokio::time::timeout(ms(FAREWELL_DEADLINE_MS), farewell).await;
-        if let Err(error) = told.map_err(RpcError::bug).flatten() {
-            tracing::info!(%error, "the tier did not learn of this stop");
+        let down = v1::MemberDown { node_id: self.info.node_id, session_id: self.incarnation };
+        let submission = self.submit(Command::MemberDown(down));
+        let recorded = tokio::time::timeout(ms(MEMBER_DOWN_DEADLINE_MS), submission).await;
+        if let Err(error) = recorded.map_err(RpcError::bug).flatten() {
+            tracing::info!(%error, "could not report this shutdown to the tier");
         }
         self.raft.shutdown().await;
     }

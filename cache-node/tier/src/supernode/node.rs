@@ -1,5 +1,5 @@
-//! A running super-node: consensus, index, leases, sessions, and whether everything that was
-//! committed is known here.
+//! The state of a running super-node: consensus, index, leases, sessions, and whether it is up to
+//! date with the log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,39 +13,40 @@ use shoal_proto::{ClusterId, LeaseId, NodeId, RpcError};
 use tokio::sync::{Semaphore, watch};
 use tonic::Request;
 
-use super::batch::{Batcher, Outcome};
+use super::batch::{Batcher, CommandOutcome};
 use super::budgets::Budgets;
 use super::changes::{ChangeCache, EncodedChange};
-use super::environment::Environment;
+use super::environment::SuperNodeEnv;
 use super::index::Index;
-use super::ledger::Ledger;
+use super::ledger::SessionLedger;
 use super::purge::Absences;
 use super::raft::{Raft, TierState};
-use super::selecting::Selected;
+use super::selector::SelectorStatus;
 use super::session::Sessions;
-use super::standbys::Reports;
+use super::session_gate::SessionGate;
+use super::standbys::CapabilityReports;
 use super::timing::Timing;
-use super::turns::Turns;
 use super::{changes, lookup};
-use crate::home::{Ask, Claim, Decision, Found, Home, LeaseTable, Probes};
+use crate::home::{HolderLookup, Home, KeyQuery, LeaseClaim, LeaseDecision, LeaseTable, Probes};
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Member};
 use crate::metrics::IndexMetrics;
-use crate::refusals::Refusals;
+use crate::refusals::LoggedRefusals;
 use crate::rpc::{self, Channel, Channels, with_deadline};
 use crate::tasks::{self, Tasks};
 use crate::{as_ms, clock, facts, gauge, ms};
 
-/// Between two looks at who has acknowledged, if no acknowledgement arrives, in milliseconds.
-const LOOK_EVERY_MS: u64 = 50;
-/// After a look that took long, since there are many members, the pause is this many times as long.
-const LOOK_PAUSE_TIMES: u32 = 4;
-/// Most reads of the index's disk at a time, per processor. Each has a thread, and hundreds of them would
-/// leave no time for heartbeats. Further ones wait until their callers give up.
+/// Interval between checks for acknowledgements while none arrives, in milliseconds.
+const ACK_POLL_INTERVAL_MS: u64 = 50;
+/// The pause after a check is this many times the check's duration, which grows with the number of
+/// members.
+const ACK_POLL_PAUSE_FACTOR: u32 = 4;
+/// Maximum concurrent disk reads of the index, per processor. Each takes a thread, and hundreds of
+/// them would starve heartbeats. Further reads wait until their callers give up.
 const READS_PER_PROCESSOR: usize = 4;
 
-/// Creates the places for reads of the index's disk.
-pub(super) fn read_places() -> Arc<Semaphore> {
+/// Creates the semaphore that limits disk reads of the index.
+pub(super) fn new_read_semaphore() -> Arc<Semaphore> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new(READS_PER_PROCESSOR * processors))
 }
@@ -55,32 +56,32 @@ pub struct SuperNode {
     pub(super) cluster_id: ClusterId,
     pub(super) info: v1::NodeInfo,
     pub(super) timing: Timing,
-    /// The id of this process's own membership.
-    pub(super) life: u64,
+    /// The session id under which this process is registered as a member.
+    pub(super) incarnation: u64,
     pub(super) raft: Arc<Raft>,
     pub(super) index: Arc<Index>,
-    /// Places for reads of the index's disk.
+    /// Limits concurrent disk reads of the index.
     pub(super) reads: Arc<Semaphore>,
     pub(super) batcher: Batcher,
     pub(super) leases: Mutex<LeaseTable>,
     pub(super) sessions: Arc<Sessions>,
-    pub(super) turns: Turns,
-    pub(super) reports: Reports,
+    pub(super) session_gate: SessionGate,
+    pub(super) reports: CapabilityReports,
     /// How the leader selects voters, if this super-node is the leader.
-    pub(super) selected: watch::Sender<Option<Selected>>,
+    pub(super) selected: watch::Sender<Option<SelectorStatus>>,
     pub(super) absences: Mutex<Absences>,
     pub(super) budgets: Budgets,
     pub(super) probes: Probes,
     pub(super) view: watch::Sender<ClusterView>,
     pub(super) changes: ChangeCache,
-    /// When everything that was committed was last known here; `None` before the first time.
-    pub(super) touched: watch::Sender<Option<u64>>,
+    /// When this super-node last had every committed entry; `None` before the first time.
+    pub(super) in_touch_at: watch::Sender<Option<u64>>,
     /// A graceful stop has begun.
     pub(super) leaving: AtomicBool,
     /// The position from which the index is known to differ from the tier's; 0 if it does not.
     pub(super) diverged: AtomicU64,
     /// Refused members, by the reason that they were given.
-    pub(super) refused: Refusals<String, ()>,
+    pub(super) refused: LoggedRefusals<String, ()>,
     pub(super) channels: Channels,
     pub(super) metrics: IndexMetrics,
     pub(super) tasks: Tasks,
@@ -93,19 +94,19 @@ impl SuperNode {
         NodeId(self.info.node_id)
     }
 
-    /// The cluster as this super-node knows it, as it changes.
+    /// Watches this super-node's view of the cluster.
     pub fn view(&self) -> watch::Receiver<ClusterView> {
         self.view.subscribe()
     }
 
-    /// Has the tier agree on a command.
+    /// Commits a command through Raft.
     ///
-    /// # Errors
-    /// `Retry` when it is not known to be committed in time.
-    pub(super) async fn submit(&self, command: Command) -> Result<Outcome, RpcError> {
-        let late = |_| RpcError::retry("not committed in time, it still may be");
+    /// # Errors `Retry` when it is not known to be committed in time.
+    pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
+        let timed_out =
+            |_| RpcError::retry("not committed in time; it may still be committed later");
         let submitted = self.batcher.submit(command);
-        tokio::time::timeout(ms(WRITE_DEADLINE_MS), submitted).await.map_err(late)?
+        tokio::time::timeout(ms(WRITE_DEADLINE_MS), submitted).await.map_err(timed_out)?
     }
 
     /// Returns the members that are super-nodes.
@@ -118,7 +119,7 @@ impl SuperNode {
     /// # Errors
     /// When its address cannot be used.
     pub(super) fn client(&self, other: &Member) -> Result<IndexClient<Channel>, RpcError> {
-        Ok(IndexClient::new(self.channels.to(&other.cluster_address, &other.name)?))
+        Ok(IndexClient::new(self.channels.channel_to(&other.cluster_address, &other.name)?))
     }
 
     /// The position from which the index is known to differ from the tier's.
@@ -130,7 +131,7 @@ impl SuperNode {
     ///
     /// # Errors
     /// `Retry` when it differs from the tier's: the caller must ask another super-node.
-    pub(super) fn agrees(&self) -> Result<(), RpcError> {
+    pub(super) fn check_not_diverged(&self) -> Result<(), RpcError> {
         let differs = |at| format!("the index here differs from the tier's at position {at}");
         self.diverged().map_or(Ok(()), |position| Err(RpcError::retry(differs(position))))
     }
@@ -138,25 +139,24 @@ impl SuperNode {
     fn is_recent(&self, touched: Option<u64>) -> bool {
         !self.leaving.load(Ordering::Relaxed)
             && self.diverged().is_none()
-            && touched.is_some_and(|at| self.now_ms() < at + self.timing.touch_ms())
+            && touched.is_some_and(|at| self.now_ms() < at + self.timing.in_touch_ms())
     }
 
-    fn expect_staying(&self) -> Result<(), RpcError> {
+    fn check_not_leaving(&self) -> Result<(), RpcError> {
         match self.leaving.load(Ordering::Relaxed) {
             true => Err(RpcError::retry("this super-node is leaving")),
             false => Ok(()),
         }
     }
 
-    /// Waits a moment until this super-node is in touch.
+    /// Waits briefly until this super-node is up to date with the log.
     ///
-    /// # Errors
-    /// `Retry` when it stays out of touch, `Closed` when it no longer takes part: the caller may
-    /// ask another one.
-    pub(super) async fn until_in_touch(&self) -> Result<(), RpcError> {
-        self.expect_staying()?;
+    /// # Errors `Retry` when it does not catch up, `Closed` when its Raft has stopped: the caller
+    /// may try another super-node.
+    pub(super) async fn wait_in_touch(&self) -> Result<(), RpcError> {
+        self.check_not_leaving()?;
         self.raft.expect_running()?;
-        let mut touched = self.touched.subscribe();
+        let mut touched = self.in_touch_at.subscribe();
         let recent = touched.wait_for(|at| self.is_recent(*at));
         match tokio::time::timeout(ms(RPC_DEADLINE_MS / 2), recent).await {
             Ok(Ok(_)) => Ok(()),
@@ -169,12 +169,12 @@ impl SuperNode {
     /// # Errors
     /// `Denied` when the caller's certificate belongs to another member, `Retry` when there is no
     /// such member.
-    pub(super) async fn caller<T>(
+    pub(super) async fn authenticate_caller<T>(
         &self,
         request: &Request<T>,
         id: u64,
     ) -> Result<Member, RpcError> {
-        self.agrees()?;
+        self.check_not_diverged()?;
         let mut member = self.index.member(NodeId(id));
         if member.is_none() {
             // Its session may have begun elsewhere a moment ago.
@@ -196,9 +196,9 @@ impl SuperNode {
         read: impl FnOnce(&Index) -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
         let index = Arc::clone(&self.index);
-        let place = Arc::clone(&self.reads).acquire_owned().await.map_err(RpcError::bug)?;
+        let permit = Arc::clone(&self.reads).acquire_owned().await.map_err(RpcError::bug)?;
         let read = move || {
-            let _place = place;
+            let _permit = permit;
             read(&index)
         };
         tasks::blocking("index read", read).await.map_err(RpcError::bug)?
@@ -215,10 +215,11 @@ impl SuperNode {
 }
 
 impl Home for SuperNode {
-    async fn find(&self, ask: &Ask) -> Result<Found, RpcError> {
-        // So it is for most requests of objects that nobody has, which wait for this answer.
+    async fn find(&self, ask: &KeyQuery) -> Result<HolderLookup, RpcError> {
+        // Fast path: this covers most requests for uncached objects, whose clients wait for this
+        // reply.
         if self.index.is_unknown(&ask.key) {
-            return Ok(Found::default());
+            return Ok(HolderLookup::default());
         }
         let (ask, is_live) = (ask.clone(), self.liveness());
         self.read(move |index| lookup::find(index, &ask, clock::wall_ms(), is_live)).await
@@ -247,25 +248,25 @@ impl Home for SuperNode {
         self.index.member(id)
     }
 
-    async fn probe(&self, filler: Claim) -> bool {
+    async fn probe(&self, filler: LeaseClaim) -> bool {
         let Some(member) = self.index.member(filler.node) else { return false };
         self.probes.holds_lease(&self.channels, member, filler).await
     }
 
-    fn decided(&self, _ask: &Ask, decision: &Decision) {
+    fn on_decision(&self, _ask: &KeyQuery, decision: &LeaseDecision) {
         if decision.is_new {
             self.metrics.leases_given.inc();
         }
     }
 }
 
-impl Environment for SuperNode {
+impl SuperNodeEnv for SuperNode {
     fn info(&self) -> &v1::NodeInfo {
         &self.info
     }
 
-    fn life(&self) -> u64 {
-        self.life
+    fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
     fn tier_id(&self) -> Option<TierId> {
@@ -297,15 +298,15 @@ impl Environment for SuperNode {
     }
 
     fn view_change(&self, known: u64) -> EncodedChange {
-        self.changes.get(known, |of_view| {
+        self.changes.get(known, |view_members| {
             // A member that has just joined may know more than the view.
-            let of_view = of_view.filter(|members| members.epoch() >= known);
-            let members = of_view.cloned().unwrap_or_else(|| self.index.members_now());
+            let of_view = view_members.filter(|members| members.epoch() >= known);
+            let members = of_view.cloned().unwrap_or_else(|| self.index.members_snapshot());
             changes::encode(&members.since(known), &self.raft.state())
         })
     }
 
-    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut Ledger) -> T) -> T {
+    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut SessionLedger) -> T) -> T {
         self.sessions.ledger(use_ledger)
     }
 
@@ -313,7 +314,7 @@ impl Environment for SuperNode {
         use_absences(&mut self.absences.lock())
     }
 
-    async fn commit(&self, command: Command) -> Result<Outcome, RpcError> {
+    async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         self.submit(command).await
     }
 
@@ -323,40 +324,41 @@ impl Environment for SuperNode {
 
     async fn read_barrier(&self, deadline_ms: u64) -> Result<(), RpcError> {
         self.raft.read_barrier(ms(deadline_ms)).await?;
-        self.expect_staying()
+        self.check_not_leaving()
     }
 
-    fn touched(&self, at_ms: u64) {
-        self.touched.send_replace(Some(at_ms));
+    fn mark_in_touch(&self, at_ms: u64) {
+        self.in_touch_at.send_replace(Some(at_ms));
     }
 
     fn in_touch(&self) -> bool {
-        self.is_recent(*self.touched.borrow())
+        self.is_recent(*self.in_touch_at.borrow())
     }
 
     fn is_leader(&self) -> bool {
         self.raft.is_leader()
     }
 
-    fn is_heard(&self, id: NodeId) -> bool {
+    fn is_responsive(&self, id: NodeId) -> bool {
         let last = self.raft.state().heartbeats.get(&id).copied().flatten();
-        last.is_some_and(|at| clock::since(at) < ms(self.timing.touch_ms()))
+        last.is_some_and(|at| clock::since(at) < ms(self.timing.in_touch_ms()))
     }
 
-    async fn after_acks<T: Send>(&self, mut look: impl FnMut() -> Option<T> + Send) -> T {
+    async fn poll_after_acks<T: Send>(&self, mut check: impl FnMut() -> Option<T> + Send) -> T {
         let mut acks = self.sessions.acks();
         loop {
             acks.borrow_and_update();
             let started = clock::monotonic();
-            if let Some(found) = look() {
+            if let Some(found) = check() {
                 return found;
             }
-            let pause = (clock::since(started) * LOOK_PAUSE_TIMES).min(ms(LOOK_EVERY_MS));
+            let pause =
+                (clock::since(started) * ACK_POLL_PAUSE_FACTOR).min(ms(ACK_POLL_INTERVAL_MS));
             if pause >= ms(1) {
                 tokio::time::sleep(pause).await;
             }
             // Expired leases and acknowledged welcomes are not announced.
-            let _ = tokio::time::timeout(ms(LOOK_EVERY_MS), acks.changed()).await;
+            let _ = tokio::time::timeout(ms(ACK_POLL_INTERVAL_MS), acks.changed()).await;
         }
     }
 
@@ -365,7 +367,7 @@ impl Environment for SuperNode {
         facts::identify(&Channels::new(self.channels.security().clone()), member).await
     }
 
-    async fn ask_confirmed(
+    async fn request_confirmation(
         &self,
         other: &Member,
         position: u64,

@@ -1,5 +1,5 @@
-//! Removes what has expired: fill leases, sessions, and on the leader the super-nodes that fell
-//! silent. Members without a live super-node are declared down.
+//! Removes expired fill leases and sessions. On the leader, it also declares unresponsive
+//! super-nodes down, and members that have no live super-node.
 
 use std::sync::Arc;
 
@@ -9,9 +9,9 @@ use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::command::Command;
 
 use super::SuperNode;
-use super::environment::Environment;
-use super::index::Record;
-use super::sweep::{Silent, find_silent};
+use super::environment::SuperNodeEnv;
+use super::index::MemberEntry;
+use super::sweep::{SilentSuperNodes, find_silent};
 use crate::membership::Role;
 use crate::{gauge, ms};
 
@@ -20,18 +20,21 @@ const DOWNS_MAX: usize = 256;
 
 /// Removes expired state regularly.
 pub(super) async fn run(node: Arc<SuperNode>) {
-    let mut silent = Silent::default();
+    let mut silent = SilentSuperNodes::default();
     loop {
         tokio::time::sleep(ms(node.timing.sweep_every_ms())).await;
         node.metrics.heads.set(gauge(node.index.heads_estimate()));
         node.metrics.void_slots.set(gauge(node.index.void_slots().len()));
         let downs = find_lost(&*node, &mut silent).into_iter().take(DOWNS_MAX);
-        join_all(downs.map(|down| declare(&node, down))).await;
+        join_all(downs.map(|down| declare_down(&node, down))).await;
     }
 }
 
 /// Removes expired leases and sessions, and returns the members that must be declared down.
-pub(super) fn find_lost(env: &impl Environment, silent: &mut Silent) -> Vec<v1::MemberDown> {
+pub(super) fn find_lost(
+    env: &impl SuperNodeEnv,
+    silent: &mut SilentSuperNodes,
+) -> Vec<v1::MemberDown> {
     let now_ms = env.now_ms();
     let (records, retired) = (env.index().records(), env.index().retired());
     env.leases(|now_ms, leases| leases.sweep(now_ms));
@@ -39,13 +42,13 @@ pub(super) fn find_lost(env: &impl Environment, silent: &mut Silent) -> Vec<v1::
     env.absences(|absences| absences.update(now_ms, &records, &retired));
     let mut lost = find_expired_sessions(env, now_ms);
     if now_ms >= env.timing().trust_ms() {
-        lost.extend(records.iter().filter(|record| is_orphan(env, record)).map(Record::down));
+        lost.extend(records.iter().filter(|record| is_orphan(env, record)).map(MemberEntry::down));
     }
     if env.is_leader() {
         let times = (now_ms, env.timing().lease_ms());
-        lost.extend(find_silent(silent, times, env.me(), &records, |id| env.is_heard(id)));
+        lost.extend(find_silent(silent, times, env.me(), &records, |id| env.is_responsive(id)));
     } else {
-        *silent = Silent::default();
+        *silent = SilentSuperNodes::default();
     }
     lost.sort_by_key(|down| (down.node_id, down.session_id));
     lost.dedup();
@@ -53,25 +56,26 @@ pub(super) fn find_lost(env: &impl Environment, silent: &mut Silent) -> Vec<v1::
 }
 
 /// Returns the members of expired sessions that have no other session.
-fn find_expired_sessions(env: &impl Environment, now_ms: u64) -> Vec<v1::MemberDown> {
+fn find_expired_sessions(env: &impl SuperNodeEnv, now_ms: u64) -> Vec<v1::MemberDown> {
     let mut lost = Vec::new();
-    for (node, session_id) in env.ledger(|ledger| ledger.lost(now_ms)) {
+    for (node, session_id) in env.ledger(|ledger| ledger.expired_sessions(now_ms)) {
         let record = env.index().record(node);
         match record.filter(|r| r.member.up && r.session_id == session_id) {
             Some(record) => lost.push(record.down()),
-            None => env.ledger(|ledger| ledger.settled(session_id)),
+            None => env.ledger(|ledger| ledger.release(session_id)),
         }
     }
     lost
 }
 
-/// Whether an earlier life of this super-node vouched for the member, which did not return since.
-fn is_orphan(env: &impl Environment, record: &Record) -> bool {
+/// Whether the member had its session with an earlier process of this super-node and has not
+/// reconnected since.
+fn is_orphan(env: &impl SuperNodeEnv, record: &MemberEntry) -> bool {
     let ours = record.member.role == Role::Node && record.super_node == env.me();
-    record.member.up && ours && !env.ledger(|ledger| ledger.knows(record.session_id))
+    record.member.up && ours && !env.ledger(|ledger| ledger.contains(record.session_id))
 }
 
-async fn declare(node: &SuperNode, down: v1::MemberDown) {
+async fn declare_down(node: &SuperNode, down: v1::MemberDown) {
     match node.submit(Command::MemberDown(down)).await {
         Ok(outcome) if !outcome.reply.refused => {
             tracing::info!(node = %NodeId(down.node_id), "a member's lease ran out");

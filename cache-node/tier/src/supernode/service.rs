@@ -1,9 +1,9 @@
-//! The index service: checks every request against the limits, and that the caller is the node for
-//! which it speaks. The modules do the rest.
+//! The index service: validates every request against the limits, checks that the caller is the
+//! node that it claims to be, and delegates to the other modules.
 //!
 //! The service exists from the start of the process, since listeners need their services before
 //! they listen, but a node may be selected as a super-node later. It refuses calls while no
-//! super-node runs behind it.
+//! super-node is running.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ use shoal_proto::{LeaseId, ObjectId, RpcError};
 use tokio::sync::{mpsc, watch};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::index::{Index, Interest};
+use super::index::{HolderSample, Index};
 use super::raft::{NOT_RUNNING, RaftService};
 use super::{SuperNode, admission, checks, lookup, purge, session, standbys};
-use crate::home::{self, Ask, Claim, Home};
+use crate::home::{self, Home, KeyQuery, LeaseClaim};
 use crate::membership::{Member, Role};
 use crate::rpc::{self, MESSAGE_BYTES_MAX};
 use crate::{clock, ms};
 
-type Running = watch::Receiver<Option<Arc<SuperNode>>>;
+type CurrentSuperNode = watch::Receiver<Option<Arc<SuperNode>>>;
 
 /// Answers nodes and other super-nodes.
 #[derive(Clone)]
-pub struct IndexService(Running);
+pub struct IndexService(CurrentSuperNode);
 
 /// Returns the services of the super-node that runs in this process, if there is one; to be added
 /// to the cluster listener.
-pub fn services(node: Running) -> (IndexServer<IndexService>, RaftServer<RaftService>) {
+pub fn services(node: CurrentSuperNode) -> (IndexServer<IndexService>, RaftServer<RaftService>) {
     let running = node.clone();
     let raft = move || running.borrow().as_ref().map(|node| Arc::clone(&node.raft));
     let index = IndexServer::new(IndexService(node))
@@ -41,21 +41,22 @@ pub fn services(node: Running) -> (IndexServer<IndexService>, RaftServer<RaftSer
     (index, RaftService::new(raft))
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+type IndexReply<T> = Result<Response<T>, Status>;
 
 impl IndexService {
     fn node(&self) -> Result<Arc<SuperNode>, RpcError> {
         self.0.borrow().clone().ok_or_else(|| RpcError::retry(NOT_RUNNING))
     }
 
-    /// Returns the super-node, and the caller if that is the member `id`.
-    async fn called_by<T>(
+    /// Returns the super-node and the calling member, after checking that the caller is member
+    /// `id`.
+    async fn authenticate<T>(
         &self,
         request: &Request<T>,
         id: u64,
     ) -> Result<(Arc<SuperNode>, Member), RpcError> {
         let node = self.node()?;
-        let caller = node.caller(request, id).await?;
+        let caller = node.authenticate_caller(request, id).await?;
         Ok((node, caller))
     }
 }
@@ -64,7 +65,7 @@ impl IndexService {
 impl v1::index_server::Index for IndexService {
     type SessionStream = rpc::UnbufferedStream<v1::SessionDown>;
 
-    async fn whois(&self, request: Request<v1::WhoisRequest>) -> Answer<v1::WhoisReply> {
+    async fn whois(&self, request: Request<v1::WhoisRequest>) -> IndexReply<v1::WhoisReply> {
         let node = self.node()?;
         if let Some(info) = &request.get_ref().node {
             rpc::check_caller(node.channels.security(), &request, &info.name)?;
@@ -80,7 +81,7 @@ impl v1::index_server::Index for IndexService {
             removed,
             tier_node_ids: state.voters.union(&state.learners).map(|id| id.0).collect(),
             tier: node.raft.tier().map(Into::into),
-            secret: node.sessions.open(|open| admission::find_secret(open, None)),
+            secret: node.sessions.with_open(|open| admission::find_secret(open, None)),
             time_ms: clock::wall_ms(),
         }))
     }
@@ -88,7 +89,7 @@ impl v1::index_server::Index for IndexService {
     async fn session(
         &self,
         request: Request<Streaming<v1::SessionUp>>,
-    ) -> Answer<Self::SessionStream> {
+    ) -> IndexReply<Self::SessionStream> {
         let node = self.node()?;
         let (metadata, extensions, up) = request.into_parts();
         let caller = Request::from_parts(metadata, extensions, ());
@@ -98,14 +99,14 @@ impl v1::index_server::Index for IndexService {
         Ok(rpc::respond_unbuffered(stream))
     }
 
-    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Answer<v1::AcquireReply> {
-        let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> IndexReply<v1::AcquireReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         let v1::AcquireRequest { fence_position, only_look, .. } = *request.get_ref();
         // The answer must reflect every fence that the caller knows.
         node.raft.wait_applied(fence_position, ms(RPC_DEADLINE_MS / 2)).await?;
-        let ask = Ask::try_from(request.into_inner())?;
-        // What a super-node has that is out of touch may be purged.
-        node.until_in_touch().await?;
+        let ask = KeyQuery::try_from(request.into_inner())?;
+        // A super-node that is out of touch may still list purged objects.
+        node.wait_in_touch().await?;
         let reply = match only_look {
             true => home::peek(&*node, &ask).await?,
             false => home::acquire(&*node, &ask).await?,
@@ -113,11 +114,11 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(reply))
     }
 
-    async fn shadow(&self, request: Request<v1::ShadowRequest>) -> Answer<v1::ShadowReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn shadow(&self, request: Request<v1::ShadowRequest>) -> IndexReply<v1::ShadowReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         let request = request.into_inner();
-        let id = home::lease_id(request.lease_id, request.lease_ms)?;
-        let claim = Claim { key: id_from("key", &request.key)?, id, node: caller.id };
+        let id = home::validate_lease(request.lease_id, request.lease_ms)?;
+        let claim = LeaseClaim { key: id_from("key", &request.key)?, id, node: caller.id };
         let began = Some(request.fence_position).filter(|position| *position > 0);
         node.leases(|now_ms, leases| match request.ended {
             true => leases.end(claim),
@@ -126,12 +127,12 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(v1::ShadowReply {}))
     }
 
-    async fn renew(&self, request: Request<v1::RenewRequest>) -> Answer<v1::RenewReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
-        let mut lost = checks::leases(request.into_inner())?;
+    async fn renew(&self, request: Request<v1::RenewRequest>) -> IndexReply<v1::RenewReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
+        let mut lost = checks::parse_leases(request.into_inner())?;
         node.leases(|now_ms, leases| {
             lost.retain(|(key, lease)| {
-                let claim = Claim { key: *key, id: LeaseId(lease.lease_id), node: caller.id };
+                let claim = LeaseClaim { key: *key, id: LeaseId(lease.lease_id), node: caller.id };
                 !match lease.fence_position {
                     0 => leases.renew(now_ms, claim),
                     began => leases.shadow(now_ms, claim, Some(began)),
@@ -142,11 +143,11 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(v1::RenewReply { lost }))
     }
 
-    async fn publish(&self, request: Request<v1::PublishRequest>) -> Answer<v1::PublishReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn publish(&self, request: Request<v1::PublishRequest>) -> IndexReply<v1::PublishReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         let request = request.into_inner();
-        let (key, head) = checks::head(request.head, request.node_id)?;
-        let lease = Claim { key, id: LeaseId(request.lease_id), node: caller.id };
+        let (key, head) = checks::check_published_head(request.head, request.node_id)?;
+        let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node: caller.id };
         let known = match request.lease_id {
             0 => node.read(move |index| index.head(&key).map_err(RpcError::bug)).await?,
             _ => None,
@@ -154,69 +155,73 @@ impl v1::index_server::Index for IndexService {
         Ok(Response::new(lookup::publish(&*node, lease, known, head).await?))
     }
 
-    async fn release(&self, request: Request<v1::ReleaseRequest>) -> Answer<v1::ReleaseReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn release(&self, request: Request<v1::ReleaseRequest>) -> IndexReply<v1::ReleaseReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         let v1::ReleaseRequest { key, lease_id, pass_ms, .. } = request.into_inner();
-        let claim = Claim { key: id_from("key", &key)?, id: LeaseId(lease_id), node: caller.id };
+        let claim =
+            LeaseClaim { key: id_from("key", &key)?, id: LeaseId(lease_id), node: caller.id };
         node.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms));
         Ok(Response::new(v1::ReleaseReply {}))
     }
 
-    async fn announce(&self, request: Request<v1::AnnounceRequest>) -> Answer<v1::AnnounceReply> {
-        let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
-        let commands = checks::holders(request.into_inner())?;
+    async fn announce(
+        &self,
+        request: Request<v1::AnnounceRequest>,
+    ) -> IndexReply<v1::AnnounceReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
+        let commands = checks::split_announcement(request.into_inner())?;
         let submitted = commands.into_iter().map(|c| node.submit(Command::Holders(c)));
         let outcomes = futures::future::try_join_all(submitted).await?;
         if outcomes.iter().any(|outcome| outcome.reply.refused) {
-            let message = "a change was refused: the node is not a member any more";
+            let message = "a change was refused: the node is no longer a member";
             return Err(RpcError::retry(message).into());
         }
         let position = outcomes.iter().map(|outcome| outcome.position).max().unwrap_or_default();
         Ok(Response::new(v1::AnnounceReply { position }))
     }
 
-    async fn locate(&self, request: Request<v1::LocateRequest>) -> Answer<v1::LocateReply> {
+    async fn locate(&self, request: Request<v1::LocateRequest>) -> IndexReply<v1::LocateReply> {
         let node = self.node()?;
-        node.agrees()?;
+        node.check_not_diverged()?;
         let request = request.into_inner();
         let (is_live, mut reply) = (node.liveness(), v1::LocateReply::default());
         if request.object_refs.is_empty() {
             let object = id_from::<ObjectId>("object_id", &request.object_id)?;
             let find =
-                move |index: &Index| lookup::find_holders(index, &object, Interest::default());
+                move |index: &Index| lookup::find_holders(index, &object, HolderSample::default());
             let holders = node.read(find).await?;
             let live = holders.into_iter().filter(|holder| is_live(holder.member.id));
             reply.holders = live.take(HOLDERS_ANSWERED_MAX).map(v1::Holder::from).collect();
         } else {
-            let objects = checks::objects(&request.object_refs)?;
+            let objects = checks::parse_object_refs(&request.object_refs)?;
             let locate = move |index: &Index| lookup::locate(index, &objects, is_live);
             reply.located = node.read(locate).await?;
         }
         Ok(Response::new(reply))
     }
 
-    async fn join(&self, request: Request<v1::JoinRequest>) -> Answer<v1::JoinReply> {
+    async fn join(&self, request: Request<v1::JoinRequest>) -> IndexReply<v1::JoinReply> {
         let position = self.node()?.admit(request).await?;
         Ok(Response::new(v1::JoinReply { position }))
     }
 
-    async fn purge(&self, request: Request<v1::PurgeRequest>) -> Answer<v1::PurgeReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
-        let fenced = checks::fenced(request.get_ref())?;
-        tracing::debug!(caller = caller.name, soft = fenced.soft, "a purge");
+    async fn purge(&self, request: Request<v1::PurgeRequest>) -> IndexReply<v1::PurgeReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
+        let fenced = checks::parse_purge_matcher(request.get_ref())?;
+        tracing::debug!(caller = caller.name, soft = fenced.soft, "purge requested");
         Ok(Response::new(purge::purge(&*node, &fenced).await?))
     }
 
-    async fn sites(&self, request: Request<v1::SitesRequest>) -> Answer<v1::SiteTable> {
-        let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn sites(&self, request: Request<v1::SitesRequest>) -> IndexReply<v1::SiteTable> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         Ok(Response::new(node.sites().await?))
     }
 
     async fn change_sites(
         &self,
         request: Request<v1::ChangeSitesRequest>,
-    ) -> Answer<v1::ChangeSitesReply> {
-        let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
+    ) -> IndexReply<v1::ChangeSitesReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         let change = request.into_inner().change.unwrap_or_default();
         Ok(Response::new(node.change_sites(change).await?))
     }
@@ -224,17 +229,21 @@ impl v1::index_server::Index for IndexService {
     async fn sites_applied(
         &self,
         request: Request<v1::SitesAppliedRequest>,
-    ) -> Answer<v1::SitesAppliedReply> {
+    ) -> IndexReply<v1::SitesAppliedReply> {
         let (node, request) = (self.node()?, request.into_inner());
         node.raft.wait_applied(request.revision, ms(RPC_DEADLINE_MS)).await?;
         let wait_ms = request.wait_ms.min(SITES_APPLY_MS);
         Ok(Response::new(node.sites_applied_here(request.revision, wait_ms).await))
     }
 
-    async fn standbys(&self, request: Request<v1::StandbysRequest>) -> Answer<v1::StandbysReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn standbys(
+        &self,
+        request: Request<v1::StandbysRequest>,
+    ) -> IndexReply<v1::StandbysReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         if caller.role != Role::Super {
-            let message = format!("{} is no super-node: only the leader asks this", caller.name);
+            let message =
+                format!("{} is not a super-node: only the leader may make this call", caller.name);
             return Err(RpcError::denied(message).into());
         }
         Ok(Response::new(v1::StandbysReply { standbys: standbys::list_reports(&node) }))
@@ -243,20 +252,20 @@ impl v1::index_server::Index for IndexService {
     async fn lease_budget(
         &self,
         request: Request<v1::LeaseBudgetRequest>,
-    ) -> Answer<v1::LeaseBudgetReply> {
-        let (node, caller) = self.called_by(&request, request.get_ref().node_id).await?;
+    ) -> IndexReply<v1::LeaseBudgetReply> {
+        let (node, caller) = self.authenticate(&request, request.get_ref().node_id).await?;
         Ok(Response::new(node.lease_budget(caller.id, request.get_ref()).await?))
     }
 
-    async fn verify(&self, request: Request<v1::VerifyRequest>) -> Answer<v1::VerifyReply> {
-        let (node, _) = self.called_by(&request, request.get_ref().node_id).await?;
+    async fn verify(&self, request: Request<v1::VerifyRequest>) -> IndexReply<v1::VerifyReply> {
+        let (node, _) = self.authenticate(&request, request.get_ref().node_id).await?;
         Ok(Response::new(node.verify().await?))
     }
 
     async fn fences_acked(
         &self,
         request: Request<v1::FencesAckedRequest>,
-    ) -> Answer<v1::FencesAckedReply> {
+    ) -> IndexReply<v1::FencesAckedReply> {
         Ok(Response::new(purge::confirm(&*self.node()?, request.get_ref().position).await?))
     }
 }

@@ -1,5 +1,5 @@
-//! Sessions with members: the hello, the welcome, heartbeats, and what is sent in between. The
-//! ledger decides what is answered.
+//! Serves sessions with members: the hello, the welcome, heartbeats and updates. The ledger decides
+//! which heartbeats are answered.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,40 +13,41 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status, Streaming};
 
-use super::environment::Environment;
-use super::ledger::{Ledger, Opened};
-use super::line::{self, Line, Outbox};
-use super::turns::{SILENT_TURN_MS, Turn};
+use super::environment::SuperNodeEnv;
+use super::ledger::{NewSession, SessionLedger};
+use super::session_gate::{SILENT_PERMIT_MS, SessionPermit};
+use super::session_sender::{self, Outbox, SessionSender};
 use super::{SuperNode, admission, checks, clones};
 use crate::membership::{ClusterView, Role};
 use crate::{clock, gauge, ms, rpc, support};
 
-/// How long the tier may take to agree that a member drains, in milliseconds. The next heartbeat
-/// tries again.
+/// How long the tier may take to commit that a member is draining, in milliseconds. The next
+/// heartbeat tries again.
 const DRAINING_DEADLINE_MS: u64 = 500;
-/// Between two searches for outdated sessions, in milliseconds.
+/// Pause between scans for outdated sessions, in milliseconds.
 const OUTDATED_PAUSE_MS: u64 = 20;
-/// This number of sessions makes that pause a millisecond longer.
+/// That pause grows by one millisecond per this many sessions.
 const SESSIONS_PER_MS: u64 = 20;
-/// With more sessions, a changed view goes to each member with the answer to its next heartbeat. Sent to
-/// all at once, it would delay those answers until members give up, and cost a write of its own.
+/// With more sessions than this, each member gets a changed view with the reply to its next
+/// heartbeat. Sending it to all at once would delay those replies until members give up, and cost
+/// an extra write per member.
 const VIEWS_AT_ONCE_MAX: usize = 1_000;
 /// Most messages that wait to be sent on one session.
 pub(super) const DOWN_QUEUE_MAX: usize = 16;
 
-type Messages = mpsc::Sender<Result<v1::SessionDown, Status>>;
+type DownSender = mpsc::Sender<Result<v1::SessionDown, Status>>;
 
-/// The messages to a member, each sent within a session lease.
-struct Mailbox<'a> {
-    messages: &'a Messages,
+/// Queues messages to a member. A send fails if it blocks for a whole session lease.
+struct ChannelOutbox<'a> {
+    messages: &'a DownSender,
     lease: Duration,
 }
 
-impl Outbox for Mailbox<'_> {
+impl Outbox for ChannelOutbox<'_> {
     async fn send(&self, event: Down) -> Result<(), RpcError> {
         let message = Ok(v1::SessionDown { event: Some(event) });
         let sent = self.messages.send_timeout(message, self.lease).await;
-        sent.map_err(|_| RpcError::retry("the member does not listen"))
+        sent.map_err(|_| RpcError::retry("the member is not reading its session"))
     }
 }
 
@@ -56,7 +57,7 @@ pub(super) struct OpenSession {
     pub(super) node: NodeId,
     /// The revision of the sites that the member has applied.
     pub(super) sites_revision: u64,
-    /// The secret that it has, if it has sent a fingerprint.
+    /// Its secret, if it has sent a fingerprint.
     pub(super) secret: Option<v1::SecretInUse>,
     /// The index has assigned the member to this session.
     pub(super) assigned: bool,
@@ -68,52 +69,52 @@ pub(super) type OpenSessions = BTreeMap<u64, OpenSession>;
 
 /// All sessions, and a channel that reports the members' acknowledgements.
 pub(super) struct Sessions {
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<SessionLedger>,
     open: Mutex<OpenSessions>,
     acks: watch::Sender<()>,
 }
 
 impl Sessions {
-    pub(super) fn new(ledger: Ledger) -> Self {
+    pub(super) fn new(ledger: SessionLedger) -> Self {
         Self { ledger: Mutex::new(ledger), open: Mutex::default(), acks: watch::Sender::default() }
     }
 
     /// Runs `use_ledger` with the ledger.
-    pub(super) fn ledger<T>(&self, use_ledger: impl FnOnce(&mut Ledger) -> T) -> T {
+    pub(super) fn ledger<T>(&self, use_ledger: impl FnOnce(&mut SessionLedger) -> T) -> T {
         use_ledger(&mut self.ledger.lock())
     }
 
     /// Runs `use_open` with the sessions that are being served.
-    pub(super) fn open<T>(&self, use_open: impl FnOnce(&mut OpenSessions) -> T) -> T {
+    pub(super) fn with_open<T>(&self, use_open: impl FnOnce(&mut OpenSessions) -> T) -> T {
         use_open(&mut self.open.lock())
     }
 
-    /// Changes with every acknowledgement.
+    /// Returns a receiver that is notified of every acknowledgement.
     pub(super) fn acks(&self) -> watch::Receiver<()> {
         self.acks.subscribe()
     }
 
     /// Ends every session, so that the members begin new ones elsewhere.
     pub(super) fn end_all(&self) {
-        self.open(|open| open.values().for_each(|session| session.end.cancel()));
+        self.with_open(|open| open.values().for_each(|session| session.end.cancel()));
     }
 
     /// Ends one session, so that its member begins a new one.
     pub(super) fn end(&self, id: u64) {
-        self.open(|open| open.get(&id).into_iter().for_each(|session| session.end.cancel()));
+        self.with_open(|open| open.get(&id).into_iter().for_each(|session| session.end.cancel()));
     }
 
-    fn begin(&self, now_ms: u64, opened: Opened) -> CancellationToken {
+    fn begin(&self, now_ms: u64, opened: NewSession) -> CancellationToken {
         let superseded = self.ledger(|ledger| ledger.open(now_ms, opened));
         superseded.into_iter().for_each(|id| self.end(id));
         let session = OpenSession { node: opened.node, ..OpenSession::default() };
         let end = session.end.clone();
-        self.open(|open| open.insert(opened.session_id, session));
+        self.with_open(|open| open.insert(opened.session_id, session));
         end
     }
 
-    fn sites_acked(&self, id: u64, revision: u64) {
-        self.open(|open| {
+    fn record_sites_ack(&self, id: u64, revision: u64) {
+        self.with_open(|open| {
             if let Some(session) = open.get_mut(&id) {
                 session.sites_revision = session.sites_revision.max(revision);
             }
@@ -127,74 +128,76 @@ pub(super) async fn run(
     node: Arc<SuperNode>,
     caller: Request<()>,
     mut up: Streaming<v1::SessionUp>,
-    down: Messages,
+    down: DownSender,
 ) {
     let served = async {
-        let (opened, hello) = greet(&node, &caller, &mut up).await?;
+        let (opened, hello) = receive_hello(&node, &caller, &mut up).await?;
         let turn = tokio::select! {
-            turn = wait_for_turn(&node, opened, &hello) => turn?,
+            turn = wait_for_permit(&node, opened, &hello) => turn?,
             () = down.closed() => return Ok(()),
         };
         serve(&node, (opened, turn), hello, (&mut up, &down)).await
     };
     if let Err(error) = served.await {
         let refused = error.kind == ErrorKind::Denied;
-        match refused && node.refused.first(error.message.clone(), ()) {
+        match refused && node.refused.is_first(error.message.clone(), ()) {
             true => tracing::warn!(%error, "a member is refused"),
             false if refused => tracing::debug!(%error, "a member is refused again"),
             false if error.kind == ErrorKind::Busy => {
-                tracing::debug!("a member's turn did not come")
+                tracing::debug!("a member timed out waiting to start its session")
             }
             false => tracing::info!(%error, "session ended"),
         }
-        // A caller that is gone, or does not listen, needs no reason.
+        // Best effort: the caller may be gone or not reading.
         let _ = down.try_send(Err(error.into()));
     }
 }
 
-async fn next(up: &mut Streaming<v1::SessionUp>) -> Result<Option<Up>, RpcError> {
+async fn next_event(up: &mut Streaming<v1::SessionUp>) -> Result<Option<Up>, RpcError> {
     let Some(message) = up.message().await? else { return Ok(None) };
     let empty = || RpcError::invalid("an empty message on the session");
     message.event.ok_or_else(empty).map(Some)
 }
 
 /// Receives the hello and checks it.
-async fn greet(
+async fn receive_hello(
     node: &SuperNode,
     caller: &Request<()>,
     up: &mut Streaming<v1::SessionUp>,
-) -> Result<(Opened, v1::Hello), RpcError> {
-    let silent = |_| RpcError::retry("no hello in time");
-    let first = tokio::time::timeout(ms(RPC_DEADLINE_MS), next(up)).await.map_err(silent)??;
+) -> Result<(NewSession, v1::Hello), RpcError> {
+    let timed_out = |_| RpcError::retry("no hello in time");
+    let first =
+        tokio::time::timeout(ms(RPC_DEADLINE_MS), next_event(up)).await.map_err(timed_out)??;
     let Some(Up::Hello(hello)) = first else {
         return Err(RpcError::invalid("a session begins with a hello"));
     };
-    checks::cluster(&node.cluster_id, &hello.cluster_id)?;
-    let info = checks::member(hello.node.clone())?;
+    checks::check_cluster(&node.cluster_id, &hello.cluster_id)?;
+    let info = checks::check_member(hello.node.clone())?;
     rpc::check_caller(node.channels.security(), caller, &info.name)?;
     let id = NodeId(info.node_id);
     let check_tier = || {
         let is_member = node.index.member(id).is_some();
-        let history = admission::History { is_member, sites_revision: node.index.sites_revision() };
+        let history =
+            admission::NodeHistory { is_member, sites_revision: node.index.sites_revision() };
         admission::check_tier(node.raft.tier(), history, &info.name, &hello)
     };
-    // Data that names no tier is judged by the index, which may not be current yet.
+    // Data without a tier id is checked against the index, which may not be current yet.
     if hello.unnamed_since_us == 0 {
         check_tier()?;
     }
     if node.index.member(id).is_some_and(|member| member.up && member.name != info.name) {
-        return Err(refused(&info));
+        return Err(refusal_error(&info));
     }
-    node.until_in_touch().await?;
+    node.wait_in_touch().await?;
     // A super-node that had no tier a moment ago has one now.
     check_tier()?;
     support::check_joining(&info, &hello, || node.index.sites().sites)?;
     clones::check_hello(node, &hello).await?;
-    let opened = Opened {
+    let opened = NewSession {
         session_id: clock::random_u64().map_err(RpcError::bug)?,
         node: id,
         instance: clones::read_instance(&hello),
-        keeps_itself: info.role() == v1::Role::Super,
+        is_super_node: info.role() == v1::Role::Super,
         fence_position: hello.fence_position,
     };
     Ok((opened, hello))
@@ -202,42 +205,42 @@ async fn greet(
 
 /// Waits until the session may begin, and checks what may have changed meanwhile. Super-nodes do not
 /// wait.
-async fn wait_for_turn<'a>(
+async fn wait_for_permit<'a>(
     node: &'a SuperNode,
-    opened: Opened,
+    opened: NewSession,
     hello: &v1::Hello,
-) -> Result<Option<Turn<'a>>, RpcError> {
+) -> Result<Option<SessionPermit<'a>>, RpcError> {
     let knows_members = hello.members_position.is_some_and(|position| position > 0);
     let members = if knows_members { 0 } else { node.view.borrow().members.len() };
     let busy =
-        || RpcError::new(ErrorKind::Busy, "too many members begin a session here: try again");
-    let turn = match opened.keeps_itself {
+        || RpcError::new(ErrorKind::Busy, "too many members are starting sessions here: try again");
+    let permit = match opened.is_super_node {
         true => None,
-        false => Some(node.turns.take(members).await.ok_or_else(busy)?),
+        false => Some(node.session_gate.acquire(members).await.ok_or_else(busy)?),
     };
-    node.until_in_touch().await?;
+    node.wait_in_touch().await?;
     if !node.ledger(|ledger| ledger.has_room()) {
         return Err(RpcError::retry("too many sessions with this super-node"));
     }
     let info = hello.node.clone().unwrap_or_default();
     admission::check_secret(node, &info, &hello.secret_fingerprint).await?;
-    Ok(turn)
+    Ok(permit)
 }
 
-fn refused(info: &v1::NodeInfo) -> RpcError {
+fn refusal_error(info: &v1::NodeInfo) -> RpcError {
     let (id, name) = (NodeId(info.node_id), &info.name);
     RpcError::denied(format!(
-        "node {id} ({name}) is refused: its id is a live member's of another name, or the cluster is \
-         full"
+        "node {id} ({name}) is refused: its id belongs to a live member with another name, or \
+         the cluster is full"
     ))
 }
 
-/// Serves a session until it ends: `Ok` when the member closed it in order.
+/// Serves a session until it ends. Returns `Ok` if the member closed it gracefully.
 async fn serve(
     node: &SuperNode,
-    (opened, turn): (Opened, Option<Turn<'_>>),
+    (opened, permit): (NewSession, Option<SessionPermit<'_>>),
     hello: v1::Hello,
-    (up, down): (&mut Streaming<v1::SessionUp>, &Messages),
+    (up, down): (&mut Streaming<v1::SessionUp>, &DownSender),
 ) -> Result<(), RpcError> {
     let id = opened.session_id;
     let (sites_revision, fingerprint) = (hello.sites_revision, hello.secret_fingerprint.clone());
@@ -245,54 +248,57 @@ async fn serve(
     // The ledger must know the session before the index does, and before fences are read. Then the
     // welcome has every fence that was applied before, and a later purge finds this session.
     let end = node.sessions.begin(node.now_ms(), opened);
-    count(node);
+    update_session_gauge(node);
     let served = async {
-        let announce_all = match opened.keeps_itself {
+        let announce_all = match opened.is_super_node {
             true => check_super_node(node, &info, sites_revision).await?,
             false => {
-                let announce_all = enlist(node, &info, id).await?;
-                node.sessions.open(|open| open.entry(id).or_default().assigned = true);
+                let announce_all = register_or_refuse(node, &info, id).await?;
+                node.sessions.with_open(|open| open.entry(id).or_default().assigned = true);
                 announce_all
             }
         };
         if !fingerprint.is_empty() {
             let since_position = node.index.record(opened.node).map_or(0, |record| record.position);
             let secret = v1::SecretInUse { fingerprint, name: info.name.clone(), since_position };
-            node.sessions.open(|open| open.entry(id).or_default().secret = Some(secret));
+            node.sessions.with_open(|open| open.entry(id).or_default().secret = Some(secret));
         }
         if node.index.sites_revision() == sites_revision {
-            node.sessions.sites_acked(id, sites_revision);
+            node.sessions.record_sites_ack(id, sites_revision);
         }
-        let mailbox = Mailbox { messages: down, lease: ms(node.timing.lease_ms()) };
-        let mut line = Line::new(node, mailbox, opened, &hello);
+        let outbox = ChannelOutbox { messages: down, lease: ms(node.timing.lease_ms()) };
+        let mut sender = SessionSender::new(node, outbox, opened, &hello);
         let views = node.view();
-        line.welcome(announce_all).await?;
-        Session { node, line, info, agreed: true, turn }.keep(up, views, end).await
+        sender.welcome(announce_all).await?;
+        EstablishedSession { node, sender, info, is_committed: true, permit }
+            .run(up, views, end)
+            .await
     };
     let ended = served.await;
-    node.ledger(|ledger| ledger.closed(node.now_ms(), id, ended.is_ok()));
-    node.sessions.open(|open| open.remove(&id));
-    count(node);
+    node.ledger(|ledger| ledger.close(node.now_ms(), id, ended.is_ok()));
+    node.sessions.with_open(|open| open.remove(&id));
+    update_session_gauge(node);
     ended
 }
 
-/// Ends sessions to which the index no longer assigns their members. One task looks after all of
-/// them: with thousands of members, somebody comes or goes all the time.
+/// Ends sessions to which the index no longer assigns their members. One task handles all of them:
+/// with thousands of members, the membership changes constantly.
 pub(super) async fn end_outdated(node: Arc<SuperNode>) {
     let mut index = node.index.changed();
     while index.changed().await.is_ok() {
         index.borrow_and_update();
-        let assigned = node.sessions.open(|open| {
+        let assigned = node.sessions.with_open(|open| {
             let assigned = open.iter().filter(|(_, session)| session.assigned);
             assigned.map(|(id, session)| (*id, session.node)).collect::<Vec<_>>()
         });
-        let outdated = |(id, member): &(u64, NodeId)| !line::is_assigned(&node.index, *member, *id);
+        let outdated =
+            |(id, member): &(u64, NodeId)| !session_sender::is_assigned(&node.index, *member, *id);
         assigned.iter().filter(|it| outdated(it)).for_each(|(id, _)| node.sessions.end(*id));
         tokio::time::sleep(ms(OUTDATED_PAUSE_MS + assigned.len() as u64 / SESSIONS_PER_MS)).await;
     }
 }
 
-fn count(node: &SuperNode) {
+fn update_session_gauge(node: &SuperNode) {
     node.metrics.sessions.set(gauge(node.ledger(|ledger| ledger.open_count())));
 }
 
@@ -313,56 +319,62 @@ async fn check_super_node(
     }
 }
 
-async fn enlist(node: &SuperNode, info: &v1::NodeInfo, session_id: u64) -> Result<bool, RpcError> {
-    line::enlist(node, info, session_id).await?.ok_or_else(|| refused(info))
+async fn register_or_refuse(
+    node: &SuperNode,
+    info: &v1::NodeInfo,
+    session_id: u64,
+) -> Result<bool, RpcError> {
+    session_sender::register_session(node, info, session_id)
+        .await?
+        .ok_or_else(|| refusal_error(info))
 }
 
 /// A session after its welcome.
-struct Session<'a> {
+struct EstablishedSession<'a> {
     node: &'a SuperNode,
-    line: Line<'a, SuperNode, Mailbox<'a>>,
+    sender: SessionSender<'a, SuperNode, ChannelOutbox<'a>>,
     info: v1::NodeInfo,
-    /// The tier has agreed to `info`; otherwise it may also have another one.
-    agreed: bool,
-    /// Its turn to begin, until the member is heard from.
-    turn: Option<Turn<'a>>,
+    /// The tier has committed `info`. If false, the index may hold a different value.
+    is_committed: bool,
+    /// The permit to start a session, held until the member's first message.
+    permit: Option<SessionPermit<'a>>,
 }
 
-impl Session<'_> {
-    async fn keep(
+impl EstablishedSession<'_> {
+    async fn run(
         mut self,
         up: &mut Streaming<v1::SessionUp>,
         mut views: watch::Receiver<ClusterView>,
         end: CancellationToken,
     ) -> Result<(), RpcError> {
-        let mut news = self.node.index.news();
+        let mut updates = self.node.index.watch_broadcast();
         let idle = ms(self.node.timing.lease_ms());
-        let mut heard = clock::monotonic();
+        let mut last_message = clock::monotonic();
         let closed = |why| Err(RpcError::new(ErrorKind::Closed, why));
-        self.line.send_news().await?;
+        self.sender.send_updates().await?;
         loop {
-            let patience = if self.turn.is_some() { idle.min(ms(SILENT_TURN_MS)) } else { idle };
-            let silence = tokio::time::sleep(patience.saturating_sub(clock::since(heard)));
-            let is_one_of_few = self.node.sessions.open(|open| open.len()) <= VIEWS_AT_ONCE_MAX;
+            let timeout = if self.permit.is_some() { idle.min(ms(SILENT_PERMIT_MS)) } else { idle };
+            let silence = tokio::time::sleep(timeout.saturating_sub(clock::since(last_message)));
+            let pushes_views = self.node.sessions.with_open(|open| open.len()) <= VIEWS_AT_ONCE_MAX;
             tokio::select! {
-                event = next(up) => match event? {
+                event = next_event(up) => match event? {
                     None => return Ok(()),
                     Some(event) => {
-                        (heard, self.turn) = (clock::monotonic(), None);
+                        (last_message, self.permit) = (clock::monotonic(), None);
                         self.receive(event).await?;
                         if views.has_changed().unwrap_or_default() {
                             self.send_view(&mut views).await?;
                         }
                     }
                 },
-                () = silence => if self.turn.take().is_none() {
-                    return Err(RpcError::retry("no heartbeat in a lease's time"));
+                () = silence => if self.permit.take().is_none() {
+                    return Err(RpcError::retry("no heartbeat within the session lease"));
                 },
-                Ok(()) = views.changed(), if is_one_of_few => self.send_view(&mut views).await?,
-                Ok(()) = news.changed() => self.line.send_news().await?,
+                Ok(()) = views.changed(), if pushes_views => self.send_view(&mut views).await?,
+                Ok(()) = updates.changed() => self.sender.send_updates().await?,
                 () = end.cancelled() => return closed(
-                    "this session no longer counts, or this super-node is shutting down: begin \
-                     another",
+                    "this session is obsolete, or this super-node is shutting down: open a new \
+                     one",
                 ),
             }
         }
@@ -373,45 +385,46 @@ impl Session<'_> {
         views: &mut watch::Receiver<ClusterView>,
     ) -> Result<(), RpcError> {
         let view = views.borrow_and_update().clone();
-        self.line.send_view(&view).await
+        self.sender.send_view(&view).await
     }
 
     async fn receive(&mut self, event: Up) -> Result<(), RpcError> {
-        let (sessions, id) = (&self.node.sessions, self.line.opened.session_id);
+        let (sessions, id) = (&self.node.sessions, self.sender.opened.session_id);
         match event {
             Up::Hello(_) => return Err(RpcError::invalid("a second hello")),
             Up::FenceAck(ack) => {
-                sessions.ledger(|ledger| ledger.acked(id, ack.position));
+                sessions.ledger(|ledger| ledger.record_ack(id, ack.position));
                 sessions.acks.send_replace(());
             }
-            Up::SitesAck(ack) => sessions.sites_acked(id, ack.revision),
+            Up::SitesAck(ack) => sessions.record_sites_ack(id, ack.revision),
             Up::Heartbeat(beat) => {
                 if let Some(stats) = beat.stats {
-                    self.report(stats).await;
+                    self.record_stats(stats).await;
                 }
-                self.line.answer_heartbeat(beat.sequence).await?;
+                self.sender.answer_heartbeat(beat.sequence).await?;
             }
         }
         Ok(())
     }
 
-    /// Notes the capability of a node that could be a super-node, and whether the member drains.
-    async fn report(&mut self, stats: v1::NodeStats) {
-        let Opened { node, session_id, keeps_itself, .. } = self.line.opened;
+    /// Records the capability of a node that could be a super-node, and whether the member is
+    /// draining.
+    async fn record_stats(&mut self, stats: v1::NodeStats) {
+        let NewSession { node, session_id, is_super_node: keeps_itself, .. } = self.sender.opened;
         if let Some(capability) = stats.capability {
-            self.node.reports.heard(self.node.now_ms(), node, capability);
+            self.node.reports.record(self.node.now_ms(), node, capability);
         }
-        if keeps_itself || self.agreed && stats.draining == self.info.draining {
+        if keeps_itself || self.is_committed && stats.draining == self.info.draining {
             return;
         }
         let info = v1::NodeInfo { draining: stats.draining, ..self.info.clone() };
-        let enlisted = enlist(self.node, &info, session_id);
-        let enlisted = tokio::time::timeout(ms(DRAINING_DEADLINE_MS), enlisted).await;
+        let registered = register_or_refuse(self.node, &info, session_id);
+        let enlisted = tokio::time::timeout(ms(DRAINING_DEADLINE_MS), registered).await;
         let enlisted = enlisted.map_err(RpcError::retry).flatten();
-        self.agreed = enlisted.is_ok();
+        self.is_committed = enlisted.is_ok();
         match enlisted {
             Ok(_) => self.info = info,
-            Err(error) => tracing::debug!(%error, "a member's draining is not agreed on yet"),
+            Err(error) => tracing::debug!(%error, "a member's draining state is not committed yet"),
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Changes the sites: a change creates a new revision of their table, which members receive on
 //! their sessions. The call waits until all reachable members have applied it.
 //!
-//! Each super-node knows what its own members have applied; the others are asked. A member that
-//! does not apply the sites in time is named in the reply. It answers requests by its older sites
-//! until it receives the newest.
+//! Each super-node knows what its own members have applied, and queries the other super-nodes for
+//! the rest. A member that does not apply the sites in time is named in the reply. It serves
+//! requests with its older sites until it receives the newest.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -14,8 +14,8 @@ use shoal_proto::wire::v1::{self, SitesAppliedReply};
 use shoal_proto::{NodeId, RpcError};
 
 use super::SuperNode;
-use super::environment::Environment;
-use super::index::Record;
+use super::environment::SuperNodeEnv;
+use super::index::MemberEntry;
 use super::session::OpenSessions;
 use crate::membership::{Member, Role};
 use crate::rpc::with_deadline;
@@ -65,18 +65,18 @@ impl SuperNode {
             }
             revision = outcome.position;
         }
-        let applied = Some(self.applied_everywhere(revision).await);
+        let applied = Some(self.wait_applied_everywhere(revision).await);
         Ok(v1::ChangeSitesReply { refused: false, revision, applied })
     }
 
-    async fn applied_everywhere(&self, revision: u64) -> SitesAppliedReply {
+    async fn wait_applied_everywhere(&self, revision: u64) -> SitesAppliedReply {
         let records = self.index.records();
         let others = records.iter().map(|record| &record.member);
         let others = others.filter(|m| m.role == Role::Super && m.up && m.id != self.id());
-        let asked = join_all(others.map(|other| self.applied_at(other, revision, &records)));
-        let (mut sum, there) =
-            tokio::join!(self.sites_applied_here(revision, SITES_APPLY_MS), asked);
-        for reply in there {
+        let queries = join_all(others.map(|other| self.query_applied(other, revision, &records)));
+        let (mut sum, remote_replies) =
+            tokio::join!(self.sites_applied_here(revision, SITES_APPLY_MS), queries);
+        for reply in remote_replies {
             sum.applied_on = sum.applied_on.saturating_add(reply.applied_on);
             sum.waiting_for.extend(reply.waiting_for);
         }
@@ -86,19 +86,19 @@ impl SuperNode {
     }
 
     /// Asks another super-node. If it does not answer, its members may not have applied the change.
-    async fn applied_at(
+    async fn query_applied(
         &self,
         other: &Member,
         revision: u64,
-        records: &[Record],
+        records: &[MemberEntry],
     ) -> SitesAppliedReply {
-        let asked = async {
+        let query = async {
             let request = v1::SitesAppliedRequest { revision, wait_ms: SITES_APPLY_MS };
             let deadline = ms(u64::from(SITES_APPLY_MS) + RPC_DEADLINE_MS);
             with_deadline(deadline, self.client(other)?.sites_applied(request)).await
         };
-        asked.await.unwrap_or_else(|error| {
-            tracing::debug!(name = other.name, %error, "a super-node does not answer about sites");
+        query.await.unwrap_or_else(|error| {
+            tracing::debug!(name = other.name, %error, "a super-node did not report which sites its members have applied");
             let theirs = records.iter().filter(|record| record.super_node == other.id);
             let nodes = theirs.map(|r| &r.member).filter(|m| m.up && m.role == Role::Node);
             let waiting_for = nodes.map(|member| member.name.clone()).collect();
@@ -115,8 +115,9 @@ impl SuperNode {
     ) -> SitesAppliedReply {
         let until_ms = self.now_ms() + u64::from(wait_ms);
         let name = |id: &NodeId| self.index.member(*id).map_or_else(|| id.to_string(), |m| m.name);
-        self.after_acks(|| {
-            let (applied_on, waiting) = self.sessions.open(|open| count_applied(open, revision));
+        self.poll_after_acks(|| {
+            let (applied_on, waiting) =
+                self.sessions.with_open(|open| count_applied(open, revision));
             let is_over = waiting.is_empty() || self.now_ms() >= until_ms;
             let waiting_for = waiting.iter().map(name).collect();
             is_over.then_some(SitesAppliedReply { applied_on, waiting_for })
@@ -133,16 +134,16 @@ mod tests {
     #[test]
     fn a_member_is_waited_for_while_it_has_a_session() {
         let mut open = OpenSessions::default();
-        let of = |id| OpenSession { node: NodeId(id), ..OpenSession::default() };
-        open.insert(1, of(11));
-        open.insert(2, of(12));
+        let session = |id| OpenSession { node: NodeId(id), ..OpenSession::default() };
+        open.insert(1, session(11));
+        open.insert(2, session(12));
         assert_eq!(count_applied(&open, 5), (0, [NodeId(11), NodeId(12)].into()));
         open.get_mut(&1).unwrap().sites_revision = 5;
         open.get_mut(&2).unwrap().sites_revision = 4;
         assert_eq!(count_applied(&open, 5), (1, [NodeId(12)].into()));
         assert_eq!(count_applied(&open, 4), (2, [].into()));
-        // Its next session knows more.
-        open.insert(3, OpenSession { sites_revision: 7, ..of(12) });
+        // Member 12 opens a second session, with a newer revision.
+        open.insert(3, OpenSession { sites_revision: 7, ..session(12) });
         assert_eq!(count_applied(&open, 7), (1, [NodeId(11)].into()));
         open.remove(&1);
         open.remove(&3);

@@ -11,7 +11,7 @@ use shoal_proto::limits::{MEMBERS_MAX, RPC_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, RpcError};
 
-use super::environment::Environment;
+use super::environment::SuperNodeEnv;
 use super::{SuperNode, checks};
 use crate::membership::Member;
 use crate::ms;
@@ -20,22 +20,22 @@ use crate::rpc::with_deadline;
 /// After how many leases of silence a node is forgotten.
 const FORGET_LEASES: u64 = 4;
 /// How long a super-node may take to answer, in milliseconds.
-const ASK_DEADLINE_MS: u64 = RPC_DEADLINE_MS / 2;
+const QUERY_DEADLINE_MS: u64 = RPC_DEADLINE_MS / 2;
 
 /// A node's capability, and how long ago it was reported.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Report {
+pub(super) struct CapabilityReport {
     pub(super) capability: v1::Capability,
     pub(super) silent_ms: u64,
 }
 
 /// The capabilities of the nodes with a session here, and when each was reported.
 #[derive(Debug, Default)]
-pub(super) struct Reports(Mutex<HashMap<NodeId, (v1::Capability, u64)>>);
+pub(super) struct CapabilityReports(Mutex<HashMap<NodeId, (v1::Capability, u64)>>);
 
-impl Reports {
+impl CapabilityReports {
     /// Stores the capability from a node's heartbeat.
-    pub(super) fn heard(&self, now_ms: u64, id: NodeId, capability: v1::Capability) {
+    pub(super) fn record(&self, now_ms: u64, id: NodeId, capability: v1::Capability) {
         let mut heard = self.0.lock();
         if heard.len() < MEMBERS_MAX || heard.contains_key(&id) {
             heard.insert(id, (capability, now_ms));
@@ -58,20 +58,23 @@ pub(super) fn list_reports(node: &SuperNode) -> Vec<v1::StandbyReport> {
     node.reports.list(node.now_ms(), FORGET_LEASES * node.timing.lease_ms())
 }
 
-/// Gathers the reports of all super-nodes. If a node has moved from one to another, the newest
-/// counts.
-pub(super) async fn gather(node: &SuperNode, others: &[Member]) -> HashMap<NodeId, Report> {
-    let asked = join_all(others.iter().map(|other| fetch_reports(node, other))).await;
+/// Gathers the reports of all super-nodes. If a node has moved between super-nodes, its newest
+/// report wins.
+pub(super) async fn gather(
+    node: &SuperNode,
+    others: &[Member],
+) -> HashMap<NodeId, CapabilityReport> {
+    let replies = join_all(others.iter().map(|other| fetch_reports(node, other))).await;
     let log = |error: &RpcError| tracing::debug!(%error, "a super-node reports no standbys");
-    let theirs = asked.into_iter().filter_map(|reports| reports.inspect_err(log).ok());
-    let mut all: HashMap<NodeId, Report> = HashMap::new();
+    let theirs = replies.into_iter().filter_map(|reports| reports.inspect_err(log).ok());
+    let mut all: HashMap<NodeId, CapabilityReport> = HashMap::new();
     for report in theirs.chain([list_reports(node)]).flatten() {
         let v1::StandbyReport { node_id, capability: Some(capability), silent_ms } = report else {
             continue;
         };
         let known = all.get(&NodeId(node_id));
         if known.is_none_or(|known| silent_ms < known.silent_ms) {
-            all.insert(NodeId(node_id), Report { capability, silent_ms });
+            all.insert(NodeId(node_id), CapabilityReport { capability, silent_ms });
         }
     }
     all
@@ -83,8 +86,8 @@ async fn fetch_reports(
 ) -> Result<Vec<v1::StandbyReport>, RpcError> {
     let request = v1::StandbysRequest { node_id: node.info.node_id };
     let mut client = node.client(other)?;
-    let reply = with_deadline(ms(ASK_DEADLINE_MS), client.standbys(request)).await?;
-    Ok(checks::standbys(reply)?)
+    let reply = with_deadline(ms(QUERY_DEADLINE_MS), client.standbys(request)).await?;
+    Ok(checks::check_standbys(reply)?)
 }
 
 #[cfg(test)]
@@ -92,14 +95,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_report_counts_until_it_is_old() {
-        let reports = Reports::default();
+    fn newest_report_is_kept_until_it_expires() {
+        let reports = CapabilityReports::default();
         let with = |cores| v1::Capability { cores, ..Default::default() };
-        reports.heard(10, NodeId(1), with(2));
-        reports.heard(20, NodeId(1), with(4));
-        let told = reports.list(50, 100);
-        assert_eq!(told.len(), 1);
-        assert_eq!((told[0].silent_ms, told[0].capability.map(|c| c.cores)), (30, Some(4)));
+        reports.record(10, NodeId(1), with(2));
+        reports.record(20, NodeId(1), with(4));
+        let listed = reports.list(50, 100);
+        assert_eq!(listed.len(), 1);
+        assert_eq!((listed[0].silent_ms, listed[0].capability.map(|c| c.cores)), (30, Some(4)));
         assert!(reports.list(120, 100).is_empty());
     }
 }

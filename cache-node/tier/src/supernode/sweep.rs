@@ -1,32 +1,37 @@
-//! PURE. On the leader: finds super-nodes that fell silent, and the members for which only they
-//! vouched.
+//! PURE. On the leader: finds unresponsive super-nodes, and the members that have their session
+//! with one of them.
 
 use shoal_proto::NodeId;
 use shoal_proto::wire::v1;
 
-use super::index::Record;
+use super::index::MemberEntry;
 use super::since::Since;
 use crate::membership::Role;
 
-/// The silent super-nodes. Another leader forgets them.
-pub(super) type Silent = Since<NodeId>;
+/// The unresponsive super-nodes. A new leader starts with none.
+pub(super) type SilentSuperNodes = Since<NodeId>;
 
-/// Returns the members that must be declared down: silent super-nodes, and their members. `heard`
-/// tells whether a super-node answered lately.
+/// Returns the members that must be declared down: unresponsive super-nodes, and their members.
+/// `is_responsive` reports whether a super-node has responded recently.
 pub(super) fn find_silent(
-    silent: &mut Silent,
+    silent: &mut SilentSuperNodes,
     (now_ms, lease_ms): (u64, u64),
     me: NodeId,
-    records: &[Record],
-    heard: impl Fn(NodeId) -> bool,
+    records: &[MemberEntry],
+    is_responsive: impl Fn(NodeId) -> bool,
 ) -> Vec<v1::MemberDown> {
     let up = || records.iter().filter(|record| record.member.up);
-    silent.update(now_ms, up().map(voucher).filter(|id| *id != me && !heard(*id)));
+    silent.update(
+        now_ms,
+        up().map(responsible_super_node).filter(|id| *id != me && !is_responsive(*id)),
+    );
     let gone: Vec<_> = silent.lasting(now_ms, lease_ms).collect();
-    up().filter(|record| gone.contains(&&voucher(record))).map(Record::down).collect()
+    up().filter(|record| gone.contains(&&responsible_super_node(record)))
+        .map(MemberEntry::down)
+        .collect()
 }
 
-fn voucher(record: &Record) -> NodeId {
+fn responsible_super_node(record: &MemberEntry) -> NodeId {
     if record.member.role == Role::Super { record.member.id } else { record.super_node }
 }
 
@@ -35,9 +40,9 @@ mod tests {
     use super::*;
     use crate::membership::Member;
 
-    fn record(id: u64, role: Role, super_node: u64) -> Record {
+    fn record(id: u64, role: Role, super_node: u64) -> MemberEntry {
         let member = Member { role, ..Member::node(NodeId(id), format!("n{id}")) };
-        Record {
+        MemberEntry {
             member: member.into(),
             session_id: id + 100,
             super_node: NodeId(super_node),
@@ -58,7 +63,7 @@ mod tests {
             record(8, Role::Node, 2),
             record(9, Role::Node, 3),
         ];
-        let mut sweep = Silent::default();
+        let mut sweep = SilentSuperNodes::default();
         let me = NodeId(1);
         let silent = |id: NodeId| id == me;
         assert!(find_silent(&mut sweep, (0, 6_000), me, &records, silent).is_empty());
@@ -68,12 +73,12 @@ mod tests {
         assert_eq!(ids(&find_silent(&mut sweep, (6_001, 6_000), me, &records, all_but(3))), [9]);
         assert!(
             find_silent(&mut sweep, (6_002, 6_000), me, &records, all_but(2)).is_empty(),
-            "2 was back"
+            "super-node 2 responded in between"
         );
-        sweep = Silent::default();
+        sweep = SilentSuperNodes::default();
         assert!(
             find_silent(&mut sweep, (20_000, 6_000), me, &records, silent).is_empty(),
-            "judged anew"
+            "a new leader restarts the timer"
         );
     }
 }

@@ -1,18 +1,18 @@
-//! Super-nodes over real sockets with mutual TLS, asked by a real client.
+//! Tests of super-nodes over real sockets with mutual TLS, using a real client.
 
 mod agreement;
 mod decoders;
 mod ended;
+mod join_refusals;
 mod keys;
 mod purges;
 mod recovery;
 mod rig;
 mod sessions;
 mod sites;
-mod strangers;
 mod tiers;
 
 use std::time::Duration;
 
-/// For anything that must happen.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for anything that is expected to happen.
+const TIMEOUT: Duration = Duration::from_secs(30);

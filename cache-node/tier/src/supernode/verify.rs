@@ -9,11 +9,11 @@ use shoal_proto::wire::v1::{self, Verdict, command::Command};
 use shoal_proto::{NodeId, RpcError};
 
 use super::SuperNode;
-use super::environment::Environment;
+use super::environment::SuperNodeEnv;
 use super::index::AuditResult;
 use crate::{clock, ms};
 
-/// Between two requests for the result, in milliseconds.
+/// Interval between requests for the result, in milliseconds.
 const POLL_MS: u64 = 100;
 
 impl SuperNode {
@@ -27,8 +27,8 @@ impl SuperNode {
         let until_ms = self.now_ms() + VERIFY_DEADLINE_MS;
         let state = self.raft.state();
         let all = state.voters.iter().chain(&state.learners);
-        let asked = all.map(async |node| (*node, self.fetch_audit(*node, id, until_ms).await));
-        let mut super_nodes = compare(join_all(asked).await);
+        let fetches = all.map(async |node| (*node, self.fetch_audit(*node, id, until_ms).await));
+        let mut super_nodes = compare(join_all(fetches).await);
         for found in &mut super_nodes {
             let member = self.index.member(NodeId(found.node_id));
             found.name = member.map(|member| member.name).unwrap_or_default();
@@ -46,7 +46,7 @@ impl SuperNode {
             let why = match self.raft.fetch_audit(node, id).await {
                 Ok(AuditResult::Audited(found)) => return Ok(found),
                 Ok(AuditResult::Failure(why)) => return Err(why),
-                Ok(AuditResult::Pending(_)) => "it is not through yet".to_owned(),
+                Ok(AuditResult::Pending(_)) => "the audit has not finished yet".to_owned(),
                 Err(error) => error.message,
             };
             if self.now_ms() >= until_ms {
@@ -60,14 +60,14 @@ impl SuperNode {
 /// PURE. Compares the results. The one that more than half of the answering super-nodes share is
 /// right; there may be none.
 fn compare(found: Vec<(NodeId, Result<v1::Audited, String>)>) -> Vec<v1::Verified> {
-    let mut alike: BTreeMap<_, usize> = BTreeMap::new();
+    let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     let digests = |found: &v1::Audited| (found.running_digest.clone(), found.state_digest.clone());
     for found in found.iter().filter_map(|(_, found)| found.as_ref().ok()) {
-        *alike.entry(digests(found)).or_default() += 1;
+        *counts.entry(digests(found)).or_default() += 1;
     }
-    let answered: usize = alike.values().sum();
-    let right = alike.into_iter().find(|(_, count)| 2 * count > answered);
-    let right = right.map(|(digests, _)| digests);
+    let answered: usize = counts.values().sum();
+    let majority = counts.into_iter().find(|(_, count)| 2 * count > answered);
+    let right = majority.map(|(digests, _)| digests);
     let verified = |(node, found): (NodeId, Result<v1::Audited, String>)| {
         let empty = v1::Verified { node_id: node.0, ..Default::default() };
         match found {
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_odd_one_out_is_named() {
+    fn replica_that_differs_from_majority_is_reported() {
         let found = |state| {
             let (running_digest, state_digest) = (vec![1; 32].into(), vec![state; 32].into());
             Ok(v1::Audited { position: 9, running_digest, state_digest, records: 4, took_ms: 2 })

@@ -6,14 +6,15 @@ use std::sync::Arc;
 use shoal_proto::NodeId;
 
 use super::SuperNode;
-use super::environment::Environment;
+use super::environment::SuperNodeEnv;
 use super::raft::TierState;
 use crate::membership::{ClusterView, Member, Role};
 use crate::ms;
 
-/// Changes within this time create one view, in milliseconds.
+/// Changes within this window are combined into one view, in milliseconds.
 const GATHER_MS: u64 = 20;
-/// This number of members makes it a millisecond longer, since each change is sent to each member.
+/// The window grows by one millisecond per this many members, since each change is sent to each
+/// member.
 const MEMBERS_PER_MS: u64 = 4;
 
 /// PURE. Creates the view at one position.
@@ -38,7 +39,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     loop {
         let view = node.current_view();
         let members = view.members.len() as u64;
-        node.changes.begin(node.index.members_now());
+        node.changes.reset(node.index.members_snapshot());
         let is_new = node.view.send_if_modified(|current| {
             let is_new = (&current.members, current.leader, current.term)
                 != (&view.members, view.leader, view.term);
@@ -48,7 +49,7 @@ pub(super) async fn run(node: Arc<SuperNode>) {
             is_new
         });
         if is_new {
-            learn(&node, &mut learned);
+            learn_addresses(&node, &mut learned);
         }
         let changed = tokio::select! {
             changed = index.changed() => changed.is_ok(),
@@ -61,9 +62,9 @@ pub(super) async fn run(node: Arc<SuperNode>) {
     }
 }
 
-/// Learns only new addresses of the index: what a super-node has reported itself since then is
-/// newer.
-fn learn(node: &SuperNode, learned: &mut HashMap<NodeId, String>) {
+/// Passes only changed addresses from the index to Raft: an address that a super-node has reported
+/// directly since then is newer.
+fn learn_addresses(node: &SuperNode, learned: &mut HashMap<NodeId, String>) {
     for member in node.super_nodes().iter().filter(|member| member.id != node.id()) {
         let address = member.cluster_address.clone();
         if learned.insert(member.id, address).as_ref() != Some(&member.cluster_address) {

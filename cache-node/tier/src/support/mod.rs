@@ -32,10 +32,10 @@ const AT_ONCE_MAX: usize = 32;
 /// Most members that a message names.
 const NAMED_MAX: usize = 5;
 
-/// Checks that all members that are up can read `sites`. The caller runs `version`, and can.
+/// Checks that all members that are up can read `sites`. Members with the caller's own `version`
+/// are skipped.
 ///
-/// # Errors
-/// `Invalid` when a member cannot, `Retry` when that is unknown.
+/// # Errors `Invalid` when a member cannot, `Retry` when that is unknown.
 pub(crate) async fn check_members(
     channels: &Channels,
     (members, version): (&[Member], &str),
@@ -83,22 +83,23 @@ pub(crate) fn check_joining(
     )))
 }
 
-/// Has one of `members` read the sites; `None` if they are of release 0.1.
+/// Asks one of `members` to check the sites; `None` if they run release 0.1.
 async fn query_any(
     channels: &Channels,
     members: &[Member],
     sites: &[v1::SiteDefinition],
 ) -> Result<Option<v1::CheckSitesReply>, RpcError> {
-    let mut last = RpcError::retry("no member was queried");
+    let mut last_error = RpcError::retry("no member was queried");
     for member in members.iter().take(QUERIED_MAX) {
-        let mut client = FactsClient::new(channels.to(&member.cluster_address, &member.name)?);
+        let mut client =
+            FactsClient::new(channels.channel_to(&member.cluster_address, &member.name)?);
         let request = v1::CheckSitesRequest { sites: sites.to_vec() };
         match call_if_known(member, client.check_sites(request)).await {
             Ok(reply) => return Ok(reply),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Both builds of release 0.1 may report the same version, so each member is queried if they differ
@@ -124,7 +125,7 @@ async fn check_released(
 
 /// Only the last build of release 0.1 reports its tier.
 async fn find_build(channels: Channels, member: Member) -> Result<(Member, Build), RpcError> {
-    let channel = channels.to(&member.cluster_address, &member.name)?;
+    let channel = channels.channel_to(&member.cluster_address, &member.name)?;
     let reports_tier = if member.caches() {
         let mut client = HomeClient::new(channel);
         call_if_known(&member, client.followed(v1::FollowedRequest {})).await?.is_some()
@@ -155,7 +156,7 @@ async fn call_if_known<T>(
     })
 }
 
-/// `members` have the same version.
+/// Builds the error for a setting that `members` cannot read. They must all have the same version.
 fn refuse_setting(setting: &v1::UnreadableSetting, members: &[Member]) -> RpcError {
     let names: Vec<_> = members.iter().take(NAMED_MAX).map(|it| it.name.as_str()).collect();
     let names = match members.len() - names.len() {

@@ -1,15 +1,15 @@
-//! One rate for all connections together.
+//! A rate limit shared by all connections.
 //!
-//! [`TokenBucket`] decides (PURE, `now` is an argument), [`Pacer`] shares it. Bytes are reserved
-//! slice by slice in the order in which connections ask, so that all of them go on evenly and the
-//! total never runs ahead of the rate by more than one slice.
+//! [`TokenBucket`] holds the logic (PURE, `now` is an argument), and [`Pacer`] shares it. Bytes are
+//! reserved slice by slice in request order, so all connections progress evenly and the total never
+//! exceeds the rate by more than one slice.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use shoal_base::clock;
 
-/// The largest slice of a body that is made, counted and paced as one.
+/// The largest slice of a body that is generated, counted and paced as a unit.
 pub const SLICE_MAX_BYTES: usize = 64 << 10;
 /// The smallest slice under a slow rate.
 pub const SLICE_MIN_BYTES: usize = 1 << 10;
@@ -18,7 +18,7 @@ const SLICES_PER_SECOND: u64 = 20;
 
 const _: () = assert!(SLICE_MIN_BYTES <= SLICE_MAX_BYTES);
 
-/// Reservations at a fixed rate: each is told how long to wait.
+/// Grants reservations at a fixed rate, each with the time to wait.
 #[derive(Clone, Debug)]
 pub struct TokenBucket {
     rate_bytes_per_s: u64,
@@ -31,8 +31,8 @@ impl TokenBucket {
         Self { rate_bytes_per_s: rate_bytes_per_s.max(1), free_at: Duration::ZERO }
     }
 
-    /// Reserves `bytes` and returns how long from `now` to wait before sending them. Time that
-    /// went by unused is not saved up.
+    /// Reserves `bytes` and returns how long from `now` to wait before sending them. Idle time
+    /// earns no credit.
     pub fn reserve(&mut self, now: Duration, bytes: usize) -> Duration {
         let start = self.free_at.max(now);
         let nanos = bytes as u128 * 1_000_000_000 / u128::from(self.rate_bytes_per_s);

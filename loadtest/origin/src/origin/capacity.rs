@@ -1,19 +1,20 @@
-//! PURE. An origin with few workers, which sheds load with 429. `/_origin/capacity` sets it.
+//! Simulates an origin with few workers that sheds load with 429 (PURE). `/_origin/capacity`
+//! configures it.
 
 use std::time::Duration;
 
 use crate::{percent::pairs, scenario::WAIT_MAX_MS};
 
-/// What the origin can take. By default it has no limit.
+/// The origin's capacity; unlimited by default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Capacity {
+pub(super) struct OriginCapacity {
     /// Requests beyond this many at a time get 429 with `Retry-After: 1`.
     pub(super) workers: Option<u64>,
     /// How long a worker needs before the response head.
     pub(super) work: Duration,
 }
 
-impl Capacity {
+impl OriginCapacity {
     /// Parses the query of a control call.
     ///
     /// # Errors

@@ -1,33 +1,34 @@
-//! `/echo`: the request's body as it comes, and what the origin saw of its headers.
+//! `/echo`: streams the request's body back, and reports the headers that the origin received.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
 use hyper::body::Incoming;
 
-use super::pages::{METHOD, NO_STORE, Reply, counted};
-use super::stats::Tally;
+use super::pages::{DemoOriginReply, METHOD, NO_STORE, counted};
+use super::stats::RequestTally;
 
-/// Headers that the echo repeats as `X-Seen-<name>`, beside all that start with `x-test`.
-const SEEN: &str = "host via forwarded x-forwarded-for x-forwarded-host x-forwarded-proto x-real-ip \
+/// Headers that are echoed as `X-Seen-<name>`, in addition to all that start with `x-test`.
+const ECHOED_HEADERS: &str = "host via forwarded x-forwarded-for x-forwarded-host x-forwarded-proto x-real-ip \
                     user-agent accept-encoding authorization cookie range if-none-match te";
 
 const TEST_PREFIX: &str = "x-test";
 
 /// Answers any method with the request's own body, streamed.
-pub fn echo(request: Request<Incoming>, tally: Tally) -> Reply {
+pub fn echo(request: Request<Incoming>, tally: RequestTally) -> DemoOriginReply {
     let (head, body) = request.into_parts();
     let mut reply = Response::new(counted(body, tally));
     let method = HeaderValue::from_str(head.method.as_str()).ok().map(|method| (METHOD, method));
     let kind = head.headers.get(header::CONTENT_TYPE).cloned();
     let kind = kind.map(|kind| (header::CONTENT_TYPE, kind));
     let fields = method.into_iter().chain([(header::CACHE_CONTROL, NO_STORE)]).chain(kind);
-    let seen = head.headers.keys().filter_map(|name| seen(&head.headers, name));
+    let seen = head.headers.keys().filter_map(|name| echoed_header(&head.headers, name));
     reply.headers_mut().extend(fields.chain(seen));
     reply
 }
 
-/// What the origin saw of a header, all lines of it as one, as RFC 9110 section 5.3 joins them.
-fn seen(headers: &HeaderMap, name: &HeaderName) -> Option<(HeaderName, HeaderValue)> {
-    let is_known = SEEN.split(' ').any(|seen| seen == name.as_str());
+/// The `X-Seen-` header for `name`, if it is echoed. Multiple lines are joined as in RFC 9110
+/// section 5.3.
+fn echoed_header(headers: &HeaderMap, name: &HeaderName) -> Option<(HeaderName, HeaderValue)> {
+    let is_known = ECHOED_HEADERS.split(' ').any(|seen| seen == name.as_str());
     let is_shown = is_known || name.as_str().starts_with(TEST_PREFIX);
     let lines: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
     let value = HeaderValue::from_bytes(&lines.join(&b", "[..])).ok().filter(|_| is_shown)?;

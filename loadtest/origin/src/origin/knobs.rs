@@ -1,7 +1,7 @@
-//! The query parameters that bend one reply (PURE): parsed once, before anything is sent.
+//! The query parameters that modify one reply (PURE), parsed once before anything is sent.
 //!
-//! A parameter that is not known here is ignored, since it still makes another key at a cache; a
-//! known one with a bad value is refused, since a test that believes in it would test nothing.
+//! Unknown parameters are ignored, because tests use them to vary the cache key. A known parameter
+//! with an invalid value is rejected, because a test that relies on it would silently test nothing.
 
 use std::time::Duration;
 
@@ -10,18 +10,18 @@ use http::{HeaderName, HeaderValue, StatusCode};
 use crate::percent::{decode, pairs};
 use crate::scenario::WAIT_MAX_MS;
 
-/// What the query asks of one reply. Without a query, nothing.
+/// The query's modifications to one reply; none by default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Knobs {
     /// `cc`: Cache-Control; empty for none.
     pub cache_control: Option<HeaderValue>,
-    /// `expires`: seconds from now, in place of Cache-Control.
+    /// `expires`: seconds from now, instead of Cache-Control.
     pub expires_s: Option<i64>,
     /// `age`: an Age header, as written.
     pub age: Option<HeaderValue>,
     /// `vary`: the header that Vary names.
     pub vary: Option<HeaderName>,
-    /// `status`: in place of 200, 206 or 304.
+    /// `status`: instead of 200, 206 or 304.
     pub status: Option<StatusCode>,
     /// `set-cookie=1`
     pub set_cookie: bool,
@@ -29,24 +29,24 @@ pub struct Knobs {
     pub no_validators: bool,
     /// `no-length=1`: chunked.
     pub no_length: bool,
-    /// `cut`: close the connection after so many bytes of body.
+    /// `cut`: close the connection after this many body bytes.
     pub cut_bytes: Option<u64>,
     /// `delay-ms`: wait before the head.
     pub delay: Duration,
-    /// `stall-at`: pause after so many bytes of body.
+    /// `stall-at`: pause after this many body bytes.
     pub stall_at_bytes: Option<u64>,
     /// `stall-ms`: length of that pause.
     pub stall: Duration,
 }
 
-/// Expiry beyond ten years in either direction says nothing more and strains date formats.
+/// Limit of `expires` in either direction: ten years. More tests nothing new and can overflow date
+/// formats.
 const EXPIRES_MAX_S: i64 = 315_360_000;
 
 impl Knobs {
-    /// Reads a query.
+    /// Parses a query.
     ///
-    /// # Errors
-    /// A known parameter with a value that it does not take.
+    /// # Errors When a known parameter has an invalid value.
     pub fn parse(query: &str) -> Result<Self, String> {
         let mut knobs = Self::default();
         for (name, value) in pairs(query) {
@@ -101,7 +101,8 @@ fn expires(value: &str) -> Result<i64, String> {
 }
 
 fn header(value: &str) -> Result<HeaderValue, String> {
-    HeaderValue::from_bytes(&decode(value)).map_err(|_| "no header can hold this text".to_owned())
+    HeaderValue::from_bytes(&decode(value))
+        .map_err(|_| "this is not a valid header value".to_owned())
 }
 
 fn header_name(value: &str) -> Result<HeaderName, String> {

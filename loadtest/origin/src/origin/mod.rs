@@ -1,21 +1,21 @@
-//! A deterministic HTTP/1.1 origin that counts what leaves it.
+//! A deterministic HTTP/1.1 origin that counts the requests and bytes that it serves.
 //!
-//! `select`, `knobs` and `bucket::TokenBucket` decide and are pure; `body`, `object`, `echo` and
-//! `service` execute; this file owns the socket. Invariant: the bytes of a reply depend on seed,
-//! path, version and range only, never on what was asked before; a path without a version has the one
-//! that `versions` was told last.
+//! `select`, `knobs` and `bucket::TokenBucket` are pure decision logic; `body`, `object`, `echo`
+//! and `service` build the replies; this file owns the socket. Invariant: the bytes of a reply
+//! depend only on seed, path, version and range, never on earlier requests. A path without a
+//! version gets the version last set in `versions`.
 
 pub mod body;
 pub mod bucket;
 mod capacity;
 pub mod echo;
+pub mod faults;
 pub mod knobs;
 pub mod object;
 pub mod pages;
 pub mod select;
 pub mod service;
 pub mod stats;
-pub mod trouble;
 pub mod versions;
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
@@ -30,48 +30,47 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use self::{bucket::Pacer, stats::Stats, trouble::Trouble, versions::Versions};
-use crate::{content::Content, scenario::OriginScenario};
+use self::{bucket::Pacer, faults::OriginFaultState, stats::Stats, versions::OriginVersions};
+use crate::{content::ContentGenerator, scenario::OriginScenario};
 
 /// Connections open at once; others wait to be accepted.
 pub const CONNECTIONS_MAX: usize = 4096;
-/// What a connection may hold back before it sends; also the largest head it reads. Small, so
-/// that the counted bytes are close to the sent ones.
+/// A connection's write buffer, which is also the largest request head. It is small so that the
+/// counted bytes are close to the bytes actually sent.
 pub const CONNECTION_BUFFER_MAX_BYTES: usize = 16 << 10;
-/// A connection without a request for so long is closed. Longer than a cache's usual pool keeps
-/// connections, so that it is the cache that closes them.
+/// Idle connections are closed after this time. It is longer than a cache's usual pool timeout, so
+/// that the cache closes first.
 pub const IDLE_TIMEOUT_MS: u64 = 120_000;
-/// How long replies under way may take when the origin stops.
+/// How long replies in progress may take when the origin stops.
 pub const STOP_GRACE_MS: u64 = 5_000;
-/// Pause after a failed accept, such as for want of file descriptors.
+/// Pause after a failed accept, for example when file descriptors run out.
 const ACCEPT_RETRY_MS: u64 = 50;
 
-/// What every request sees.
+/// State shared by all requests.
 #[derive(Debug)]
-pub struct State {
-    content: Content,
+pub struct OriginServerState {
+    content: ContentGenerator,
     stats: Stats,
-    versions: Mutex<Versions>,
+    versions: Mutex<OriginVersions>,
     pacer: Option<Arc<Pacer>>,
     cache_control: HeaderValue,
     latency: Duration,
-    trouble: Mutex<Trouble>,
-    capacity: Mutex<capacity::Capacity>,
+    trouble: Mutex<OriginFaultState>,
+    capacity: Mutex<capacity::OriginCapacity>,
 }
 
-/// An origin that listens; it answers once it is served.
+/// A bound origin. It answers requests once [`Self::serve`] is called.
 #[derive(Debug)]
-pub struct Origin {
+pub struct DemoOriginServer {
     listener: TcpListener,
     address: SocketAddr,
-    state: Arc<State>,
+    state: Arc<OriginServerState>,
 }
 
-impl Origin {
-    /// Listens as the scenario says.
+impl DemoOriginServer {
+    /// Binds the scenario's listen address.
     ///
-    /// # Errors
-    /// When the address is taken or not this machine's.
+    /// # Errors When the address is in use or is not local.
     pub async fn bind(scenario: &OriginScenario) -> io::Result<Self> {
         let address = scenario.listen;
         let failed = |error| {
@@ -83,8 +82,8 @@ impl Origin {
         let address = listener.local_addr().map_err(failed)?;
         let instance = format!("{}-{}", std::process::id(), clock::unix_ms());
         let max_age = HeaderValue::from_str(&format!("public, max-age={}", scenario.max_age_s));
-        let state = State {
-            content: Content::new(scenario.seed),
+        let state = OriginServerState {
+            content: ContentGenerator::new(scenario.seed),
             stats: Stats::new(format!("{instance}-{}", address.port())),
             versions: Mutex::default(),
             pacer: scenario.rate_bytes_per_s.map(|rate| Arc::new(Pacer::new(rate))),
@@ -96,18 +95,19 @@ impl Origin {
         Ok(Self { listener, address, state: Arc::new(state) })
     }
 
-    /// Where it listens; never port 0.
+    /// The bound address; the port is never 0.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Serves until `stop`, then lets replies under way finish for [`STOP_GRACE_MS`].
+    /// Serves until `stop`, then gives replies in progress [`STOP_GRACE_MS`] to finish.
     pub async fn serve(self, stop: CancellationToken) {
         let connections = Tasks::new();
         let graceful = GracefulShutdown::new();
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        let accept =
-            async || (Arc::clone(&room).acquire_owned().await, self.listener.accept().await);
+        let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let accept = async || {
+            (Arc::clone(&connection_slots).acquire_owned().await, self.listener.accept().await)
+        };
         loop {
             let (permit, accepted) = tokio::select! {
                 () = stop.cancelled() => break,
@@ -117,7 +117,7 @@ impl Origin {
                 tokio::time::sleep(Duration::from_millis(ACCEPT_RETRY_MS)).await;
                 continue;
             };
-            let connection = connection(Arc::clone(&self.state), stream, graceful.watcher());
+            let connection = serve_connection(Arc::clone(&self.state), stream, graceful.watcher());
             connections.spawn_until_stopped("connection", async move {
                 connection.await;
                 drop(permit);
@@ -125,14 +125,14 @@ impl Origin {
         }
         drop(self.listener);
         let grace = Duration::from_millis(STOP_GRACE_MS);
-        // Those that go on after that are cut off.
+        // Connections that are still active after that are aborted.
         drop(tokio::time::timeout(grace, graceful.shutdown()).await);
         connections.shutdown(grace).await;
     }
 }
 
-async fn connection(state: Arc<State>, stream: TcpStream, watcher: Watcher) {
-    // Without it small replies wait for the peer's delayed acknowledgement; not worth an error.
+async fn serve_connection(state: Arc<OriginServerState>, stream: TcpStream, watcher: Watcher) {
+    // Without this, small replies wait for the client's delayed ACK. A failure is harmless.
     drop(stream.set_nodelay(true));
     let service = service_fn(move |request| service::handle(Arc::clone(&state), request));
     let connection = http1::Builder::new()

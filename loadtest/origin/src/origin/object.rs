@@ -1,4 +1,5 @@
-//! Replies with objects: the head from the request, the object and the knobs; the body streams.
+//! Builds replies for objects: the head from the request, the object and the knobs, and a streamed
+//! body.
 
 use std::time::{Duration, SystemTime};
 
@@ -6,12 +7,12 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use shoal_base::clock;
 
-use super::State;
-use super::body::{ObjectBody, Script};
+use super::OriginServerState;
+use super::body::{BodyScript, ObjectBody};
 use super::knobs::Knobs;
-use super::pages::{self, Reply};
-use super::select::{Selection, Validators, select};
-use super::stats::Tally;
+use super::pages::{self, DemoOriginReply};
+use super::select::{ObjectSelection, Validators, select};
+use super::stats::RequestTally;
 use crate::content::ObjectName;
 
 /// Last-Modified of every object without a version: 14 November 2023, 22:13:20 GMT.
@@ -20,53 +21,53 @@ pub const LAST_MODIFIED_UNIX_S: u64 = 1_700_000_000;
 /// Versions have other dates, spread over the year that follows.
 const VERSION_SPREAD_S: u32 = 365 * 24 * 3600;
 
-/// What a request's `Vary` was about.
+/// Echoes the value of the request header that `Vary` names.
 const VARIED_ON: HeaderName = HeaderName::from_static("x-varied-on");
 
-/// The type of all objects.
-const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
+/// The content type of all objects.
+const OCTET_STREAM: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// Answers GET and HEAD of an object.
 pub fn reply(
-    state: &State,
+    state: &OriginServerState,
     object: &ObjectName,
     knobs: &Knobs,
     head: &Parts,
-    tally: Tally,
-) -> Reply {
+    tally: RequestTally,
+) -> DemoOriginReply {
     let size = object.size_bytes();
     let validators = (!knobs.no_validators).then(|| Validators {
         etag: state.content.etag_of(object),
         last_modified: last_modified(object),
     });
     let selection = match knobs.status {
-        Some(_) => Selection::Whole,
+        Some(_) => ObjectSelection::Whole,
         None => select(&head.method, &head.headers, validators.as_ref(), size),
     };
     let (status, range) = match selection {
-        Selection::Whole => (knobs.status.unwrap_or(StatusCode::OK), None),
-        Selection::Part { first, last } => {
+        ObjectSelection::Whole => (knobs.status.unwrap_or(StatusCode::OK), None),
+        ObjectSelection::Part { first, last } => {
             (StatusCode::PARTIAL_CONTENT, Some(format!("bytes {first}-{last}/{size}")))
         }
-        Selection::NotModified => (StatusCode::NOT_MODIFIED, None),
-        Selection::Unsatisfiable => {
+        ObjectSelection::NotModified => (StatusCode::NOT_MODIFIED, None),
+        ObjectSelection::Unsatisfiable => {
             (StatusCode::RANGE_NOT_SATISFIABLE, Some(format!("bytes */{size}")))
         }
     };
     let (first, length) = match selection {
-        Selection::Part { first, last } => (first, last + 1 - first),
+        ObjectSelection::Part { first, last } => (first, last + 1 - first),
         _ => (0, size),
     };
-    if selection == Selection::NotModified {
+    if selection == ObjectSelection::NotModified {
         tally.not_modified();
     }
-    let is_empty = selection == Selection::Unsatisfiable
+    let is_empty = selection == ObjectSelection::Unsatisfiable
         || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
     let mut reply = pages::empty(status);
     let range = range.and_then(|range| HeaderValue::try_from(range).ok());
     let fields = [
         (header::ACCEPT_RANGES, (!is_empty).then_some(HeaderValue::from_static("bytes"))),
-        (header::CONTENT_TYPE, (!is_empty).then_some(BYTES)),
+        (header::CONTENT_TYPE, (!is_empty).then_some(OCTET_STREAM)),
         (header::CONTENT_RANGE, range),
         (header::CONTENT_LENGTH, (!is_empty && !knobs.no_length).then(|| length.into())),
     ];
@@ -75,17 +76,17 @@ pub fn reply(
     reply.headers_mut().extend(fields.filter_map(|(name, value)| Some((name, value?))));
     if !is_empty && head.method != Method::HEAD {
         let stall = knobs.stall_at_bytes.map(|at| (at, knobs.stall));
-        let script = Script { length_bytes: length, cut_bytes: knobs.cut_bytes, stall };
+        let script = BodyScript { length_bytes: length, cut_bytes: knobs.cut_bytes, stall };
         let reader = state.content.open(object, first);
         let pacer = state.pacer.clone();
-        *reply.body_mut() = ObjectBody { reader, script, pacer, tally }.send();
+        *reply.body_mut() = ObjectBody { reader, script, pacer, tally }.into_body();
     }
     reply
 }
 
 /// Headers that a 304 carries as well.
 fn metadata(
-    state: &State,
+    state: &OriginServerState,
     knobs: &Knobs,
     headers: &HeaderMap,
     validators: Option<&Validators>,

@@ -1,9 +1,9 @@
-//! What left the origin, by path.
+//! Counts the origin's requests and bytes, by path.
 //!
-//! Invariant: the totals count every request except those to `/_origin/`; the paths count a subset
-//! of them, and `paths_truncated` says when it is a proper one. Bytes are counted as they are
-//! handed to a connection, slice by slice; a connection takes a new slice only when all but a few
-//! kilobytes of the last one are with the operating system.
+//! Invariant: the totals count every request except those to `/_origin/`. The per-path counts cover
+//! a subset of them, and `paths_truncated` is set when some are missing. Bytes are counted slice by
+//! slice as they are handed to a connection, which takes a new slice only after all but a few
+//! kilobytes of the previous one have reached the kernel.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::{collections::BTreeMap, sync::Arc};
@@ -15,14 +15,14 @@ use serde::{Deserialize, Serialize};
 
 use super::select::is_conditional;
 
-/// Paths counted one by one.
+/// Maximum paths that are counted individually.
 pub const PATHS_MAX: usize = 65_536;
-/// The longest path, with its query, that is counted one by one.
+/// The longest path, including its query, that is counted individually.
 pub const PATH_MAX_BYTES: usize = 1024;
 
-/// Sums, as the stats document shows them.
+/// Counters for one path or for all requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
+pub struct OriginCounters {
     /// Requests of any method.
     pub requests: u64,
     /// Those with If-None-Match or If-Modified-Since.
@@ -38,20 +38,21 @@ pub struct Counts {
 /// The document at `/_origin/stats`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatsDocument {
-    /// Another text after each start of an origin.
+    /// An ID that changes whenever the origin starts.
     pub instance: String,
     /// How often the counts were cleared.
     pub resets: u64,
-    /// True when there were more or longer paths than are counted one by one.
+    /// True if some paths were too many or too long to count individually.
     pub paths_truncated: bool,
     /// By path with its query, as received.
-    pub paths: BTreeMap<String, Counts>,
-    /// Of all requests.
-    pub totals: Counts,
+    pub paths: BTreeMap<String, OriginCounters>,
+    /// The counters for all requests.
+    pub totals: OriginCounters,
     /// Objects that were given another version, by path; see `/_origin/version`.
     #[serde(default)]
     pub versions: BTreeMap<String, u32>,
-    /// Requests by the number of requests that were open when they arrived, themselves included.
+    /// Histogram of concurrency: requests by how many were open when they arrived, themselves
+    /// included.
     #[serde(default)]
     pub concurrency: BTreeMap<u64, u64>,
     /// Requests that got 429 because all workers were busy; see `/_origin/capacity`.
@@ -80,12 +81,12 @@ impl Drop for OpenRequest {
     }
 }
 
-/// Counts for one request, until the counts are cleared.
+/// Records the counts of one request. It has no effect after the counters are reset.
 #[derive(Clone, Debug)]
-pub struct Tally {
+pub struct RequestTally {
     document: Arc<Mutex<StatsDocument>>,
     path: String,
-    /// How often the counts had been cleared when it came.
+    /// The number of resets when the request arrived.
     resets: u64,
     open: Arc<OpenRequest>,
 }
@@ -98,7 +99,7 @@ impl Stats {
     }
 
     /// Counts a request.
-    pub fn begin(&self, path_and_query: &str, headers: &HeaderMap) -> Tally {
+    pub fn begin(&self, path_and_query: &str, headers: &HeaderMap) -> RequestTally {
         let path = path_and_query.to_owned();
         let mut counted = self.document.lock();
         if counted.paths.len() < PATHS_MAX && path.len() <= PATH_MAX_BYTES {
@@ -109,7 +110,8 @@ impl Stats {
         let concurrency = self.open.fetch_add(1, Ordering::Relaxed) + 1;
         *counted.concurrency.entry(concurrency).or_default() += 1;
         let open = Arc::new(OpenRequest { open: self.open.clone(), concurrency });
-        let tally = Tally { document: self.document.clone(), path, resets: counted.resets, open };
+        let tally =
+            RequestTally { document: self.document.clone(), path, resets: counted.resets, open };
         drop(counted);
         tally.add(|counts| {
             counts.requests += 1;
@@ -119,7 +121,7 @@ impl Stats {
         tally
     }
 
-    /// Sets every count to zero. Replies under way no longer count.
+    /// Sets every counter to zero. Replies in progress are no longer counted.
     pub fn reset(&self) {
         let mut document = self.document.lock();
         let (instance, resets) = (document.instance.clone(), document.resets + 1);
@@ -131,13 +133,13 @@ impl Stats {
         self.document.lock().clone()
     }
 
-    /// The sums alone, whose reading costs little.
-    pub fn totals(&self) -> Counts {
+    /// Only the totals, which are cheap to read.
+    pub fn totals(&self) -> OriginCounters {
         self.document.lock().totals
     }
 }
 
-impl Tally {
+impl RequestTally {
     /// Counts body bytes.
     pub fn body_bytes(&self, bytes: usize) {
         self.add(|counts| counts.body_bytes += bytes as u64);
@@ -158,7 +160,7 @@ impl Tally {
         self.add(|counts| counts.not_modified += 1);
     }
 
-    fn add(&self, count: impl Fn(&mut Counts)) {
+    fn add(&self, count: impl Fn(&mut OriginCounters)) {
         let document = &mut *self.document.lock();
         if document.resets == self.resets {
             let of_path = document.paths.get_mut(&self.path);
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_are_bounded_and_the_totals_go_on() {
+    fn per_path_counts_are_bounded_but_totals_keep_counting() {
         let stats = Stats::new("i".into());
         for number in 0..PATHS_MAX + 10 {
             stats.begin(&format!("/{number}"), &HeaderMap::new()).body_bytes(1);
@@ -207,13 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_clears_and_is_told() {
+    fn reset_clears_the_counters_and_is_counted() {
         let stats = Stats::new("i".into());
         let old = stats.begin("/a", &HeaderMap::new());
         stats.reset();
         old.body_bytes(10);
         let document = stats.document();
-        assert_eq!((document.resets, document.totals), (1, Counts::default()));
+        assert_eq!((document.resets, document.totals), (1, OriginCounters::default()));
         assert!(document.paths.is_empty());
     }
 }

@@ -1,35 +1,34 @@
-//! Which objects the origin has given another version (PURE).
+//! The current version of each object that has been changed at the origin (PURE).
 //!
-//! A query's own `version` goes before it. Bounded, and kept through a reset of the counts: caches
-//! know these versions.
+//! A `version` in the request's query takes precedence. The table is bounded, and survives a reset
+//! of the counters because caches still hold these versions.
 
 use std::collections::BTreeMap;
 
 use crate::content::ObjectName;
 use crate::percent::{decode, pairs};
 
-/// Objects that can be given a version.
+/// Maximum objects that can be given a version.
 pub const VERSIONS_MAX: usize = 65_536;
 
 /// The versions by decoded path.
 #[derive(Clone, Debug, Default)]
-pub struct Versions {
+pub struct OriginVersions {
     by_path: BTreeMap<Vec<u8>, u32>,
 }
 
-/// The form of an order.
-const FORM: &str = "write /_origin/version?path=/o/<size>/<name>&version=<number>";
+/// The error message that shows the correct syntax.
+const USAGE: &str = "write /_origin/version?path=/o/<size>/<name>&version=<number>";
 
-impl Versions {
-    /// Takes the order of a query: `path=/o/...&version=N`.
+impl OriginVersions {
+    /// Sets a version from a query: `path=/o/...&version=N`.
     ///
-    /// # Errors
-    /// When it is not of that form, or there is no room.
+    /// # Errors When the query is malformed or the table is full.
     pub fn set(&mut self, query: &str) -> Result<(), String> {
         let value = |name| pairs(query).find(|(key, _)| *key == name).map(|(_, value)| value);
-        let (path, version) = value("path").zip(value("version")).ok_or(FORM)?;
-        let version = version.parse().map_err(|_| FORM)?;
-        let path = String::from_utf8(decode(path)).map_err(|_| FORM)?;
+        let (path, version) = value("path").zip(value("version")).ok_or(USAGE)?;
+        let version = version.parse().map_err(|_| USAGE)?;
+        let path = String::from_utf8(decode(path)).map_err(|_| USAGE)?;
         let path = ObjectName::parse(&path)?.path().to_vec();
         if self.by_path.len() >= VERSIONS_MAX && !self.by_path.contains_key(&path) {
             let what = "objects have versions already; start another origin";
@@ -39,15 +38,15 @@ impl Versions {
         Ok(())
     }
 
-    /// The object in the version that it has now.
-    pub fn now(&self, object: ObjectName) -> ObjectName {
+    /// The object with its current version, unless it already names one.
+    pub fn resolve(&self, object: ObjectName) -> ObjectName {
         match self.by_path.get(object.path()).filter(|_| object.version().is_empty()) {
             Some(version) => object.with_version(*version),
             None => object,
         }
     }
 
-    /// All of them, for people.
+    /// All versions by path, for the stats document.
     pub fn all(&self) -> BTreeMap<String, u32> {
         let text = |path: &[u8]| String::from_utf8_lossy(path).into_owned();
         self.by_path.iter().map(|(path, version)| (text(path), *version)).collect()
@@ -64,24 +63,24 @@ mod tests {
 
     #[test]
     fn an_object_has_the_version_that_it_was_given_last() {
-        let mut versions = Versions::default();
+        let mut versions = OriginVersions::default();
         versions.set("path=/o/10/a&version=1").unwrap();
         versions.set("path=%2Fo%2F10%2F%61&version=2").unwrap();
-        assert_eq!(versions.now(object("/o/10/a")), object("/o/10/a?version=2"));
-        assert_eq!(versions.now(object("/o/10/%61?cc=x")), object("/o/10/a?version=2"));
-        assert_eq!(versions.now(object("/o/10/a?version=9")), object("/o/10/a?version=9"));
-        assert_eq!(versions.now(object("/o/10/b")), object("/o/10/b"));
+        assert_eq!(versions.resolve(object("/o/10/a")), object("/o/10/a?version=2"));
+        assert_eq!(versions.resolve(object("/o/10/%61?cc=x")), object("/o/10/a?version=2"));
+        assert_eq!(versions.resolve(object("/o/10/a?version=9")), object("/o/10/a?version=9"));
+        assert_eq!(versions.resolve(object("/o/10/b")), object("/o/10/b"));
         assert_eq!(versions.all(), BTreeMap::from([("/o/10/a".to_owned(), 2)]));
     }
 
     #[test]
-    fn what_is_no_order_is_refused() {
-        let mut versions = Versions::default();
+    fn malformed_queries_and_excess_objects_are_rejected() {
+        let mut versions = OriginVersions::default();
         for query in ["", "path=/o/10/a", "version=1", "path=/o/10/a&version=-1"] {
-            assert_eq!(versions.set(query), Err(FORM.to_owned()), "{query}");
+            assert_eq!(versions.set(query), Err(USAGE.to_owned()), "{query}");
         }
         let no_object = versions.set("path=/x&version=1").unwrap_err();
-        assert!(no_object.contains("is no object"), "{no_object}");
+        assert!(no_object.contains("is not an object"), "{no_object}");
         for number in 0..VERSIONS_MAX {
             versions.set(&format!("path=/o/1/{number}&version=1")).unwrap();
         }

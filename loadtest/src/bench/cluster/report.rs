@@ -1,4 +1,4 @@
-//! `cluster`: its flags, and its report for people.
+//! The flags and the human-readable report of `cluster`.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,16 +10,16 @@ use shoal_proto::limits::MEMBERS_MAX;
 use tokio_util::sync::CancellationToken;
 
 use super::results::{ClusterResults, IDLE};
-use crate::bench::{Bench, Measured, Report, Results, bar, values};
-use crate::report::sheet::{Section, Sheet};
+use crate::bench::{BenchOutcome, BenchReport, Benchmark, Results, bar, to_json_rows};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::UsageError;
 use crate::scenario::run::DURATION_MAX;
 use crate::scenario::values::{ms, time, whole};
 use crate::units::{show_bytes, show_number};
 
-/// Members that are no simulated nodes: super-nodes, and the real node.
+/// Members reserved for the super-nodes and the real node.
 const OTHERS_MAX: u32 = 10;
-/// Most simulated nodes.
+/// Maximum simulated nodes.
 const NODES_MAX: u32 = MEMBERS_MAX as u32 - OTHERS_MAX;
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,11 +31,11 @@ pub enum ClusterPhase {
     Idle,
     /// Purges, which every node must acknowledge.
     Purges,
-    /// All nodes want the same new object at once.
+    /// All nodes request the same new object at once.
     Rollout,
     /// A super-node restarts.
     SuperNode,
-    /// Every node restarts, so many per second.
+    /// Every node restarts, at --restart-rate.
     Restarts,
 }
 
@@ -53,25 +53,25 @@ pub struct ClusterScenario {
     /// Super-nodes: 1, 3, 5 or 7.
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub super_nodes: u16,
-    /// What is measured beside opening the sessions.
+    /// What is measured besides opening the sessions.
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(default_value = "idle,purges,rollout,super-node,restarts")]
     pub phases: Vec<ClusterPhase>,
-    /// Time for which nothing happens.
+    /// Duration of the idle phase.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time(SECOND..=DURATION_MAX))]
     #[serde(rename = "duration_ms", serialize_with = "ms")]
     #[schemars(with = "u64")]
     pub duration: Duration,
-    /// Purges, one after the other.
+    /// Number of purges, sent one after the other.
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = whole(1..=10_000_u32))]
     pub purges: u32,
-    /// Most nodes that join per second [default: as many as the machine can start].
+    /// Maximum nodes that join per second [default: as many as the machine can start].
     #[arg(long, value_name = "N", value_parser = whole(1..=10_000_u32))]
     pub join_rate: Option<u32>,
     /// Nodes that restart per second.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = whole(1..=1_000_u32))]
     pub restart_rate: u32,
-    /// The program `shoal` [default: beside this one, else on PATH].
+    /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub shoal: Option<PathBuf>,
@@ -91,8 +91,8 @@ impl ClusterScenario {
     }
 }
 
-impl Bench for ClusterScenario {
-    type Found = Results<ClusterResults>;
+impl Benchmark for ClusterScenario {
+    type Measurements = Results<ClusterResults>;
 
     const COLUMNS: &'static str = "nodes,stage,elapsed_ms,cpu_pct,busiest_cpu_pct,rss_bytes,bytes_per_s,\
          client_cpu_pct,node_cpu_pct,node_rss_bytes,times.count,times.p50_us,times.p99_us,times.max_us,\
@@ -108,21 +108,24 @@ impl Bench for ClusterScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<Self::Found>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
         let failed = results.stages.iter().any(|stage| stage.failure.is_some());
-        let targets = results.judge();
+        let targets = results.evaluate_targets();
         let found = Results { results };
-        Ok(Measured { found, targets, interrupted: stop.is_cancelled(), failed })
+        Ok(BenchOutcome { results: found, targets, interrupted: stop.is_cancelled(), failed })
     }
 
-    fn sheet(report: &Report<Self, Self::Found>) -> Sheet<'_> {
-        let (asked, found) = (&report.scenario, &report.found.results);
-        let security = if asked.insecure { "plain text" } else { "mutual TLS" };
+    fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
+        let (scenario, found) = (&report.scenario, &report.found.results);
+        let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let setting =
-            format!("{} super-nodes, {security}; {} cores", asked.super_nodes, report.cores);
-        let mut sheet = report.sheet_of("Clusters by size", setting);
-        sheet.says.extend(found.slope.map(|slope| {
+            format!("{} super-nodes, {security}; {} cores", scenario.super_nodes, report.cores);
+        let mut sheet = report.base_sheet("Clusters by size", setting);
+        sheet.findings.extend(found.slope.map(|slope| {
             format!(
                 "1,000 more nodes cost each super-node {} % of a processor, {} of memory and {}/s.",
                 show_number(slope.cpu_pct),
@@ -140,40 +143,51 @@ impl Bench for ClusterScenario {
             bar("idle", &name, true, it.cpu_pct, format!("{shown} %"))
         });
         let title = "Processor time of a super-node; less is better";
-        sheet.sections.push(Section::bars(title, bars.collect()));
+        sheet.sections.push(ReportSection::bars(title, bars.collect()));
         let columns = "nodes | : stage | time: elapsed_ms | CPU: cpu_pct | busiest: busiest_cpu_pct | \
                        memory: rss_bytes | traffic: bytes_per_s | count: times.count | p50: times.p50_us | \
                        p99: times.p99_us | max: times.max_us | broken | lapses";
-        sheet.sections.push(Section::of("Super-nodes", columns, &found.stages));
+        sheet.sections.push(ReportSection::from_rows("Super-nodes", columns, &found.stages));
         let columns = "nodes | : stage | CPU: node_cpu_pct | memory: node_rss_bytes";
-        sheet.sections.push(Section::of("A real node among them", columns, &found.stages));
+        sheet.sections.push(ReportSection::from_rows(
+            "A real node among them",
+            columns,
+            &found.stages,
+        ));
         let columns =
             "nodes | fetch it: fills | follow: follows | find holders later: haves | failures";
-        sheet.sections.push(Section::of("All want one object", columns, &found.rollouts));
+        sheet.sections.push(ReportSection::from_rows(
+            "All want one object",
+            columns,
+            &found.rollouts,
+        ));
         sheet
     }
 
-    fn lines(found: &Self::Found) -> Vec<Value> {
-        values(&found.results.stages)
+    fn csv_rows(found: &Self::Measurements) -> Vec<Value> {
+        to_json_rows(&found.results.stages)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[test]
-    fn sizes_ascend_up_to_the_largest_cluster() {
-        let asked = flags::<ClusterScenario>("").unwrap();
-        assert_eq!((asked.nodes.as_slice(), asked.phases.len()), (&[1_000, 3_000, 9_990][..], 5));
-        let idle = flags::<ClusterScenario>("--nodes 100 --phases idle").unwrap();
+    fn default_sizes_and_phases_can_be_overridden() {
+        let scenario = parse_flags::<ClusterScenario>("").unwrap();
+        assert_eq!(
+            (scenario.nodes.as_slice(), scenario.phases.len()),
+            (&[1_000, 3_000, 9_990][..], 5)
+        );
+        let idle = parse_flags::<ClusterScenario>("--nodes 100 --phases idle").unwrap();
         assert!(idle.has(ClusterPhase::Idle) && !idle.has(ClusterPhase::Restarts));
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_flag() {
-        refuses::<ClusterScenario>(&[
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<ClusterScenario>(&[
             ("--nodes 0", "--nodes"),
             ("--nodes 20000", "--nodes"),
             ("--nodes 300,100", "--nodes"),

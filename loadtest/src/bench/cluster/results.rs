@@ -1,4 +1,4 @@
-//! What was measured at each size of the cluster, and how it grows (PURE).
+//! The results at each cluster size, and how they scale (PURE).
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -10,55 +10,56 @@ use crate::sample::Times;
 /// One stage at one size.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Stage {
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: u32,
-    /// What happened.
+    /// The name of the stage.
     pub stage: String,
-    /// From its begin to its end.
+    /// Duration of the stage.
     pub elapsed_ms: u64,
-    /// Processor time of a super-node, of one processor; the mean of all.
+    /// Mean CPU usage of the super-nodes, in percent of one processor.
     pub cpu_pct: f64,
-    /// The same of the super-node with most of it.
+    /// CPU usage of the busiest super-node, in percent of one processor.
     pub busiest_cpu_pct: f64,
-    /// Resident memory of the super-node with most of it, at the end.
+    /// The largest resident memory of any super-node at the end of the stage.
     pub rss_bytes: u64,
-    /// Traffic of a super-node in both directions, with TLS, TCP and consensus; the mean of all.
+    /// Mean traffic of the super-nodes in both directions, including TLS, TCP and Raft.
     pub bytes_per_s: f64,
-    /// Processor time of the simulated nodes together, of one processor.
+    /// CPU usage of all simulated nodes together, in percent of one processor.
     pub client_cpu_pct: f64,
-    /// Processor time of one real node, of one processor.
+    /// CPU usage of the real node, in percent of one processor.
     pub node_cpu_pct: f64,
     /// Resident memory of the real node at the end.
     pub node_rss_bytes: u64,
-    /// How long each session took to begin, each purge to reach all nodes, or each request to be answered.
+    /// How long each session took to open, each purge to reach all nodes, or each request to be
+    /// answered.
     pub times: Times,
-    /// Sessions that ended without their node's doing, and attempts that failed.
+    /// Sessions that ended unexpectedly, and failed attempts to open one.
     pub broken: u64,
     /// How often a running node was without a lease.
     pub lapses: u64,
-    /// Why the stage was not completed, or what was wrong; null if nothing was.
+    /// Why the stage failed; null if it succeeded.
     pub failure: Option<String>,
 }
 
-/// All nodes want the same object at once.
+/// The answers when all nodes request the same object at once.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Rollout {
-    /// Nodes.
+    /// Number of nodes.
     pub nodes: u32,
-    /// Nodes that were to fetch the object from its origin.
+    /// Nodes that got the lease to fetch the object from its origin.
     pub fills: u32,
-    /// Nodes that were sent to the one that fetches it.
+    /// Nodes that were directed to the node that fetches the object.
     pub follows: u32,
-    /// Nodes that were sent to holders, once all had the object.
+    /// Nodes that were directed to holders, once all had the object.
     pub haves: u32,
     /// Requests without a useful answer.
     pub failures: u32,
 }
 
-/// What 1,000 more nodes cost each super-node while nothing happens.
+/// What 1,000 more idle nodes cost each super-node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub struct Slope {
-    /// Processor time, of one processor.
+    /// CPU usage, in percent of one processor.
     pub cpu_pct: f64,
     /// Resident memory.
     pub rss_bytes: f64,
@@ -66,7 +67,7 @@ pub struct Slope {
     pub bytes_per_s: f64,
 }
 
-/// Everything.
+/// Results of the cluster benchmark.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct ClusterResults {
     /// All stages, in their order.
@@ -77,13 +78,13 @@ pub struct ClusterResults {
     pub slope: Option<Slope>,
 }
 
-/// The stage in which nothing happens.
+/// The name of the idle stage.
 pub(super) const IDLE: &str = "idle";
-/// The stage in which every node is restarted.
+/// The name of the stage in which every node is restarted.
 pub(super) const RESTARTS: &str = "all nodes restart";
 
 impl ClusterResults {
-    /// Computes the slope from the stages in which nothing happens.
+    /// Computes the slope from the idle stages.
     pub(super) fn find_slope(&self) -> Option<Slope> {
         let idle = || self.stages.iter().filter(|stage| stage.stage == IDLE);
         let (small, large) = (idle().next()?, idle().next_back()?);
@@ -95,8 +96,8 @@ impl ClusterResults {
         })
     }
 
-    /// Compares what must hold at every size.
-    pub(super) fn judge(&self) -> Vec<Target> {
+    /// Evaluates the targets, which must hold at every size.
+    pub(super) fn evaluate_targets(&self) -> Vec<Target> {
         let fills = self.rollouts.iter().map(|rollout| f64::from(rollout.fills));
         let restarts = self.stages.iter().filter(|stage| stage.stage == RESTARTS);
         let lapses = restarts.map(|stage| stage.lapses as f64);
@@ -105,16 +106,15 @@ impl ClusterResults {
             ("nodes that fetch an object from its origin", "", most(&mut { fills }), 1.0),
             ("leases that ran out while all nodes restart", "", most(&mut { lapses }), 0.0),
         ];
-        let judged =
-            figures.map(|(name, unit, value, most)| (name, unit, Lower, value, most, most));
-        judged.map(Target::from).to_vec()
+        let rows = figures.map(|(name, unit, value, most)| (name, unit, Lower, value, most, most));
+        rows.map(Target::from).to_vec()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::Latency;
+    use crate::sample::LatencyHistogram;
 
     fn stage(nodes: u32, stage: &str, cpu_pct: f64) -> Stage {
         Stage {
@@ -128,7 +128,7 @@ mod tests {
             client_cpu_pct: 0.0,
             node_cpu_pct: 0.0,
             node_rss_bytes: 0,
-            times: Times::from(&Latency::default()),
+            times: Times::from(&LatencyHistogram::default()),
             broken: 0,
             lapses: u64::from(nodes / 3_000),
             failure: None,
@@ -148,12 +148,12 @@ mod tests {
     }
 
     #[test]
-    fn the_worst_size_counts() {
+    fn targets_use_the_worst_size() {
         let mut results = ClusterResults::default();
-        assert!(results.judge().iter().all(|target| target.value.is_none()));
+        assert!(results.evaluate_targets().iter().all(|target| target.value.is_none()));
         results.stages = vec![stage(1_000, RESTARTS, 1.0), stage(3_000, RESTARTS, 1.0)];
         results.rollouts = vec![Rollout { fills: 1, ..Rollout::default() }];
-        let met: Vec<bool> = results.judge().iter().map(|target| target.met).collect();
+        let met: Vec<bool> = results.evaluate_targets().iter().map(|target| target.met).collect();
         assert_eq!(met, [true, false]);
     }
 }

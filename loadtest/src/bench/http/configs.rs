@@ -1,24 +1,25 @@
-//! What the others are told (PURE), after their own guides: nginx's on caching, keep-alive, sendfile
-//! and open files, Varnish's defaults with HTTP/2. Nobody writes an access log.
+//! The competitors' configuration files (PURE), following their own guides: nginx's advice on
+//! caching, keep-alive, sendfile and open files, and Varnish's defaults plus HTTP/2. No server
+//! writes an access log.
 //!
-//! `tcp_nopush` stays off, as it is by default: on loopback, where a segment is 64 KiB long, it makes
-//! answers of that length wait for a timer, 40 ms each. Small answers over HTTP/2 wait as long with
-//! `sendfile on`, so that it is off for HTTP/2, where it gains nothing.
+//! `tcp_nopush` keeps its default, off: on loopback, where a segment is 64 KiB, it delays responses
+//! of that size by a 40 ms timer. `sendfile on` delays small HTTP/2 responses by the same amount
+//! and gains nothing there, so it is off for HTTP/2.
 
 use std::{net::SocketAddr, path::Path};
 
 use super::HttpScenario;
 
-/// Least space of a cache, in bytes.
-const ROOM_BYTES_MIN: u64 = 4 << 30;
+/// Minimum size of a cache, in bytes.
+const CACHE_BYTES_MIN: u64 = 4 << 30;
 
 /// The space that each cache gets: enough for all objects. Without a budget, a node on a nearly full disk
 /// would store nothing.
-pub(super) fn room_bytes(scenario: &HttpScenario) -> u64 {
-    ROOM_BYTES_MIN.max(2 * scenario.objects_bytes.iter().sum::<u64>())
+pub(super) fn cache_bytes(scenario: &HttpScenario) -> u64 {
+    CACHE_BYTES_MIN.max(2 * scenario.objects_bytes.iter().sum::<u64>())
 }
 
-/// nginx in front of files.
+/// The configuration of nginx as the origin, serving static files.
 pub(super) fn origin(folder: &Path, listen: SocketAddr) -> String {
     let server = format!(
         "server {{ listen {listen}; root {}; expires 1h; }}",
@@ -27,9 +28,9 @@ pub(super) fn origin(folder: &Path, listen: SocketAddr) -> String {
     nginx(folder, 1, &server)
 }
 
-/// Where the others listen.
+/// The addresses that a server listens on.
 #[derive(Clone, Debug)]
-pub(super) struct Doors {
+pub(super) struct ServerAddresses {
     pub(super) http1: SocketAddr,
     pub(super) http2: SocketAddr,
     pub(super) tls: Option<SocketAddr>,
@@ -38,13 +39,13 @@ pub(super) struct Doors {
 /// nginx as a cache in front of `origin`.
 pub(super) fn cache(
     folder: &Path,
-    doors: &Doors,
+    addresses: &ServerAddresses,
     origin: SocketAddr,
     scenario: &HttpScenario,
 ) -> String {
-    let room = room_bytes(scenario);
+    let max_size = cache_bytes(scenario);
     let at = folder.display();
-    let tls = doors.tls.map_or(String::new(), |tls| {
+    let tls = addresses.tls.map_or(String::new(), |tls| {
         let files = folder.parent().unwrap_or(folder).display();
         format!(
             "listen {tls} ssl http2; ssl_certificate {files}/cert.pem; \
@@ -52,7 +53,7 @@ pub(super) fn cache(
         )
     });
     let server = format!(
-        "proxy_cache_path {at}/cache levels=1:2 keys_zone=all:16m max_size={room} inactive=1d \
+        "proxy_cache_path {at}/cache levels=1:2 keys_zone=all:16m max_size={max_size} inactive=1d \
          use_temp_path=off;\n\
          upstream origin {{ server {origin}; keepalive 64; }}\n\
          proxy_http_version 1.1; proxy_set_header Connection \"\";\n\
@@ -60,15 +61,15 @@ pub(super) fn cache(
          server {{ listen {http1}; location / {{ proxy_pass http://origin; }} }}\n\
          server {{ listen {http2} http2; {tls} sendfile off;\n\
          location / {{ proxy_pass http://origin; }} }}",
-        http1 = doors.http1,
-        http2 = doors.http2,
+        http1 = addresses.http1,
+        http2 = addresses.http2,
     );
     nginx(folder, scenario.server_cores, &server)
 }
 
 fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
     let at = folder.display();
-    let places: String = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"]
+    let temp_paths: String = ["client_body", "proxy", "fastcgi", "scgi", "uwsgi"]
         .iter()
         .map(|name| format!("{name}_temp_path {at}/{name};\n"))
         .collect();
@@ -79,11 +80,11 @@ fn nginx(folder: &Path, workers: usize, servers: &str) -> String {
          access_log off;\nsendfile on;\ntcp_nodelay on;\n\
          keepalive_timeout 1h;\nkeepalive_requests 1000000000;\n\
          open_file_cache max=10000 inactive=1h;\nopen_file_cache_valid 1h;\n\
-         default_type application/octet-stream;\n{places}{servers}\n}}\n"
+         default_type application/octet-stream;\n{temp_paths}{servers}\n}}\n"
     )
 }
 
-/// What Varnish takes for its origin.
+/// The Varnish configuration that names `origin` as its backend.
 pub(super) fn vcl(origin: SocketAddr) -> String {
     format!(
         "vcl 4.1;\nbackend origin {{ .host = \"{}\"; .port = \"{}\"; }}\n",

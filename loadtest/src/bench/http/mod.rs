@@ -1,18 +1,18 @@
-//! The benchmark of a node's edge beside other caches: the same objects, the same clients, the same
-//! origin and the same processors, in one run.
+//! Benchmarks a node's edge against other caches in one run, with the same objects, clients, origin
+//! and CPUs.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `servers` | the processes |
-//! | `configs` | what the others are told |
-//! | `clients`, `parse`, `pace` | the load generators, and what they say |
-//! | `first` | first downloads of a large object |
-//! | `results` | what it came to |
-//! | `targets` | what it is to come to |
+//! | `configs` | the competitors' configuration files |
+//! | `clients`, `parse`, `pace` | the load generators and their output |
+//! | `first_download` | first downloads of a large object |
+//! | `results` | the measured figures |
+//! | `targets` | the performance targets |
 
 mod clients;
 mod configs;
-mod first;
+mod first_download;
 mod pace;
 mod parse;
 mod report;
@@ -26,34 +26,33 @@ use anyhow::{Result, bail};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio_util::sync::CancellationToken;
 
-use super::{connection::Connection, medians, say};
-use crate::rng::Rng;
+use super::{connection::BenchConnection, log_progress, medians};
+use crate::rng::Xoshiro256;
 use clients::LARGE_FROM_BYTES;
 pub use report::{HttpFound, HttpScenario};
 use results::{HttpMisses, HttpResults, Idle, Protocol, Server};
-use servers::{Lab, ServerProcess, fetch};
+use servers::{HttpTestbed, ServerProcess, fetch};
 
-/// Requests for each object before anything is measured: what is hot has been asked for before.
+/// Warm-up requests per object before measuring, so that hot objects are cached.
 const WARM_UPS: u32 = 3;
-/// For memory to come to rest.
-const REST: Duration = Duration::from_millis(1_500);
-/// Length of what is asked for once, in bytes.
+/// Time for memory usage to settle.
+const SETTLE_TIME: Duration = Duration::from_millis(1_500);
+/// Size of the objects used to measure misses, in bytes.
 const MISS_BYTES: usize = 1 << 10;
 /// A small object that shows whether a server answers.
 const PROBE_PATH: &str = "/probe";
 /// Files are written in pieces of this many bytes.
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The path of the hot object of that length.
-fn path_of(object_bytes: u64) -> String {
+/// The path of the hot object with this size.
+fn hot_object_path(object_bytes: u64) -> String {
     format!("/hot-{object_bytes}")
 }
 
-/// Runs everything that `scenario` asks for; all processes are gone when it returns, or when it is
-/// dropped.
+/// Runs all measurements of `scenario`. All child processes have exited when the future completes
+/// or is dropped.
 ///
-/// # Errors
-/// When it cannot begin, or a server fails.
+/// # Errors When setup fails, or a server fails.
 pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<HttpResults> {
     let prefix = format!("shoal-http-{}-", std::process::id());
     let folder = tempfile::Builder::new().prefix(&prefix).tempdir()?;
@@ -62,36 +61,36 @@ pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<
         ended = measure(scenario, folder.path(), &mut results) => ended?,
         () = stop.cancelled() => results.interrupted = true,
     }
-    results.sum_up();
+    results.compute_medians();
     Ok(results)
 }
 
 async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResults) -> Result<()> {
-    raise_limit();
-    let hashes = files(scenario, &folder.join("files"))?;
+    raise_open_files();
+    let hashes = write_files(scenario, &folder.join("files"))?;
     if scenario.tls {
-        certificate(folder)?;
+        write_certificate(folder)?;
     }
     let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
-    let lab = Lab::start(scenario, folder, PROBE_PATH).await?;
+    let lab = HttpTestbed::start(scenario, folder, PROBE_PATH).await?;
     let largest = scenario.objects_bytes.iter().zip(&hashes).max_by_key(|(bytes, _)| **bytes);
     if let Some((bytes, hash)) = largest.filter(|_| scenario.first_download) {
         let mut all = Vec::new();
         for _ in 0..scenario.rounds {
-            all.push(first::round(&lab, *bytes, *hash).await?);
+            all.push(first_download::round(&lab, *bytes, *hash).await?);
         }
         let of_server = |at: usize| medians(all.iter().map(|round| &round[at]));
         results.first_downloads = (0..all[0].len()).filter_map(of_server).collect();
     }
     let mut servers = Vec::new();
     for name in [Server::Shoal].iter().chain(&scenario.against) {
-        say(&format!("{name}: starting"));
-        let mut server = lab.server(*name).await?;
-        results.idle.extend(idle(scenario, &mut server, &path_of(smallest)).await?);
+        log_progress(&format!("{name}: starting"));
+        let mut server = lab.start_server(*name).await?;
+        results.idle.extend(measure_idle(scenario, &mut server, &hot_object_path(smallest)).await?);
         warm(scenario, &mut server, &hashes).await?;
         servers.push(server);
     }
-    misses(scenario, &lab, &servers, &mut results.misses).await?;
+    measure_misses(scenario, &lab, &servers, &mut results.misses).await?;
     let protocols = match scenario.tls {
         true => &[Protocol::Http1, Protocol::Http2, Protocol::Http1Tls, Protocol::Http2Tls][..],
         false => &[Protocol::Http1, Protocol::Http2],
@@ -100,7 +99,7 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
     for round in 1..=scenario.rounds {
         for protocol in protocols {
             for object in &scenario.objects_bytes {
-                say(&format!("round {round}: {protocol}, {object} bytes"));
+                log_progress(&format!("round {round}: {protocol}, {object} bytes"));
                 for server in &servers {
                     let run = lab.load(server, *protocol, *object).await?;
                     results.runs.extend(run);
@@ -108,35 +107,35 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
             }
         }
         let rate = half_of_nginx(results, smallest);
-        // Too few responses of a large object end for percentiles.
+        // Too few responses of a large object complete to give percentiles.
         for server in servers.iter().filter(|_| rate > 0.0 && smallest < LARGE_FROM_BYTES) {
             paced.push(lab.pace(server, smallest, rate).await?);
         }
     }
-    let of =
+    let median_for =
         |server: &ServerProcess| medians(paced.iter().filter(|paced| paced.server == server.name));
-    results.paced = servers.iter().filter_map(of).collect();
+    results.paced = servers.iter().filter_map(median_for).collect();
     Ok(())
 }
 
-/// Half of the highest rate that nginx has come to; Shoal's where nginx is not there.
+/// Half of the highest rate that nginx reached, or that Shoal reached if nginx is not measured.
 fn half_of_nginx(results: &HttpResults, object_bytes: u64) -> f64 {
     let rate = |name| {
-        let of = (name, Protocol::Http1, object_bytes);
+        let wanted = (name, Protocol::Http1, object_bytes);
         let runs = results.runs.iter();
-        let runs = runs.filter(move |run| (run.server, run.protocol, run.object_bytes) == of);
+        let runs = runs.filter(move |run| (run.server, run.protocol, run.object_bytes) == wanted);
         runs.map(|run| run.requests_per_s).reduce(f64::max)
     };
     rate(Server::Nginx).or(rate(Server::Shoal)).unwrap_or_default() / 2.0
 }
 
-/// Writes the origin's files; the hashes of the hot ones, in the scenario's order.
-fn files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
+/// Writes the origin's files, and returns the hashes of the hot objects in the scenario's order.
+fn write_files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
     std::fs::create_dir_all(folder)?;
-    let mut rng = Rng::new(1, 0);
+    let mut rng = Xoshiro256::new(1, 0);
     let mut hashes = Vec::new();
     for object in &scenario.objects_bytes {
-        let mut file = File::create(folder.join(&path_of(*object)[1..]))?;
+        let mut file = File::create(folder.join(&hot_object_path(*object)[1..]))?;
         let mut hasher = blake3::Hasher::new();
         for start in (0..*object).step_by(PIECE_BYTES as usize) {
             let mut piece = vec![0; (object - start).min(PIECE_BYTES) as usize];
@@ -147,7 +146,7 @@ fn files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
             hasher.update(&piece);
             file.write_all(&piece)?;
         }
-        // Otherwise the system writes it while servers are measured.
+        // Otherwise the kernel would write the file back while servers are measured.
         file.sync_all()?;
         hashes.push(hasher.finalize());
     }
@@ -158,14 +157,14 @@ fn files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
     Ok(hashes)
 }
 
-fn certificate(folder: &Path) -> Result<()> {
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
-    std::fs::write(folder.join("cert.pem"), made.cert.pem())?;
-    std::fs::write(folder.join("key.pem"), made.signing_key.serialize_pem())?;
+fn write_certificate(folder: &Path) -> Result<()> {
+    let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    std::fs::write(folder.join("cert.pem"), certified.cert.pem())?;
+    std::fs::write(folder.join("key.pem"), certified.signing_key.serialize_pem())?;
     Ok(())
 }
 
-/// Every hot object has been asked for, and is what the origin has.
+/// Requests every hot object to warm the cache, and verifies its content.
 async fn warm(
     scenario: &HttpScenario,
     server: &mut ServerProcess,
@@ -173,64 +172,64 @@ async fn warm(
 ) -> Result<()> {
     for (object, hash) in scenario.objects_bytes.iter().zip(hashes) {
         for _ in 0..WARM_UPS {
-            if server.answers(&path_of(*object)).await? != *hash {
-                bail!("{} sends other bytes than the origin has", server.name);
+            if server.fetch_hash(&hot_object_path(*object)).await? != *hash {
+                bail!("{} sends bytes that differ from the origin's", server.name);
             }
         }
     }
     Ok(())
 }
 
-/// Memory of a server that has just started, without and with connections that stay.
-async fn idle(
+/// Measures the memory of a freshly started server, before and after opening idle connections.
+async fn measure_idle(
     scenario: &HttpScenario,
     server: &mut ServerProcess,
     path: &str,
 ) -> Result<Option<Idle>> {
-    server.answers(path).await?;
+    server.fetch_hash(path).await?;
     if scenario.idle == 0 {
         return Ok(None);
     }
     let rss_before_bytes = server.usage().rss_bytes;
-    let mut staying = Vec::new();
+    let mut open_connections = Vec::new();
     for _ in 0..scenario.idle {
-        let mut connection = Connection::open(server.doors.http1).await?;
+        let mut connection = BenchConnection::open(server.addresses.http1).await?;
         fetch(&mut connection, path).await?;
-        staying.push(connection);
+        open_connections.push(connection);
     }
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     let (rss_bytes, connections) = (server.usage().rss_bytes, scenario.idle);
     Ok(Some(Idle { server: server.name, connections, rss_before_bytes, rss_bytes }))
 }
 
-/// First bytes of what nobody has asked for, one after the other: from the origin alone, and through
-/// each server. They take turns.
-async fn misses(
+/// Measures the time to first byte of uncached objects, one at a time, alternating between the
+/// origin itself and each server.
+async fn measure_misses(
     scenario: &HttpScenario,
-    lab: &Lab<'_>,
+    lab: &HttpTestbed<'_>,
     servers: &[ServerProcess],
     misses: &mut Vec<HttpMisses>,
 ) -> Result<()> {
-    let mut ways = vec![(None, Connection::open(lab.origin).await?, Vec::new())];
+    let mut targets = vec![(None, BenchConnection::open(lab.origin).await?, Vec::new())];
     for server in servers {
-        let connection = Connection::open(server.doors.http1).await?;
-        ways.push((Some(server.name), connection, Vec::new()));
+        let connection = BenchConnection::open(server.addresses.http1).await?;
+        targets.push((Some(server.name), connection, Vec::new()));
     }
     for miss in 0..scenario.misses {
-        for (_, connection, times) in &mut ways {
+        for (_, connection, times) in &mut targets {
             times.push(fetch(connection, &format!("/miss-{miss}")).await?.0);
         }
     }
-    for (server, _, times) in ways {
+    for (server, _, times) in targets {
         let Some((p50_us, p99_us)) = parse::percentiles(times) else { continue };
         misses.push(HttpMisses { server, p50_us, p99_us });
     }
     Ok(())
 }
 
-/// As many files as this process and its children may have: most systems begin with few.
-fn raise_limit() {
+/// Raises the open-file limit of this process and its children, because the default is usually low.
+fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
-    // Where it cannot be raised, connections fail, which is told.
+    // If this fails, connections fail later, and that is reported.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
 }

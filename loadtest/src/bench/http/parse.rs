@@ -1,4 +1,4 @@
-//! What wrk and h2load say (PURE).
+//! Parses the output of wrk and h2load (PURE).
 
 /// `402.00us`, `1.08ms`, `2.32s`, `1.50m`, in microseconds.
 const MICROS: [(&str, f64); 4] = [("us", 1.0), ("ms", 1e3), ("s", 1e6), ("m", 60e6)];
@@ -7,14 +7,14 @@ const BYTES: [(&str, f64); 5] =
     [("KB", K), ("MB", K * K), ("GB", K * K * K), ("TB", K * K * K * K), ("B", 1.0)];
 const K: f64 = 1024.0;
 
-/// What a client saw.
+/// The summary that a load generator printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Seen {
-    /// Requests answered whole.
+pub(super) struct LoadToolSummary {
+    /// Completed requests.
     pub(super) requests: u64,
     /// Bytes received.
     pub(super) bytes: f64,
-    /// How long it went on, in seconds.
+    /// Duration of the run, in seconds.
     pub(super) elapsed_s: f64,
     /// Requests that went wrong in any way.
     pub(super) failed: u64,
@@ -23,58 +23,59 @@ pub(super) struct Seen {
 }
 
 /// The report of `wrk --latency`.
-pub(super) fn wrk(text: &str) -> Option<Seen> {
-    let mut seen = Seen::default();
+pub(super) fn wrk(text: &str) -> Option<LoadToolSummary> {
+    let mut summary = LoadToolSummary::default();
     for line in text.lines().map(str::trim) {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words[..] {
-            ["50%", time] => seen.p50_us = in_units(time, &MICROS).map(|us| us as u64),
-            ["99%", time] => seen.p99_us = in_units(time, &MICROS).map(|us| us as u64),
+            ["50%", time] => summary.p50_us = in_units(time, &MICROS).map(|us| us as u64),
+            ["99%", time] => summary.p99_us = in_units(time, &MICROS).map(|us| us as u64),
             [requests, "requests", "in", time, bytes, "read"] => {
-                seen.requests = requests.parse().ok()?;
-                seen.elapsed_s = in_units(time.trim_end_matches(','), &MICROS)? / 1e6;
-                seen.bytes = in_units(bytes, &BYTES)?;
+                summary.requests = requests.parse().ok()?;
+                summary.elapsed_s = in_units(time.trim_end_matches(','), &MICROS)? / 1e6;
+                summary.bytes = in_units(bytes, &BYTES)?;
             }
             ["Socket", "errors:", ..] => {
                 let counts = line.split([',', ':']).filter_map(|part| {
                     part.split_whitespace().last().and_then(|count| count.parse::<u64>().ok())
                 });
-                seen.failed += counts.sum::<u64>();
+                summary.failed += counts.sum::<u64>();
             }
-            ["Non-2xx", .., count] => seen.failed += count.parse::<u64>().unwrap_or(1),
+            ["Non-2xx", .., count] => summary.failed += count.parse::<u64>().unwrap_or(1),
             _ => {}
         }
     }
-    if seen.requests == 0 {
-        (seen.p50_us, seen.p99_us) = (None, None);
+    if summary.requests == 0 {
+        (summary.p50_us, summary.p99_us) = (None, None);
     }
-    (seen.elapsed_s > 0.0).then_some(seen)
+    (summary.elapsed_s > 0.0).then_some(summary)
 }
 
-/// The report of `h2load`, without latencies, which [`log`] has.
-pub(super) fn h2load(text: &str) -> Option<Seen> {
-    let mut seen = Seen::default();
+/// The report of `h2load`. Latencies come from [`h2load_log`].
+pub(super) fn h2load(text: &str) -> Option<LoadToolSummary> {
+    let mut summary = LoadToolSummary::default();
     for line in text.lines().map(str::trim) {
         let number_before = |word: &str| {
             let before = line.split(word).next()?.rsplit([' ', ',']).find(|part| !part.is_empty());
             before?.parse::<u64>().ok()
         };
         if let Some(rest) = line.strip_prefix("finished in ") {
-            seen.elapsed_s = in_units(rest.split(',').next()?, &MICROS)? / 1e6;
+            summary.elapsed_s = in_units(rest.split(',').next()?, &MICROS)? / 1e6;
         } else if line.starts_with("requests:") {
-            seen.requests = number_before(" succeeded")?;
-            seen.failed = number_before(" failed")? + number_before(" errored")?;
-            seen.failed += number_before(" timeout")?;
+            summary.requests = number_before(" succeeded")?;
+            summary.failed = number_before(" failed")? + number_before(" errored")?;
+            summary.failed += number_before(" timeout")?;
         } else if line.starts_with("traffic:") {
             let inside = line.split(['(', ')']).nth(1)?;
-            seen.bytes = inside.parse().ok()?;
+            summary.bytes = inside.parse().ok()?;
         }
     }
-    (seen.elapsed_s > 0.0).then_some(seen)
+    (summary.elapsed_s > 0.0).then_some(summary)
 }
 
-/// Percentiles of the log of `h2load`: start, status and microseconds of each request.
-pub(super) fn log(text: &str) -> Option<(u64, u64)> {
+/// Percentiles from the log of `h2load`, which has the start, status and microseconds of each
+/// request.
+pub(super) fn h2load_log(text: &str) -> Option<(u64, u64)> {
     let took = |line: &str| line.split('\t').nth(2)?.trim().parse::<u64>().ok();
     percentiles(text.lines().filter_map(took).collect())
 }
@@ -86,7 +87,7 @@ pub(super) fn percentiles(mut times: Vec<u64>) -> Option<(u64, u64)> {
     if times.is_empty() { None } else { at(50).copied().zip(at(99).copied()) }
 }
 
-/// A number with one of these units, each with its factor.
+/// Parses a number with one of the suffixes in `units`, and multiplies it by that suffix's factor.
 fn in_units(text: &str, units: &[(&str, f64)]) -> Option<f64> {
     let number =
         |(unit, factor): &(&str, f64)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * factor);
@@ -98,30 +99,33 @@ mod tests {
     use super::*;
 
     #[test]
-    fn wrk_is_understood() {
+    fn wrk_output_is_parsed() {
         let text = "Running 3s test @ http://127.0.0.1:1/1k\n  1 threads and 64 connections\n  \
                     Thread Stats   Avg      Stdev     Max   +/- Stdev\n    Latency     0.95ms  \
                     500.00us   9.00ms   80.00%\n  Latency Distribution\n     50%  890.00us\n     \
                     75%    1.11ms\n     90%    1.50ms\n     99%    2.36ms\n  208902 requests in \
                     3.00s, 263.00MB read\n  Socket errors: connect 0, read 1, write 0, timeout 2\n  \
                     Non-2xx or 3xx responses: 4\nRequests/sec:  69634.00\n";
-        let seen = wrk(text).unwrap();
-        assert_eq!((seen.requests, seen.p50_us, seen.p99_us), (208_902, Some(890), Some(2_360)));
-        assert_eq!((seen.failed, seen.elapsed_s), (7, 3.0));
-        assert_eq!(seen.bytes, 263.0 * 1024.0 * 1024.0);
+        let summary = wrk(text).unwrap();
+        assert_eq!(
+            (summary.requests, summary.p50_us, summary.p99_us),
+            (208_902, Some(890), Some(2_360))
+        );
+        assert_eq!((summary.failed, summary.elapsed_s), (7, 3.0));
+        assert_eq!(summary.bytes, 263.0 * 1024.0 * 1024.0);
         assert_eq!(wrk("unable to connect"), None);
     }
 
     #[test]
-    fn h2load_is_understood() {
+    fn h2load_output_is_parsed() {
         let text = "starting benchmark...\n\nfinished in 3.01s, 33333.33 req/s, 40.69MB/s\n\
                     requests: 100000 total, 100064 started, 100000 done, 99990 succeeded, 10 failed, \
                     1 errored, 2 timeout\nstatus codes: 99990 2xx, 0 3xx, 0 4xx, 10 5xx\n\
                     traffic: 122.07MB (128000000) total, 3.05MB (3200000) headers (space savings \
                     90.00%), 97.66MB (102400000) data\n";
-        let seen = h2load(text).unwrap();
-        assert_eq!((seen.requests, seen.failed, seen.bytes), (99_990, 13, 128_000_000.0));
-        assert_eq!(seen.elapsed_s, 3.01);
+        let summary = h2load(text).unwrap();
+        assert_eq!((summary.requests, summary.failed, summary.bytes), (99_990, 13, 128_000_000.0));
+        assert_eq!(summary.elapsed_s, 3.01);
         assert_eq!(h2load(""), None);
     }
 
@@ -129,8 +133,8 @@ mod tests {
     fn percentiles_come_from_every_request() {
         let log_text: String =
             (1..=200).map(|us| format!("1700000000000000\t200\t{us}\n")).collect();
-        assert_eq!(log(&log_text), Some((101, 199)));
-        assert_eq!(log("1\t200\t7\n"), Some((7, 7)));
-        assert_eq!(log(""), None);
+        assert_eq!(h2load_log(&log_text), Some((101, 199)));
+        assert_eq!(h2load_log("1\t200\t7\n"), Some((7, 7)));
+        assert_eq!(h2load_log(""), None);
     }
 }

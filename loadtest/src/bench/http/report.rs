@@ -1,4 +1,4 @@
-//! `http`: its flags, and its report for people.
+//! The flags and the human-readable report of `http`.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,15 +10,15 @@ use shoal_proto::limits::OBJECT_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
 use super::results::{HttpResults, HttpRun, Protocol, Server};
-use crate::bench::{Bench, Measured, Report, bar, values};
+use crate::bench::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
 use crate::report::charts::Bar;
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::UsageError;
 use crate::scenario::run::DURATION_MAX;
 use crate::scenario::values::{ms, size, time, whole};
 use crate::units::{show_bytes, show_duration, show_number};
 
-/// Most objects in one run.
+/// Maximum objects in one run.
 const OBJECTS_MAX: usize = 8;
 
 /// Flags of `http`.
@@ -42,7 +42,7 @@ pub struct HttpScenario {
     #[arg(long = "objects", value_name = "SIZE,SIZE", value_delimiter = ',')]
     #[arg(default_value = "1KiB,64KiB,100MiB", value_parser = size(1..=OBJECT_BYTES_MAX))]
     pub objects_bytes: Vec<u64>,
-    /// Connections at a time.
+    /// Concurrent connections.
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = whole(1..=1_000_u16))]
     pub connections: u16,
     /// Time per server and object; objects of 16 MiB and more get at least 5 s.
@@ -51,7 +51,7 @@ pub struct HttpScenario {
     #[serde(rename = "duration_ms", serialize_with = "ms")]
     #[schemars(with = "u64")]
     pub duration: Duration,
-    /// Repetitions of all measurements; the medians count.
+    /// Repetitions of all measurements; the medians are reported.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = whole(1..=20_u16))]
     pub rounds: u16,
     /// Connections that send one request and then stay open.
@@ -63,7 +63,7 @@ pub struct HttpScenario {
     /// Also measure the first download of the largest object, with and without a copy on a second node.
     #[arg(long)]
     pub first_download: bool,
-    /// The program shoal [default: beside this one, else on PATH].
+    /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub shoal: Option<PathBuf>,
@@ -73,10 +73,10 @@ pub struct HttpScenario {
     pub enforce: bool,
 }
 
-/// What is found.
+/// Results of the HTTP benchmark, with ratios.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct HttpFound {
-    /// Shoal relative to the others, median by median.
+    /// Shoal's medians relative to the competitors' medians.
     pub ratios: Vec<HttpRatio>,
     /// All figures.
     pub results: HttpResults,
@@ -99,12 +99,12 @@ pub struct HttpRatio {
     pub requests_per_core_s: f64,
     /// Bytes per second of processor time.
     pub gb_per_core_s: f64,
-    /// 99th percentile of latency, less is better; null when too few requests ended.
+    /// 99th percentile of latency, less is better; null when too few requests completed.
     pub p99: Option<f64>,
 }
 
-impl Bench for HttpScenario {
-    type Found = HttpFound;
+impl Benchmark for HttpScenario {
+    type Measurements = HttpFound;
 
     const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
          cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes";
@@ -124,35 +124,35 @@ impl Bench for HttpScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<HttpFound>> {
+    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<BenchOutcome<HttpFound>> {
         let results = super::bench(self, stop).await?;
-        let (targets, interrupted) = (super::targets::judge(&results), results.interrupted);
+        let (targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
         let found = HttpFound { ratios: ratios(&results), results };
-        Ok(Measured { found, targets, interrupted, failed: false })
+        Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
     }
 
-    fn sheet(report: &Report<Self, HttpFound>) -> Sheet<'_> {
-        let (asked, found) = (&report.scenario, &report.found);
+    fn sheet(report: &BenchReport<Self, HttpFound>) -> Sheet<'_> {
+        let (scenario, found) = (&report.scenario, &report.found);
         let setting = format!(
             "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
              on the others",
-            asked.connections,
-            show_duration(asked.duration),
-            asked.rounds,
-            asked.server_cores,
+            scenario.connections,
+            show_duration(scenario.duration),
+            scenario.rounds,
+            scenario.server_cores,
             report.cores,
         );
-        let mut sheet = report.sheet_of("A node's edge beside other caches", setting);
-        sheet.says = says(&found.ratios);
+        let mut sheet = report.base_sheet("A node's edge compared with other caches", setting);
+        sheet.findings = summary_sentences(&found.ratios);
         let bars = found.results.medians.iter().map(bar_of).collect();
         let title = "Requests per second of processor time; more is better";
-        sheet.sections.insert(0, Section::bars(title, bars));
+        sheet.sections.insert(0, ReportSection::bars(title, bars));
         sheet.sections.extend(tables(found));
         sheet
     }
 
-    fn lines(found: &HttpFound) -> Vec<Value> {
-        values(&found.results.runs)
+    fn csv_rows(found: &HttpFound) -> Vec<Value> {
+        to_json_rows(&found.results.runs)
     }
 }
 
@@ -162,13 +162,13 @@ fn bar_of(run: &HttpRun) -> Bar {
     bar(&group, &run.server.to_string(), run.server == Server::Shoal, rate, show_number(rate))
 }
 
-/// One sentence per rival, on the first object over HTTP/1.1.
-fn says(ratios: &[HttpRatio]) -> Vec<String> {
+/// One sentence per competitor, about the first object over HTTP/1.1.
+fn summary_sentences(ratios: &[HttpRatio]) -> Vec<String> {
     let is_first = |(at, ratio): &(usize, &HttpRatio)| {
         ratios[..*at].iter().all(|earlier| earlier.against != ratio.against)
     };
     let sentence = |(_, ratio): (usize, &HttpRatio)| {
-        // A very large object is not sent even once in the time of a run.
+        // A very large object may not complete even once during a run.
         let (verb, times, what) = match ratio.requests_per_core_s > 0.0 {
             true => ("answers", ratio.requests_per_core_s, "requests"),
             false => ("sends", ratio.gb_per_core_s, "bytes"),
@@ -183,7 +183,7 @@ fn says(ratios: &[HttpRatio]) -> Vec<String> {
     ratios.iter().enumerate().filter(is_first).map(sentence).collect()
 }
 
-fn tables(found: &HttpFound) -> [Section; 6] {
+fn tables(found: &HttpFound) -> [ReportSection; 6] {
     let HttpFound { ratios, results } = found;
     let run = "server | protocol | object: object_bytes | req/s: requests_per_s | GB/s: gb_per_s | \
          p50: p50_us | p99: p99_us | cores: busy_cores | \
@@ -196,21 +196,26 @@ fn tables(found: &HttpFound) -> [Section; 6] {
         "server | copies | object: object_bytes | rate: bytes_per_s | copied after: copied_ms";
     let idle = "server | connections | memory before: rss_before_bytes | memory: rss_bytes";
     [
-        Section::of("Hot objects", run, &results.medians),
-        Section::of("Shoal relative to others", ratio, ratios),
-        Section::of("At half of nginx's rate", paced, &results.paced),
-        Section::of("First byte of a miss (- is the origin alone)", miss, &results.misses),
-        Section::of("First download", first, &results.first_downloads),
-        Section::of("Idle connections", idle, &results.idle),
+        ReportSection::from_rows("Hot objects", run, &results.medians),
+        ReportSection::from_rows("Shoal relative to others", ratio, ratios),
+        ReportSection::from_rows("At half of nginx's rate", paced, &results.paced),
+        ReportSection::from_rows(
+            "First byte of a miss (- is the origin alone)",
+            miss,
+            &results.misses,
+        ),
+        ReportSection::from_rows("First download", first, &results.first_downloads),
+        ReportSection::from_rows("Idle connections", idle, &results.idle),
     ]
 }
 
 fn ratios(results: &HttpResults) -> Vec<HttpRatio> {
     let others = results.medians.iter().filter(|run| run.server != Server::Shoal);
     let relative = |other: &HttpRun| {
-        let own = results.of(Server::Shoal, other.protocol, other.object_bytes)?;
-        let ratio = |of: fn(&HttpRun) -> f64| of(own) / of(other).max(f64::MIN_POSITIVE);
-        let p99 = own.p99_us.zip(other.p99_us);
+        let shoal = results.median_run(Server::Shoal, other.protocol, other.object_bytes)?;
+        let ratio =
+            |figure: fn(&HttpRun) -> f64| figure(shoal) / figure(other).max(f64::MIN_POSITIVE);
+        let p99 = shoal.p99_us.zip(other.p99_us);
         Some(HttpRatio {
             against: other.server,
             protocol: other.protocol,
@@ -228,20 +233,20 @@ fn ratios(results: &HttpResults) -> Vec<HttpRatio> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[test]
-    fn everybody_and_three_sizes_unless_told_otherwise() {
-        let asked = flags::<HttpScenario>("").unwrap();
-        assert_eq!(asked.against, [Server::Nginx, Server::Varnish]);
-        assert_eq!(asked.objects_bytes, [1 << 10, 64 << 10, 100 << 20]);
-        let one = flags::<HttpScenario>("--against varnish,varnish --objects 5").unwrap();
+    fn defaults_are_all_competitors_and_three_sizes() {
+        let scenario = parse_flags::<HttpScenario>("").unwrap();
+        assert_eq!(scenario.against, [Server::Nginx, Server::Varnish]);
+        assert_eq!(scenario.objects_bytes, [1 << 10, 64 << 10, 100 << 20]);
+        let one = parse_flags::<HttpScenario>("--against varnish,varnish --objects 5").unwrap();
         assert_eq!((one.against, one.objects_bytes), (vec![Server::Varnish], vec![5]));
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_flag() {
-        refuses::<HttpScenario>(&[
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<HttpScenario>(&[
             ("--cores 0", "--cores"),
             ("--connections 0", "--connections"),
             ("--rounds 21", "--rounds"),

@@ -1,4 +1,5 @@
-//! What servers came to (PURE). Names carry units; the report shows them as they are.
+//! The results of the HTTP benchmark (PURE). Field names include their unit, and the report uses
+//! them unchanged.
 
 use clap::ValueEnum;
 use schemars::JsonSchema;
@@ -7,7 +8,7 @@ use strum::Display;
 
 use crate::bench::medians;
 
-/// Who answers.
+/// A server that is measured.
 #[derive(
     Clone,
     Copy,
@@ -34,14 +35,14 @@ pub enum Server {
     Varnish,
 }
 
-/// How clients speak.
+/// The protocol that clients use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Protocol {
-    /// HTTP/1.1, connections kept.
+    /// HTTP/1.1 with keep-alive.
     #[strum(to_string = "HTTP/1.1")]
     Http1,
-    /// HTTP/2 in clear, by prior knowledge.
+    /// HTTP/2 without TLS, with prior knowledge.
     #[strum(to_string = "HTTP/2")]
     Http2,
     /// HTTP/1.1 over TLS.
@@ -52,7 +53,7 @@ pub enum Protocol {
     Http2Tls,
 }
 
-/// One server, asked for one object for a while.
+/// One timed run of requests for one object against one server.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct HttpRun {
     /// The server.
@@ -61,47 +62,47 @@ pub struct HttpRun {
     pub protocol: Protocol,
     /// The object's length.
     pub object_bytes: u64,
-    /// Requests answered whole in a second.
+    /// Completed requests per second.
     pub requests_per_s: f64,
-    /// 10^9 bytes received in a second, heads included.
+    /// 10^9 bytes received per second, heads included.
     pub gb_per_s: f64,
-    /// Half of the requests took no longer, in microseconds; null when hardly any ended.
+    /// Median latency in microseconds; null when too few requests completed.
     pub p50_us: Option<u64>,
-    /// Of a hundred requests, all but one took no longer.
+    /// 99th percentile of the latency.
     pub p99_us: Option<u64>,
     /// Processors that the server kept busy.
     pub busy_cores: f64,
-    /// Its processor time for each request, in microseconds.
+    /// The server's CPU time per request, in microseconds.
     pub cpu_us_per_request: f64,
-    /// Requests for each second of its processor time: what a core can do.
+    /// Requests per second of the server's CPU time: the capacity of one core.
     pub requests_per_core_s: f64,
-    /// 10^9 bytes for each second of its processor time.
+    /// 10^9 bytes per second of the server's CPU time.
     pub gb_per_core_s: f64,
-    /// Its resident memory right after.
+    /// The server's resident memory right after the run.
     pub rss_bytes: u64,
 }
 
-/// A server, asked at half of the highest rate that nginx came to.
+/// A server's latency at half of the highest rate that nginx reached.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Paced {
-    /// Who.
+    /// The server.
     pub server: Server,
-    /// Requests that were answered in a second.
+    /// Completed requests per second.
     pub requests_per_s: f64,
-    /// Half of them took no longer, in microseconds.
+    /// Median latency in microseconds.
     pub p50_us: u64,
-    /// All but one of a hundred took no longer.
+    /// 99th percentile of the latency.
     pub p99_us: u64,
 }
 
-/// How long the first byte of what nobody has takes.
+/// Time to first byte for uncached objects.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct HttpMisses {
     /// The server in front of the origin; null for the origin alone.
     pub server: Option<Server>,
-    /// Half of the first bytes took no longer, in microseconds.
+    /// Median time to first byte, in microseconds.
     pub p50_us: u64,
-    /// All but one of a hundred took no longer.
+    /// 99th percentile of the time to first byte.
     pub p99_us: u64,
 }
 
@@ -120,30 +121,30 @@ pub struct FirstDownload {
     pub copied_ms: Option<u64>,
 }
 
-/// Memory with connections that have nothing to do.
+/// Memory usage with idle connections.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct Idle {
-    /// Who.
+    /// The server.
     pub server: Server,
-    /// Connections that have asked once and stay.
+    /// Connections that sent one request and stay open.
     pub connections: u32,
     /// Resident memory of a server that has just started, in bytes.
     pub rss_before_bytes: u64,
-    /// The same with those connections.
+    /// Resident memory with those connections open, in bytes.
     pub rss_bytes: u64,
 }
 
-/// Everything.
+/// Results of the HTTP benchmark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub struct HttpResults {
-    /// Medians of all rounds, each figure by itself.
+    /// Medians over all rounds, taken separately for each figure.
     pub medians: Vec<HttpRun>,
     /// Every run, in order.
     pub runs: Vec<HttpRun>,
-    /// The smallest object over HTTP/1.1, at half of the highest rate that nginx has come to
-    /// (Shoal, where nginx is not there); medians.
+    /// Median figures for the smallest object over HTTP/1.1, at half of the highest rate that nginx
+    /// reached (or Shoal, if nginx is not measured).
     pub paced: Vec<Paced>,
-    /// First bytes of objects that nobody has.
+    /// Time to first byte for uncached objects.
     pub misses: Vec<HttpMisses>,
     /// With `--first-download`: medians of all rounds.
     pub first_downloads: Vec<FirstDownload>,
@@ -154,18 +155,23 @@ pub struct HttpResults {
 }
 
 impl HttpResults {
-    /// Fills in what follows from the runs.
-    pub fn sum_up(&mut self) {
-        let of = |run: &HttpRun| (run.protocol, run.object_bytes, run.server);
+    /// Computes the medians from the runs.
+    pub fn compute_medians(&mut self) {
+        let key = |run: &HttpRun| (run.protocol, run.object_bytes, run.server);
         let is_first =
-            |(at, run): &(usize, &HttpRun)| !self.runs[..*at].iter().any(|it| of(it) == of(run));
+            |(at, run): &(usize, &HttpRun)| !self.runs[..*at].iter().any(|it| key(it) == key(run));
         let firsts = self.runs.iter().enumerate().filter(is_first);
-        let all = firsts.map(|(_, first)| self.runs.iter().filter(move |it| of(it) == of(first)));
+        let all = firsts.map(|(_, first)| self.runs.iter().filter(move |it| key(it) == key(first)));
         self.medians = all.filter_map(medians).collect();
     }
 
     /// The median run of a server.
-    pub fn of(&self, server: Server, protocol: Protocol, object_bytes: u64) -> Option<&HttpRun> {
+    pub fn median_run(
+        &self,
+        server: Server,
+        protocol: Protocol,
+        object_bytes: u64,
+    ) -> Option<&HttpRun> {
         let of = (protocol, object_bytes, server);
         self.medians.iter().find(|run| (run.protocol, run.object_bytes, run.server) == of)
     }
@@ -176,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn medians_are_of_one_server_and_object_each() {
+    fn medians_are_computed_per_server_and_object() {
         let run = |server, requests_per_s| HttpRun {
             server,
             protocol: Protocol::Http1,
@@ -195,10 +201,11 @@ mod tests {
         let runs = [(shoal, 3.0), (nginx, 50.0), (shoal, 1.0), (shoal, 2.0), (nginx, 70.0)];
         let runs = runs.into_iter().map(|(server, rate)| run(server, rate)).collect();
         let mut results = HttpResults { runs, ..HttpResults::default() };
-        results.sum_up();
-        let rate = |server| results.of(server, Protocol::Http1, 1024).unwrap().requests_per_s;
+        results.compute_medians();
+        let rate =
+            |server| results.median_run(server, Protocol::Http1, 1024).unwrap().requests_per_s;
         assert_eq!((rate(shoal), rate(nginx)), (2.0, 60.0));
-        assert_eq!(results.of(shoal, Protocol::Http1, 1024).unwrap().p99_us, Some(2));
-        assert!(results.of(Server::Varnish, Protocol::Http1, 1024).is_none());
+        assert_eq!(results.median_run(shoal, Protocol::Http1, 1024).unwrap().p99_us, Some(2));
+        assert!(results.median_run(Server::Varnish, Protocol::Http1, 1024).is_none());
     }
 }

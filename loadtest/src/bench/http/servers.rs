@@ -1,7 +1,7 @@
-//! The servers and their origin, as processes on chosen processors.
+//! Starts the servers and their origin as processes pinned to CPUs.
 //!
-//! Invariants: everything listens on loopback, in a folder of its own, and is gone when this is
-//! dropped; no two of those measured run at once but for what they do by themselves.
+//! Invariants: every process listens on loopback, has its own folder, and is killed on drop. Only
+//! one measured server is under load at a time; the others do only their background work.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -12,77 +12,79 @@ use anyhow::{Context, Result, anyhow, ensure};
 use http::StatusCode;
 use http_body_util::BodyExt;
 
-use super::configs::{self, Doors};
+use super::configs::{self, ServerAddresses};
 use super::results::{Protocol, Server};
 use crate::bench::HttpScenario;
-use crate::bench::connection::Connection;
+use crate::bench::connection::BenchConnection;
 use crate::clock::{Clock, retry};
-use crate::process::{Process, find_program, find_shoal, usage};
+use crate::process::{ManagedProcess, find_program, find_shoal, usage};
 use crate::tier::setup::{self, UpOptions};
 
-/// For a server to answer for the first time.
+/// How long a server may take to answer for the first time.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for the head of an answer, and for each piece of its body.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// Connections that a node lets in: more than stay idle.
+/// The node's connection limit, higher than the number of idle connections.
 const CONNECTIONS_MAX: u32 = 30_000;
 
 /// A server that is measured.
 #[derive(Debug)]
 pub(super) struct ServerProcess {
     pub(super) name: Server,
-    pub(super) doors: Doors,
-    process: Process,
+    pub(super) addresses: ServerAddresses,
+    process: ManagedProcess,
     /// The admin listener of the node that takes copies, if there is one.
     pub(super) second_admin: Option<String>,
     /// The other members of a node's cluster.
-    _beside: Vec<Process>,
+    _other_members: Vec<ManagedProcess>,
 }
 
 impl ServerProcess {
-    /// Where clients that speak so connect to, and with which scheme; none where it does not.
+    /// The URL of `path` for `protocol`; `None` if the server does not support that protocol.
     pub(super) fn url(&self, protocol: Protocol, path: &str) -> Option<String> {
         let (scheme, address) = match protocol {
-            Protocol::Http1 => ("http", self.doors.http1),
-            Protocol::Http2 => ("http", self.doors.http2),
-            Protocol::Http1Tls | Protocol::Http2Tls => ("https", self.doors.tls?),
+            Protocol::Http1 => ("http", self.addresses.http1),
+            Protocol::Http2 => ("http", self.addresses.http2),
+            Protocol::Http1Tls | Protocol::Http2Tls => ("https", self.addresses.tls?),
         };
         Some(format!("{scheme}://{address}{path}"))
     }
 
-    /// What it and all processes that it has started have used.
-    pub(super) fn usage(&self) -> usage::Usage {
-        usage::of_tree(self.process.pid())
+    /// Resource usage of the server and its descendants.
+    pub(super) fn usage(&self) -> usage::ResourceUsage {
+        usage::read_process_tree(self.process.pid())
     }
 
-    /// The hash of what it answers with, once it does.
-    pub(super) async fn answers(&mut self, path: &str) -> Result<blake3::Hash> {
-        wait_for(&mut self.process, self.doors.http1, path).await
+    /// Fetches `path`, retrying until the server answers, and returns the body's hash.
+    pub(super) async fn fetch_hash(&mut self, path: &str) -> Result<blake3::Hash> {
+        wait_for(&mut self.process, self.addresses.http1, path).await
     }
 }
 
-async fn wait_for(process: &mut Process, address: SocketAddr, path: &str) -> Result<blake3::Hash> {
+async fn wait_for(
+    process: &mut ManagedProcess,
+    address: SocketAddr,
+    path: &str,
+) -> Result<blake3::Hash> {
     let attempt = async || {
-        let answer = async { fetch(&mut Connection::open(address).await?, path).await };
+        let answer = async { fetch(&mut BenchConnection::open(address).await?, path).await };
         match answer.await {
-            // One that has ended never will.
-            Err(error) if process.ended().is_none() => Err(error),
+            // Stop retrying once the process has exited.
+            Err(error) if process.exit_status().is_none() => Err(error),
             ended => Ok(ended),
         }
     };
-    let answer = retry(LOOK_EVERY, READY_DEADLINE, attempt).await.flatten();
+    let answer = retry(POLL_INTERVAL, READY_DEADLINE, attempt).await.flatten();
     answer.map(|(_, hash)| hash).map_err(|error| {
-        let said = process.log_tail();
-        anyhow!("a server does not answer: {error}; its log ends:\n{said}")
+        let log_tail = process.log_tail();
+        anyhow!("a server does not answer: {error}; its log ends:\n{log_tail}")
     })
 }
 
-/// Asks for `path` and reads all of the answer: when its first byte came, in microseconds, and the hash
-/// of its body.
+/// Fetches `path`. Returns the time to first byte in microseconds, and the hash of the body.
 pub(super) async fn fetch(
-    connection: &mut Connection,
+    connection: &mut BenchConnection,
     path: &str,
 ) -> io::Result<(u64, blake3::Hash)> {
     let clock = Clock::start();
@@ -100,7 +102,7 @@ pub(super) async fn fetch(
     Ok((first_byte_us, hasher.finalize()))
 }
 
-/// Which processors servers and clients have.
+/// The CPU ranges of the servers and of the clients, in `taskset` syntax.
 fn processors(scenario: &HttpScenario) -> Result<(String, String)> {
     let all = std::thread::available_parallelism().map_or(1, usize::from);
     let cores = scenario.server_cores;
@@ -109,149 +111,174 @@ fn processors(scenario: &HttpScenario) -> Result<(String, String)> {
     Ok((format!("0-{}", cores - 1), format!("{cores}-{}", all - 1)))
 }
 
-pub(super) fn program(name: &'static str) -> Result<PathBuf> {
+pub(super) fn require_program(name: &'static str) -> Result<PathBuf> {
     let daemons =
         ["/usr/sbin", "/usr/local/sbin", "/sbin"].map(|folder| Path::new(folder).join(name));
-    let beside = daemons.into_iter().find(|path| path.is_file());
-    let found = find_program(name, None).or(beside);
+    let in_sbin = daemons.into_iter().find(|path| path.is_file());
+    let found = find_program(name, None).or(in_sbin);
     found.with_context(|| format!("{name} is not on PATH; `ci/deps.sh http` installs it on Debian"))
 }
 
-/// A port that nobody has.
-fn port() -> Result<SocketAddr> {
+/// A loopback address with a free port.
+fn free_address() -> Result<SocketAddr> {
     let address = TcpListener::bind(("127.0.0.1", 0)).and_then(|listener| listener.local_addr());
     Ok(address?)
 }
 
-/// The origin, and where servers are put in front of it.
-pub(super) struct Lab<'a> {
+/// The origin, and the environment in which servers are started in front of it.
+pub(super) struct HttpTestbed<'a> {
     pub(super) scenario: &'a HttpScenario,
     pub(super) folder: PathBuf,
-    /// Processors of the servers, and of all others.
+    /// The CPUs of the servers, and those of all other processes.
     pub(super) processors: (String, String),
     pub(super) origin: SocketAddr,
-    _nginx: Process,
+    _nginx: ManagedProcess,
 }
 
-impl<'a> Lab<'a> {
-    /// Starts the origin over the files in `files` below `folder`; it has something at `path`.
+impl<'a> HttpTestbed<'a> {
+    /// Starts the origin on the `files` subfolder of `folder`, and waits until it serves `path`.
     pub(super) async fn start(
         scenario: &'a HttpScenario,
         folder: &Path,
         path: &str,
     ) -> Result<Self> {
-        let (processors, origin) = (processors(scenario)?, port()?);
-        let own = folder.join("origin");
-        fs::create_dir_all(&own)?;
-        fs::rename(folder.join("files"), own.join("files"))?;
-        let mut nginx = nginx("origin", &processors.1, &own, &configs::origin(&own, origin))?;
+        let (processors, origin) = (processors(scenario)?, free_address()?);
+        let origin_folder = folder.join("origin");
+        fs::create_dir_all(&origin_folder)?;
+        fs::rename(folder.join("files"), origin_folder.join("files"))?;
+        let mut nginx = nginx(
+            "origin",
+            &processors.1,
+            &origin_folder,
+            &configs::origin(&origin_folder, origin),
+        )?;
         wait_for(&mut nginx, origin, path).await?;
         Ok(Self { scenario, folder: folder.to_owned(), processors, origin, _nginx: nginx })
     }
 
-    /// Starts a server, empty.
-    pub(super) async fn server(&self, name: Server) -> Result<ServerProcess> {
-        self.server_in(&self.folder.join(name.to_string()), name, 1).await
+    /// Starts a server with an empty cache.
+    pub(super) async fn start_server(&self, name: Server) -> Result<ServerProcess> {
+        self.start_server_in(&self.folder.join(name.to_string()), name, 1).await
     }
 
-    /// Starts a server in the folder `own`; Shoal with a cluster of so many `nodes`.
-    pub(super) async fn server_in(
+    /// Starts a server in `folder`. Shoal gets a cluster of `nodes` nodes.
+    pub(super) async fn start_server_in(
         &self,
-        own: &Path,
+        folder: &Path,
         name: Server,
         nodes: u16,
     ) -> Result<ServerProcess> {
-        fs::create_dir_all(own)?;
-        let tls = if self.scenario.tls { Some(port()?) } else { None };
-        let mut doors = Doors { http1: port()?, http2: port()?, tls };
+        fs::create_dir_all(folder)?;
+        let tls = if self.scenario.tls { Some(free_address()?) } else { None };
+        let mut addresses = ServerAddresses { http1: free_address()?, http2: free_address()?, tls };
         if name != Server::Nginx {
-            // One door for both protocols.
-            doors.http2 = doors.http1;
+            // One port serves both protocols.
+            addresses.http2 = addresses.http1;
         }
         let process = match name {
-            Server::Shoal => return self.shoal(own, doors, nodes).await,
+            Server::Shoal => return self.shoal(folder, addresses, nodes).await,
             Server::Nginx => {
-                let config = configs::cache(own, &doors, self.origin, self.scenario);
-                nginx("nginx", &self.processors.0, own, &config)?
+                let config = configs::cache(folder, &addresses, self.origin, self.scenario);
+                nginx("nginx", &self.processors.0, folder, &config)?
             }
             Server::Varnish => {
-                doors.tls = None;
-                self.varnish(own, &doors)?
+                addresses.tls = None;
+                self.varnish(folder, &addresses)?
             }
         };
-        Ok(ServerProcess { name, doors, process, second_admin: None, _beside: Vec::new() })
+        Ok(ServerProcess {
+            name,
+            addresses,
+            process,
+            second_admin: None,
+            _other_members: Vec::new(),
+        })
     }
 
-    fn varnish(&self, own: &Path, doors: &Doors) -> Result<Process> {
-        let config = own.join("cache.vcl");
+    fn varnish(&self, folder: &Path, addresses: &ServerAddresses) -> Result<ManagedProcess> {
+        let config = folder.join("cache.vcl");
         fs::write(&config, configs::vcl(self.origin))?;
         let args = [
             "-F".to_owned(),
             "-j".to_owned(),
             "none".to_owned(),
-            format!("-n{}", own.join("work").display()),
-            format!("-a{}", doors.http1),
+            format!("-n{}", folder.join("work").display()),
+            format!("-a{}", addresses.http1),
             format!("-f{}", config.display()),
-            format!("-smalloc,{}", configs::room_bytes(self.scenario)),
+            format!("-smalloc,{}", configs::cache_bytes(self.scenario)),
             "-pfeature=+http2".to_owned(),
         ];
-        pinned("varnish", &self.processors.0, &program("varnishd")?, &args, own)
+        start_pinned("varnish", &self.processors.0, &require_program("varnishd")?, &args, folder)
     }
 
-    /// A node, with the other members on the clients' processors.
-    async fn shoal(&self, own: &Path, doors: Doors, nodes: u16) -> Result<ServerProcess> {
+    /// Starts a Shoal node, with the other members on the clients' CPUs.
+    async fn shoal(
+        &self,
+        node_folder: &Path,
+        addresses: ServerAddresses,
+        nodes: u16,
+    ) -> Result<ServerProcess> {
         let up = UpOptions {
             program: find_shoal(self.scenario.shoal.as_deref())?,
-            folder: own.to_owned(),
+            folder: node_folder.to_owned(),
             super_nodes: 1,
             nodes,
             origin: Some(format!("http://{}", self.origin)),
             insecure: false,
-            more: vec![format!("--store-budget={}", configs::room_bytes(self.scenario))],
+            extra_args: vec![format!("--store-budget={}", configs::cache_bytes(self.scenario))],
         };
-        let facts = setup::up(&up).await?;
+        let facts = setup::prepare_cluster(&up).await?;
         let (servers, others) = &self.processors;
-        let beside = facts.members().filter(|member| member.name != "node-0");
-        let start = |name: &str| pinned(name, others, &up.program, &up.member_args(name), own);
-        let _beside = beside.map(|member| start(&member.name)).collect::<Result<_>>()?;
+        let other_members = facts.members().filter(|member| member.name != "node-0");
+        let start = |name: &str| {
+            start_pinned(name, others, &up.program, &up.member_args(name), node_folder)
+        };
+        let _beside = other_members.map(|member| start(&member.name)).collect::<Result<_>>()?;
         let second_admin = facts.nodes.get(1).map(|second| second.admin.clone());
         if let Some(admin) = &second_admin {
             let address = admin.trim_start_matches("http://").parse()?;
-            let is_ready = async || fetch(&mut Connection::open(address).await?, "/readyz").await;
-            retry(LOOK_EVERY, READY_DEADLINE, is_ready)
+            let is_ready =
+                async || fetch(&mut BenchConnection::open(address).await?, "/readyz").await;
+            retry(POLL_INTERVAL, READY_DEADLINE, is_ready)
                 .await
                 .context("the second node is not ready")?;
         }
         let mut args = up.member_args("node-0");
-        args.push(format!("--edge-listen={}", doors.http1));
+        args.push(format!("--edge-listen={}", addresses.http1));
         args.push(format!("--connections-max={CONNECTIONS_MAX}"));
-        if let Some(tls) = doors.tls {
+        if let Some(tls) = addresses.tls {
             args.push(format!("--edge-tls-listen={tls}"));
             args.push(format!("--edge-tls-cert={}", self.folder.join("cert.pem").display()));
             args.push(format!("--edge-tls-key={}", self.folder.join("key.pem").display()));
         }
-        let process = pinned("shoal", servers, &up.program, &args, own)?;
-        Ok(ServerProcess { name: Server::Shoal, doors, process, second_admin, _beside })
+        let process = start_pinned("shoal", servers, &up.program, &args, node_folder)?;
+        Ok(ServerProcess {
+            name: Server::Shoal,
+            addresses,
+            process,
+            second_admin,
+            _other_members: _beside,
+        })
     }
 }
 
-fn nginx(name: &str, processors: &str, own: &Path, config: &str) -> Result<Process> {
-    let file = own.join("nginx.conf");
+fn nginx(name: &str, processors: &str, folder: &Path, config: &str) -> Result<ManagedProcess> {
+    let file = folder.join("nginx.conf");
     fs::write(&file, config)?;
     let args = ["-c", &file.display().to_string()].map(str::to_owned);
-    pinned(name, processors, &program("nginx")?, &args, own)
+    start_pinned(name, processors, &require_program("nginx")?, &args, folder)
 }
 
-/// Starts a program on those processors; its log is in `own`.
-fn pinned(
+/// Starts a program pinned to `processors`, with its log in `folder`.
+fn start_pinned(
     name: &str,
     processors: &str,
     program: &Path,
     args: &[String],
-    own: &Path,
-) -> Result<Process> {
-    let taskset = self::program("taskset")?;
+    folder: &Path,
+) -> Result<ManagedProcess> {
+    let taskset = self::require_program("taskset")?;
     let before = ["-c".to_owned(), processors.to_owned(), program.display().to_string()];
-    let log = own.join(format!("{name}.log"));
-    Process::start(name, &taskset, &[&before[..], args].concat(), &log, false)
+    let log = folder.join(format!("{name}.log"));
+    ManagedProcess::start(name, &taskset, &[&before[..], args].concat(), &log, false)
 }

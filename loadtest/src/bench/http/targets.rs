@@ -1,4 +1,4 @@
-//! What a node is to reach beside others (PURE): each figure with its least and its aim.
+//! A node's performance targets relative to competitors (PURE), each with a limit and an aim.
 
 use super::results::{HttpResults, HttpRun, Protocol, Server};
 use crate::bench::target::Better::{Higher, Lower};
@@ -6,21 +6,21 @@ use crate::bench::target::Target;
 
 const SMALL_BYTES: u64 = 1 << 10;
 const LARGE_BYTES: u64 = 100 << 20;
-/// Connections that the bound of memory is for.
+/// The number of idle connections that the memory target applies to.
 const IDLE: u32 = 10_000;
 
-/// All figures.
-pub fn judge(results: &HttpResults) -> Vec<Target> {
-    let ratio = |object, rival, of: fn(&HttpRun) -> f64| {
-        let own = of(results.of(Server::Shoal, Protocol::Http1, object)?);
-        let other = of(results.of(rival, Protocol::Http1, object)?);
-        (other > 0.0).then(|| own / other)
+/// Evaluates all targets.
+pub fn evaluate(results: &HttpResults) -> Vec<Target> {
+    let ratio = |object, competitor, of: fn(&HttpRun) -> f64| {
+        let shoal = of(results.median_run(Server::Shoal, Protocol::Http1, object)?);
+        let other = of(results.median_run(competitor, Protocol::Http1, object)?);
+        (other > 0.0).then(|| shoal / other)
     };
     let p99 = |server| {
         let paced = results.paced.iter().find(|paced| paced.server == server)?;
         Some(paced.p99_us as f64)
     };
-    let late = p99(Server::Shoal).zip(p99(Server::Nginx)).map(|(own, other)| own / other);
+    let p99_ratio = p99(Server::Shoal).zip(p99(Server::Nginx)).map(|(own, other)| own / other);
     let small = |rival| ratio(SMALL_BYTES, rival, |run| run.requests_per_core_s);
     let (nginx, varnish) = (small(Server::Nginx), small(Server::Varnish));
     let large = |of| ratio(LARGE_BYTES, Server::Nginx, of);
@@ -31,7 +31,7 @@ pub fn judge(results: &HttpResults) -> Vec<Target> {
         ("1 KiB, requests per core relative to Varnish", "", Higher, varnish, 1.0, 1.5),
         ("100 MiB, bytes per core relative to nginx", "", Higher, core, 0.8, 1.05),
         ("100 MiB, bytes per second relative to nginx", "", Higher, rate, 0.8, 1.05),
-        ("p99 at half of nginx's rate relative to nginx", "", Lower, late, 1.0, 0.7),
+        ("p99 at half of nginx's rate relative to nginx", "", Lower, p99_ratio, 1.0, 0.7),
         ("first byte of a miss over the origin's, p50, ms", "", Lower, miss, 1.5, 0.5),
         ("memory with 10,000 idle connections, MiB", "", Lower, idle, 150.0, 60.0),
     ]
@@ -40,14 +40,14 @@ pub fn judge(results: &HttpResults) -> Vec<Target> {
 }
 
 fn added_ms(results: &HttpResults) -> Option<f64> {
-    let of = |server| results.misses.iter().find(|misses| misses.server == server);
-    let (own, origin) = (of(Some(Server::Shoal))?, of(None)?);
-    Some((own.p50_us as f64 - origin.p50_us as f64) / 1e3)
+    let misses_for = |server| results.misses.iter().find(|misses| misses.server == server);
+    let (shoal, origin) = (misses_for(Some(Server::Shoal))?, misses_for(None)?);
+    Some((shoal.p50_us as f64 - origin.p50_us as f64) / 1e3)
 }
 
 fn idle_mib(results: &HttpResults) -> Option<f64> {
-    let own = results.idle.iter().find(|idle| idle.server == Server::Shoal)?;
-    (own.connections >= IDLE).then(|| own.rss_bytes as f64 / f64::from(1 << 20))
+    let shoal = results.idle.iter().find(|idle| idle.server == Server::Shoal)?;
+    (shoal.connections >= IDLE).then(|| shoal.rss_bytes as f64 / f64::from(1 << 20))
 }
 
 #[cfg(test)]
@@ -57,7 +57,7 @@ mod tests {
     use crate::bench::target::Verdict;
 
     #[test]
-    fn what_is_less_is_better_for_times_and_memory_alone() {
+    fn lower_is_better_only_for_latency_and_memory() {
         let run = |server, figure| HttpRun {
             server,
             protocol: Protocol::Http1,
@@ -86,7 +86,7 @@ mod tests {
             }],
             ..HttpResults::default()
         };
-        let targets = judge(&results);
+        let targets = evaluate(&results);
         let verdicts: Vec<_> =
             targets.iter().map(|target| (target.met, target.verdict == Verdict::Aim)).collect();
         let none = (true, false);

@@ -1,6 +1,6 @@
-//! Loads, locates, fill leases and purges: calls of one kind, in a closed loop. A change of holders
-//! counts once the tier says that it is durable. Locates are asked of one super-node at a time, so that
-//! the figure is that super-node's own.
+//! Measures loads, locates, fill leases and purges, each as a closed loop of one kind of call. A
+//! holder change counts once the tier confirms that it is durable. Locates go to one super-node at
+//! a time, so each figure belongs to a single super-node.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,37 +13,36 @@ use futures::FutureExt;
 use shoal_proto::limits::HOLDERS_ANSWERED_MAX;
 
 use super::results::{IndexResults, Level, Load, Purges};
-use super::workers::run;
-use super::{Bench, note, say};
-use crate::rng::Rng;
+use super::workers::run_workers;
+use super::{IndexBench, log_progress, ok_or_record};
+use crate::rng::Xoshiro256;
 use crate::sample::Times;
-use crate::tasks::Group;
+use crate::tasks::TaskGroup;
 use crate::tier::wire::{self, CHANGES_MAX};
 
-/// Between two lines of progress.
+/// Interval between progress lines.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
-/// Calls in flight, level by level: latency is judged at each.
+/// Concurrency levels; latency is checked at each.
 const LOCATES_IN_FLIGHT: [usize; 3] = [1, 4, 16];
-/// Objects in one call: one, as for a request of a client; many, as when a node looks through what
-/// it holds.
+/// Objects per call: one, as for a client's request, or many, as when a node checks its catalog.
 const OBJECTS_PER_CALL: [usize; 3] = [1, 16, 64];
 const LEASES_IN_FLIGHT: [usize; 2] = [16, 64];
-/// Streams of the seed.
+/// Random streams derived from the seed.
 const LOCATE_STREAM: u64 = 1 << 32;
 const PURGE_STREAM: u64 = 3 << 32;
-/// The numbers of objects that nobody announces begin here.
+/// Object numbers from here on are never announced.
 const UNKNOWN_OBJECTS: u64 = 1 << 48;
 
-impl Bench<'_> {
-    /// Loads what comes in `rounds`. The members take turns, each with as much as one call may carry.
+impl IndexBench<'_> {
+    /// Loads the records of `rounds`. The members take turns, each sending a full announcement.
     pub(super) async fn load(&self, rounds: Range<u64>) -> Load {
         let (holdings, members) = (self.holdings, self.members.clone());
         let records_before = holdings.records(rounds.start);
         let wanted = holdings.records(rounds.end) - records_before;
-        say(&format!("loading {wanted} records, {} an object", holdings.holders));
+        log_progress(&format!("loading {wanted} records, {} per object", holdings.holders));
         let acknowledged = Arc::<AtomicU64>::default();
-        let watching = Group::new();
-        watching.spawn(tell(Arc::clone(&acknowledged), wanted));
+        let watching = TaskGroup::new();
+        watching.spawn(log_load_progress(Arc::clone(&acknowledged), wanted));
         let announce = move |_: usize, call: u64| {
             let (number, batch) = (call % holdings.members, call / holdings.members);
             let first = batch * CHANGES_MAX as u64;
@@ -60,10 +59,10 @@ impl Bench<'_> {
             (first < end).then(|| announced.boxed())
         };
         let (in_flight, meter) = (self.scenario.in_flight, self.meter());
-        let tally = run(in_flight, self.scenario.load_limit, self.stop, announce).await;
+        let tally = run_workers(in_flight, self.scenario.load_limit, self.stop, announce).await;
         let cost = self.cost(&meter);
         watching.abort();
-        say(&format!("{} changes/s", tally.per_s() as u64));
+        log_progress(&format!("{} changes/s", tally.per_s() as u64));
         Load {
             holders_per_object: holdings.holders,
             records_before,
@@ -82,10 +81,10 @@ impl Bench<'_> {
         usize::try_from(self.holdings.objects(self.rounds)).unwrap_or(usize::MAX)
     }
 
-    /// Every super-node at every level.
+    /// Measures locates on every super-node at every level.
     pub(super) async fn locates(&self) -> Result<Vec<Level>> {
         ensure!(self.rounds > 0, "no records were loaded");
-        say("locates");
+        log_progress("locates");
         let mut levels = Vec::new();
         for at in 0..self.tier.super_nodes.len() {
             for units_per_call in OBJECTS_PER_CALL {
@@ -101,7 +100,7 @@ impl Bench<'_> {
         let (holdings, objects, members) = (self.holdings, self.objects(), self.members.clone());
         let wanted = (holdings.holders as usize).min(HOLDERS_ANSWERED_MAX);
         let locate = move |worker: usize, call: u64| {
-            let mut rng = Rng::new(holdings.seed, LOCATE_STREAM + call);
+            let mut rng = Xoshiro256::new(holdings.seed, LOCATE_STREAM + call);
             let numbers = (0..units_per_call).map(|_| rng.below(objects) as u64);
             let objects: Vec<_> = numbers.map(|number| holdings.object(number)).collect();
             let member = Arc::clone(members.get(worker));
@@ -118,13 +117,13 @@ impl Bench<'_> {
             Some(located.boxed())
         };
         let server = &self.tier.super_nodes[at].facts.name;
-        self.level(server, in_flight, units_per_call, locate).await
+        self.measure_level(server, in_flight, units_per_call, locate).await
     }
 
-    /// Leases over all homes together.
+    /// Measures fill leases across all homes.
     pub(super) async fn leases(&self, results: &mut IndexResults) -> Vec<Level> {
         let mut levels = Vec::new();
-        say("leases");
+        log_progress("leases");
         for in_flight in LEASES_IN_FLIGHT {
             let (holdings, members) = (self.holdings, self.members.clone());
             let unknown = UNKNOWN_OBJECTS * in_flight as u64;
@@ -133,35 +132,38 @@ impl Bench<'_> {
                 let object = holdings.object(unknown + call);
                 let leased = async move {
                     let homes = [worker, worker + 1].map(|at| member.channel_to(at));
-                    let leased = wire::lease(homes, member.id, &object).await;
+                    let leased = wire::cycle_lease(homes, member.id, &object).await;
                     leased.map(|()| 1).map_err(|error| error.to_string())
                 };
                 Some(leased.boxed())
             };
-            let Some(level) = self.level("all", in_flight, 1, lease).await else { return levels };
+            let Some(level) = self.measure_level("all", in_flight, 1, lease).await else {
+                return levels;
+            };
             if let Some(reason) = &level.failure {
-                note::<()>(results, "leases", Err(anyhow!("{reason}")));
+                ok_or_record::<()>(results, "leases", Err(anyhow!("{reason}")));
             }
             levels.push(level);
         }
         levels
     }
 
-    /// One purge after the other, while every member has a session.
+    /// Measures sequential purges while every member has a session.
     pub(super) async fn purges(&self) -> Option<Purges> {
         if self.stop.is_cancelled() {
             return None;
         }
         let (purges, sessions) = (self.scenario.purges, self.members.count());
-        say(&format!("{purges} purges with {sessions} sessions"));
+        log_progress(&format!("{purges} purges with {sessions} sessions"));
         let (holdings, objects) = (self.holdings, self.objects().max(1));
-        // The first purge after a session has ended elsewhere waits out its lease: not counted.
+        // The first purge after a session has ended elsewhere waits for that lease to expire, so it
+        // is not measured.
         let first = Arc::clone(self.members.get(0));
         if let Err(error) = wire::purge(first.channel(), first.id, &holdings.object(0)).await {
-            say(&format!("the purge that does not count: {error}"));
+            log_progress(&format!("the warm-up purge failed: {error}"));
         }
         let purge = move |_: usize, call: u64| {
-            let number = Rng::new(holdings.seed, PURGE_STREAM + call).below(objects) as u64;
+            let number = Xoshiro256::new(holdings.seed, PURGE_STREAM + call).below(objects) as u64;
             let (member, object) = (Arc::clone(&first), holdings.object(number));
             let purged = async move {
                 let purged =
@@ -175,17 +177,17 @@ impl Bench<'_> {
             (call < purges.into()).then(|| purged.boxed())
         };
         let meter = self.meter();
-        let tally = run(1, self.scenario.load_limit, self.stop, purge).await;
+        let tally = run_workers(1, self.scenario.load_limit, self.stop, purge).await;
         let times = Times::from(&tally.latency);
-        say(&format!("p50 {} us, p99 {} us", times.p50_us, times.p99_us));
+        log_progress(&format!("p50 {} us, p99 {} us", times.p50_us, times.p99_us));
         let (failures, failure, cost) = (tally.failures, tally.failure, self.cost(&meter));
         Some(Purges { sessions, times, failures, failure, cost })
     }
 }
 
-async fn tell(acknowledged: Arc<AtomicU64>, wanted: u64) {
+async fn log_load_progress(acknowledged: Arc<AtomicU64>, wanted: u64) {
     loop {
         tokio::time::sleep(PROGRESS_EVERY).await;
-        say(&format!("{} of {wanted} records", acknowledged.load(Relaxed)));
+        log_progress(&format!("{} of {wanted} records", acknowledged.load(Relaxed)));
     }
 }

@@ -1,10 +1,11 @@
-//! The benchmark of the index: real super-nodes, simulated members, phase after phase on one tier.
+//! Benchmarks the index with real super-nodes and simulated members, running all phases on one
+//! tier.
 //!
-//! A phase that fails is told in the results, and the next one is tried: one figure that cannot be
-//! had does not cost the others. Every phase is bounded in calls or in time.
+//! A phase that fails is recorded in the results, and the next phase still runs. Every phase is
+//! limited by a number of calls or by time.
 
-mod against;
 mod calls;
+mod etcd_baseline;
 mod failover;
 mod footprint;
 pub mod holdings;
@@ -19,31 +20,30 @@ use std::{path::PathBuf, time::Duration};
 use anyhow::Result;
 use tokio_util::sync::CancellationToken;
 
-use super::{data_folder, say};
+use super::{data_folder, log_progress};
 use crate::clock::{self, Clock};
 use crate::process::find_shoal;
-use crate::process::usage::{self, Usage};
-use crate::rng::Rng;
-use crate::tasks::Group;
-use crate::tier::Tier;
-use crate::tier::member::Members;
+use crate::process::usage::{self, ResourceUsage};
+use crate::rng::Xoshiro256;
+use crate::tasks::TaskGroup;
+use crate::tier::LocalTier;
+use crate::tier::member::BenchMembers;
 use crate::tier::setup::UpOptions;
 use crate::units::ms;
-use holdings::Holdings;
+use holdings::HolderLayout;
 pub use report::{Against, IndexScenario, Phase, Preset};
 use results::{Cost, IndexMachine, IndexResults, Level, PhaseFailure};
 use targets::IndexRatios;
-use workers::{Call, run};
+use workers::{CallFactory, run_workers};
 
-/// Stream of the seed that members' ids come from.
+/// The random stream used for member IDs.
 const MEMBER_STREAM: u64 = 9;
-/// For tasks of members to end.
-const MEMBERS_END: Duration = Duration::from_secs(5);
+/// How long the members' tasks may take to stop.
+const MEMBERS_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Runs everything that `scenario` asks for.
+/// Runs all phases of `scenario`.
 ///
-/// # Errors
-/// When it cannot begin.
+/// # Errors When setup fails.
 pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result<IndexResults> {
     let clock = Clock::start();
     let find_etcd = |Against::Etcd| crate::etcd::find(scenario.etcd.as_deref());
@@ -56,48 +56,52 @@ pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result
     };
     let mut results = IndexResults { machine, ..IndexResults::default() };
     let holders = scenario.holders_per_object;
-    let mut bench = Bench::start(scenario, folder.join("shoal"), stop, holders).await?;
+    let mut bench = IndexBench::start(scenario, folder.join("shoal"), stop, holders).await?;
     bench.phases(&mut results).await;
     bench.stop().await;
-    // What one holder an object takes can only be seen in an index that has nothing else.
+    // The footprint with one holder per object can only be measured in a separate index.
     let single = scenario.preset == Preset::Full && scenario.has(Phase::Footprint);
     if single && holders > 1 && !stop.is_cancelled() {
-        let mut single = Bench::start(scenario, folder.join("single"), stop, 1).await?;
+        let mut single = IndexBench::start(scenario, folder.join("single"), stop, 1).await?;
         let size = scenario.records.first().copied().unwrap_or(1);
         single.grow(size, &mut results).await;
         single.stop().await;
     }
     if let Some(program) = etcd.filter(|_| !stop.is_cancelled()) {
-        let measured = against::measure(scenario, &program, folder.join("etcd"), stop).await;
-        results.etcd = note(&mut results, "etcd", measured);
+        let measured = etcd_baseline::measure(scenario, &program, folder.join("etcd"), stop).await;
+        results.etcd = ok_or_record(&mut results, "etcd", measured);
     }
-    results.ratios = IndexRatios::of(&results);
+    results.ratios = IndexRatios::from_results(&results);
     results.elapsed_ms = ms(clock.now());
     Ok(results)
 }
 
 /// One tier and its members.
-struct Bench<'a> {
+struct IndexBench<'a> {
     scenario: &'a IndexScenario,
     stop: &'a CancellationToken,
-    tier: Tier,
-    members: Members,
-    sessions: Group,
-    holdings: Holdings,
-    /// Rounds of [`Holdings`] that are in the index.
+    tier: LocalTier,
+    members: BenchMembers,
+    sessions: TaskGroup,
+    holdings: HolderLayout,
+    /// Rounds of [`HolderLayout`] that have been loaded into the index.
     rounds: u64,
     /// Resident memory of the largest super-node before the first record.
     rss_empty: u64,
 }
 
-impl<'a> Bench<'a> {
+impl<'a> IndexBench<'a> {
     async fn start(
         scenario: &'a IndexScenario,
         folder: PathBuf,
         stop: &'a CancellationToken,
         holders: u16,
     ) -> Result<Self> {
-        say(&format!("starting {} super-nodes in {}", scenario.super_nodes, folder.display()));
+        log_progress(&format!(
+            "starting {} super-nodes in {}",
+            scenario.super_nodes,
+            folder.display()
+        ));
         let options = UpOptions {
             program: find_shoal(scenario.shoal.as_deref())?,
             folder,
@@ -105,15 +109,16 @@ impl<'a> Bench<'a> {
             nodes: 0,
             origin: Some("http://127.0.0.1:9".to_owned()),
             insecure: scenario.insecure,
-            more: Vec::new(),
+            extra_args: Vec::new(),
         };
-        let tier = Tier::start(options).await?;
+        let tier = LocalTier::start(options).await?;
         let seed = clock::wall_unix_ms();
-        let mut rng = Rng::new(seed, MEMBER_STREAM);
+        let mut rng = Xoshiro256::new(seed, MEMBER_STREAM);
         let ids: Vec<u64> = (0..scenario.members).map(|_| rng.next_u64() | 1).collect();
-        let sessions = Group::new();
-        let members = Members::open(&tier, &ids, &sessions).await?;
-        let holdings = Holdings { seed, members: scenario.members.into(), holders: holders.into() };
+        let sessions = TaskGroup::new();
+        let members = BenchMembers::open(&tier, &ids, &sessions).await?;
+        let holdings =
+            HolderLayout { seed, members: scenario.members.into(), holders: holders.into() };
         let mut bench =
             Self { scenario, stop, tier, members, sessions, holdings, rounds: 0, rss_empty: 0 };
         bench.rss_empty = bench.rss_bytes();
@@ -122,7 +127,7 @@ impl<'a> Bench<'a> {
 
     async fn stop(self) {
         self.sessions.abort();
-        self.sessions.finish(MEMBERS_END).await;
+        self.sessions.finish(MEMBERS_STOP_DEADLINE).await;
     }
 
     async fn phases(&mut self, results: &mut IndexResults) {
@@ -132,7 +137,7 @@ impl<'a> Bench<'a> {
         }
         if scenario.has(Phase::Locates) {
             let measured = self.locates().await;
-            results.shoal.locates = note(results, "locates", measured).unwrap_or_default();
+            results.shoal.locates = ok_or_record(results, "locates", measured).unwrap_or_default();
         }
         if scenario.has(Phase::Leases) {
             results.shoal.leases = self.leases(results).await;
@@ -142,25 +147,25 @@ impl<'a> Bench<'a> {
         }
         if scenario.has(Phase::Pauses) {
             let measured = self.pauses().await;
-            results.shoal.pauses = note(results, "pauses", measured);
+            results.shoal.pauses = ok_or_record(results, "pauses", measured);
         }
         if scenario.has(Phase::Failovers) {
             let measured = self.failovers().await;
-            results.shoal.failovers = note(results, "failovers", measured);
+            results.shoal.failovers = ok_or_record(results, "failovers", measured);
         }
     }
 
-    /// Loads records until there are at least so many, and looks at what they take.
+    /// Loads records until the index has at least `records`, then measures their footprint.
     async fn grow(&mut self, records: u64, results: &mut IndexResults) {
         if self.stop.is_cancelled() {
             return;
         }
         let to = self.holdings.rounds_for(records).max(self.rounds + 1);
         let loaded = self.load(self.rounds..to).await;
-        let whole = loaded.records_after == self.holdings.records(to);
+        let is_complete = loaded.records_after == self.holdings.records(to);
         let failure = loaded.failure.clone().unwrap_or_else(|| "--load-limit".to_owned());
         results.shoal.loads.push(loaded);
-        if !whole {
+        if !is_complete {
             let reason = format!("{records} records were not loaded in time: {failure}");
             results.failures.push(PhaseFailure { phase: "load".to_owned(), reason });
             return;
@@ -168,28 +173,29 @@ impl<'a> Bench<'a> {
         self.rounds = to;
         if self.scenario.has(Phase::Footprint) && !self.stop.is_cancelled() {
             let measured = self.footprint().await;
-            let measured = note(results, "footprint", measured);
+            let measured = ok_or_record(results, "footprint", measured);
             results.shoal.footprints.extend(measured);
         }
     }
 
-    /// Calls for a while; none once this is to stop.
-    async fn level(
+    /// Measures calls at one concurrency level; `None` if the benchmark is stopping.
+    async fn measure_level(
         &self,
         server: &str,
         in_flight: usize,
         units_per_call: usize,
-        call: impl Call,
+        call: impl CallFactory,
     ) -> Option<Level> {
         if self.stop.is_cancelled() {
             return None;
         }
         let meter = self.meter();
-        let tally = run(in_flight, self.scenario.duration, self.stop, call).await;
-        let level = Level::of(server, in_flight, units_per_call, tally, self.cost(&meter));
+        let tally = run_workers(in_flight, self.scenario.duration, self.stop, call).await;
+        let level = Level::new(server, in_flight, units_per_call, tally, self.cost(&meter));
         let (per_s, p99_us) = (level.per_s as u64, level.times.p99_us);
-        say(&format!(
-            "{server}, {in_flight} x {units_per_call} in flight: {per_s} a second, p99 {p99_us} us"
+        log_progress(&format!(
+            "{server}, {in_flight} x {units_per_call} in flight: {per_s} per second, p99 \
+             {p99_us} us"
         ));
         Some(level)
     }
@@ -198,45 +204,47 @@ impl<'a> Bench<'a> {
         self.holdings.records(self.rounds)
     }
 
-    fn meter(&self) -> Meter {
-        Meter::start(self.tier.usage())
+    fn meter(&self) -> CostMeter {
+        CostMeter::start(self.tier.usage())
     }
 
-    fn cost(&self, meter: &Meter) -> Cost {
+    fn cost(&self, meter: &CostMeter) -> Cost {
         meter.cost(&self.tier.usage())
     }
 }
 
-/// Keeps a result, or notes why there is none.
-fn note<T>(results: &mut IndexResults, phase: &str, measured: Result<T>) -> Option<T> {
+/// Returns a phase's result, or records its failure.
+fn ok_or_record<T>(results: &mut IndexResults, phase: &str, measured: Result<T>) -> Option<T> {
     let reason = match measured {
         Ok(measured) => return Some(measured),
         Err(error) => format!("{error:#}"),
     };
-    say(&format!("{phase}: {reason}"));
+    log_progress(&format!("{phase}: {reason}"));
     results.failures.push(PhaseFailure { phase: phase.to_owned(), reason });
     None
 }
 
-/// What servers and this process have used since it was started.
-struct Meter {
+/// Measures the resources that the servers and this process use from its creation on.
+struct CostMeter {
     clock: Clock,
-    servers: Vec<Usage>,
-    client: Usage,
+    servers: Vec<ResourceUsage>,
+    client: ResourceUsage,
 }
 
-impl Meter {
-    fn start(servers: Vec<Usage>) -> Self {
-        Self { clock: Clock::start(), servers, client: usage::of(std::process::id()) }
+impl CostMeter {
+    fn start(servers: Vec<ResourceUsage>) -> Self {
+        Self { clock: Clock::start(), servers, client: usage::read_process(std::process::id()) }
     }
 
-    fn cost(&self, servers: &[Usage]) -> Cost {
-        let used = |before: &Usage, after: &Usage| ms(after.cpu.saturating_sub(before.cpu));
+    fn cost(&self, servers: &[ResourceUsage]) -> Cost {
+        let used = |before: &ResourceUsage, after: &ResourceUsage| {
+            ms(after.cpu.saturating_sub(before.cpu))
+        };
         let pairs = self.servers.iter().zip(servers);
         Cost {
             elapsed_ms: ms(self.clock.now()),
             server_cpu_ms: pairs.map(|(before, after)| used(before, after)).sum(),
-            client_cpu_ms: used(&self.client, &usage::of(std::process::id())),
+            client_cpu_ms: used(&self.client, &usage::read_process(std::process::id())),
             server_rss_bytes: servers.iter().map(|used| used.rss_bytes).max().unwrap_or_default(),
         }
     }

@@ -1,8 +1,9 @@
-//! Snapshots under load: a writer that never waits notes the time between its acknowledgements,
-//! while others keep changes coming until enough snapshots have been taken.
+//! Measures apply pauses while snapshots are taken under load. A probe writes continuously and
+//! records the gaps between its acknowledgements, while other writers add load until enough
+//! snapshots have been taken.
 //!
-//! A write is acknowledged once the leader has applied it, so that a leader that stops applying
-//! shows up as a gap. Followers are seen through their own metric, where they have one.
+//! A write is acknowledged once the leader has applied it, so a leader that stops applying shows up
+//! as a gap. Pauses on followers come from their own metric, where available.
 
 use std::collections::HashSet;
 use std::fs;
@@ -15,30 +16,31 @@ use futures::{FutureExt, future::join_all};
 use tokio_util::sync::CancellationToken;
 
 use super::results::Pauses;
-use super::workers::{Call, run};
-use super::{Bench, Preset, say};
-use crate::{clock::Clock, rng::Rng, sample::Times, tier::metrics::ApplyPauses};
+use super::workers::{CallFactory, run_workers};
+use super::{IndexBench, Preset, log_progress};
+use crate::{clock::Clock, rng::Xoshiro256, sample::Times, tier::metrics::ApplyPauses};
 
-/// Changes in one announcement of the writers in the background.
+/// Changes per announcement of the background writers.
 const CHANGES_PER_CALL: usize = 16;
-/// Writers in the background.
+/// Number of background writers.
 const WRITERS: usize = 24;
 /// Snapshots to wait for, over all super-nodes.
 const SNAPSHOTS_WANTED: usize = 3;
-/// Longest wait for them, in times of `--duration`; the quick preset does not wait for any.
+/// The longest wait for snapshots, in multiples of `--duration`. The quick preset is too short to
+/// expect any.
 const DURATIONS_MAX: u32 = 60;
 const DURATIONS_QUICK: u32 = 10;
-/// Between two looks for snapshots.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Stream of the seed.
+/// Poll interval for snapshots.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The random stream used to pick objects.
 const STREAM: u64 = 4 << 32;
 
-impl Bench<'_> {
+impl IndexBench<'_> {
     pub(super) async fn pauses(&self) -> Result<Pauses> {
         if self.rounds == 0 {
             return Err(self.unhealthy(0, "no records were loaded"));
         }
-        say("snapshots under load");
+        log_progress("snapshots under load");
         let time = match self.scenario.preset {
             Preset::Quick => self.scenario.duration * DURATIONS_QUICK,
             Preset::Full => self.scenario.duration * DURATIONS_MAX,
@@ -47,8 +49,8 @@ impl Bench<'_> {
         let before = self.apply_pauses().await;
         let meter = self.meter();
         let writing = async {
-            let probe = run(1, time, &enough, self.churn(0, 1));
-            let others = run(WRITERS, time, &enough, self.churn(1, CHANGES_PER_CALL));
+            let probe = run_workers(1, time, &enough, self.churn(0, 1));
+            let others = run_workers(WRITERS, time, &enough, self.churn(1, CHANGES_PER_CALL));
             let tallies = tokio::join!(probe, others);
             enough.cancel();
             tallies
@@ -61,8 +63,11 @@ impl Bench<'_> {
             .zip(&before)
             .filter_map(|(now, then)| Some(now.as_ref()?.longest_since_us(then.as_ref()?)));
         let longest = longest.max();
-        let (times, own) = (Times::from(&probe.latency), longest.unwrap_or_default());
-        say(&format!("{snapshots} snapshots, longest gap {} us, pause {own} us", times.max_us));
+        let (times, apply_pause_us) = (Times::from(&probe.latency), longest.unwrap_or_default());
+        log_progress(&format!(
+            "{snapshots} snapshots, longest gap {} us, pause {apply_pause_us} us",
+            times.max_us
+        ));
         Ok(Pauses {
             records: self.records(),
             snapshots,
@@ -74,14 +79,14 @@ impl Bench<'_> {
         })
     }
 
-    /// Calls that announce objects as complete again, by members from number `first` on: entries are
-    /// applied, the index does not grow.
-    fn churn(&self, first: usize, changes: usize) -> impl Call + use<> {
+    /// Calls that re-announce existing objects, from members numbered `first` and up. They add log
+    /// entries without growing the index.
+    fn churn(&self, first: usize, changes: usize) -> impl CallFactory + use<> {
         let (holdings, members, rounds) = (self.holdings, self.members.clone(), 0..self.rounds);
         let count = usize::try_from(holdings.records_of_member(&rounds)).unwrap_or(1);
         move |worker: usize, call: u64| {
             let number = first + worker;
-            let mut rng = Rng::new(holdings.seed, STREAM + call);
+            let mut rng = Xoshiro256::new(holdings.seed, STREAM + call);
             let mut pick = || {
                 let at = rng.below(count) as u64;
                 holdings.object(holdings.record(&rounds, number as u64 % holdings.members, at))
@@ -93,16 +98,16 @@ impl Bench<'_> {
     }
 
     async fn apply_pauses(&self) -> Vec<Option<ApplyPauses>> {
-        join_all(self.tier.super_nodes.iter().map(|one| ApplyPauses::of(&one.facts.admin))).await
+        join_all(self.tier.super_nodes.iter().map(|one| ApplyPauses::fetch(&one.facts.admin))).await
     }
 
-    /// Counts snapshots as they appear; says when there are `enough`.
+    /// Counts snapshots as they appear, and cancels `enough` once there are enough.
     async fn count_snapshots(&self, enough: &CancellationToken) -> u64 {
         let clock = Clock::start();
         let mut seen = self.snapshots();
         let before = seen.len();
         while !enough.is_cancelled() {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             seen.extend(self.snapshots());
             if seen.len() - before >= SNAPSHOTS_WANTED && clock.now() >= self.scenario.duration {
                 enough.cancel();
@@ -116,7 +121,8 @@ impl Bench<'_> {
         let folders = self.tier.super_nodes.iter().map(|one| one.data.join("raft/snapshots"));
         let entries = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();
         let files = entries.filter(|entry| !entry.file_name().to_string_lossy().contains("tmp"));
-        let made = |entry: &fs::DirEntry| entry.metadata().and_then(|facts| facts.modified()).ok();
-        files.map(|entry| (entry.path(), made(&entry))).collect()
+        let modified =
+            |entry: &fs::DirEntry| entry.metadata().and_then(|facts| facts.modified()).ok();
+        files.map(|entry| (entry.path(), modified(&entry))).collect()
     }
 }

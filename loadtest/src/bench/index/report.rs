@@ -1,4 +1,4 @@
-//! `index`: its flags, and its report for people.
+//! The flags and the human-readable report of `index`.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,18 +10,20 @@ use tokio_util::sync::CancellationToken;
 
 use super::results::{IndexResults, Level, ShoalResults};
 use super::targets::{best, changes_per_s};
-use crate::bench::{Bench, Measured, Report, bar, check_range, scaled, values};
+use crate::bench::{
+    BenchOutcome, BenchReport, Benchmark, bar, check_range, parse_scaled, to_json_rows,
+};
 use crate::report::charts::Bar;
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::sample::Times;
 use crate::scenario::UsageError;
 use crate::scenario::run::DURATION_MAX;
 use crate::scenario::values::{ms, time, whole};
 use crate::units::{show_number, show_us};
 
-/// Most holder records.
+/// Maximum holder records.
 const RECORDS_MAX: u64 = 100_000_000;
-/// Most sizes of the index.
+/// Maximum number of index sizes.
 const SIZES_MAX: usize = 8;
 const MS: Duration = Duration::from_millis(1);
 
@@ -49,13 +51,13 @@ pub enum Against {
 pub enum Phase {
     /// Memory and disk per record.
     Footprint,
-    /// Who holds an object?
+    /// Lookups of an object's holders.
     Locates,
     /// Fill leases.
     Leases,
     /// Purges with a session for every member.
     Purges,
-    /// Applies while snapshots are taken.
+    /// Apply pauses while snapshots are taken.
     Pauses,
     /// The leader is killed.
     Failovers,
@@ -79,12 +81,12 @@ pub struct IndexScenario {
     /// Compare with another store.
     #[arg(long, value_enum)]
     pub against: Option<Against>,
-    /// What is measured beside loading records.
+    /// What is measured besides loading records.
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(default_value = "footprint,locates,leases,purges,pauses,failovers")]
     pub phases: Vec<Phase>,
     /// Sizes of the index in holder records, ascending [quick: 5000].
-    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = records)]
+    #[arg(long, value_name = "N,N", value_delimiter = ',', value_parser = parse_record_count)]
     #[arg(default_value = "1M,10M", default_value_if("preset", "quick", "5000"))]
     pub records: Vec<u64>,
     /// Holders of each object.
@@ -114,11 +116,11 @@ pub struct IndexScenario {
     #[serde(rename = "load_limit_ms", serialize_with = "ms")]
     #[schemars(with = "u64")]
     pub load_limit: Duration,
-    /// Purges [quick: 5].
+    /// Number of purges [quick: 5].
     #[arg(long, value_name = "N", default_value = "500", default_value_if("preset", "quick", "5"))]
     #[arg(value_parser = whole(1..=100_000_u32))]
     pub purges: u32,
-    /// Kills of the leader [quick: 1].
+    /// How often the leader is killed [quick: 1].
     #[arg(long, value_name = "N", default_value = "9", default_value_if("preset", "quick", "1"))]
     #[arg(value_parser = whole(1..=1_000_u32))]
     pub kills: u32,
@@ -126,11 +128,11 @@ pub struct IndexScenario {
     #[arg(long = "max-txn-ops", value_name = "N", default_value_t = 128)]
     #[arg(value_parser = whole(1..=65_536_usize))]
     pub txn_ops: usize,
-    /// The program `shoal` [default: beside this one, else on PATH].
+    /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub shoal: Option<PathBuf>,
-    /// The program `etcd` [default: on PATH].
+    /// The `etcd` binary [default: on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub etcd: Option<PathBuf>,
@@ -154,15 +156,15 @@ impl IndexScenario {
     }
 }
 
-/// `5000`, `500k`, `10M`.
-fn records(text: &str) -> Result<u64, String> {
+/// Parses a count such as `5000`, `500k` or `10M`.
+fn parse_record_count(text: &str) -> Result<u64, String> {
     let units = [("k", 1_000), ("K", 1_000), ("m", 1_000_000), ("M", 1_000_000), ("", 1)];
-    let found = scaled(text, &units, 1..=RECORDS_MAX);
+    let found = parse_scaled(text, &units, 1..=RECORDS_MAX);
     found.ok_or_else(|| format!("write 1 to {RECORDS_MAX}, for example 5000, 500k or 10M"))
 }
 
-impl Bench for IndexScenario {
-    type Found = IndexResults;
+impl Benchmark for IndexScenario {
+    type Measurements = IndexResults;
 
     const COLUMNS: &'static str = "measured,server,in_flight,units_per_call,per_s,times.count,times.p50_us,\
          times.p99_us,times.p99_9_us,times.max_us,failures,cost.elapsed_ms,\
@@ -183,45 +185,48 @@ impl Bench for IndexScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<IndexResults>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<IndexResults>> {
         let found = super::bench(self, stop).await?;
-        let (targets, failed) = (super::targets::judge(&found), !found.failures.is_empty());
-        Ok(Measured { found, targets, interrupted: stop.is_cancelled(), failed })
+        let (targets, failed) = (super::targets::evaluate(&found), !found.failures.is_empty());
+        Ok(BenchOutcome { results: found, targets, interrupted: stop.is_cancelled(), failed })
     }
 
-    fn sheet(report: &Report<Self, IndexResults>) -> Sheet<'_> {
-        let (asked, found) = (&report.scenario, &report.found);
-        let security = if asked.insecure { "plain text" } else { "mutual TLS" };
+    fn sheet(report: &BenchReport<Self, IndexResults>) -> Sheet<'_> {
+        let (scenario, found) = (&report.scenario, &report.found);
+        let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let setting = format!(
             "{} super-nodes, {} members, {security}; {} cores, load {:.1} before; {:.0} s",
-            asked.super_nodes,
-            asked.members,
+            scenario.super_nodes,
+            scenario.members,
             report.cores,
             found.machine.load_before,
             found.elapsed_ms as f64 / 1e3,
         );
-        let mut sheet = report.sheet_of("The super-nodes' index", setting);
-        sheet.says = says(found);
+        let mut sheet = report.base_sheet("The super-nodes' index", setting);
+        sheet.findings = summary_sentences(found);
         let failures = found.failures.iter();
         sheet.problems =
             failures.map(|it| format!("not measured: {}: {}", it.phase, it.reason)).collect();
         let title = "Units of work per second, each at its best; more is better";
-        sheet.sections.insert(0, Section::bars(title, bars(found)));
+        sheet.sections.insert(0, ReportSection::bars(title, bars(found)));
         sheet.sections.extend(tables(found));
         sheet
     }
 
-    fn lines(found: &IndexResults) -> Vec<Value> {
-        let of = |(measured, _, levels): (&str, _, &[Level])| {
-            let mut lines = values(levels);
+    fn csv_rows(found: &IndexResults) -> Vec<Value> {
+        let rows_for = |(measured, _, levels): (&str, _, &[Level])| {
+            let mut lines = to_json_rows(levels);
             lines.iter_mut().for_each(|line| line["measured"] = measured.into());
             lines
         };
-        all_levels(found).into_iter().flat_map(of).collect()
+        all_levels(found).into_iter().flat_map(rows_for).collect()
     }
 }
 
-/// Everything that was measured at several levels: its key, its name, and the levels.
+/// The JSON key, name and levels of everything that was measured at several concurrency levels.
 fn all_levels(found: &IndexResults) -> Vec<(&'static str, &'static str, &[Level])> {
     let shoal = &found.shoal;
     let mut all: Vec<(_, _, &[Level])> = vec![
@@ -239,7 +244,7 @@ fn all_levels(found: &IndexResults) -> Vec<(&'static str, &'static str, &[Level]
     all
 }
 
-fn says(found: &IndexResults) -> Vec<String> {
+fn summary_sentences(found: &IndexResults) -> Vec<String> {
     let changes = changes_per_s(&found.shoal).map(|per_s| {
         let relative = found.ratios.changes_to_txns;
         let relative = relative.map_or(String::new(), |by| {
@@ -250,12 +255,12 @@ fn says(found: &IndexResults) -> Vec<String> {
     });
     let failover = found.shoal.failovers.as_ref().map(|failovers| {
         let p50 = show_us(failovers.times.p50_us);
-        format!("After half of the leader's kills, the next write was done within {p50}.")
+        format!("After the leader was killed, the median time to the next write was {p50}.")
     });
     changes.into_iter().chain(failover).collect()
 }
 
-/// Writes beside writes, and reads beside reads.
+/// Bars grouped into writes and reads.
 fn bars(found: &IndexResults) -> Vec<Bar> {
     let is_read = |key: &str| key.ends_with("reads") || key.ends_with("locates");
     let levels = all_levels(found).into_iter();
@@ -280,7 +285,7 @@ fn with_cost(name: &str, row: &impl Serialize, units: u64) -> Value {
     row
 }
 
-fn tables(found: &IndexResults) -> [Section; 5] {
+fn tables(found: &IndexResults) -> [ReportSection; 5] {
     let shoal = &found.shoal;
     let cost = "p50: times.p50_us | p99: times.p99_us | failed: failures | server µs: server_cpu | \
                 client µs: client_cpu | memory: cost.server_rss_bytes";
@@ -303,15 +308,15 @@ fn tables(found: &IndexResults) -> [Section; 5] {
     let ratios = ratios.filter_map(|(name, it)| Some((name.replace('_', " "), it.as_f64()?)));
     let ratios = ratios.map(|(name, ratio)| vec![name, show_number(ratio)]).collect();
     [
-        Section { rows: ratios, ..Section::facts("Relative to etcd", Vec::new()) },
-        Section::of("Records loaded", &format!("{load} | {cost}"), &loads),
-        Section::of("Size of records", footprint, &shoal.footprints),
-        Section::of("Calls", &format!("{level} | {cost}"), &levels),
+        ReportSection { rows: ratios, ..ReportSection::facts("Relative to etcd", Vec::new()) },
+        ReportSection::from_rows("Records loaded", &format!("{load} | {cost}"), &loads),
+        ReportSection::from_rows("Size of records", footprint, &shoal.footprints),
+        ReportSection::from_rows("Calls", &format!("{level} | {cost}"), &levels),
         events(shoal),
     ]
 }
 
-fn events(shoal: &ShoalResults) -> Section {
+fn events(shoal: &ShoalResults) -> ReportSection {
     let mut events = Vec::new();
     let mut event = |name: &str, times: &Times, failures: u64| {
         events.push(json!({ "name": name, "times": times, "failures": failures }));
@@ -331,37 +336,38 @@ fn events(shoal: &ShoalResults) -> Section {
     }
     let columns = ": name | count: times.count | p50: times.p50_us | p99: times.p99_us | \
                    max: times.max_us | failed: failures";
-    Section::of("Times", columns, &events).with(notes)
+    ReportSection::from_rows("Times", columns, &events).with_notes(notes)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[test]
     fn presets_fill_in_what_flags_leave_out() {
-        let full = flags::<IndexScenario>("").unwrap();
+        let full = parse_flags::<IndexScenario>("").unwrap();
         assert_eq!((full.records.as_slice(), full.members), (&[1_000_000, 10_000_000][..], 100));
         assert_eq!(full.phases.len(), 6);
         let quick =
-            flags::<IndexScenario>("--preset quick --members 20 --phases locates,purges").unwrap();
+            parse_flags::<IndexScenario>("--preset quick --members 20 --phases locates,purges")
+                .unwrap();
         assert_eq!((quick.records.as_slice(), quick.members), (&[5_000][..], 20));
         assert!(quick.has(Phase::Locates) && !quick.has(Phase::Failovers));
     }
 
     #[test]
-    fn numbers_of_records_are_short_to_write() {
-        let records = flags::<IndexScenario>("--records 5000,500k,10M").unwrap().records;
+    fn record_counts_accept_suffixes_and_must_ascend() {
+        let records = parse_flags::<IndexScenario>("--records 5000,500k,10M").unwrap().records;
         assert_eq!(records, [5_000, 500_000, 10_000_000]);
         for bad in ["--records 10M,1M", "--records 1,1", "--records 0", "--records 1G"] {
-            assert!(flags::<IndexScenario>(bad).is_err(), "{bad}");
+            assert!(parse_flags::<IndexScenario>(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_flag() {
-        refuses::<IndexScenario>(&[
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<IndexScenario>(&[
             ("--super-nodes 2", "--super-nodes"),
             ("--members 0", "--members"),
             ("--members 5", "--holders"),

@@ -1,25 +1,26 @@
-//! What the phases came to. Names carry units; the report shows them as they are.
+//! The results of the index benchmark. Field names include their unit, and the report uses them
+//! unchanged.
 
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{targets::IndexRatios, workers::Tally};
+use super::{targets::IndexRatios, workers::WorkerTotals};
 use crate::sample::Times;
 
-/// What a phase cost.
+/// The resources that a phase used.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct Cost {
-    /// From its first call to its last reply.
+    /// From the first call to the last reply.
     pub elapsed_ms: u64,
     /// Processor time of all servers together.
     pub server_cpu_ms: u64,
     /// Processor time of this process.
     pub client_cpu_ms: u64,
-    /// Resident memory of the server with most of it, at the end.
+    /// The largest resident memory of any server at the end.
     pub server_rss_bytes: u64,
 }
 
-/// Records announced.
+/// One load of holder records.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Load {
     /// Holders of each object.
@@ -28,23 +29,23 @@ pub struct Load {
     pub records_before: u64,
     /// Holder records after.
     pub records_after: u64,
-    /// Most changes in one announcement.
+    /// Maximum changes in one announcement.
     pub changes_per_call: usize,
     /// Announcements in flight.
     pub in_flight: usize,
-    /// Changes acknowledged as durable, a second.
+    /// Changes acknowledged as durable, per second.
     pub changes_per_s: f64,
     /// Times of the announcements.
     pub times: Times,
-    /// Announcements that failed and were made again.
+    /// Announcements that failed and were retried.
     pub failures: u64,
-    /// One of the reasons; null without any.
+    /// One of the failure reasons; null if nothing failed.
     pub failure: Option<String>,
-    /// What it cost.
+    /// The resources used.
     pub cost: Cost,
 }
 
-/// What records take.
+/// The memory and disk that records take.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Footprint {
     /// Holders of each object.
@@ -55,17 +56,17 @@ pub struct Footprint {
     pub rss_empty_bytes: u64,
     /// Resident memory of a super-node after the load.
     pub rss_loaded_bytes: u64,
-    /// Resident memory of a super-node that was started anew.
+    /// Resident memory of a super-node after a restart.
     pub rss_restarted_bytes: u64,
-    /// Growth of the memory by the load, divided by `records`.
+    /// Memory growth during the load, divided by `records`.
     pub memory_bytes_per_record: f64,
-    /// The same of the one that was started anew.
+    /// Memory growth of the restarted super-node, divided by `records`.
     pub restarted_memory_bytes_per_record: f64,
     /// The index on disk.
     pub disk_state_bytes: u64,
-    /// The log of the consensus on disk.
+    /// The Raft log on disk.
     pub disk_log_bytes: u64,
-    /// Snapshots and all else, but for files that are the state's too.
+    /// Snapshots and everything else, except files shared with the state.
     pub disk_rest_bytes: u64,
     /// The state divided by `records`.
     pub state_bytes_per_record: f64,
@@ -75,34 +76,34 @@ pub struct Footprint {
     pub restart_ms: u64,
 }
 
-/// Locates at one level of concurrency.
+/// Calls at one level of concurrency.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Level {
-    /// Who was asked.
+    /// The server that was called.
     pub server: String,
     /// Calls in flight.
     pub in_flight: usize,
     /// Units of work in one call.
     pub units_per_call: usize,
-    /// Units a second.
+    /// Units per second.
     pub per_s: f64,
     /// Times of the calls.
     pub times: Times,
     /// Calls that failed.
     pub failures: u64,
-    /// One of the reasons.
+    /// One of the failure reasons.
     pub failure: Option<String>,
-    /// What it cost.
+    /// The resources used.
     pub cost: Cost,
 }
 
 impl Level {
-    /// What `in_flight` workers did in calls of `units_per_call`.
-    pub(super) fn of(
+    /// Summarizes what `in_flight` workers did in calls of `units_per_call`.
+    pub(super) fn new(
         server: &str,
         in_flight: usize,
         units_per_call: usize,
-        tally: Tally,
+        tally: WorkerTotals,
         cost: Cost,
     ) -> Self {
         Self {
@@ -127,26 +128,26 @@ pub struct Purges {
     pub times: Times,
     /// Purges that failed, or came back without every session's acknowledgement.
     pub failures: u64,
-    /// One of the reasons; null without any.
+    /// One of the failure reasons; null if nothing failed.
     pub failure: Option<String>,
-    /// What it cost.
+    /// The resources used.
     pub cost: Cost,
 }
 
 /// Leaders killed, one after the other.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Failovers {
-    /// Holder records in the index meanwhile.
+    /// Holder records in the index during the failovers.
     pub records: u64,
     /// From SIGKILL to the acknowledgement of a write that began after it.
     pub times: Times,
-    /// From SIGKILL to the next acknowledged write, kill by kill.
+    /// From SIGKILL to the next acknowledged write, for each kill.
     pub each_ms: Vec<u64>,
-    /// From a killed one's start until a write through it was acknowledged.
+    /// From the restart of a killed super-node until a write through it was acknowledged.
     pub back_times: Times,
     /// Kills after which no write was acknowledged in time.
     pub failures: u64,
-    /// The reason; null without any.
+    /// The failure reason; null if nothing failed.
     pub failure: Option<String>,
 }
 
@@ -155,18 +156,19 @@ pub struct Failovers {
 pub struct Pauses {
     /// Holder records in the index.
     pub records: u64,
-    /// Snapshots finished meanwhile, over all super-nodes; 0: nothing was proved.
+    /// Snapshots finished during the phase, over all super-nodes; with 0, the figures prove
+    /// nothing.
     pub snapshots: u64,
-    /// Time between the acknowledgements of one writer, who never waits.
+    /// Time between the acknowledgements of one writer that writes continuously.
     pub times: Times,
     /// Longest time between two applied entries that the super-nodes measured themselves; null when
     /// they do not.
     pub longest_apply_pause_us: Option<u64>,
-    /// Changes a second, by the other writers.
+    /// Changes per second by the background writers.
     pub background_changes_per_s: f64,
     /// Calls that failed.
     pub failures: u64,
-    /// What it cost.
+    /// The resources used.
     pub cost: Cost,
 }
 
@@ -175,11 +177,11 @@ pub struct Pauses {
 pub struct ShoalResults {
     /// Every load of records, in order.
     pub loads: Vec<Load>,
-    /// What records take; with the full preset also at one holder an object.
+    /// The footprint of records; with the full preset also for one holder per object.
     pub footprints: Vec<Footprint>,
     /// Locates, every super-node at every level.
     pub locates: Vec<Level>,
-    /// Fill leases: given, told to a second home, ended.
+    /// Fill leases: granted, shadowed at a second home, and released.
     pub leases: Vec<Level>,
     /// Purges, one after the other; null when not asked for.
     pub purges: Option<Purges>,
@@ -192,21 +194,21 @@ pub struct ShoalResults {
 /// The same work on etcd.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct EtcdResults {
-    /// What `etcd --version` says.
+    /// The output of `etcd --version`.
     pub version: String,
-    /// One put a change.
+    /// One put per change.
     pub puts: Vec<Level>,
     /// Transactions of `--max-txn-ops` puts.
     pub txns: Vec<Level>,
-    /// Range reads through the consensus.
+    /// Range reads that go through Raft.
     pub linearizable_reads: Vec<Level>,
-    /// Range reads of what the member has.
+    /// Range reads from the member's local state.
     pub serializable_reads: Vec<Level>,
     /// Records put.
     pub records: u64,
     /// Data directory of one member.
     pub disk_bytes: u64,
-    /// Resident memory of the member with most of it.
+    /// The largest resident memory of any member.
     pub rss_bytes: u64,
 }
 
@@ -215,11 +217,11 @@ pub struct EtcdResults {
 pub struct PhaseFailure {
     /// The phase.
     pub phase: String,
-    /// Why.
+    /// The failure reason.
     pub reason: String,
 }
 
-/// Where it ran.
+/// The machine that ran the benchmark.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct IndexMachine {
     /// Processors that this process may use.
@@ -230,12 +232,12 @@ pub struct IndexMachine {
     pub debug_build: bool,
 }
 
-/// All of it.
+/// Results of the index benchmark.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct IndexResults {
     /// Duration of all phases together.
     pub elapsed_ms: u64,
-    /// Where it ran.
+    /// The machine that ran the benchmark.
     pub machine: IndexMachine,
     /// Shoal relative to etcd; all null without `--against etcd`.
     pub ratios: IndexRatios,

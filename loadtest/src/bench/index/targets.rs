@@ -1,5 +1,5 @@
-//! What the index is to reach (PURE): each figure with its least and its aim, and what was measured
-//! against them. A figure that was not measured is neither met nor missed.
+//! The performance targets of the index (PURE), each with a limit and an aim, and the ratios to
+//! etcd. A figure that was not measured is neither met nor missed.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -8,37 +8,37 @@ use super::results::{IndexResults, Level, ShoalResults};
 use crate::bench::target::Better::{Higher, Lower};
 use crate::bench::target::Target;
 
-/// Locates count at the largest rate whose p99 is within this, in microseconds.
+/// The locate rate is the highest rate whose p99 is within this limit, in microseconds.
 const LOCATE_P99_MAX_US: u64 = 2_000;
 
-/// Shoal by etcd, each at its best.
+/// Shoal relative to etcd, each at its best concurrency level.
 #[derive(Clone, Copy, Debug, Default, Serialize, JsonSchema)]
 pub struct IndexRatios {
-    /// Changes a second, relative to etcd's with one put a change.
+    /// Changes per second, relative to etcd with one put per change.
     pub changes_to_puts: Option<f64>,
-    /// The same, relative to etcd's with transactions.
+    /// Changes per second, relative to etcd with transactions.
     pub changes_to_txns: Option<f64>,
-    /// Locates of one super-node, against linearizable reads of all members: each has the whole
-    /// machine.
+    /// Locates on one super-node, relative to linearizable reads on all etcd members. Each side has
+    /// the whole machine.
     pub locates_to_linearizable_reads: Option<f64>,
-    /// The same, against serializable reads.
+    /// Locates on one super-node, relative to serializable reads on all etcd members.
     pub locates_to_serializable_reads: Option<f64>,
-    /// Server processor time for a change, against transactions: etcd's relative to Shoal's.
+    /// Server CPU time per change: etcd's with transactions, divided by Shoal's.
     pub cpu_per_change: Option<f64>,
 }
 
 impl IndexRatios {
-    /// The ratios that `results` allow.
-    pub fn of(results: &IndexResults) -> Self {
+    /// Computes the ratios for which `results` has data.
+    pub fn from_results(results: &IndexResults) -> Self {
         let Some(etcd) = &results.etcd else { return Self::default() };
         let changes = changes_per_s(&results.shoal);
         let locates = slowest_locates_per_s(&results.shoal);
-        let by = |ours: Option<f64>, levels: &[Level]| Some(ours? / best(levels)?.per_s);
+        let relative_to = |ours: Option<f64>, levels: &[Level]| Some(ours? / best(levels)?.per_s);
         Self {
-            changes_to_puts: by(changes, &etcd.puts),
-            changes_to_txns: by(changes, &etcd.txns),
-            locates_to_linearizable_reads: by(locates, &etcd.linearizable_reads),
-            locates_to_serializable_reads: by(locates, &etcd.serializable_reads),
+            changes_to_puts: relative_to(changes, &etcd.puts),
+            changes_to_txns: relative_to(changes, &etcd.txns),
+            locates_to_linearizable_reads: relative_to(locates, &etcd.linearizable_reads),
+            locates_to_serializable_reads: relative_to(locates, &etcd.serializable_reads),
             cpu_per_change: cpu_ratio(&results.shoal, best(&etcd.txns)),
         }
     }
@@ -50,7 +50,7 @@ pub fn best(levels: &[Level]) -> Option<&Level> {
     worked.max_by(|a, b| a.per_s.total_cmp(&b.per_s))
 }
 
-/// Changes a second over all loads of the main index.
+/// Changes per second over all loads of the main index.
 pub fn changes_per_s(shoal: &ShoalResults) -> Option<f64> {
     let holders = shoal.loads.first()?.holders_per_object;
     let loads = || shoal.loads.iter().filter(|load| load.holders_per_object == holders);
@@ -64,50 +64,51 @@ fn cpu_ratio(shoal: &ShoalResults, txns: Option<&Level>) -> Option<f64> {
     let changes = ours.records_after - ours.records_before;
     let theirs = txns?;
     let puts = theirs.times.count * theirs.units_per_call as u64;
-    let each = |cpu_ms: u64, count: u64| (count > 0).then(|| cpu_ms as f64 / count as f64);
-    let ours = each(ours.cost.server_cpu_ms, changes).filter(|each| *each > 0.0)?;
-    Some(each(theirs.cost.server_cpu_ms, puts)? / ours)
+    let cpu_per = |cpu_ms: u64, count: u64| (count > 0).then(|| cpu_ms as f64 / count as f64);
+    let ours = cpu_per(ours.cost.server_cpu_ms, changes).filter(|each| *each > 0.0)?;
+    Some(cpu_per(theirs.cost.server_cpu_ms, puts)? / ours)
 }
 
-/// Each super-node at its best level with p99 in bounds; of these the slowest.
+/// The best locate rate within the p99 limit, for the slowest super-node.
 pub fn slowest_locates_per_s(shoal: &ShoalResults) -> Option<f64> {
     let mut names: Vec<&str> = shoal.locates.iter().map(|level| level.server.as_str()).collect();
     names.dedup();
-    let of = |name: &&str| {
+    let best_rate = |name: &&str| {
         let in_bounds =
             |level: &&Level| level.server == **name && level.times.p99_us <= LOCATE_P99_MAX_US;
         let rates = shoal.locates.iter().filter(in_bounds).map(|level| level.per_s);
         rates.max_by(f64::total_cmp)
     };
-    // One that never is within bounds counts as none at all.
-    let all: Option<Vec<f64>> = names.iter().map(|name| Some(of(name).unwrap_or(0.0))).collect();
+    // A super-node that never meets the p99 limit has a rate of zero.
+    let all: Option<Vec<f64>> =
+        names.iter().map(|name| Some(best_rate(name).unwrap_or(0.0))).collect();
     all?.into_iter().min_by(f64::total_cmp)
 }
 
-/// Every figure of `results`.
-pub fn judge(results: &IndexResults) -> Vec<Target> {
+/// Evaluates all targets.
+pub fn evaluate(results: &IndexResults) -> Vec<Target> {
     let shoal = &results.shoal;
     let ms = |us: u64| us as f64 / 1e3;
     let purges = shoal.purges.as_ref().filter(|purges| purges.times.count > 0);
     let purge = purges.map(|purges| ms(purges.times.p99_us));
     let failovers = shoal.failovers.as_ref().filter(|kills| kills.times.count > 0);
-    let late = failovers.map(|found| ms(found.times.p99_us));
-    let half = failovers.map(|found| ms(found.times.p50_us));
+    let failover_p99 = failovers.map(|found| ms(found.times.p99_us));
+    let failover_p50 = failovers.map(|found| ms(found.times.p50_us));
     let pauses = shoal.pauses.as_ref().filter(|pauses| pauses.snapshots > 0);
     let pause = pauses.map(|it| ms(it.longest_apply_pause_us.unwrap_or(it.times.max_us)));
-    // The widest layout of the largest index: complete holders, several an object.
+    // Use the largest index, which has several complete holders per object.
     let footprint = shoal.footprints.iter().max_by_key(|found| found.records);
     let state = footprint.map(|found| found.state_bytes_per_record);
     let (changes, locates) = (changes_per_s(shoal), slowest_locates_per_s(shoal));
-    let ratio = IndexRatios::of(results).changes_to_txns;
+    let ratio = IndexRatios::from_results(results).changes_to_txns;
     [
         ("holder changes, durable", "/s", Higher, changes, 200_000.0, 1_000_000.0),
         ("ratio to etcd's transactions", "x", Higher, ratio, 5.0, 20.0),
         ("locates of a super-node, p99 <= 2 ms", "/s", Higher, locates, 50_000.0, 150_000.0),
         ("state on disk for a complete holder", "bytes", Lower, state, 48.0, 16.0),
         ("purge, p99", "ms", Lower, purge, 100.0, 20.0),
-        ("leader killed to next write, p99", "ms", Lower, late, 1_500.0, 1_500.0),
-        ("leader killed to next write, p50", "ms", Lower, half, 1_500.0, 500.0),
+        ("leader killed to next write, p99", "ms", Lower, failover_p99, 1_500.0, 1_500.0),
+        ("leader killed to next write, p50", "ms", Lower, failover_p50, 1_500.0, 500.0),
         ("longest pause of applies", "ms", Lower, pause, 100.0, 20.0),
     ]
     .map(Target::from)
@@ -121,10 +122,10 @@ mod tests {
     use super::*;
     use crate::bench::index::results::{Cost, EtcdResults, Load};
     use crate::bench::target::Verdict;
-    use crate::sample::{Latency, Times};
+    use crate::sample::{LatencyHistogram, Times};
 
     fn times(us: u64) -> Times {
-        let mut latency = Latency::default();
+        let mut latency = LatencyHistogram::default();
         latency.record(Duration::from_micros(us));
         Times::from(&latency)
     }
@@ -158,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_slowest_super_node_counts_and_late_answers_do_not() {
+    fn locate_rate_is_the_slowest_super_nodes_within_the_p99_limit() {
         let levels =
             vec![level("a", 60_000.0, 900), level("a", 90_000.0, 2_500), level("b", 70_000.0, 900)];
         let mut shoal = ShoalResults { locates: levels, ..ShoalResults::default() };
@@ -180,7 +181,7 @@ mod tests {
             ..EtcdResults::default()
         };
         let results = IndexResults { shoal, etcd: Some(etcd), ..IndexResults::default() };
-        let ratios = IndexRatios::of(&results);
+        let ratios = IndexRatios::from_results(&results);
         assert_eq!(changes_per_s(&results.shoal), Some(100_000.0));
         assert_eq!(ratios.changes_to_puts, Some(10.0));
         assert_eq!(ratios.changes_to_txns, Some(2.0));
@@ -189,7 +190,7 @@ mod tests {
 
     #[test]
     fn figures_that_were_not_measured_are_not_judged() {
-        let nothing = judge(&IndexResults::default());
+        let nothing = evaluate(&IndexResults::default());
         assert!(nothing.iter().all(|target| target.verdict == Verdict::Unmeasured));
         assert_eq!(nothing.len(), 8);
     }

@@ -1,7 +1,8 @@
-//! Replays request traces through the nodes' own eviction policy: the code that `shoal node` runs, without
-//! anything else of a node.
+//! Replays request traces through the eviction policy that `shoal node` runs, without the rest of a
+//! node.
 //!
-//! `replay` is PURE. Must not know of sockets or time: a replay is the same on every machine.
+//! `replay` is PURE. It must not use sockets or time, so that a replay gives the same result on
+//! every machine.
 pub mod replay;
 mod report;
 
@@ -11,18 +12,18 @@ use anyhow::{Context, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use self::replay::{PolicyMisses, TraceShape, replay, shape};
+use self::replay::{PolicyMisses, TraceShape, replay, summarize};
 pub use self::report::PolicyScenario;
 use crate::workload::trace;
 
-/// What a replay found.
+/// The results of replaying a trace.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct PolicyFound {
     /// The policy's name.
     pub policy: &'static str,
-    /// The trace as it was named; `-` for standard input.
+    /// The trace's path as given; `-` for standard input.
     pub trace: String,
-    /// Properties of the trace, whatever the cache.
+    /// Properties of the trace that do not depend on the cache.
     pub shape: TraceShape,
     /// One entry per capacity, in the order given.
     pub capacities: Vec<PolicyMisses>,
@@ -35,8 +36,8 @@ fn run(args: &PolicyScenario) -> Result<PolicyFound> {
     let trace = trace::open(path).and_then(trace::read);
     let trace = trace.with_context(|| format!("--trace {name}"))?;
     trace.print_notes(&args.trace);
-    let shape = shape(&trace.requests);
-    let sizes = args.capacity.iter().map(|capacity| capacity.of(shape.unique_bytes));
+    let shape = summarize(&trace.requests);
+    let sizes = args.capacity.iter().map(|capacity| capacity.to_bytes(shape.unique_bytes));
     let capacities = sizes.map(|bytes| replay(&trace.requests, &shape, bytes)).collect();
     Ok(PolicyFound { policy: "s3-fifo", trace: name, shape, capacities })
 }

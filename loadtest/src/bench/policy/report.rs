@@ -1,4 +1,4 @@
-//! `policy`: its flags, and its report for people.
+//! The flags and the human-readable report of `policy`.
 
 use std::{path::PathBuf, str::FromStr};
 
@@ -9,14 +9,14 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use super::{PolicyFound, replay::PolicyMisses};
-use crate::bench::{Bench, Measured, Report, bar, values};
+use crate::bench::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
 use crate::report::charts::Bar;
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::UsageError;
-use crate::tasks::blocking;
+use crate::tasks::run_blocking;
 use crate::units::{parse_size, show_bytes, show_count, show_number};
 
-/// Most capacities in one run.
+/// Maximum capacities in one run.
 const CAPACITIES_MAX: usize = 64;
 
 /// Flags of `policy`.
@@ -32,21 +32,21 @@ pub struct PolicyScenario {
     /// The cache's size, or its percentage of the trace's unique bytes such as 1%; may be repeated.
     #[arg(long, value_name = "BYTES", required = true, value_delimiter = ',')]
     #[schemars(with = "Vec<String>")]
-    pub capacity: Vec<Capacity>,
+    pub capacity: Vec<ReplayCapacity>,
 }
 
 /// The size of a cache.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Capacity {
+pub enum ReplayCapacity {
     /// In bytes.
     Bytes(u64),
     /// In percent of the trace's unique bytes, above 0 and up to 100.
     Percent(f64),
 }
 
-impl Capacity {
+impl ReplayCapacity {
     /// In bytes, for a trace with `unique_bytes`.
-    pub fn of(self, unique_bytes: u64) -> u64 {
+    pub fn to_bytes(self, unique_bytes: u64) -> u64 {
         match self {
             Self::Bytes(bytes) => bytes,
             Self::Percent(percent) => (unique_bytes as f64 * percent / 100.0).round() as u64,
@@ -54,7 +54,7 @@ impl Capacity {
     }
 }
 
-impl Serialize for Capacity {
+impl Serialize for ReplayCapacity {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
             Self::Bytes(bytes) => serializer.collect_str(bytes),
@@ -63,7 +63,7 @@ impl Serialize for Capacity {
     }
 }
 
-impl FromStr for Capacity {
+impl FromStr for ReplayCapacity {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -77,8 +77,8 @@ impl FromStr for Capacity {
     }
 }
 
-impl Bench for PolicyScenario {
-    type Found = PolicyFound;
+impl Benchmark for PolicyScenario {
+    type Measurements = PolicyFound;
 
     const COLUMNS: &'static str = "capacity_bytes,capacity_pct,misses,missed_bytes,object_miss_pct,byte_miss_pct,\
          evicted,too_large";
@@ -92,17 +92,17 @@ impl Bench for PolicyScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<PolicyFound>> {
+    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<BenchOutcome<PolicyFound>> {
         let args = self.clone();
-        // On a thread of its own, so that a signal can end it.
+        // Run on a separate thread, so that a signal can interrupt the wait.
         let found = tokio::select! {
-            found = blocking("replay", move || super::run(&args)) => found??,
+            found = run_blocking("replay", move || super::run(&args)) => found??,
             () = stop.cancelled() => anyhow::bail!("ended early"),
         };
-        Ok(Measured { found, targets: Vec::new(), interrupted: false, failed: false })
+        Ok(BenchOutcome { results: found, targets: Vec::new(), interrupted: false, failed: false })
     }
 
-    fn sheet(report: &Report<Self, PolicyFound>) -> Sheet<'_> {
+    fn sheet(report: &BenchReport<Self, PolicyFound>) -> Sheet<'_> {
         let PolicyFound { trace, policy, shape, capacities } = &report.found;
         let setting = format!(
             "{policy} on {trace}: {} requests, {} objects ({} requested once), {} in all, {} unique",
@@ -112,27 +112,27 @@ impl Bench for PolicyScenario {
             show_bytes(shape.bytes),
             show_bytes(shape.unique_bytes),
         );
-        let mut sheet = report.sheet_of("An eviction policy on a trace", setting);
-        sheet.says = vec![format!(
+        let mut sheet = report.base_sheet("An eviction policy on a trace", setting);
+        sheet.findings = vec![format!(
             "A cache without a limit misses {} % of the requests and {} % of the bytes.",
             show_number(shape.cold_miss_pct),
             show_number(shape.cold_byte_miss_pct),
         )];
         let bars = capacities.iter().flat_map(bars).collect();
-        sheet.sections.push(Section::bars("Misses, in percent; less is better", bars));
+        sheet.sections.push(ReportSection::bars("Misses, in percent; less is better", bars));
         let columns = "capacity: capacity_bytes | of unique: capacity_pct | \
              object misses: object_miss_pct | byte misses: byte_miss_pct | evicted | \
              too large: too_large";
-        sheet.sections.push(Section::of("Capacities", columns, capacities));
+        sheet.sections.push(ReportSection::from_rows("Capacities", columns, capacities));
         sheet
     }
 
-    fn lines(found: &PolicyFound) -> Vec<Value> {
-        values(&found.capacities)
+    fn csv_rows(found: &PolicyFound) -> Vec<Value> {
+        to_json_rows(&found.capacities)
     }
 }
 
-/// All to one scale: capacities are compared with one another.
+/// All bars share one scale, so that capacities can be compared.
 fn bars(misses: &PolicyMisses) -> [Bar; 2] {
     let capacity = show_bytes(misses.capacity_bytes);
     [("requests", true, misses.object_miss_pct), ("bytes", false, misses.byte_miss_pct)].map(
@@ -148,12 +148,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn capacities_are_sizes_or_shares() {
-        assert_eq!("64KiB".parse(), Ok(Capacity::Bytes(65_536)));
-        assert_eq!("0.5%".parse(), Ok(Capacity::Percent(0.5)));
-        assert_eq!(Capacity::Percent(0.5).of(1_000), 5);
+    fn capacity_is_parsed_as_size_or_percentage() {
+        assert_eq!("64KiB".parse(), Ok(ReplayCapacity::Bytes(65_536)));
+        assert_eq!("0.5%".parse(), Ok(ReplayCapacity::Percent(0.5)));
+        assert_eq!(ReplayCapacity::Percent(0.5).to_bytes(1_000), 5);
         for wrong in ["0%", "101%", "-1%", "%", "ten", "1.5"] {
-            assert!(wrong.parse::<Capacity>().is_err(), "{wrong}");
+            assert!(wrong.parse::<ReplayCapacity>().is_err(), "{wrong}");
         }
     }
 }

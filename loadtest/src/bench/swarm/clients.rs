@@ -1,5 +1,5 @@
-//! One client a node: connected beforehand, held at a barrier, and comparing every byte with a file
-//! of what the origin has.
+//! One client per node. Clients connect in advance, wait at a barrier, and compare every byte with
+//! a file that holds the origin's content.
 
 use std::fs::File;
 use std::io;
@@ -17,12 +17,12 @@ use http::StatusCode;
 use http_body_util::BodyExt;
 use tokio::sync::{mpsc, watch};
 
-use super::{results::SwarmGet, space};
-use crate::bench::connection::Connection;
+use super::{netns, results::SwarmGet};
+use crate::bench::connection::BenchConnection;
 use crate::clock::Clock;
-use crate::content::{Content, ObjectName};
-use crate::tasks::Group;
-use crate::tier::lab::Host;
+use crate::content::{ContentGenerator, ObjectName};
+use crate::tasks::TaskGroup;
+use crate::tier::lab::LabHost;
 use crate::units::ms;
 
 /// Bytes compared at a time.
@@ -32,97 +32,97 @@ const SEED: u64 = 1;
 
 /// What every client of a round expects.
 #[derive(Debug)]
-pub(super) struct Expected {
+pub(super) struct ExpectedObject {
     file: File,
     size_bytes: u64,
     path: String,
 }
 
-impl Expected {
-    /// Writes what the origin has at `path` to a file without a name in `folder`.
+impl ExpectedObject {
+    /// Writes the origin's content for `path` to an unnamed file in `folder`.
     pub(super) fn write(folder: &Path, path: String, size_bytes: u64) -> io::Result<Self> {
         let file = write_body(&path, tempfile::tempfile_in(folder)?)?;
         Ok(Self { file, size_bytes, path })
     }
 }
 
-/// Writes what the origin has at `path`.
+/// Writes the origin's content for `path` to `file`.
 pub(super) fn write_body(path: &str, mut file: File) -> io::Result<File> {
     let object = ObjectName::parse(path).map_err(io::Error::other)?;
-    io::copy(&mut Content::new(SEED).open(&object, 0), &mut file)?;
+    io::copy(&mut ContentGenerator::new(SEED).open(&object, 0), &mut file)?;
     Ok(file)
 }
 
 /// A client on every node's host, all connected.
-pub(super) struct Clients {
-    /// What came of each, once it has ended.
+pub(super) struct SwarmClients {
+    /// Receives each client's result when it finishes.
     pub(super) gets: mpsc::Receiver<SwarmGet>,
-    /// Right bytes so far, one by one.
+    /// Verified bytes so far, per client.
     progress: Vec<Arc<AtomicU64>>,
     barrier: watch::Sender<bool>,
 }
 
-impl Clients {
-    /// Connects a client on each host to who is to be asked there: from a node's own host to the node
-    /// no line is in between. Each gets `limit` for the object.
+impl SwarmClients {
+    /// Connects a client on each host to the address that `to` returns. Traffic to a node on the
+    /// same host crosses no shaped link. Each client has `limit` to fetch the object.
     pub(super) async fn connect(
-        hosts: impl Iterator<Item = &Host>,
-        to: impl Fn(&Host) -> SocketAddr,
-        expected: &Arc<Expected>,
+        hosts: impl Iterator<Item = &LabHost>,
+        to: impl Fn(&LabHost) -> SocketAddr,
+        expected: &Arc<ExpectedObject>,
         limit: Duration,
     ) -> Result<Self> {
         let connect = hosts.map(async |host| {
-            let connection = space::connect(host, to(host)).await;
+            let connection = netns::connect(host, to(host)).await;
             let connection =
                 connection.with_context(|| format!("no connection to {}", host.name))?;
             let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
             let get = SwarmGet { node, zone, ..SwarmGet::default() };
             let (expected, progress) = (Arc::clone(expected), Arc::default());
-            anyhow::Ok(Client { connection, expected, progress, get })
+            anyhow::Ok(SwarmClient { connection, expected, progress, get })
         });
         let clients = try_join_all(connect).await?;
         let progress = clients.iter().map(|client| Arc::clone(&client.progress)).collect();
-        let (barrier, tasks) = (watch::Sender::new(false), Group::new());
+        let (barrier, tasks) = (watch::Sender::new(false), TaskGroup::new());
         let (done, gets) = mpsc::channel(clients.len());
         for client in clients {
             let (done, barrier) = (done.clone(), barrier.subscribe());
             tasks.spawn(async move {
-                // Who does not wait for it any more needs none.
+                // The receiver may be gone, in which case the result is not needed.
                 drop(done.send(client.run(barrier, limit).await).await);
             });
         }
         Ok(Self { gets, progress, barrier })
     }
 
-    /// Has all of them ask at once.
+    /// Opens the barrier, so that all clients send their request at once.
     pub(super) fn begin(&self) {
         self.barrier.send_replace(true);
     }
 
-    /// Right bytes that all of them have.
+    /// Verified bytes of all clients together.
     pub(super) fn received_bytes(&self) -> u64 {
         self.progress.iter().map(|one| one.load(Relaxed)).sum()
     }
 }
 
 /// One node's client, connected.
-struct Client {
-    connection: Connection,
-    expected: Arc<Expected>,
-    /// Right bytes so far.
+struct SwarmClient {
+    connection: BenchConnection,
+    expected: Arc<ExpectedObject>,
+    /// Verified bytes so far.
     progress: Arc<AtomicU64>,
     get: SwarmGet,
 }
 
-impl Client {
-    /// Asks once the barrier opens; what came of it, within `limit`.
+impl SwarmClient {
+    /// Waits for the barrier, then fetches the object within `limit`.
     async fn run(mut self, mut barrier: watch::Receiver<bool>, limit: Duration) -> SwarmGet {
-        // A barrier that is gone opens too: then all is over.
+        // A dropped barrier also ends the wait; the benchmark is then shutting down.
         drop(barrier.wait_for(|open| *open).await);
         let clock = Clock::start();
         let ended = tokio::time::timeout(limit, self.fetch(clock)).await;
-        let late = |_| Err(format!("not whole within {} s", limit.as_secs()));
-        self.get.failure = ended.unwrap_or_else(late).err();
+        let timed_out = |_| Err(format!("not complete within {} s", limit.as_secs()));
+        self.get.failure = ended.unwrap_or_else(timed_out).err();
         self.get.elapsed_ms = ms(clock.now());
         self.get.received_bytes = self.progress.load(Relaxed);
         self.get
@@ -136,7 +136,7 @@ impl Client {
         }
         let mut scratch = vec![0; PIECE_BYTES];
         while let Some(frame) = answer.frame().await {
-            let frame = frame.map_err(|error| format!("broke off: {error}"))?;
+            let frame = frame.map_err(|error| format!("the body was interrupted: {error}"))?;
             let Ok(data) = frame.into_data() else { continue };
             self.get.first_byte_ms.get_or_insert_with(|| ms(clock.now()));
             for piece in data.chunks(PIECE_BYTES) {
@@ -153,7 +153,7 @@ impl Client {
         let at = self.progress.load(Relaxed);
         let wanted = &mut scratch[..piece.len()];
         let read = self.expected.file.read_exact_at(wanted, at);
-        read.map_err(|_| format!("more than {} bytes came", self.expected.size_bytes))?;
+        read.map_err(|_| format!("more than {} bytes were received", self.expected.size_bytes))?;
         if piece != wanted {
             return Err(format!("wrong bytes between {at} and {}", at + piece.len() as u64));
         }

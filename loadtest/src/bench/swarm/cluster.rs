@@ -1,4 +1,4 @@
-//! The members and the origin of a lab, one process a host.
+//! The members and the origin of the swarm benchmark, one process per host.
 
 use std::{
     path::{Path, PathBuf},
@@ -8,66 +8,65 @@ use std::{
 use anyhow::{Context, Result, anyhow, ensure};
 use serde_json::Value;
 
-use super::{results::NodeUse, space};
+use super::{netns, results::NodeUse};
 use crate::bench::SwarmScenario;
 use crate::clock::retry;
-use crate::origin::stats::{Counts, StatsDocument};
-use crate::process::usage::{self, Usage};
-use crate::process::{Process, find_shoal};
+use crate::origin::stats::{OriginCounters, StatsDocument};
+use crate::process::usage::{self, ResourceUsage};
+use crate::process::{ManagedProcess, find_shoal};
 use crate::tier::hosts::{self, ADMIN_PORT, ORIGIN, ORIGIN_PORT};
-use crate::tier::lab::{Host, Lab};
+use crate::tier::lab::{LabHost, NetworkLab};
 use crate::tier::metrics::{PEER_BYTES_IN, read_counter};
-use crate::tier::setup::{self, MemberFacts, UpOptions};
+use crate::tier::setup::{self, UpOptions, UpOutputMember};
 use crate::units::ms;
 
-/// For a member to see all others, cold and on few processors.
+/// How long a member may take to see all others, allowing for a cold start on few CPUs.
 const READY_DEADLINE: Duration = Duration::from_secs(180);
-/// Between two looks.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The metric that counts what a node fetched from the origin.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The metric that counts a node's fills from the origin.
 const FILLS: &str = "shoal_fills_total";
 
 /// One member on its host.
 #[derive(Debug)]
-pub(super) struct Member {
-    pub(super) host: Host,
-    process: Process,
-    /// What it had done when it was killed.
-    last: Option<Done>,
+pub(super) struct SwarmMember {
+    pub(super) host: LabHost,
+    process: ManagedProcess,
+    /// The node's last snapshot, taken just before it was killed.
+    last: Option<NodeUsageSnapshot>,
 }
 
-/// What a node has done so far, by its own metrics and by the operating system.
+/// A snapshot of a node's metrics and resource usage.
 #[derive(Clone, Debug)]
-pub(super) struct Done {
+pub(super) struct NodeUsageSnapshot {
     metrics: String,
-    usage: Usage,
+    usage: ResourceUsage,
 }
 
 /// All processes.
-pub(super) struct Cluster {
-    // Before the lab: processes end before their hosts go.
-    pub(super) nodes: Vec<Member>,
-    super_nodes: Vec<Member>,
-    origin: Process,
-    pub(super) lab: Lab,
+pub(super) struct SwarmCluster {
+    // Declared before the lab, so that processes are dropped before their hosts.
+    pub(super) nodes: Vec<SwarmMember>,
+    super_nodes: Vec<SwarmMember>,
+    origin: ManagedProcess,
+    pub(super) lab: NetworkLab,
     /// The nodes' data directories.
     data: Vec<PathBuf>,
 }
 
-/// Lays lines for the nodes, for so many super-nodes, and for the origin.
-pub(super) fn lay(scenario: &SwarmScenario, super_nodes: u16) -> Result<Lab> {
+/// Creates hosts and links for the nodes, `super_nodes` super-nodes and the origin.
+pub(super) fn create_lab(scenario: &SwarmScenario, super_nodes: u16) -> Result<NetworkLab> {
     let in_zone = |name: &str, at: u16| (format!("{name}-{at}"), Some(at % scenario.zones));
     let nodes = (0..scenario.nodes).map(|at| in_zone("node", at));
     let super_nodes = (0..super_nodes).map(|at| in_zone("super", at));
     let hosts = nodes.chain(super_nodes).chain([(ORIGIN.to_owned(), None)]);
-    Lab::new(hosts, scenario.zones, Some(scenario.rate_bits_per_s))
+    NetworkLab::new(hosts, scenario.zones, Some(scenario.rate_bits_per_s))
 }
 
-impl Cluster {
-    /// Lays lines, starts everything, and waits until all members see one another.
+impl SwarmCluster {
+    /// Creates the network, starts all processes, and waits until all members see one another.
     pub(super) async fn start(scenario: &SwarmScenario, folder: &Path) -> Result<Self> {
         let program = find_shoal(scenario.shoal.as_deref())?;
-        let lab = lay(scenario, scenario.super_nodes)?;
+        let lab = create_lab(scenario, scenario.super_nodes)?;
         let origin = lab.host(ORIGIN)?;
         let up = UpOptions {
             program,
@@ -76,47 +75,47 @@ impl Cluster {
             nodes: scenario.nodes,
             origin: Some(format!("http://{}:{ORIGIN_PORT}", origin.address)),
             insecure: scenario.insecure,
-            more: Vec::new(),
+            extra_args: Vec::new(),
         };
-        let facts = setup::up(&up).await?;
+        let facts = setup::prepare_cluster(&up).await?;
         let origin = hosts::start_origin(origin, folder, None)?;
-        let start = |facts: &MemberFacts| {
+        let start = |facts: &UpOutputMember| {
             let host = lab.host(&facts.name)?.clone();
             let mut args = hosts::member_args(&lab, &host, &up)?;
             args.push(format!("--log-level={}", scenario.log_level));
             args.push(format!("--zone=zone-{}", host.zone.unwrap_or_default()));
             let process =
                 host.start(&up.program, &args, &folder.join(format!("{}.log", host.name)))?;
-            Ok(Member { host, process, last: None })
+            Ok(SwarmMember { host, process, last: None })
         };
         let super_nodes = facts.super_nodes.iter().map(start).collect::<Result<_>>()?;
         let nodes = facts.nodes.iter().map(start).collect::<Result<_>>()?;
         let data = facts.nodes.iter().map(|node| up.member_folder(&node.name).join("data"));
         let cluster = Self { nodes, super_nodes, origin, lab, data: data.collect() };
-        cluster.ready().await?;
+        cluster.wait_until_ready().await?;
         Ok(cluster)
     }
 
-    async fn ready(&self) -> Result<()> {
+    async fn wait_until_ready(&self) -> Result<()> {
         let count = self.nodes.len() + self.super_nodes.len();
         for member in self.nodes.iter().chain(&self.super_nodes) {
             let sees_all = async || {
-                let page = space::page(&member.host, ADMIN_PORT, "/status").await?;
+                let page = netns::fetch_page(&member.host, ADMIN_PORT, "/status").await?;
                 let status: Value = serde_json::from_slice(&page)?;
                 let members = status["members"].as_array().into_iter().flatten();
                 let up = members.filter(|member| member["state"] == "up").count();
                 ensure!(up == count, "{up} of {count} members are up");
                 Ok(())
             };
-            retry(LOOK_EVERY, READY_DEADLINE, sees_all).await.map_err(|_| {
-                let (name, said) = (&member.host.name, member.process.log_tail());
-                anyhow!("{name} does not see all other members; its log ends:\n{said}")
+            retry(POLL_INTERVAL, READY_DEADLINE, sees_all).await.map_err(|_| {
+                let (name, log_tail) = (&member.host.name, member.process.log_tail());
+                anyhow!("{name} does not see all other members; its log ends:\n{log_tail}")
             })?;
         }
         Ok(())
     }
 
-    /// Ends all processes, and removes what the nodes stored: other programs may need the room.
+    /// Stops all processes and deletes the nodes' data, because competitors may need the space.
     pub(super) fn clear(mut self) {
         let data = std::mem::take(&mut self.data);
         drop(self);
@@ -125,21 +124,22 @@ impl Cluster {
 
     /// Bytes that have left the origin's host so far, with all headers.
     pub(super) fn origin_sent(&self) -> u64 {
-        self.lab.carried(ORIGIN).0
+        self.lab.host_traffic(ORIGIN).0
     }
 
-    /// What has left the origin for a path.
-    pub(super) async fn origin_counts(&self, path: &str) -> Result<Counts> {
-        let page = space::page(self.lab.host(ORIGIN)?, ORIGIN_PORT, "/_origin/stats").await;
-        let page = page.with_context(|| silent(&self.origin))?;
+    /// The origin's counters for `path`.
+    pub(super) async fn origin_counts(&self, path: &str) -> Result<OriginCounters> {
+        let page = netns::fetch_page(self.lab.host(ORIGIN)?, ORIGIN_PORT, "/_origin/stats").await;
+        let page = page.with_context(|| origin_down_message(&self.origin))?;
         let stats: StatsDocument =
-            serde_json::from_slice(&page).with_context(|| silent(&self.origin))?;
+            serde_json::from_slice(&page).with_context(|| origin_down_message(&self.origin))?;
         Ok(stats.paths.get(path).copied().unwrap_or_default())
     }
 
-    /// Kills nodes: first those that fill, then others from the last on. Their names, in order.
+    /// Kills `count` nodes: first those that are filling, then others from the last one backwards.
+    /// Returns their names in that order.
     pub(super) async fn kill(&mut self, count: u16) -> Result<Vec<String>> {
-        let done = self.done().await;
+        let done = self.snapshot_nodes().await;
         let mut order: Vec<usize> = (0..self.nodes.len()).rev().collect();
         order.sort_by_key(|at| done[*at].counter(FILLS) == 0);
         let mut killed = Vec::new();
@@ -152,17 +152,17 @@ impl Cluster {
         Ok(killed)
     }
 
-    /// What every node has done so far.
-    pub(super) async fn done(&self) -> Vec<Done> {
+    /// Takes a snapshot of every node.
+    pub(super) async fn snapshot_nodes(&self) -> Vec<NodeUsageSnapshot> {
         let mut all = Vec::new();
         for node in &self.nodes {
             all.push(match &node.last {
                 Some(last) => last.clone(),
                 None => {
-                    let usage = usage::of(node.process.pid());
-                    let page = space::page(&node.host, ADMIN_PORT, "/metrics").await;
+                    let usage = usage::read_process(node.process.pid());
+                    let page = netns::fetch_page(&node.host, ADMIN_PORT, "/metrics").await;
                     let metrics = String::from_utf8_lossy(&page.unwrap_or_default()).into_owned();
-                    Done { metrics, usage }
+                    NodeUsageSnapshot { metrics, usage }
                 }
             });
         }
@@ -172,16 +172,16 @@ impl Cluster {
     /// Processor time of super-nodes and origin so far.
     pub(super) fn other_cpu(&self) -> Duration {
         let others = self.super_nodes.iter().map(|member| &member.process).chain([&self.origin]);
-        others.map(|process| usage::of(process.pid()).cpu).sum()
+        others.map(|process| usage::read_process(process.pid()).cpu).sum()
     }
 }
 
-impl Done {
+impl NodeUsageSnapshot {
     fn counter(&self, name: &str) -> u64 {
         read_counter(&self.metrics, name).unwrap_or_default()
     }
 
-    /// What `node` has done since `before`.
+    /// The usage of `node` since the snapshot `before`.
     pub(super) fn since(&self, before: &Self, node: String) -> NodeUse {
         let counter = |name| self.counter(name).saturating_sub(before.counter(name));
         NodeUse {
@@ -203,7 +203,7 @@ impl Done {
     }
 }
 
-/// What is wrong with an origin that does not answer.
-pub(super) fn silent(origin: &Process) -> String {
+/// The error message for an origin that does not answer.
+pub(super) fn origin_down_message(origin: &ManagedProcess) -> String {
     format!("the origin does not answer; its log ends:\n{}", origin.log_tail())
 }

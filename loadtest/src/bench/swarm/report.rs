@@ -1,4 +1,4 @@
-//! `swarm`: its flags, and its report for people.
+//! The flags and the human-readable report of `swarm`.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -11,18 +11,20 @@ use tokio_util::sync::CancellationToken;
 
 use super::CompetitorProgram;
 use super::results::{LineUse, NodeUse, SwarmResults, SwarmTimes};
-use crate::bench::{Bench, Measured, Report, Results, bar, check_range, scaled, values};
+use crate::bench::{
+    BenchOutcome, BenchReport, Benchmark, Results, bar, check_range, parse_scaled, to_json_rows,
+};
 use crate::report::charts::Bar;
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::UsageError;
 use crate::scenario::values::{size, whole};
 use crate::units::{show_bytes, show_us};
 
-/// Most zones.
+/// Maximum number of zones.
 const ZONES_MAX: u16 = 16;
-/// Rates of a line, in bits per second.
+/// Allowed link rates, in bits per second.
 const RATES_BITS_PER_S: std::ops::RangeInclusive<u64> = 1_000_000..=100_000_000_000;
-/// A round may take so many times the ideal time, and so much more.
+/// A round may take `LIMIT_TIMES` times the ideal time, plus `LIMIT_MORE`.
 const LIMIT_TIMES: u32 = 20;
 const LIMIT_MORE: Duration = Duration::from_secs(60);
 
@@ -41,7 +43,7 @@ pub enum Contender {
 #[derive(Clone, Debug, Args, Serialize, JsonSchema)]
 #[command(after_help = "\
 Every node, super-node and the origin is a process in a network namespace of its own, with a bridge per zone;
-tc limits each of their lines to --rate in both directions. The clients of all nodes request the same new
+tc limits each of their links to --rate in both directions. The clients of all nodes request the same new
 object at the same moment, and compare every byte. Needs root, and the programs ip and tc (Debian: iproute2).
 Build with --release for meaningful figures: all nodes share this machine's processors.")]
 pub struct SwarmScenario {
@@ -52,8 +54,8 @@ pub struct SwarmScenario {
     #[arg(long = "size", value_name = "BYTES", default_value = "256MiB")]
     #[arg(value_parser = size(1..=64 << 30))]
     pub size_bytes: u64,
-    /// What each line carries in each direction, such as 100Mbit.
-    #[arg(long = "rate", value_name = "BITS_PER_S", default_value = "100Mbit", value_parser = rate)]
+    /// The rate of each link in each direction, such as 100Mbit.
+    #[arg(long = "rate", value_name = "BITS_PER_S", default_value = "100Mbit", value_parser = parse_link_rate)]
     pub rate_bits_per_s: u64,
     /// Zones over which nodes and super-nodes are spread.
     #[arg(long, value_name = "N", default_value_t = 1)]
@@ -61,20 +63,20 @@ pub struct SwarmScenario {
     /// Nodes that are killed half way, starting with the one that fills.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub kill: u16,
-    /// Objects, one after the other.
+    /// Number of objects, distributed one after the other.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = whole(1..=100_u16))]
     pub rounds: u16,
     /// Super-nodes: 1, 3, 5 or 7.
     #[arg(long, value_name = "N", default_value_t = 3)]
     pub super_nodes: u16,
-    /// Repeat it by other means: aria2 (needs aria2c and opentracker), origin (takes as many times as
-    /// long as there are nodes).
+    /// Compare with: aria2 (needs aria2c and opentracker), or origin (direct downloads; N nodes
+    /// take N times as long).
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     pub against: Vec<Contender>,
-    /// Repeat it with a program of your own, as docs/load-testing.md explains; may be given repeatedly.
+    /// Compare with a program of your own, as docs/load-testing.md explains; can be repeated.
     #[arg(long, value_name = "NAME=FILE", value_parser = CompetitorProgram::parse)]
     pub against_program: Vec<CompetitorProgram>,
-    /// The program `shoal` [default: beside this one, else on PATH].
+    /// The `shoal` binary [default: next to this program, else on PATH].
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub shoal: Option<PathBuf>,
@@ -96,7 +98,7 @@ pub struct SwarmScenario {
 }
 
 impl SwarmScenario {
-    /// How long a client takes that has its line for itself, without any overhead.
+    /// The ideal time: one download over a dedicated link, without any overhead.
     pub fn ideal(&self) -> Duration {
         Duration::from_secs_f64(self.size_bytes as f64 * 8.0 / self.rate_bits_per_s as f64)
     }
@@ -107,15 +109,15 @@ impl SwarmScenario {
     }
 }
 
-/// `100Mbit`, `1Gbit`, `500000kbit`, or bits per second.
-fn rate(text: &str) -> Result<u64, String> {
+/// Parses `100Mbit`, `1Gbit`, `500000kbit`, or plain bits per second.
+fn parse_link_rate(text: &str) -> Result<u64, String> {
     let units = [("kbit", 1_000), ("mbit", 1_000_000), ("gbit", 1_000_000_000), ("", 1)];
-    let found = scaled(&text.to_ascii_lowercase(), &units, RATES_BITS_PER_S);
+    let found = parse_scaled(&text.to_ascii_lowercase(), &units, RATES_BITS_PER_S);
     found.ok_or_else(|| "write 1Mbit to 100Gbit, for example 100Mbit".to_owned())
 }
 
-impl Bench for SwarmScenario {
-    type Found = Results<SwarmResults>;
+impl Benchmark for SwarmScenario {
+    type Measurements = Results<SwarmResults>;
 
     const COLUMNS: &'static str =
         "round,node,zone,elapsed_ms,times_ideal,first_byte_ms,received_bytes,killed,failure";
@@ -131,50 +133,53 @@ impl Bench for SwarmScenario {
         UsageError::check_super_nodes(self.super_nodes)
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<Self::Found>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
-        let targets = super::targets::judge(&results);
+        let targets = super::targets::evaluate(&results);
         let (interrupted, failed) = (results.interrupted, results.failed > 0);
-        Ok(Measured { found: Results { results }, targets, interrupted, failed })
+        Ok(BenchOutcome { results: Results { results }, targets, interrupted, failed })
     }
 
-    fn sheet(report: &Report<Self, Self::Found>) -> Sheet<'_> {
-        let (asked, results) = (&report.scenario, &report.found.results);
-        let security = if asked.insecure { "plain text" } else { "mutual TLS" };
+    fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
+        let (scenario, results) = (&report.scenario, &report.found.results);
+        let security = if scenario.insecure { "plain text" } else { "mutual TLS" };
         let setting = format!(
             "{} nodes in {} zones, {} at {} Mbit/s each way, {} rounds, {security}; {} cores, {:.2} of them \
              busy",
-            asked.nodes,
-            asked.zones,
-            show_bytes(asked.size_bytes),
-            asked.rate_bits_per_s as f64 / 1e6,
-            asked.rounds,
+            scenario.nodes,
+            scenario.zones,
+            show_bytes(scenario.size_bytes),
+            scenario.rate_bits_per_s as f64 / 1e6,
+            scenario.rounds,
             report.cores,
             results.busy_cores,
         );
-        let mut sheet = report.sheet_of("One object to many nodes", setting);
-        sheet.says = says(asked, results);
+        let mut sheet = report.base_sheet("One object to many nodes", setting);
+        sheet.findings = summary_sentences(scenario, results);
         sheet.problems = problems(results);
         let title = "Time to the last byte relative to the ideal; less is better";
-        sheet.sections.insert(0, Section::bars(title, bars(results)));
+        sheet.sections.insert(0, ReportSection::bars(title, bars(results)));
         sheet.sections.extend(tables(results));
         sheet
     }
 
-    fn lines(found: &Self::Found) -> Vec<Value> {
-        values(&found.results.gets)
+    fn csv_rows(found: &Self::Measurements) -> Vec<Value> {
+        to_json_rows(&found.results.gets)
     }
 }
 
-fn says(asked: &SwarmScenario, results: &SwarmResults) -> Vec<String> {
+fn summary_sentences(scenario: &SwarmScenario, results: &SwarmResults) -> Vec<String> {
     if results.times.count == 0 {
         return vec!["No client received everything.".to_owned()];
     }
     let first = format!(
         "Half of {} nodes had {} after {:.2} times the ideal time of {:.2} s, and 99 % of them after {:.2} \
          times; {:.2} times the size left the origin.",
-        asked.nodes,
-        show_bytes(asked.size_bytes),
+        scenario.nodes,
+        show_bytes(scenario.size_bytes),
         results.times.p50,
         results.ideal_ms as f64 / 1e3,
         results.times.p99,
@@ -188,16 +193,16 @@ fn says(asked: &SwarmScenario, results: &SwarmResults) -> Vec<String> {
 }
 
 fn problems(results: &SwarmResults) -> Vec<String> {
-    let lived = results.gets.iter().filter(|get| !get.killed);
-    let failed =
-        lived.filter_map(|get| Some(format!("failed: {}: {}", get.node, get.failure.as_ref()?)));
+    let survivors = results.gets.iter().filter(|get| !get.killed);
+    let failures = survivors
+        .filter_map(|get| Some(format!("failed: {}: {}", get.node, get.failure.as_ref()?)));
     let others = results.against.iter().flat_map(|one| {
         one.failures.iter().map(|failure| format!("{} failed: {failure}", one.name))
     });
-    failed.chain(others).collect()
+    failures.chain(others).collect()
 }
 
-/// Shoal and the others, for half of the clients and for nearly all.
+/// Bars for Shoal and the competitors, at the median and the 99th percentile.
 fn bars(results: &SwarmResults) -> Vec<Bar> {
     let others = results.against.iter().map(|one| (one.name.as_str(), one.times));
     let all: Vec<_> = std::iter::once(("shoal", results.times)).chain(others).collect();
@@ -211,14 +216,14 @@ fn bars(results: &SwarmResults) -> Vec<Bar> {
     half.chain(bars("99 % of the clients", |times| times.p99)).collect()
 }
 
-fn tables(results: &SwarmResults) -> [Section; 3] {
-    let own = json!({
+fn tables(results: &SwarmResults) -> [ReportSection; 3] {
+    let shoal = json!({
         "name": "shoal", "times": results.times, "p99_by_shoal": 1.0,
         "origin_wire_per_object": results.origin_wire_per_object,
         "cpu_s_per_gb": results.cpu_s_per_gb, "rss_peak_bytes": results.rss_peak_bytes,
     });
-    let others = values(&results.against);
-    let all: Vec<Value> = others.first().map(|_| own).into_iter().chain(others.clone()).collect();
+    let others = to_json_rows(&results.against);
+    let all: Vec<Value> = others.first().map(|_| shoal).into_iter().chain(others.clone()).collect();
     let contest = ": name | p50: times.p50 | p99: times.p99 | p99.9: times.p99_9 | \
          p99 relative to Shoal's: p99_by_shoal | left the origin: origin_wire_per_object | \
          CPU s/GB: cpu_s_per_gb | peak memory: rss_peak_bytes";
@@ -226,9 +231,9 @@ fn tables(results: &SwarmResults) -> [Section; 3] {
          to peers: peer_bytes_out | failed: peer_failures | CPU: cpu_ms | \
          peak memory: rss_peak_bytes";
     [
-        Section::of("Relative to the ideal", contest, &all),
-        Section::facts("Costs", costs(results)),
-        Section::of("Nodes", node, &results.nodes),
+        ReportSection::from_rows("Relative to the ideal", contest, &all),
+        ReportSection::facts("Costs", costs(results)),
+        ReportSection::from_rows("Nodes", node, &results.nodes),
     ]
 }
 
@@ -245,14 +250,14 @@ fn costs(results: &SwarmResults) -> Vec<(&'static str, String)> {
         ("busiest node's uploads relative to the mean", format!("{:.2}", results.busiest_upload)),
         ("nodes' processor time", format!("{:.2} s/GB", results.cpu_s_per_gb)),
         ("chunks on lanes, by gRPC", chunks),
-        ("lines in use for sending, %", percent(results, |part| part.up)),
-        ("lines in use for receiving, %", percent(results, |part| part.down)),
+        ("link utilization, sending, %", percent(results, |part| part.up)),
+        ("link utilization, receiving, %", percent(results, |part| part.down)),
         ("requests at the origin", results.origin_requests.to_string()),
         ("killed", results.killed.join(", ")),
     ]
 }
 
-/// The mean of every two parts.
+/// Link utilization in percent, averaged over pairs of samples.
 fn percent(results: &SwarmResults, of: fn(&LineUse) -> f64) -> String {
     let pairs = results.line_use.chunks_exact(2);
     let means = pairs.map(|pair| pair.iter().map(of).sum::<f64>() / pair.len() as f64);
@@ -262,19 +267,25 @@ fn percent(results: &SwarmResults, of: fn(&LineUse) -> f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[test]
-    fn the_ideal_time_is_the_size_by_the_rate() {
-        let asked = flags::<SwarmScenario>("--size 125MB --rate 100Mbit").unwrap();
-        assert_eq!(asked.ideal(), Duration::from_secs(10));
-        assert_eq!(flags::<SwarmScenario>("--rate 1gbit").unwrap().rate_bits_per_s, 1_000_000_000);
-        assert_eq!(flags::<SwarmScenario>("--rate 2000000").unwrap().rate_bits_per_s, 2_000_000);
+    fn ideal_time_is_size_divided_by_rate() {
+        let scenario = parse_flags::<SwarmScenario>("--size 125MB --rate 100Mbit").unwrap();
+        assert_eq!(scenario.ideal(), Duration::from_secs(10));
+        assert_eq!(
+            parse_flags::<SwarmScenario>("--rate 1gbit").unwrap().rate_bits_per_s,
+            1_000_000_000
+        );
+        assert_eq!(
+            parse_flags::<SwarmScenario>("--rate 2000000").unwrap().rate_bits_per_s,
+            2_000_000
+        );
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_flag() {
-        refuses::<SwarmScenario>(&[
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<SwarmScenario>(&[
             ("--nodes 0", "--nodes"),
             ("--nodes 3 --zones 4", "--zones"),
             ("--nodes 3 --kill 3", "--kill"),

@@ -1,4 +1,5 @@
-//! What a swarm came to. Names carry units; the report shows them as they are.
+//! The results of the swarm benchmark. Field names include their unit, and the report uses them
+//! unchanged.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -14,36 +15,37 @@ pub struct SwarmGet {
     pub zone: u16,
     /// From the barrier to the last byte, in milliseconds.
     pub elapsed_ms: u64,
-    /// The same, relative to the ideal time.
+    /// The elapsed time relative to the ideal time.
     pub times_ideal: f64,
     /// From the barrier to the first byte of the body, in milliseconds; null without one.
     pub first_byte_ms: Option<u64>,
-    /// Right bytes received.
+    /// Verified bytes received.
     pub received_bytes: u64,
-    /// Its node was killed: it does not count.
+    /// True if the client's node was killed; the client then does not count.
     pub killed: bool,
-    /// Why it is not whole; null when every byte came and was right.
+    /// Why the download failed; null when every byte was received and verified.
     pub failure: Option<String>,
 }
 
-/// Times of all clients whose nodes lived, by the ideal; by nearest rank.
+/// Download times of clients on surviving nodes, relative to the ideal time. Percentiles are by
+/// nearest rank.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub struct SwarmTimes {
-    /// How many.
+    /// Number of clients.
     pub count: usize,
-    /// Half lie at or below.
+    /// Median.
     pub p50: f64,
-    /// 99 % lie at or below.
+    /// 99th percentile.
     pub p99: f64,
-    /// 99.9 % lie at or below.
+    /// 99.9th percentile.
     pub p99_9: f64,
     /// The longest.
     pub max: f64,
 }
 
 impl SwarmTimes {
-    /// Of these.
-    pub fn of(mut all: Vec<f64>) -> Self {
+    /// Computes the percentiles of `all`.
+    pub fn from_times(mut all: Vec<f64>) -> Self {
         all.sort_unstable_by(f64::total_cmp);
         let at = |share: f64| {
             let rank = (share * all.len() as f64).ceil() as usize;
@@ -53,38 +55,38 @@ impl SwarmTimes {
     }
 }
 
-/// What entered a zone.
+/// Traffic into one zone.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct ZoneEntry {
     /// The zone.
     pub zone: u16,
-    /// Bytes on the wire, with all headers, also of the index and of acknowledgements.
+    /// Bytes on the wire, including headers, index traffic and acknowledgements.
     pub wire_bytes: u64,
-    /// The same, by the sizes of all objects together.
+    /// `wire_bytes` divided by the total size of all objects.
     pub per_object: f64,
 }
 
-/// How full nodes' lines were in a part of the time, on average over all nodes.
+/// Mean utilization of the nodes' links during one sampling interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
 pub struct LineUse {
-    /// The part's end, relative to the ideal time.
+    /// The interval's end, relative to the ideal time.
     pub until_times_ideal: f64,
-    /// Bytes sent, with all headers, by what the lines carry in that time.
+    /// Bytes sent, including headers, as a fraction of the links' capacity.
     pub up: f64,
-    /// The same of bytes received.
+    /// Bytes received, including headers, as a fraction of the links' capacity.
     pub down: f64,
 }
 
-/// What one node did, over all rounds; of one that was killed, until then.
+/// One node's totals over all rounds, or until it was killed.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct NodeUse {
     /// The node.
     pub node: String,
-    /// Fills begun, those taken over included.
+    /// Fills started, including those taken over.
     pub fills: u64,
     /// Fills taken over.
     pub fills_resumed: u64,
-    /// Bytes that it had from the origin.
+    /// Bytes fetched from the origin.
     pub origin_bytes: u64,
     /// Chunk bytes from peers.
     pub peer_bytes_in: u64,
@@ -100,23 +102,22 @@ pub struct NodeUse {
     pub grpc_chunks: u64,
     /// Processor time, in milliseconds.
     pub cpu_ms: u64,
-    /// Most resident memory at any time.
+    /// Peak resident memory.
     pub rss_peak_bytes: u64,
-    /// Resident memory at the end that is the process's own.
+    /// Anonymous resident memory at the end.
     pub rss_anonymous_bytes: u64,
-    /// Resident memory at the end that are pages of files, which the system takes back when it
-    /// needs them.
+    /// File-backed resident memory at the end, which the kernel can reclaim.
     pub rss_file_bytes: u64,
 }
 
-/// What another way of getting the object came to.
+/// The results of one competitor.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct Contest {
-    /// Which.
+    /// The competitor's name.
     pub name: String,
     /// Times of its clients that got everything, relative to the ideal time.
     pub times: SwarmTimes,
-    /// Whose client did not get every byte right, and why.
+    /// The clients that failed, and why.
     pub failures: Vec<String>,
     /// Bytes on the wire that left the origin's host, relative to the size.
     pub origin_wire_per_object: f64,
@@ -129,7 +130,7 @@ pub struct Contest {
     pub rss_peak_bytes: Option<u64>,
 }
 
-/// All of it.
+/// Results of the swarm benchmark.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct SwarmResults {
     /// The ideal time, in milliseconds.
@@ -137,7 +138,7 @@ pub struct SwarmResults {
     /// Times of clients that got everything, relative to the ideal time; percentiles by nearest
     /// rank.
     pub times: SwarmTimes,
-    /// Clients whose node lived and that did not get every byte right.
+    /// Clients on surviving nodes that did not receive every byte correctly.
     pub failed: usize,
     /// Body bytes that left the origin relative to the size, over all rounds.
     pub origin_bytes_per_object: f64,
@@ -145,11 +146,11 @@ pub struct SwarmResults {
     pub origin_wire_per_object: f64,
     /// Requests that the origin saw.
     pub origin_requests: u64,
-    /// The most that entered any zone relative to the size; null with one zone.
+    /// The largest traffic into any zone, relative to the size; null with one zone.
     pub zone_bytes_per_object: Option<f64>,
-    /// Zone by zone; empty with one zone.
+    /// Traffic into each zone; empty with one zone.
     pub zones: Vec<ZoneEntry>,
-    /// How full nodes' lines were in the first round, part by part, on average.
+    /// Mean utilization of the nodes' links over the first round.
     pub line_use: Vec<LineUse>,
     /// The busiest node's chunk bytes to peers relative to the mean.
     pub busiest_upload: f64,
@@ -161,15 +162,16 @@ pub struct SwarmResults {
     pub other_cpu_ms: u64,
     /// Processor time of the clients, in milliseconds.
     pub client_cpu_ms: u64,
-    /// Processors busy while the clients waited: beyond what there are, lines are not what limits.
+    /// Average number of busy processors while the clients waited. If this reaches the machine's
+    /// processors, CPU is the bottleneck, not the links.
     pub busy_cores: f64,
     /// Nodes that were killed, in order.
     pub killed: Vec<String>,
-    /// Other ways of getting the same, in the order of `--against`.
+    /// The competitors' results, in the order of `--against`.
     pub against: Vec<Contest>,
     /// Every client.
     pub gets: Vec<SwarmGet>,
-    /// Every node; of one that was killed, until then.
+    /// Every node's totals, up to its kill if it was killed.
     pub nodes: Vec<NodeUse>,
     /// True when a signal ended it early.
     pub interrupted: bool,
@@ -180,10 +182,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranks_are_the_nearest() {
+    fn percentiles_use_the_nearest_rank() {
         let all: Vec<f64> = (1..=16).rev().map(f64::from).collect();
-        let found = SwarmTimes::of(all);
+        let found = SwarmTimes::from_times(all);
         assert_eq!((found.count, found.p50, found.p99, found.max), (16, 8.0, 16.0, 16.0));
-        assert_eq!(SwarmTimes::of(Vec::new()), SwarmTimes::default());
+        assert_eq!(SwarmTimes::from_times(Vec::new()), SwarmTimes::default());
     }
 }

@@ -1,5 +1,5 @@
-//! The two processes of a transfer. Each says what there is to say as lines of JSON on its standard
-//! output, and ends when its standard input does.
+//! The two processes of a transfer. Each reports as JSON lines on standard output, and exits when
+//! its standard input closes.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -9,14 +9,16 @@ use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use shoal_node::ca::Authority;
+use shoal_node::ca::CertificateAuthority;
 use shoal_node::membership::Member;
 use shoal_node::metrics::{Metrics, StoreMetrics, TransferMetrics};
-use shoal_node::rpc::{self, Channels, Door, Refusals};
+use shoal_node::rpc::{self, Channels, ClusterListener, RefusalRecorder};
 use shoal_node::store::{CUT_FROM_BYTES, Store, StoreConfig};
 use shoal_node::tasks::Tasks;
 use shoal_node::tls::Security;
-use shoal_node::transfer::{CopyWishes, Fills, Lanes, Live, PeerService, Peers, Sealer, Wanted};
+use shoal_node::transfer::{
+    ChunkTarget, CopyQueues, Fills, Lanes, Live, PeerService, Peers, Sealer,
+};
 use shoal_proto::{ChunkHash, Freshness, Labels, NodeId, ObjectHead, ObjectId, ObjectKey};
 use tokio::{net::TcpListener, sync::mpsc};
 use tokio_util::sync::CancellationToken;
@@ -29,12 +31,12 @@ const SECRET: [u8; 32] = [7; 32];
 /// The two ends' names as members.
 const UPLOADER: &str = "uploader";
 const DOWNLOADER: &str = "downloader";
-/// For a stopped listener's calls.
+/// Grace period for calls in progress when the listener stops.
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Flags of `transfer-end`, one of the two processes.
 #[derive(Clone, Debug, Args)]
-pub struct EndArgs {
+pub struct TransferEndArgs {
     /// The folder with the identities.
     #[arg(long)]
     pub folder: PathBuf,
@@ -61,35 +63,38 @@ pub struct EndArgs {
     pub in_flight: usize,
 }
 
-/// What the uploader says once it serves.
+/// The line that the uploader prints once it is serving.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Serves {
+pub(super) struct UploaderReady {
     pub(super) listen: SocketAddr,
     pub(super) object_id: String,
 }
 
-/// What the downloader says once it has its manifest and a first chunk.
+/// The line that the downloader prints once it has the manifest and a first chunk.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Begins {}
+pub(super) struct DownloaderReady {}
 
-/// What the downloader says at its end.
+/// The line that the downloader prints when it is done.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Took {
+pub(super) struct DownloadSummary {
     pub(super) elapsed_us: u64,
     pub(super) bytes: u64,
     pub(super) cpu_ms: u64,
 }
 
-/// Runs one end until `stop`; `say` prints a line.
+/// Runs the uploader or the downloader until `stop`; `print_line` prints a JSON line.
 ///
-/// # Errors
-/// When it fails.
-pub async fn end(args: &EndArgs, stop: CancellationToken, say: impl Fn(Value)) -> Result<()> {
+/// # Errors When setup or the transfer fails.
+pub async fn run_end(
+    args: &TransferEndArgs,
+    stop: CancellationToken,
+    print_line: impl Fn(Value),
+) -> Result<()> {
     match args.peer.as_deref().zip(args.object) {
-        None => upload(args, stop, say).await,
+        None => upload(args, stop, print_line).await,
         Some((peer, object)) => {
             tokio::select! {
-                done = download(args, peer, object, &say) => done?,
+                done = download(args, peer, object, &print_line) => done?,
                 () = stop.cancelled() => {}
             }
             stop.cancelled().await;
@@ -98,7 +103,11 @@ pub async fn end(args: &EndArgs, stop: CancellationToken, say: impl Fn(Value)) -
     }
 }
 
-async fn upload(args: &EndArgs, stop: CancellationToken, say: impl Fn(Value)) -> Result<()> {
+async fn upload(
+    args: &TransferEndArgs,
+    stop: CancellationToken,
+    print_line: impl Fn(Value),
+) -> Result<()> {
     let metrics = Metrics::new()?;
     let data = tempfile::tempdir_in(&args.folder)?;
     let config = StoreConfig {
@@ -109,26 +118,31 @@ async fn upload(args: &EndArgs, stop: CancellationToken, say: impl Fn(Value)) ->
         cut_from_bytes: CUT_FROM_BYTES,
     };
     let store = Store::open(config, StoreMetrics::new(&metrics)?).await?;
-    let object = fill(&store, args).await?;
-    let wishes = CopyWishes {
+    let object = store_hot_object(&store, args).await?;
+    let copy_requests = CopyQueues {
         queue: mpsc::channel(1).0,
         prefetches: mpsc::channel(1).0,
         sealer: Sealer::new(&SECRET),
     };
     let (fills, transfer) = (Arc::<Fills>::default(), TransferMetrics::new(&metrics)?);
-    let service = PeerService::new(NodeId(1), store, fills, wishes, transfer);
+    let service = PeerService::new(NodeId(1), store, fills, copy_requests, transfer);
     let (peer, lanes) = service.into_servers();
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let serves = Serves { listen: listener.local_addr()?, object_id: object.to_string() };
-    let security = security(args, UPLOADER)?;
-    let door = Door::new(listener, &security, Some(Arc::new(lanes)), Refusals::default());
-    let router = rpc::server(Refusals::default()).add_service(peer);
-    say(serde_json::to_value(serves)?);
-    Ok(rpc::serve_at(router, door, stop, GRACE).await?)
+    let ready = UploaderReady { listen: listener.local_addr()?, object_id: object.to_string() };
+    let security = issue_identity(args, UPLOADER)?;
+    let acceptor = ClusterListener::new(
+        listener,
+        &security,
+        Some(Arc::new(lanes)),
+        RefusalRecorder::default(),
+    );
+    let router = rpc::server(RefusalRecorder::default()).add_service(peer);
+    print_line(serde_json::to_value(ready)?);
+    Ok(rpc::serve_at(router, acceptor, stop, GRACE).await?)
 }
 
-/// An object in memory, as a node keeps those that are asked for often.
-async fn fill(store: &Arc<Store>, args: &EndArgs) -> Result<ObjectId> {
+/// Stores the object and loads it into memory, as a node does with popular objects.
+async fn store_hot_object(store: &Arc<Store>, args: &TransferEndArgs) -> Result<ObjectId> {
     let head = ObjectHead {
         key: KEY,
         site: "transfer".into(),
@@ -145,7 +159,7 @@ async fn fill(store: &Arc<Store>, args: &EndArgs) -> Result<ObjectId> {
     for (index, from) in (0..args.hot).step_by(args.chunk as usize).enumerate() {
         let mut chunk = vec![0; (args.hot - from).min(args.chunk.into()) as usize];
         stream.fill(&mut chunk);
-        let hash = ChunkHash::of(&chunk);
+        let hash = ChunkHash::from_chunk(&chunk);
         live.put_chunk(index as u32, Bytes::from(chunk), hash).await?;
     }
     let stored = live.finish(args.hot).await?;
@@ -156,12 +170,12 @@ async fn fill(store: &Arc<Store>, args: &EndArgs) -> Result<ObjectId> {
 }
 
 async fn download(
-    args: &EndArgs,
+    args: &TransferEndArgs,
     peer: &str,
     object: ObjectId,
-    say: &impl Fn(Value),
+    print_line: &impl Fn(Value),
 ) -> Result<()> {
-    let (security, metrics) = (security(args, DOWNLOADER)?, Metrics::new()?);
+    let (security, metrics) = (issue_identity(args, DOWNLOADER)?, Metrics::new()?);
     let transfer = TransferMetrics::new(&metrics)?;
     let peers = Peers::new(Channels::new(security.clone()), Sealer::new(&SECRET), transfer);
     let peers = match args.way {
@@ -171,24 +185,24 @@ async fn download(
     let cluster_address = peer.to_owned();
     let holder = Member { cluster_address, ..Member::node(NodeId(1), UPLOADER.to_owned()) };
     let (manifest, _) = peers.manifest(&holder, KEY, object).await?;
-    // Asks for a chunk and verifies it, as a swarm's session does.
+    // Requests a chunk and verifies it, as a swarm's session does.
     let pull = async |chunk: u32| {
-        let wanted = Wanted { key: KEY, object: Some(object), growth: 0 };
+        let wanted = ChunkTarget { key: KEY, object: Some(object), growth: 0 };
         let mut pieces = peers.chunks(&holder, wanted, &[chunk]).await?;
         let mut bytes = 0;
         while let Some(piece) = pieces.next().await {
             let (index, data) = piece?;
-            let is_right = manifest.hash(index) == Some(ChunkHash::of(&data));
+            let is_right = manifest.hash(index) == Some(ChunkHash::from_chunk(&data));
             ensure!(is_right, "chunk {index} is wrong");
             bytes += data.len() as u64;
         }
-        ensure!(bytes > 0, "chunk {chunk} did not come");
+        ensure!(bytes > 0, "chunk {chunk} was not received");
         anyhow::Ok(bytes)
     };
     pull(0).await?;
-    let (clock, before) = (Clock::start(), usage::of(std::process::id()).cpu);
-    say(serde_json::to_value(Begins {})?);
-    // The object's chunks again and again, so many at a time, until there were so many bytes.
+    let (clock, before) = (Clock::start(), usage::read_process(std::process::id()).cpu);
+    print_line(serde_json::to_value(DownloaderReady {})?);
+    // Cycle through the object's chunks, `in_flight` at a time, until `size` bytes have arrived.
     let mut chunks = (0..manifest.chunk_count()).cycle();
     let mut pulls = FuturesUnordered::new();
     let (chunk_bytes, mut bytes) = (u64::from(args.chunk), 0);
@@ -202,13 +216,14 @@ async fn download(
         }
     }
     let elapsed_us = clock.now().as_micros() as u64;
-    let cpu_ms = ms(usage::of(std::process::id()).cpu.saturating_sub(before));
-    say(serde_json::to_value(Took { elapsed_us, bytes, cpu_ms })?);
+    let cpu_ms = ms(usage::read_process(std::process::id()).cpu.saturating_sub(before));
+    print_line(serde_json::to_value(DownloadSummary { elapsed_us, bytes, cpu_ms })?);
     Ok(())
 }
 
-/// The identity of an end, by an authority that the first one makes.
-fn security(args: &EndArgs, name: &str) -> Result<Security> {
-    let authority = Authority::open(&args.folder.join("ca"), "Shoal's transfer benchmark")?;
+/// Issues the TLS identity of one end. The first process to start creates the CA.
+fn issue_identity(args: &TransferEndArgs, name: &str) -> Result<Security> {
+    let authority =
+        CertificateAuthority::open(&args.folder.join("ca"), "Shoal's transfer benchmark")?;
     Ok(Security::from_files(&authority.issue(&args.folder.join(name), name)?)?)
 }

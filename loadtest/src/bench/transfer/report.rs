@@ -1,4 +1,4 @@
-//! `transfer`: its flags, and its report for people.
+//! The flags and the human-readable report of `transfer`.
 
 use clap::{Args, ValueEnum};
 use schemars::JsonSchema;
@@ -9,9 +9,9 @@ use strum::Display;
 use tokio_util::sync::CancellationToken;
 
 use super::results::{TransferResults, TransferSummary};
-use crate::bench::{Bench, Measured, Report, Results, bar, values};
+use crate::bench::{BenchOutcome, BenchReport, Benchmark, Results, bar, to_json_rows};
 use crate::report::charts::Bar;
-use crate::report::sheet::{Section, Sheet};
+use crate::report::sheet::{ReportSection, Sheet};
 use crate::scenario::UsageError;
 use crate::scenario::values::{size, whole};
 use crate::units::show_bytes;
@@ -24,9 +24,9 @@ const SIZE_MAX_BYTES: u64 = (CHUNKS_MAX as u64) << 20;
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
 pub enum Way {
-    /// The peer service.
+    /// gRPC calls to the peer service.
     Grpc,
-    /// Frames of our own on a connection beside it.
+    /// Shoal's own frames on a separate connection.
     Lane,
 }
 
@@ -44,13 +44,13 @@ pub struct TransferScenario {
     /// Bytes that the uploader holds in memory; at most the size.
     #[arg(long = "hot", value_name = "BYTES", default_value = "64MiB", value_parser = size(1..=4 << 30))]
     pub hot_bytes: u64,
-    /// Length of a chunk: that of an object of the whole size.
+    /// The chunk size that an object of `size_bytes` would have.
     #[arg(skip)]
     pub chunk_bytes: u32,
     /// Ways, in the order in which they take turns.
     #[arg(long, value_name = "WAY", value_delimiter = ',', default_value = "grpc,lane")]
     pub ways: Vec<Way>,
-    /// Transfers of each way.
+    /// Transfers per way.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = whole(1..=100_u16))]
     pub rounds: u16,
     /// Chunks that are requested and not received yet.
@@ -58,8 +58,8 @@ pub struct TransferScenario {
     pub in_flight: u16,
 }
 
-impl Bench for TransferScenario {
-    type Found = Results<TransferResults>;
+impl Benchmark for TransferScenario {
+    type Measurements = Results<TransferResults>;
 
     const COLUMNS: &'static str = "round,way,bytes,elapsed_ms,gb_per_s,up_cpu_s_per_gb,down_cpu_s_per_gb,\
          up_rss_peak_bytes,down_rss_peak_bytes";
@@ -70,39 +70,42 @@ impl Bench for TransferScenario {
         Ok(())
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<Measured<Self::Found>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<Self::Measurements>> {
         let results = super::bench(self, stop).await?;
         let interrupted = results.interrupted;
         let found = Results { results };
-        Ok(Measured { found, targets: Vec::new(), interrupted, failed: false })
+        Ok(BenchOutcome { results: found, targets: Vec::new(), interrupted, failed: false })
     }
 
-    fn sheet(report: &Report<Self, Self::Found>) -> Sheet<'_> {
-        let (asked, results) = (&report.scenario, &report.found.results);
+    fn sheet(report: &BenchReport<Self, Self::Measurements>) -> Sheet<'_> {
+        let (scenario, results) = (&report.scenario, &report.found.results);
         let setting = format!(
             "{} from one member to another, {} rounds, chunks of {}, {} in flight, mutual TLS; {} cores",
-            show_bytes(asked.size_bytes),
-            asked.rounds,
-            show_bytes(asked.chunk_bytes.into()),
-            asked.in_flight,
+            show_bytes(scenario.size_bytes),
+            scenario.rounds,
+            show_bytes(scenario.chunk_bytes.into()),
+            scenario.in_flight,
             report.cores,
         );
-        let mut sheet = report.sheet_of("Chunks from one member to another", setting);
+        let mut sheet = report.base_sheet("Chunks from one member to another", setting);
         let ends = results.ways.first().zip(results.ways.last()).zip(results.cpu_ratio);
-        sheet.says.extend(ends.map(|((first, last), ratio)| {
+        sheet.findings.extend(ends.map(|((first, last), ratio)| {
             format!("{} takes {ratio:.2} times the processor time of {}.", first.way, last.way)
         }));
         let bars = results.ways.iter().flat_map(bars).collect();
-        sheet.sections.push(Section::bars("Processor seconds per GB; less is better", bars));
+        sheet.sections.push(ReportSection::bars("Processor seconds per GB; less is better", bars));
         let columns = "way | GB/s: gb_per_s | up, CPU s/GB: up_cpu_s_per_gb | \
              down, CPU s/GB: down_cpu_s_per_gb | both: cpu_s_per_gb | \
              up, memory: up_rss_peak_bytes | down, memory: down_rss_peak_bytes";
-        sheet.sections.push(Section::of("Ways", columns, &results.ways));
+        sheet.sections.push(ReportSection::from_rows("Ways", columns, &results.ways));
         sheet
     }
 
-    fn lines(found: &Self::Found) -> Vec<Value> {
-        values(&found.results.runs)
+    fn csv_rows(found: &Self::Measurements) -> Vec<Value> {
+        to_json_rows(&found.results.runs)
     }
 }
 
@@ -115,20 +118,20 @@ fn bars(way: &TransferSummary) -> [Bar; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::tests::{flags, refuses};
+    use crate::bench::tests::{assert_rejected, parse_flags};
 
     #[test]
-    fn chunks_are_those_of_the_whole_size() {
-        let asked = flags::<TransferScenario>("").unwrap();
-        assert_eq!((asked.chunk_bytes, asked.hot_bytes), (1 << 20, 64 << 20));
-        assert_eq!(asked.ways, [Way::Grpc, Way::Lane]);
-        let small = flags::<TransferScenario>("--size 1MiB --ways lane").unwrap();
+    fn chunk_size_follows_the_transfer_size() {
+        let scenario = parse_flags::<TransferScenario>("").unwrap();
+        assert_eq!((scenario.chunk_bytes, scenario.hot_bytes), (1 << 20, 64 << 20));
+        assert_eq!(scenario.ways, [Way::Grpc, Way::Lane]);
+        let small = parse_flags::<TransferScenario>("--size 1MiB --ways lane").unwrap();
         assert_eq!((small.chunk_bytes, small.hot_bytes), (256 << 10, 1 << 20));
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_its_flag() {
-        refuses::<TransferScenario>(&[
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<TransferScenario>(&[
             ("--rounds 0", "--rounds"),
             ("--in-flight 65", "--in-flight"),
             ("--hot 5GiB", "--hot"),

@@ -1,16 +1,16 @@
-//! Scales, ticks and the plain parts of a chart (PURE).
+//! Scales, ticks and SVG primitives for charts (PURE).
 
 use crate::report::html::escape;
 use crate::units::{show_bytes, show_us};
 
-/// Width of every chart, in its own units.
+/// Width of every chart, in SVG units.
 pub(super) const WIDTH: f64 = 920.0;
-/// Where the plotted part begins and ends.
+/// Edges of the plot area.
 pub(super) const LEFT: f64 = 86.0;
 pub(super) const RIGHT: f64 = WIDTH - 14.0;
 pub(super) const TOP: f64 = 22.0;
 const BOTTOM: f64 = 26.0;
-/// Lines of the grid that are aimed at.
+/// Target number of grid lines.
 const TICKS: f64 = 4.0;
 const TIME_TICKS: f64 = 8.0;
 /// Percentiles with a label, in nines: 90 % is 1, and 99 % is 2.
@@ -24,7 +24,7 @@ const NINES: [(f64, &str); 7] = [
     (5.0, "99.999 %"),
 ];
 
-/// What an axis counts in.
+/// The unit of an axis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::report) enum Scale {
     /// Plain numbers.
@@ -37,21 +37,21 @@ pub(in crate::report) enum Scale {
     LogUs,
 }
 
-/// The plotted part of a chart, from `low` to `high` on both axes.
+/// The plot area of a chart, with the `(low, high)` range of each axis.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Frame {
+pub(super) struct PlotArea {
     pub(super) height: f64,
     pub(super) x: (f64, f64),
     pub(super) y: (f64, f64),
 }
 
-impl Frame {
+impl PlotArea {
     pub(super) fn x(&self, value: f64) -> f64 {
-        place(value, self.x, (LEFT, RIGHT))
+        project(value, self.x, (LEFT, RIGHT))
     }
 
     pub(super) fn y(&self, value: f64) -> f64 {
-        place(value, self.y, (self.base(), TOP))
+        project(value, self.y, (self.base(), TOP))
     }
 
     pub(super) fn base(&self) -> f64 {
@@ -62,7 +62,7 @@ impl Frame {
     pub(super) fn grid(&self, scale: Scale) -> String {
         let tick = |value: f64| {
             let y = self.y(value);
-            let text = label((LEFT - 8.0, y + 4.0), "end", &show(value, scale));
+            let text = label((LEFT - 8.0, y + 4.0), "end", &format_axis_value(value, scale));
             stroke("rule", (LEFT, y), (RIGHT, y)) + &text
         };
         ticks(self.y, scale).into_iter().map(tick).collect()
@@ -77,7 +77,7 @@ impl Frame {
     /// Labels of the time axis, whose unit is seconds.
     pub(super) fn time_axis(&self) -> String {
         let step = time_step(self.x.1);
-        // A run that ends a moment before its last tick has it all the same.
+        // Include the last tick even if the run ends slightly before it.
         let count = ((self.x.1 + step * 0.05) / step) as u32;
         let ticks = (0..=count).map(|number| step * f64::from(number));
         ticks.map(|at| self.tick(at, self.base() + 4.0, &show_time(at, step))).collect()
@@ -95,8 +95,8 @@ impl Frame {
     }
 }
 
-/// A value's place between two ends, on a line from one point to another.
-pub(super) fn place(value: f64, ends: (f64, f64), (from, to): (f64, f64)) -> f64 {
+/// Maps `value` linearly from the range `ends` to `from..to`, clamped.
+pub(super) fn project(value: f64, ends: (f64, f64), (from, to): (f64, f64)) -> f64 {
     let span = ends.1 - ends.0;
     let part = if span > 0.0 { (value - ends.0) / span } else { 0.0 };
     from + (to - from) * part.clamp(0.0, 1.0)
@@ -109,7 +109,7 @@ fn round_up(value: f64) -> f64 {
     steps.into_iter().find(|step| *step >= value * 0.999_999).unwrap_or(power * 10.0)
 }
 
-/// The unit below a number of bytes.
+/// The largest binary unit that does not exceed `bytes`.
 fn byte_unit(bytes: f64) -> f64 {
     let powers = [1_u64 << 40, 1 << 30, 1 << 20, 1 << 10];
     powers.into_iter().map(|unit| unit as f64).find(|unit| bytes >= *unit).unwrap_or(1.0)
@@ -127,8 +127,8 @@ fn step(high: f64, scale: Scale) -> f64 {
     }
 }
 
-/// The end of an axis that has room for `peak`.
-pub(super) fn end(peak: f64, scale: Scale) -> f64 {
+/// A round upper bound for an axis that must include `peak`.
+pub(super) fn axis_max(peak: f64, scale: Scale) -> f64 {
     let step = step(peak.max(1.0), scale);
     (peak / step).ceil().max(1.0) * step
 }
@@ -152,18 +152,18 @@ fn show_time(at: f64, step: f64) -> String {
     }
 }
 
-/// A value of an axis, for people.
-pub(super) fn show(value: f64, scale: Scale) -> String {
+/// Formats an axis value.
+pub(super) fn format_axis_value(value: f64, scale: Scale) -> String {
     match scale {
         Scale::Number => format!("{value:.0}"),
         Scale::Percent => format!("{value:.0} %"),
-        Scale::Bytes => plain(&show_bytes(value.round() as u64)),
-        Scale::LogUs => plain(&show_us(10_f64.powf(value).round() as u64)),
+        Scale::Bytes => trim_zeros(&show_bytes(value.round() as u64)),
+        Scale::LogUs => trim_zeros(&show_us(10_f64.powf(value).round() as u64)),
     }
 }
 
-/// Without the digits that are zero anyway.
-fn plain(text: &str) -> String {
+/// Removes trailing zeros from a formatted number.
+fn trim_zeros(text: &str) -> String {
     let Some((number, unit)) = text.split_once(' ') else { return text.to_owned() };
     let number = match number.contains('.') {
         true => number.trim_end_matches('0').trim_end_matches('.'),
@@ -172,13 +172,14 @@ fn plain(text: &str) -> String {
     format!("{number} {unit}")
 }
 
-/// The start of a chart that says what it shows. `id` is its own on the page.
-pub(super) fn open(id: &str, height: f64, title: &str, says: &str) -> String {
+/// The opening `<svg>` tag with an accessible title and description. `id` must be unique on the
+/// page.
+pub(super) fn open_svg(id: &str, height: f64, title: &str, description: &str) -> String {
     format!(
         "<svg viewBox=\"0 0 {WIDTH} {height}\" role=\"img\" aria-labelledby=\"{id}-t {id}-d\">\
          <title id=\"{id}-t\">{}</title><desc id=\"{id}-d\">{}</desc>",
         escape(title),
-        escape(says)
+        escape(description)
     )
 }
 
@@ -187,14 +188,14 @@ pub(super) fn stroke(class: &str, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) ->
     format!("<line class=\"{class}\" x1=\"{x1:.1}\" y1=\"{y1:.1}\" x2=\"{x2:.1}\" y2=\"{y2:.1}\"/>")
 }
 
-/// A rectangle with the text that appears under the pointer.
+/// A rectangle with a tooltip.
 pub(super) fn rect(
     class: &str,
     (x, y): (f64, f64),
     (width, height): (f64, f64),
-    told: &str,
+    tooltip: &str,
 ) -> String {
-    let title = escape(told);
+    let title = escape(tooltip);
     format!(
         "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\">\
          <title>{title}</title></rect>"
@@ -206,12 +207,12 @@ pub(super) fn label((x, y): (f64, f64), anchor: &str, text: &str) -> String {
     format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{text}</text>")
 }
 
-/// A line through points; one without a value breaks it.
+/// A polyline through `points`, with a gap at each `None`.
 pub(super) fn line(class: &str, points: &[Option<(f64, f64)>]) -> String {
     let part = |part: &[Option<(f64, f64)>]| {
         let mut points: Vec<(f64, f64)> = part.iter().flatten().copied().collect();
         if let [(x, y)] = points[..] {
-            // A point by itself would not be seen.
+            // A single point would be invisible.
             points.push((x + 1.5, y));
         }
         let points: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
@@ -226,27 +227,30 @@ mod tests {
 
     #[test]
     fn axes_end_at_round_numbers() {
-        assert!((end(163.0, Scale::Number) - 200.0).abs() < 1e-9);
-        assert!((end(0.0, Scale::Number) - 1.0).abs() < 1e-9);
+        assert!((axis_max(163.0, Scale::Number) - 200.0).abs() < 1e-9);
+        assert!((axis_max(0.0, Scale::Number) - 1.0).abs() < 1e-9);
         let mib = f64::from(1 << 20);
-        assert!((end(37.0 * mib, Scale::Bytes) - 40.0 * mib).abs() < 1e-3);
-        let shown: Vec<_> =
-            ticks((0.0, 40.0 * mib), Scale::Bytes).iter().map(|v| show(*v, Scale::Bytes)).collect();
+        assert!((axis_max(37.0 * mib, Scale::Bytes) - 40.0 * mib).abs() < 1e-3);
+        let shown: Vec<_> = ticks((0.0, 40.0 * mib), Scale::Bytes)
+            .iter()
+            .map(|v| format_axis_value(*v, Scale::Bytes))
+            .collect();
         assert_eq!(shown, ["0 B", "10 MiB", "20 MiB", "30 MiB", "40 MiB"]);
     }
 
     #[test]
     fn decades_are_round() {
-        let shown: Vec<_> = (0..8).map(|decade| show(f64::from(decade), Scale::LogUs)).collect();
+        let shown: Vec<_> =
+            (0..8).map(|decade| format_axis_value(f64::from(decade), Scale::LogUs)).collect();
         let wanted = ["1 µs", "10 µs", "100 µs", "1 ms", "10 ms", "100 ms", "1 s", "10 s"];
         assert_eq!(shown, wanted);
     }
 
     #[test]
-    fn places_stay_on_their_line() {
-        assert!((place(5.0, (0.0, 10.0), (100.0, 0.0)) - 50.0).abs() < 1e-9);
-        assert!((place(99.0, (0.0, 10.0), (100.0, 0.0))).abs() < 1e-9);
-        assert!((place(1.0, (3.0, 3.0), (7.0, 9.0)) - 7.0).abs() < 1e-9);
+    fn projection_is_linear_and_clamped() {
+        assert!((project(5.0, (0.0, 10.0), (100.0, 0.0)) - 50.0).abs() < 1e-9);
+        assert!((project(99.0, (0.0, 10.0), (100.0, 0.0))).abs() < 1e-9);
+        assert!((project(1.0, (3.0, 3.0), (7.0, 9.0)) - 7.0).abs() < 1e-9);
     }
 
     #[test]

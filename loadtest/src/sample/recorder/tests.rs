@@ -1,4 +1,4 @@
-//! What is summed up, by one process and by several.
+//! Tests for recording samples and for merging the recorders of several processes.
 
 use proptest::prelude::*;
 
@@ -6,11 +6,11 @@ use super::*;
 
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
-fn sample(object: usize, failure: Option<FailureKind>) -> Sample {
-    Sample {
+fn sample(object: usize, failure: Option<FailureKind>) -> RequestSample {
+    RequestSample {
         edge: 1,
         object,
-        kind: Kind::Whole,
+        kind: RequestKind::Whole,
         version: 0,
         audited: false,
         intended: Duration::from_millis(100),
@@ -20,13 +20,13 @@ fn sample(object: usize, failure: Option<FailureKind>) -> Sample {
         received_bytes: 10,
         cache_status: CacheStatus::default(),
         resent: 1,
-        failure: failure.map(|kind| Failure::new(kind, "seen")),
+        failure: failure.map(|kind| RequestFailure::new(kind, "seen")),
     }
 }
 
 #[test]
 fn latency_counts_from_the_intended_moment() {
-    let mut recorder = Recorder::default();
+    let mut recorder = SampleRecorder::default();
     recorder.record(sample(2, None), false);
     assert_eq!(recorder.latency.max_us() / 1000, 1100);
     assert_eq!(recorder.first_byte.max_us() / 1000, 60);
@@ -38,11 +38,11 @@ fn latency_counts_from_the_intended_moment() {
 
 #[test]
 fn a_request_is_verified_failed_or_abandoned() {
-    let mut recorder = Recorder::default();
+    let mut recorder = SampleRecorder::default();
     recorder.record(sample(0, None), false);
     recorder.record(sample(0, Some(FailureKind::Closed)), false);
     recorder.record(sample(0, Some(FailureKind::Closed)), true);
-    recorder.unsent(0, Duration::from_secs(9), "no room".to_owned());
+    recorder.record_unsent(0, Duration::from_secs(9), "no room".to_owned());
     assert_eq!((recorder.verified, recorder.failures(), recorder.abandoned), (1, 2, 1));
     assert_eq!(recorder.failures_of(FailureKind::Closed), 1);
     assert_eq!(recorder.failures_of(FailureKind::Unsent), 1);
@@ -51,26 +51,26 @@ fn a_request_is_verified_failed_or_abandoned() {
 }
 
 #[test]
-fn kinds_and_versions_are_told_apart() {
-    let mut recorder = Recorder::default();
+fn kinds_and_versions_are_counted_separately() {
+    let mut recorder = SampleRecorder::default();
     for (kind, version, failure) in [
-        (Kind::Range, 0, None),
-        (Kind::Range, 1, None),
-        (Kind::Range, 1, Some(FailureKind::Stale)),
-        (Kind::Whole, 1, None),
+        (RequestKind::Range, 0, None),
+        (RequestKind::Range, 1, None),
+        (RequestKind::Range, 1, Some(FailureKind::Stale)),
+        (RequestKind::Whole, 1, None),
     ] {
         let audited = version == 1;
-        recorder.record(Sample { kind, version, audited, ..sample(0, failure) }, false);
+        recorder.record(RequestSample { kind, version, audited, ..sample(0, failure) }, false);
     }
-    let ranges = &recorder.kinds[&Kind::Range];
+    let ranges = &recorder.kinds[&RequestKind::Range];
     assert_eq!((ranges.latency.count(), ranges.failed, ranges.received_bytes), (2, 1, 30));
     assert_eq!(recorder.kinds.len(), 2);
     assert_eq!((recorder.touched(), recorder.audited), (BTreeMap::from([(0, 2)]), 3));
 }
 
 #[test]
-fn examples_show_every_kind_and_stay_few() {
-    let mut recorder = Recorder::default();
+fn failure_examples_are_capped_per_kind() {
+    let mut recorder = SampleRecorder::default();
     for &kind in FailureKind::VARIANTS {
         (0..50).for_each(|_| recorder.record(sample(0, Some(kind)), false));
     }
@@ -80,16 +80,16 @@ fn examples_show_every_kind_and_stay_few() {
     }
     assert_eq!(recorder.failures(), 400);
     assert_eq!(recorder.take_recent().len(), RECENT_FAILURES_MAX);
-    assert!(recorder.take_recent().is_empty(), "they are told once");
+    assert!(recorder.take_recent().is_empty(), "each failure is returned once");
 }
 
-fn numbered(number: u64, latency_us: u64) -> Sample {
+fn numbered(number: u64, latency_us: u64) -> RequestSample {
     let at = MS(10 * number);
     let failed = latency_us.is_multiple_of(7);
-    Sample {
+    RequestSample {
         edge: usize::try_from(number % 3).unwrap(),
         object: usize::try_from(number % 11).unwrap(),
-        kind: if number.is_multiple_of(2) { Kind::Whole } else { Kind::Range },
+        kind: if number.is_multiple_of(2) { RequestKind::Whole } else { RequestKind::Range },
         version: u32::try_from(number % 5 / 4).unwrap(),
         audited: number.is_multiple_of(5),
         intended: at,
@@ -99,18 +99,18 @@ fn numbered(number: u64, latency_us: u64) -> Sample {
         received_bytes: number,
         resent: 0,
         cache_status: CacheStatus::parse(["a; hit; detail=memory"].into_iter()),
-        failure: failed.then(|| Failure::new(FailureKind::Status, number.to_string())),
+        failure: failed.then(|| RequestFailure::new(FailureKind::Status, number.to_string())),
     }
 }
 
-fn recorder(samples: impl Iterator<Item = Sample>) -> Recorder {
-    let mut recorder = Recorder::default();
+fn recorder(samples: impl Iterator<Item = RequestSample>) -> SampleRecorder {
+    let mut recorder = SampleRecorder::default();
     samples.for_each(|sample| recorder.record(sample, false));
     recorder
 }
 
-/// Everything but the failures that are told while a run goes on.
-fn all(recorder: &Recorder) -> serde_json::Value {
+/// The recorder as JSON, without the recent failures that only the progress display uses.
+fn comparable_json(recorder: &SampleRecorder) -> serde_json::Value {
     let mut all = serde_json::to_value(recorder).unwrap();
     let mut touched: Vec<_> = recorder.touched.iter().collect();
     touched.sort();
@@ -123,22 +123,22 @@ proptest! {
     // Each case writes and reads dozens of whole histograms.
     #![proptest_config(ProptestConfig::with_cases(12))]
     #[test]
-    fn parts_become_exactly_the_whole(
+    fn merged_shares_equal_a_single_recorder(
         latencies in proptest::collection::vec(0_u64..90_000_000, 1..200),
     ) {
         let samples = || latencies.iter().zip(0..).map(|(us, number)| numbered(number, *us));
         let whole = recorder(samples());
-        let mut merged = Recorder::default();
+        let mut merged = SampleRecorder::default();
         for share in 0..3 {
             let own = samples().enumerate().filter(|(number, _)| number % 3 == share);
             let part = recorder(own.map(|(_, sample)| sample));
             let text = serde_json::to_string(&part).unwrap();
-            let read: Recorder = serde_json::from_str(&text).unwrap();
-            prop_assert_eq!(all(&read), all(&part), "as it was written");
+            let read: SampleRecorder = serde_json::from_str(&text).unwrap();
+            prop_assert_eq!(comparable_json(&read), comparable_json(&part), "as it was written");
             merged.absorb(read, &[0, 1, 2], Duration::ZERO);
         }
-        let (mut merged, mut whole) = (all(&merged), all(&whole));
-        // The whole keeps the first failures as they come, the parts' by their moments.
+        let (mut merged, mut whole) = (comparable_json(&merged), comparable_json(&whole));
+        // A single recorder keeps failures in arrival order; a merged one sorts them by time.
         let (ours, theirs) = (merged["examples"].take(), whole["examples"].take());
         prop_assert_eq!(ours.as_array().unwrap().len(), theirs.as_array().unwrap().len());
         prop_assert_eq!(merged, whole);
@@ -146,7 +146,7 @@ proptest! {
 }
 
 #[test]
-fn a_part_that_began_later_lies_later_and_its_edges_are_found() {
+fn merging_shifts_times_and_maps_edge_numbers() {
     let mut merged = recorder([numbered(1, 1000)].into_iter());
     let later = recorder([numbered(0, 7000), numbered(1, 1000)].into_iter());
     merged.absorb(later, &[4, 1, 2], Duration::from_secs(2));

@@ -1,4 +1,4 @@
-//! What breaks in a scenario (PURE): from the file's words to checked faults.
+//! Parses and validates the `[[fault]]` tables of a scenario file (PURE).
 
 use std::{fmt, ops::RangeInclusive, time::Duration};
 
@@ -6,19 +6,19 @@ use shoal_proto::units;
 use strum::{EnumString, IntoStaticStr, VariantNames};
 use toml::{Table, Value};
 
-use super::ClusterWish;
+use super::ScenarioCluster;
 use crate::scenario::WAIT_MAX_MS;
 use crate::units::{ms, parse_duration, show_duration};
 
-/// Faults of one scenario.
+/// Maximum faults in one scenario.
 const FAULTS_MAX: usize = 256;
-/// The smallest and the largest disk that is to fill up: it lies in memory.
+/// Allowed sizes of a disk that fills up. The limit is low because the disk is a tmpfs.
 const DISK_BYTES: RangeInclusive<u64> = 8 << 20..=4 << 30;
 const DISK_BYTES_DEFAULT: u64 = 64 << 20;
-/// What an origin with errors answers, where the scenario does not say.
+/// Default status of `origin-errors`.
 const STATUS_DEFAULT: u64 = 503;
 
-/// Something that breaks, or comes back.
+/// A kind of fault, or a recovery action.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, EnumString, IntoStaticStr, VariantNames)]
 #[strum(serialize_all = "kebab-case")]
 pub enum FaultKind {
@@ -28,23 +28,24 @@ pub enum FaultKind {
     Pause,
     /// SIGCONT.
     Resume,
-    /// Drained, stopped and started again; `all` members one after the other, and the leader last.
+    /// Drains, stops and restarts a member. With `all`, members restart one at a time, the leader
+    /// last.
     Restart,
-    /// Cut off from all other members, in both directions.
+    /// Cuts members off from all other members, in both directions.
     Partition,
-    /// The origin's replies come later.
+    /// The origin's replies are delayed.
     SlowOrigin,
     /// Some of the origin's replies are errors.
     OriginErrors,
     /// The origin closes connections without a reply.
     OriginDown,
-    /// A disk has no room left.
+    /// A member's disk is full.
     FullDisk,
 }
 
 impl FaultKind {
-    /// The keys that it takes beside `at` and `kind`; those with `!` it must have.
-    fn takes(self) -> &'static str {
+    /// The allowed keys besides `at` and `kind`; `!` marks required keys.
+    fn allowed_keys(self) -> &'static str {
         match self {
             Self::Kill | Self::Resume | Self::Restart => "member!",
             Self::Pause => "member! for",
@@ -57,39 +58,39 @@ impl FaultKind {
     }
 }
 
-/// A checked fault.
+/// A validated fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    /// Its place in the file, from 1.
+pub struct ScenarioFault {
+    /// The fault's position in the file, from 1.
     pub number: usize,
-    /// When, from the load's start.
+    /// Start time, relative to the start of the load.
     pub at: Duration,
-    /// For how long; for ever without it.
+    /// The duration; `None` if the fault is permanent.
     pub lasting: Option<Duration>,
-    /// What.
+    /// The kind of fault.
     pub kind: FaultKind,
-    /// Whom it affects: `leader`, `paused`, `origin`, `all`, or names such as `super-0` and `node-0`. None
-    /// for what only the origin has.
+    /// The affected members: `leader`, `paused`, `origin`, `all`, or names such as `super-0` and
+    /// `node-0`. Empty for kinds that only apply to the origin.
     pub members: Vec<String>,
-    /// How much later a slow origin's replies come.
+    /// The delay that `slow-origin` adds.
     pub latency_ms: u64,
     /// The status of an origin's errors.
     pub status: u64,
     /// The share of an origin's replies that are errors.
     pub share_pct: u64,
-    /// How large the disk is that fills up.
+    /// The size of the disk that fills up.
     pub disk_bytes: u64,
 }
 
-impl Fault {
-    /// When it is over.
+impl ScenarioFault {
+    /// The end time, or the start time if the fault has no duration.
     pub fn ends(&self) -> Duration {
         self.at + self.lasting.unwrap_or_default()
     }
 }
 
-/// In the words of the file.
-impl fmt::Display for Fault {
+/// Formats the fault with the terms of the scenario file.
+impl fmt::Display for ScenarioFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = format!("{} {}", <&str>::from(self.kind), self.members.join(", "));
         write!(f, "{} at {}", what.trim_end(), show_duration(self.at))?;
@@ -100,21 +101,28 @@ impl fmt::Display for Fault {
     }
 }
 
-/// The faults in the order of time. An error begins with the fault's place in the file.
-pub(super) fn read(entries: &[Table], cluster: &ClusterWish) -> Result<Vec<Fault>, String> {
+/// Parses the faults and sorts them by time. An error starts with the fault's position in the file.
+pub(super) fn read(
+    entries: &[Table],
+    cluster: &ScenarioCluster,
+) -> Result<Vec<ScenarioFault>, String> {
     if entries.len() > FAULTS_MAX {
-        return Err(format!("fault {}: at most {FAULTS_MAX} are taken", FAULTS_MAX + 1));
+        return Err(format!("fault {}: at most {FAULTS_MAX} are allowed", FAULTS_MAX + 1));
     }
     let read = |(number, entry): (usize, &Table)| {
-        fault(number, entry, cluster).map_err(|what| format!("fault {number}: {what}"))
+        parse_fault(number, entry, cluster).map_err(|what| format!("fault {number}: {what}"))
     };
     let mut faults = (1..).zip(entries).map(read).collect::<Result<Vec<_>, _>>()?;
     faults.sort_by_key(|fault| fault.at);
     Ok(faults)
 }
 
-fn fault(number: usize, entry: &Table, cluster: &ClusterWish) -> Result<Fault, String> {
-    let kind = kind(entry)?;
+fn parse_fault(
+    number: usize,
+    entry: &Table,
+    cluster: &ScenarioCluster,
+) -> Result<ScenarioFault, String> {
+    let kind = parse_kind(entry)?;
     let time = |key: &str| {
         let time = entry.get(key).map(|value| parse_duration(&text(value))).transpose();
         time.map_err(|error| format!("{key}: {error}"))
@@ -128,13 +136,13 @@ fn fault(number: usize, entry: &Table, cluster: &ClusterWish) -> Result<Fault, S
         };
     let whole = |text: &str| text.parse().ok();
     let wait_ms = |text: &str| parse_duration(text).ok().map(ms);
-    let disk = "8MiB to 4GiB, for it lies in memory";
-    Ok(Fault {
+    let disk = "8MiB to 4GiB, because the disk is in memory";
+    Ok(ScenarioFault {
         number,
         at: time("at")?.ok_or("at is missing")?,
         lasting: time("for")?,
         kind,
-        members: members(entry, kind, cluster)?,
+        members: parse_members(entry, kind, cluster)?,
         latency_ms: number_of("latency", 0, wait_ms, 0..=WAIT_MAX_MS, "a time up to 10min")?,
         status: number_of("status", STATUS_DEFAULT, whole, 400..=599, "400 to 599")?,
         share_pct: number_of("share", 100, whole, 1..=100, "1 to 100 percent")?,
@@ -142,14 +150,14 @@ fn fault(number: usize, entry: &Table, cluster: &ClusterWish) -> Result<Fault, S
     })
 }
 
-/// The kind, if the entry has the keys that it needs, and no others.
-fn kind(entry: &Table) -> Result<FaultKind, String> {
+/// Parses the kind, and checks that the entry has all required keys and no unknown ones.
+fn parse_kind(entry: &Table) -> Result<FaultKind, String> {
     let name = entry.get("kind").map(text).unwrap_or_default();
     let Ok(kind) = name.parse::<FaultKind>() else {
         let kinds = FaultKind::VARIANTS.join(", ");
         return Err(format!("kind is {name:?}; expected {kinds}"));
     };
-    let takes = || kind.takes().split(' ');
+    let takes = || kind.allowed_keys().split(' ');
     let mut needed = takes().filter_map(|key| key.strip_suffix('!'));
     if let Some(key) = needed.find(|key| !entry.contains_key(*key)) {
         return Err(format!("{name} needs {key}"));
@@ -163,7 +171,11 @@ fn kind(entry: &Table) -> Result<FaultKind, String> {
     }
 }
 
-fn members(entry: &Table, kind: FaultKind, cluster: &ClusterWish) -> Result<Vec<String>, String> {
+fn parse_members(
+    entry: &Table,
+    kind: FaultKind,
+    cluster: &ScenarioCluster,
+) -> Result<Vec<String>, String> {
     let names: Vec<String> = match entry.get("member") {
         Some(Value::Array(names)) => names.iter().map(text).collect(),
         Some(name) => vec![text(name)],
@@ -171,9 +183,9 @@ fn members(entry: &Table, kind: FaultKind, cluster: &ClusterWish) -> Result<Vec<
     };
     match (kind, names.len()) {
         (FaultKind::Partition, 0) => return Err("partition needs at least one member".into()),
-        // There must be somebody to be cut off from.
+        // At least one member must remain on the other side.
         (FaultKind::Partition, count) if count >= cluster.members().count() => {
-            return Err("partition takes not all members".into());
+            return Err("partition cannot include all members".into());
         }
         (FaultKind::Partition, _) | (_, 1) => {}
         _ => return Err(format!("{} takes one member", <&str>::from(kind))),
@@ -181,16 +193,16 @@ fn members(entry: &Table, kind: FaultKind, cluster: &ClusterWish) -> Result<Vec<
     names.iter().try_for_each(|name| check_member(name, kind, cluster)).map(|()| names)
 }
 
-fn check_member(name: &str, kind: FaultKind, cluster: &ClusterWish) -> Result<(), String> {
+fn check_member(name: &str, kind: FaultKind, cluster: &ScenarioCluster) -> Result<(), String> {
     match (name, kind) {
         _ if cluster.members().any(|member| member == name) => Ok(()),
         ("all", FaultKind::Restart) => Ok(()),
-        // Its disk is made before the load.
+        // The disk is created before the load starts, so the member must be known by then.
         ("leader" | "paused" | "origin", FaultKind::FullDisk) => {
             Err("full-disk takes a member by its name, such as super-2 or node-0".into())
         }
         ("paused" | "origin", FaultKind::Restart | FaultKind::Partition) => {
-            Err("member is none of the cluster; expected leader, super-0, node-0, ...".into())
+            Err("member is not part of the cluster; expected leader, super-0, node-0, ...".into())
         }
         ("leader" | "paused" | "origin", _) => Ok(()),
         _ => {
@@ -203,7 +215,7 @@ fn check_member(name: &str, kind: FaultKind, cluster: &ClusterWish) -> Result<()
     }
 }
 
-/// A value as people write it.
+/// A TOML value as text, without quotes around strings.
 fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
@@ -212,7 +224,7 @@ fn text(value: &Value) -> String {
 mod tests {
     use super::*;
 
-    const CLUSTER: ClusterWish = ClusterWish {
+    const CLUSTER: ScenarioCluster = ScenarioCluster {
         super_nodes: 3,
         nodes: 2,
         origin_rate: None,
@@ -222,15 +234,16 @@ mod tests {
         budget: None,
     };
 
-    fn one(text: &str) -> Result<Fault, String> {
+    fn parse_one(text: &str) -> Result<ScenarioFault, String> {
         let entry: Table = toml::from_str(text).map_err(|error| error.to_string())?;
         read(&[entry], &CLUSTER).map(|mut faults| faults.remove(0))
     }
 
     #[test]
     fn every_kind_is_read() {
-        let fault =
-            |kind: &str, rest: &str| one(&format!("at = '5s'\nkind = '{kind}'\n{rest}")).unwrap();
+        let fault = |kind: &str, rest: &str| {
+            parse_one(&format!("at = '5s'\nkind = '{kind}'\n{rest}")).unwrap()
+        };
         let named = |kind: &str, rest: &str| {
             let fault = fault(kind, rest);
             (fault.kind, fault.members.join(" "))
@@ -258,8 +271,8 @@ mod tests {
     }
 
     #[test]
-    fn faults_are_told_in_the_words_of_the_file() {
-        for (text, told) in [
+    fn faults_are_displayed_in_the_terms_of_the_file() {
+        for (text, expected) in [
             ("kind = 'kill'\nmember = 'node-1'", "kill node-1 at 5s"),
             ("kind = 'pause'\nmember = 'leader'\nfor = '3s'", "pause leader at 5s for 3s"),
             ("kind = 'restart'\nmember = 'all'", "restart all at 5s"),
@@ -274,19 +287,19 @@ mod tests {
                 "full-disk super-2 at 5s for 3s",
             ),
         ] {
-            assert_eq!(one(&format!("at = '5s'\n{text}")).unwrap().to_string(), told);
+            assert_eq!(parse_one(&format!("at = '5s'\n{text}")).unwrap().to_string(), expected);
         }
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_what_would_be_right() {
+    fn invalid_faults_are_rejected_with_the_expected_values() {
         for (text, wanted) in [
             ("kind = 'explode'", "expected kill, pause,"),
             ("kind = 'kill'", "kill needs member"),
             ("kind = 'kill'\nmember = 'node-0'\nfor = '3s'", "kill takes no for"),
             ("kind = 'kill'\nmember = 'node-2'", "node-0 to node-1"),
             ("kind = 'kill'\nmember = ['node-0', 'node-1']", "one member"),
-            ("kind = 'restart'\nmember = 'origin'", "none of the cluster"),
+            ("kind = 'restart'\nmember = 'origin'", "not part of the cluster"),
             ("kind = 'partition'\nmember = []\nfor = '1s'", "at least one"),
             ("kind = 'slow-origin'\nfor = '1s'", "needs latency"),
             ("kind = 'origin-errors'\nfor = '1s'\nstatus = 200", "400 to 599"),
@@ -294,8 +307,8 @@ mod tests {
             ("kind = 'full-disk'\nfor = '1s'\nmember = 'leader'", "by its name"),
             ("kind = 'full-disk'\nfor = '1s'\nmember = 'node-0'\ndisk = '1KiB'", "8MiB to 4GiB"),
         ] {
-            let said = one(&format!("at = '5s'\n{text}")).unwrap_err();
-            assert!(said.contains(wanted), "{text}: {said}");
+            let message = parse_one(&format!("at = '5s'\n{text}")).unwrap_err();
+            assert!(message.contains(wanted), "{text}: {message}");
         }
     }
 }

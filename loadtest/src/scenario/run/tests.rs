@@ -1,13 +1,13 @@
-//! Command lines and what they become.
+//! Tests for parsing and validating the flags of `run`.
 
 use super::*;
 
-fn parse(line: &str) -> Result<Scenario, String> {
+fn parse(line: &str) -> Result<RunScenario, String> {
     let flags: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    Scenario::from_flags(flags.iter())
+    RunScenario::from_flags(flags.iter())
 }
 
-fn refused(line: &str) -> String {
+fn parse_error(line: &str) -> String {
     parse(line).unwrap_err()
 }
 
@@ -29,7 +29,7 @@ fn the_defaults_are_the_documented_ones() {
 }
 
 #[test]
-fn the_origin_brings_its_threshold() {
+fn origin_flag_enables_the_default_origin_ratio() {
     let limits = parse(&format!("{EDGE} --origin http://o:1")).unwrap().limits;
     assert_eq!(limits.origin_ratio_max, Some(ORIGIN_RATIO_DEFAULT));
     let limits = parse(&format!("{EDGE} --origin http://o:1 --max-origin-ratio 2")).unwrap().limits;
@@ -55,7 +55,7 @@ fn json_goes_to_stdout_or_to_a_file() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_flag_and_remedy() {
+fn invalid_flags_are_rejected_with_flag_and_remedy() {
     let cases = [
         ("", "give --edge URL"),
         ("--edge http://a:1 --edges http://a:1/", "http://a:1 is given twice"),
@@ -76,7 +76,7 @@ fn what_makes_no_sense_is_refused_with_flag_and_remedy() {
         ("--edge http://a:1 --max-in-flight 0", "between 1 and 16384"),
     ];
     for (line, wanted) in cases {
-        let message = refused(line);
-        assert!(message.contains(wanted), "`{line}` said: {message}");
+        let message = parse_error(line);
+        assert!(message.contains(wanted), "`{line}` gave: {message}");
     }
 }

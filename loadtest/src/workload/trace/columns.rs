@@ -1,26 +1,26 @@
-//! Traces in columns (PURE): `id,size` and moments, in any order that a heading names. Cells may be
-//! quoted, and separated by commas, semicolons, tabs or blanks.
+//! Traces in columns (PURE): ID, size and timestamp, in any order if a heading names them. Cells
+//! may be quoted, and separated by commas, semicolons, tabs or spaces.
 
 use std::{borrow::Cow, iter};
 
 use anyhow::{Context, Result};
 use shoal_node::text::units::parse_size;
 
-use super::time::Unit;
+use super::time::TimestampUnit;
 
-/// What separates cells, in the order in which it is looked for.
+/// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b' '];
-/// Names of columns, in lower case, with `_` for everything that is neither letter nor digit. The first
-/// name that a heading has counts.
+/// Recognized column names, in lower case and with `_` for every other character than a letter or
+/// digit. The first name in the list that the heading contains is used.
 const IDS: &str = "id obj_id object_id object obj key url uri path target request_uri name file \
                    cs_uri_stem hash";
 const SIZES: &str = "size bytes obj_size object_size size_bytes length content_length body_bytes \
                      body_bytes_sent bytes_sent response_size sc_bytes";
-const MOMENTS: &str = "time timestamp ts seconds second time_s moment at date datetime time_ms \
+const TIMESTAMPS: &str = "time timestamp ts seconds second time_s moment at date datetime time_ms \
                        timestamp_ms ms time_us time_ns";
-/// Words in the first cell of a row in which a spreadsheet adds up others.
+/// Words that mark a spreadsheet's total row in its first cell.
 const TOTALS: &str = "total totals subtotal sum summe gesamt gesamtergebnis totale totaal";
-/// A first cell from this number on, with further columns, may be a moment.
+/// A first cell at least this large, in a row with more than two cells, may be a Unix timestamp.
 const EPOCH_MIN_S: f64 = 1e9;
 
 /// Where the columns are.
@@ -29,43 +29,43 @@ pub(super) struct Columns {
     delimiter: u8,
     id: usize,
     size: usize,
-    /// The column of the moments, and its name.
-    moment: Option<(usize, String)>,
+    /// The position and name of the timestamp column.
+    timestamp: Option<(usize, String)>,
 }
 
-/// What the first line says.
+/// The layout detected from the first line.
 #[derive(Debug, PartialEq)]
-pub(super) struct First {
+pub(super) struct FirstLine {
     pub(super) columns: Columns,
     /// What was guessed or is ignored.
     pub(super) note: Option<String>,
-    /// Whether the line is a request already, and not the names of the columns.
+    /// Whether the line is a request instead of a heading.
     pub(super) is_request: bool,
 }
 
-/// Reads the first line with content; `None` for a title, or for names that mean nothing here.
+/// Parses the first line with content. Returns `None` for a title, or a heading without any known
+/// name.
 ///
-/// # Errors
-/// When it names columns, but none for the id or the size.
-pub(super) fn first(line: &[u8]) -> Result<Option<First>> {
+/// # Errors When the heading has known names, but no ID or no size column.
+pub(super) fn parse_first_line(line: &[u8]) -> Result<Option<FirstLine>> {
     let has_cells = |delimiter: &u8| cells(line, *delimiter).count() > 1;
     let Some(delimiter) = DELIMITERS.into_iter().find(has_cells) else { return Ok(None) };
     let cells: Vec<_> = cells(line, delimiter).collect();
-    if bytes(&cells[1]).is_some() {
+    if parse_size_cell(&cells[1]).is_some() {
         let first = std::str::from_utf8(&cells[0]).ok().and_then(|text| text.parse::<f64>().ok());
         let looks_timed = cells.len() > 2 && first.is_some_and(|first| first >= EPOCH_MIN_S);
         let note = "the first line names no columns, so they are read as id, size and time; if the \
                     first is the time, add a line with their names, such as time,id,size";
         let moment = (cells.len() > 2).then(|| (2, String::new()));
-        let columns = Columns { delimiter, id: 0, size: 1, moment };
+        let columns = Columns { delimiter, id: 0, size: 1, timestamp: moment };
         let note = looks_timed.then(|| note.to_owned());
-        return Ok(Some(First { columns, note, is_request: true }));
+        return Ok(Some(FirstLine { columns, note, is_request: true }));
     }
-    let names: Vec<String> = cells.iter().map(|cell| normal(cell)).collect();
+    let names: Vec<String> = cells.iter().map(|cell| normalize_name(cell)).collect();
     let find = |known: &str| {
         known.split(' ').find_map(|known| names.iter().position(|name| name == known))
     };
-    let (id, size, at) = (find(IDS), find(SIZES), find(MOMENTS));
+    let (id, size, at) = (find(IDS), find(SIZES), find(TIMESTAMPS));
     if id.or(size).is_none() {
         return Ok(None);
     }
@@ -81,12 +81,12 @@ pub(super) fn first(line: &[u8]) -> Result<Option<First>> {
     let ignored: Vec<&str> = ignored.map(|column| names[column].as_str()).collect();
     let note = (!ignored.is_empty()).then(|| format!("ignored columns: {}", ignored.join(", ")));
     let moment = at.map(|column| (column, names[column].clone()));
-    let columns = Columns { delimiter, id, size, moment };
-    Ok(Some(First { columns, note, is_request: false }))
+    let columns = Columns { delimiter, id, size, timestamp: moment };
+    Ok(Some(FirstLine { columns, note, is_request: false }))
 }
 
-/// A column's name in the spelling of the lists.
-fn normal(name: &[u8]) -> String {
+/// Normalizes a column name for lookup in the lists of known names.
+fn normalize_name(name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name).to_lowercase();
     let words = name.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty());
     words.collect::<Vec<_>>().join("_")
@@ -98,18 +98,18 @@ pub(super) fn is_total(id: &[u8]) -> bool {
     words.any(|word| TOTALS.split(' ').any(|total| word.eq_ignore_ascii_case(total.as_bytes())))
 }
 
-/// The id, the size and the moment of a line.
-pub(super) type Row<'a> = (Cow<'a, [u8]>, u64, Option<Cow<'a, [u8]>>);
+/// The ID, size and timestamp of a line.
+pub(super) type TraceRow<'a> = (Cow<'a, [u8]>, u64, Option<Cow<'a, [u8]>>);
 
 impl Columns {
     /// Reads a line; `None` if it has no id or no size.
-    pub(super) fn row<'a>(&self, line: &'a [u8]) -> Option<Row<'a>> {
+    pub(super) fn row<'a>(&self, line: &'a [u8]) -> Option<TraceRow<'a>> {
         let (mut id, mut size, mut moment) = (None, None, None);
-        let at = self.moment.as_ref().map(|(column, _)| *column);
+        let at = self.timestamp.as_ref().map(|(column, _)| *column);
         for (column, cell) in cells(line, self.delimiter).enumerate() {
             match column {
                 _ if column == self.id => id = Some(cell),
-                _ if column == self.size => size = bytes(&cell),
+                _ if column == self.size => size = parse_size_cell(&cell),
                 _ if Some(column) == at => moment = Some(cell),
                 _ => {}
             }
@@ -128,15 +128,15 @@ impl Columns {
         cells(line, self.delimiter).all(|cell| cell.is_empty())
     }
 
-    /// The unit of the moments, whose first value is `text`.
-    pub(super) fn unit(&self, text: &str) -> Option<Unit> {
-        Unit::of(self.moment.as_ref().map_or("", |(_, name)| name), text)
+    /// The unit of the timestamps, given the first one as `text`.
+    pub(super) fn unit(&self, text: &str) -> Option<TimestampUnit> {
+        TimestampUnit::detect(self.timestamp.as_ref().map_or("", |(_, name)| name), text)
     }
 }
 
 /// A size in bytes, with or without a unit. Some tools write whole numbers as `10.0`, and spreadsheets
 /// write large ones as `1.000E+03`.
-fn bytes(cell: &[u8]) -> Option<u64> {
+fn parse_size_cell(cell: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(cell).ok()?;
     // "1.000" may be a thousand.
     let is_zero = |rest: &str| rest.len() != 3 && rest.bytes().all(|byte| byte == b'0');
@@ -169,7 +169,8 @@ fn cells(line: &[u8], delimiter: u8) -> impl Iterator<Item = Cow<'_, [u8]>> {
     })
 }
 
-/// A cell up to its closing quote, and what follows it. Two quotes are one within a cell.
+/// Splits off a cell up to its closing quote, and returns it with the rest. A doubled quote inside
+/// a cell is a literal quote.
 fn unquote(quoted: &[u8]) -> (Option<Vec<u8>>, &[u8]) {
     let (mut cell, mut rest) = (Vec::new(), quoted);
     loop {
@@ -203,7 +204,7 @@ mod tests {
 
     #[test]
     fn columns_are_found_by_their_names() {
-        for (line, places) in [
+        for (line, expected) in [
             ("id,size", (0, 1, None)),
             ("time,id,size", (1, 2, Some(0))),
             ("Timestamp;Object ID;Size (bytes)", (1, 2, Some(0))),
@@ -212,16 +213,16 @@ mod tests {
             ("time id size", (1, 2, Some(0))),
             ("asset,bytes", (0, 1, None)),
         ] {
-            let read = first(line.as_bytes());
-            let Ok(Some(First { columns, is_request: false, .. })) = read else {
+            let read = parse_first_line(line.as_bytes());
+            let Ok(Some(FirstLine { columns, is_request: false, .. })) = read else {
                 panic!("{line}: {read:?}")
             };
-            let at = columns.moment.map(|(column, _)| column);
-            assert_eq!((columns.id, columns.size, at), places, "{line}");
+            let at = columns.timestamp.map(|(column, _)| column);
+            assert_eq!((columns.id, columns.size, at), expected, "{line}");
         }
-        let heading = first(b"op,id,size,ttl").unwrap().unwrap();
+        let heading = parse_first_line(b"op,id,size,ttl").unwrap().unwrap();
         assert_eq!(heading.note.as_deref(), Some("ignored columns: op, ttl"));
-        let refused = |line: &str| first(line.as_bytes()).unwrap_err().to_string();
+        let refused = |line: &str| parse_first_line(line.as_bytes()).unwrap_err().to_string();
         assert!(refused("id,ttl").contains("none is called size"));
         assert!(refused("size,time").contains("none is called id"));
     }
@@ -229,22 +230,28 @@ mod tests {
     #[test]
     fn a_first_line_may_be_a_request_or_a_title() {
         for line in ["a,100KB", "7,10", "7;10.0", "\"a,b\",1GiB,5"] {
-            let read = first(line.as_bytes()).unwrap().unwrap();
+            let read = parse_first_line(line.as_bytes()).unwrap().unwrap();
             assert!(read.is_request && read.note.is_none(), "{line}: {read:?}");
         }
-        let timed = first(b"1700000000,17,1000").unwrap().unwrap();
+        let timed = parse_first_line(b"1700000000,17,1000").unwrap().unwrap();
         assert!(timed.is_request && timed.note.is_some(), "{timed:?}");
         for line in ["Requests", "Requests of Monday", "Monday, node 3", "objekt,groesse", ""] {
-            assert_eq!(first(line.as_bytes()).unwrap(), None, "{line}");
+            assert_eq!(parse_first_line(line.as_bytes()).unwrap(), None, "{line}");
         }
     }
 
     #[test]
     fn sizes_are_read_as_tools_and_spreadsheets_save_them() {
-        assert_eq!((bytes(b"1000.0"), bytes(b"1.000"), bytes(b"1.5")), (Some(1000), None, None));
-        assert_eq!((bytes(b"1.000E+03"), bytes(b"1,5e3")), (Some(1000), Some(1500)));
+        assert_eq!(
+            (parse_size_cell(b"1000.0"), parse_size_cell(b"1.000"), parse_size_cell(b"1.5")),
+            (Some(1000), None, None)
+        );
+        assert_eq!(
+            (parse_size_cell(b"1.000E+03"), parse_size_cell(b"1,5e3")),
+            (Some(1000), Some(1500))
+        );
         for wrong in ["1.5E+00", "-1E+03", "1E+99", "E", "1E"] {
-            assert_eq!(bytes(wrong.as_bytes()), None, "{wrong}");
+            assert_eq!(parse_size_cell(wrong.as_bytes()), None, "{wrong}");
         }
     }
 }

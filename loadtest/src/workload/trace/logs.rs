@@ -1,56 +1,56 @@
-//! Access logs as traces (PURE): the Common Log Format, the combined one, and JSON objects as Shoal
-//! writes them.
+//! Access logs as traces (PURE): Common Log Format, Combined Log Format, and JSON lines such as
+//! Shoal's.
 //!
-//! A log contains more than requests for content: other methods, errors and redirects are left out.
+//! Only successful requests for content are used; other methods, errors and redirects are skipped.
 
 use serde_json::Value;
 
-use super::time::{Unit, date_s};
+use super::time::{TimestampUnit, date_s};
 
-/// Keys of JSON logs, the first that is there counts.
+/// Recognized keys of JSON logs; the first one that is present is used.
 const HOSTS: &str = "host http_host server_name vhost";
 const TARGETS: &str = "target request_uri uri url path request";
 const SIZES: &str = "bytes body_bytes_sent size bytes_sent";
-const MOMENTS: &str = "time_ms time timestamp ts time_iso8601 msec time_local";
-/// Statuses of responses with an object's bytes, or that confirm them.
+const TIMESTAMPS: &str = "time_ms time timestamp ts time_iso8601 msec time_local";
+/// Statuses of responses that carry or revalidate an object's content.
 const STATUSES: [u16; 4] = [200, 203, 206, 304];
 
 /// A line of a log.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Entry {
+pub(super) struct TraceLogLine {
     pub(super) id: String,
     /// Bytes that were sent, which may be fewer than the object has.
     pub(super) bytes: u64,
     pub(super) at_s: Option<f64>,
     /// Whether it is a successful request for content.
-    pub(super) counts: bool,
+    pub(super) is_content: bool,
 }
 
 /// The formats of logs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Format {
+pub(super) enum TraceLogFormat {
     Common,
     Json,
 }
 
-impl Format {
-    /// The format of a line, if it is of a log.
-    pub(super) fn of(line: &[u8]) -> Option<Self> {
+impl TraceLogFormat {
+    /// Detects the format of a line; `None` if it is not a log line.
+    pub(super) fn detect(line: &[u8]) -> Option<Self> {
         [Self::Json, Self::Common].into_iter().find(|format| format.read(line).is_some())
     }
 
     /// Reads a line.
-    pub(super) fn read(self, line: &[u8]) -> Option<Entry> {
+    pub(super) fn read(self, line: &[u8]) -> Option<TraceLogLine> {
         match self {
-            Self::Common => common(&String::from_utf8_lossy(line)),
-            Self::Json => json(serde_json::from_slice(line).ok()?),
+            Self::Common => parse_common(&String::from_utf8_lossy(line)),
+            Self::Json => parse_json(serde_json::from_slice(line).ok()?),
         }
     }
 }
 
 /// `CLIENT - USER [DATE] "GET /PATH HTTP/1.1" STATUS BYTES`, with anything before and after. Apache's
 /// `vhost_combined` and `vhost_common` have the host before the client.
-fn common(line: &str) -> Option<Entry> {
+fn parse_common(line: &str) -> Option<TraceLogLine> {
     let (before, rest) = line.split_once('[')?;
     let (date, rest) = rest.split_once(']')?;
     let at_s = Some(date_s(date)?);
@@ -70,11 +70,11 @@ fn common(line: &str) -> Option<Entry> {
     let mut request = quoted[..end].split(' ');
     let (method, target) = (request.next()?, request.next().unwrap_or_default());
     let id = format!("{}{target}", virtual_host(before).unwrap_or_default());
-    Some(Entry { id, bytes, at_s, counts: counts(method, target, status) })
+    Some(TraceLogLine { id, bytes, at_s, is_content: is_content_request(method, target, status) })
 }
 
-/// The host in `HOST[:PORT] CLIENT - USER`, without its port. A proxy's address or a prefix of syslog may
-/// stand in the same place.
+/// The host in `HOST[:PORT] CLIENT - USER`, without its port. A proxy's address or a syslog prefix
+/// may appear in the same position.
 fn virtual_host(before_date: &str) -> Option<String> {
     let first = before_date.split_whitespace().nth_back(3)?;
     let port = first.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
@@ -84,7 +84,7 @@ fn virtual_host(before_date: &str) -> Option<String> {
     is_name.then(|| host.to_ascii_lowercase())
 }
 
-fn json(line: Value) -> Option<Entry> {
+fn parse_json(line: Value) -> Option<TraceLogLine> {
     let find = |keys: &'static str| keys.split(' ').find_map(|key| Some((key, line.get(key)?)));
     let text = |value: &Value| match value {
         Value::String(text) => text.clone(),
@@ -101,15 +101,15 @@ fn json(line: Value) -> Option<Entry> {
     let bytes = text(find(SIZES)?.1).parse().ok()?;
     let status = line.get("status").and_then(|status| text(status).parse().ok()).unwrap_or(200);
     let host = find(HOSTS).map_or(String::new(), |(_, host)| text(host));
-    let at_s = find(MOMENTS).and_then(|(key, value)| {
+    let at_s = find(TIMESTAMPS).and_then(|(key, value)| {
         let value = text(value);
-        Unit::of(key, &value)?.seconds(&value)
+        TimestampUnit::detect(key, &value)?.seconds(&value)
     });
-    let counts = counts(method.as_deref().unwrap_or("GET"), target, status);
-    Some(Entry { id: format!("{host}{target}"), bytes, at_s, counts })
+    let counts = is_content_request(method.as_deref().unwrap_or("GET"), target, status);
+    Some(TraceLogLine { id: format!("{host}{target}"), bytes, at_s, is_content: counts })
 }
 
-fn counts(method: &str, target: &str, status: u16) -> bool {
+fn is_content_request(method: &str, target: &str, status: u16) -> bool {
     method == "GET" && !target.is_empty() && STATUSES.contains(&status)
 }
 
@@ -122,26 +122,27 @@ mod tests {
         let at = 1_798_084_800.0;
         let common = "192.0.2.0 - - [24/Dec/2026:04:00:00 +0000] \"GET /a?b=1 HTTP/1.1\" 200 1000";
         let combined = format!("{common} \"https://a.test/\" \"Mozilla/5.0 (X11) \\\"x\\\"\"");
-        let own = r#"{"time_ms":1798084800000,"client":null,"method":"GET","host":"a.test",
+        let shoal_json = r#"{"time_ms":1798084800000,"client":null,"method":"GET","host":"a.test",
             "target":"/a?b=1","version":"HTTP/1.1","status":200,"bytes":1000,"whole":true}"#;
         let nginx = r#"{"time_iso8601":"2026-12-24T04:00:00+00:00","request":"GET /a?b=1 HTTP/2.0",
             "status":"200","body_bytes_sent":"1000"}"#;
         for (line, format, id) in [
-            (common, Format::Common, "/a?b=1"),
-            (&combined, Format::Common, "/a?b=1"),
-            (&format!("a.test:443 {common}"), Format::Common, "a.test/a?b=1"),
-            (&format!("A.test {common}"), Format::Common, "a.test/a?b=1"),
-            (&format!("192.0.2.7, {common}"), Format::Common, "/a?b=1"),
-            (&format!("Dec 24 04:00:00 web nginx: {common}"), Format::Common, "/a?b=1"),
-            (own, Format::Json, "a.test/a?b=1"),
-            (nginx, Format::Json, "/a?b=1"),
+            (common, TraceLogFormat::Common, "/a?b=1"),
+            (&combined, TraceLogFormat::Common, "/a?b=1"),
+            (&format!("a.test:443 {common}"), TraceLogFormat::Common, "a.test/a?b=1"),
+            (&format!("A.test {common}"), TraceLogFormat::Common, "a.test/a?b=1"),
+            (&format!("192.0.2.7, {common}"), TraceLogFormat::Common, "/a?b=1"),
+            (&format!("Dec 24 04:00:00 web nginx: {common}"), TraceLogFormat::Common, "/a?b=1"),
+            (shoal_json, TraceLogFormat::Json, "a.test/a?b=1"),
+            (nginx, TraceLogFormat::Json, "/a?b=1"),
         ] {
-            assert_eq!(Format::of(line.as_bytes()), Some(format), "{line}");
-            let entry = Entry { id: id.to_owned(), bytes: 1000, at_s: Some(at), counts: true };
+            assert_eq!(TraceLogFormat::detect(line.as_bytes()), Some(format), "{line}");
+            let entry =
+                TraceLogLine { id: id.to_owned(), bytes: 1000, at_s: Some(at), is_content: true };
             assert_eq!(format.read(line.as_bytes()), Some(entry), "{line}");
         }
         for other in ["a,10", "id,size", "{", "{\"a\":1}", "[x] \"GET / HTTP/1.1\" 200 1", ""] {
-            assert_eq!(Format::of(other.as_bytes()), None, "{other}");
+            assert_eq!(TraceLogFormat::detect(other.as_bytes()), None, "{other}");
         }
     }
 
@@ -159,8 +160,8 @@ mod tests {
             ("\\x16\\x03\\x01", "400 0", false),
         ] {
             let line = format!("::1 - - [24/Dec/2026:04:00:00 +0000] \"{request}\" {status}");
-            let entry = Format::Common.read(line.as_bytes()).unwrap();
-            assert_eq!(entry.counts, counts, "{line}");
+            let entry = TraceLogFormat::Common.read(line.as_bytes()).unwrap();
+            assert_eq!(entry.is_content, counts, "{line}");
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Reads traces: a request per line, with an id of any form, its size and, where the trace says when, its
-//! moment. They come in columns, which a heading may name, or as access logs of web servers.
+//! Reads traces: one request per line, with an arbitrary ID, a size and an optional timestamp. A
+//! trace is either a table, optionally with a heading, or a web server's access log.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | [`read`]: decides what a file is, and numbers its objects |
-//! | `columns` | PURE: cells, and what their heading says |
-//! | `logs` | PURE: the lines of access logs |
-//! | `time` | PURE: moments in seconds, smaller units and dates |
+//! | `mod` | [`read`]: detects the format and numbers the objects |
+//! | `columns` | PURE: cells and headings |
+//! | `logs` | PURE: access log lines |
+//! | `time` | PURE: timestamps as seconds, smaller units or dates |
 //!
-//! Invariant: what is left out or guessed is in [`Timed::notes`]. Lines that start with `#` and empty ones
-//! are comments.
+//! Invariant: everything that is skipped or guessed is listed in [`ParsedTrace::notes`]. Empty
+//! lines and lines that start with `#` are comments.
 
 mod columns;
 mod logs;
@@ -25,7 +25,7 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use flate2::bufread::MultiGzDecoder;
 use shoal_node::input;
 
-use self::{columns::Columns, logs::Format, time::Unit};
+use self::{columns::Columns, logs::TraceLogFormat, time::TimestampUnit};
 use crate::{content::OBJECT_SIZE_MAX_BYTES, scenario::run::OBJECTS_MAX};
 
 /// How a gzip file begins (RFC 1952 section 2.3.1).
@@ -35,41 +35,42 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Longest line of a trace, in bytes.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
-/// Most requests of a trace: the ids and sizes of so many take 3 GiB.
+/// Maximum requests in a trace; the IDs and sizes of that many take 3 GiB.
 const REQUESTS_MAX: usize = 256 * 1024 * 1024;
-/// Most lines before the first request, such as titles.
+/// Maximum lines before the first request, such as titles.
 const TITLES_MAX: usize = 8;
 
 /// One request: a number for the object, and its size in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct TraceRequest {
     /// The object, numbered by its first appearance.
     pub object: u32,
-    /// Its size at this request.
+    /// The object's size in this request.
     pub bytes: u64,
 }
 
-/// A trace for a load.
+/// A parsed trace.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Timed {
+pub struct ParsedTrace {
     /// What is requested, in order.
-    pub requests: Vec<Request>,
-    /// When each is due, from the first one's moment; empty where the trace does not say.
-    pub moments: Vec<Duration>,
+    pub requests: Vec<TraceRequest>,
+    /// The time of each request, relative to the first; empty if the trace has no timestamps.
+    pub timestamps: Vec<Duration>,
     /// What was ignored or guessed, for users.
     pub notes: Vec<String>,
 }
 
-impl Timed {
-    /// Refuses what a load cannot request.
+impl ParsedTrace {
+    /// Checks that a run can request everything in the trace.
     ///
-    /// # Errors
-    /// When it has more objects than a run, or one larger than the origin offers.
-    pub fn within_load(self) -> Result<Self> {
-        for Request { object, bytes } in &self.requests {
+    /// # Errors When the trace has more objects than a run supports, or an object is too large for
+    /// the origin.
+    pub fn check_run_limits(self) -> Result<Self> {
+        for TraceRequest { object, bytes } in &self.requests {
             ensure!(
                 (*object as usize) < OBJECTS_MAX,
-                "the trace has more than {OBJECTS_MAX} objects; a run takes no more, cut it"
+                "the trace has more than {OBJECTS_MAX} objects; that is the limit of a run, so \
+                 shorten it"
             );
             ensure!(
                 *bytes <= OBJECT_SIZE_MAX_BYTES,
@@ -82,7 +83,7 @@ impl Timed {
     /// Writes the notes to standard error.
     pub fn print_notes(&self, name: &Path) {
         for note in &self.notes {
-            // Nobody reads a closed stderr.
+            // A failure to write to stderr cannot be reported.
             drop(writeln!(io::stderr(), "--trace {}: {note}", name.display()));
         }
     }
@@ -105,48 +106,46 @@ pub fn open(path: Option<&Path>) -> Result<Box<dyn BufRead>> {
     Ok(Box::new(input))
 }
 
-/// Reads a whole trace without its moments.
+/// Reads a whole trace, ignoring timestamps.
 ///
-/// # Errors
-/// When a line is not of the trace's form, or there is no request.
-pub fn read(input: impl BufRead) -> Result<Timed> {
-    Reader::default().read(input)
+/// # Errors When a line does not match the trace's format, or there is no request.
+pub fn read(input: impl BufRead) -> Result<ParsedTrace> {
+    TraceReader::default().read(input)
 }
 
-/// Reads a whole trace, with its moments where it has them.
+/// Reads a whole trace, with timestamps if it has them.
 ///
-/// # Errors
-/// When a line is not of the trace's form, or there is no request.
-pub fn read_timed(input: impl BufRead) -> Result<Timed> {
-    Reader { is_timed: true, ..Reader::default() }.read(input)
+/// # Errors When a line does not match the trace's format, or there is no request.
+pub fn read_timed(input: impl BufRead) -> Result<ParsedTrace> {
+    TraceReader { is_timed: true, ..TraceReader::default() }.read(input)
 }
 
-/// What the lines of a trace are.
-enum Form {
+/// The detected format of a trace.
+enum TraceFormat {
     Columns(Columns),
-    Log(Format),
+    Log(TraceLogFormat),
 }
 
 #[derive(Default)]
-struct Reader {
+struct TraceReader {
     is_timed: bool,
-    form: Option<Form>,
+    format: Option<TraceFormat>,
     numbers: HashMap<Vec<u8>, u32>,
-    requests: Vec<Request>,
+    requests: Vec<TraceRequest>,
     /// In seconds.
-    moments: Vec<f64>,
-    /// The unit of the moments, once there is one.
-    unit: Option<Unit>,
+    timestamps: Vec<f64>,
+    /// The unit of the timestamps, once known.
+    unit: Option<TimestampUnit>,
     /// Lines of a log that are not requests for content.
-    left_out: u64,
-    /// The sizes of all requests so far, and of those before the last line with a sum.
+    skipped_lines: u64,
+    /// The total size of all requests so far, and of those before the last total row.
     total_bytes: u64,
     summed_bytes: u64,
     notes: Vec<String>,
 }
 
-impl Reader {
-    fn read(mut self, mut input: impl BufRead) -> Result<Timed> {
+impl TraceReader {
+    fn read(mut self, mut input: impl BufRead) -> Result<ParsedTrace> {
         let end = line_end(input.fill_buf().context("line 1")?)?;
         let mut text = Vec::new();
         for line in 1_usize.. {
@@ -157,67 +156,70 @@ impl Reader {
             }
             let content = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text).trim_ascii();
             if !content.is_empty() && !content.starts_with(b"#") {
-                // A copy of a log that is being written ends within a line.
+                // A copy of a log that is still being written may end in the middle of a line.
                 let is_cut = text.last() != Some(&end) && (text.len() as u64) < LINE_BYTES_MAX;
                 if is_cut && self.is_unfinished(content) {
                     self.notes
                         .push(format!("line {line}, the last, is unfinished and was ignored"));
                     break;
                 }
-                self.line(content, line)?;
+                self.parse_line(content, line)?;
             }
         }
-        if matches!(self.form, Some(Form::Log(_))) {
-            self.settle_log();
+        if matches!(self.format, Some(TraceFormat::Log(_))) {
+            self.finish_log();
         }
         ensure!(!self.requests.is_empty(), "the trace has no request");
-        let first = self.moments.first().copied().unwrap_or_default();
+        let first = self.timestamps.first().copied().unwrap_or_default();
         let since = |at: &f64| Duration::try_from_secs_f64(at - first).unwrap_or_default();
-        let moments = self.moments.iter().map(since).collect();
-        Ok(Timed { requests: self.requests, moments, notes: self.notes })
+        let moments = self.timestamps.iter().map(since).collect();
+        Ok(ParsedTrace { requests: self.requests, timestamps: moments, notes: self.notes })
     }
 
     /// Whether a line lacks something that the requests before it have.
     fn is_unfinished(&self, content: &[u8]) -> bool {
-        match &self.form {
-            Some(Form::Log(format)) => format.read(content).is_none(),
-            Some(Form::Columns(columns)) => !self.requests.is_empty() && columns.is_short(content),
+        match &self.format {
+            Some(TraceFormat::Log(format)) => format.read(content).is_none(),
+            Some(TraceFormat::Columns(columns)) => {
+                !self.requests.is_empty() && columns.is_short(content)
+            }
             None => false,
         }
     }
 
-    /// Reads a line; the first one with content decides what the trace is.
-    fn line(&mut self, content: &[u8], line: usize) -> Result<()> {
+    /// Parses a line. The first line with content determines the format.
+    fn parse_line(&mut self, content: &[u8], line: usize) -> Result<()> {
         let text = || String::from_utf8_lossy(&content[..content.len().min(80)]).into_owned();
-        let form = match self.form.take() {
+        let form = match self.format.take() {
             Some(form) => form,
-            None if let Some(format) = Format::of(content) => Form::Log(format),
+            None if let Some(format) = TraceLogFormat::detect(content) => TraceFormat::Log(format),
             None => {
-                let Some(first) = columns::first(content)? else {
-                    ensure!(self.notes.len() < TITLES_MAX, wrong_form(line, &text()));
-                    let note = format!("line {line} is no request and was ignored: {:?}", text());
+                let Some(first) = columns::parse_first_line(content)? else {
+                    ensure!(self.notes.len() < TITLES_MAX, invalid_line_message(line, &text()));
+                    let note =
+                        format!("line {line} is not a request and was ignored: {:?}", text());
                     self.notes.push(note);
                     return Ok(());
                 };
                 self.notes.extend(first.note);
                 if !first.is_request {
-                    self.form = Some(Form::Columns(first.columns));
+                    self.format = Some(TraceFormat::Columns(first.columns));
                     return Ok(());
                 }
-                Form::Columns(first.columns)
+                TraceFormat::Columns(first.columns)
             }
         };
         let is_read = match &form {
-            Form::Columns(columns) => self.row(columns, content, line)?,
-            Form::Log(format) => self.entry(*format, content)?,
+            TraceFormat::Columns(columns) => self.parse_row(columns, content, line)?,
+            TraceFormat::Log(format) => self.parse_log_line(*format, content)?,
         };
-        self.form = Some(form);
-        ensure!(is_read, wrong_form(line, &text()));
+        self.format = Some(form);
+        ensure!(is_read, invalid_line_message(line, &text()));
         Ok(())
     }
 
-    /// Reads a line of cells; false when it has another form.
-    fn row(&mut self, columns: &Columns, content: &[u8], line: usize) -> Result<bool> {
+    /// Parses a table row; returns false if it does not match the format.
+    fn parse_row(&mut self, columns: &Columns, content: &[u8], line: usize) -> Result<bool> {
         let Some((id, bytes, moment)) = columns.row(content) else {
             return Ok(columns.is_empty(content));
         };
@@ -233,20 +235,20 @@ impl Reader {
             if self.requests.is_empty() {
                 self.unit = columns.unit(&text);
             }
-            // A column without a moment on the first line has none at all.
+            // If the first row has no timestamp, the trace is read without timestamps.
             if let Some(unit) = self.unit {
-                let last = self.moments.last().copied().unwrap_or_default();
+                let last = self.timestamps.last().copied().unwrap_or_default();
                 let Some(at) = unit.seconds(&text).filter(|at| *at >= last) else {
                     bail!(
-                        "line {line}: {text:?} is no moment; write seconds in the third column, or in one \
-                         called time, such as `12.5`, on every line or on none, and never less than on the \
-                         line before"
+                        "line {line}: {text:?} is not a valid time; write seconds in the third \
+                         column, or in one called time, such as `12.5`, on every line or on \
+                         none, and never less than on the line before"
                     );
                 };
-                self.moments.push(at);
+                self.timestamps.push(at);
             }
         }
-        self.request(&id, bytes).map(|()| true)
+        self.push_request(&id, bytes).map(|()| true)
     }
 
     /// Whether `bytes` is the sum of all requests so far, or of those since the last sum.
@@ -255,19 +257,19 @@ impl Reader {
         !self.requests.is_empty() && [self.total_bytes, since_bytes].contains(&bytes)
     }
 
-    /// Reads a line of a log; false when it has another form.
-    fn entry(&mut self, format: Format, content: &[u8]) -> Result<bool> {
+    /// Parses a log line; returns false if it does not match the format.
+    fn parse_log_line(&mut self, format: TraceLogFormat, content: &[u8]) -> Result<bool> {
         let Some(entry) = format.read(content) else { return Ok(false) };
-        if entry.counts {
-            self.moments.extend(entry.at_s.filter(|_| self.is_timed));
-            self.request(entry.id.as_bytes(), entry.bytes)?;
+        if entry.is_content {
+            self.timestamps.extend(entry.at_s.filter(|_| self.is_timed));
+            self.push_request(entry.id.as_bytes(), entry.bytes)?;
         } else {
-            self.left_out += 1;
+            self.skipped_lines += 1;
         }
         Ok(true)
     }
 
-    fn request(&mut self, id: &[u8], bytes: u64) -> Result<()> {
+    fn push_request(&mut self, id: &[u8], bytes: u64) -> Result<()> {
         ensure!(
             self.requests.len() < REQUESTS_MAX,
             "the trace has more than {REQUESTS_MAX} requests; split it"
@@ -279,16 +281,17 @@ impl Reader {
                 *self.numbers.entry(id.to_vec()).or_insert(next)
             }
         };
-        self.requests.push(Request { object, bytes });
+        self.requests.push(TraceRequest { object, bytes });
         self.total_bytes = self.total_bytes.saturating_add(bytes);
         Ok(())
     }
 
-    /// Logs are in the order in which responses ended, and contain the bytes that were sent: few for
-    /// ranges, none for confirmations. An object is as large as its largest response.
-    fn settle_log(&mut self) {
+    /// Sorts a log by time and infers object sizes. Logs are ordered by when responses ended, and
+    /// record the bytes sent: few for ranges, none for 304s. An object's size is taken to be its
+    /// largest response.
+    fn finish_log(&mut self) {
         let mut requests = std::mem::take(&mut self.requests);
-        let mut moments = std::mem::take(&mut self.moments);
+        let mut moments = std::mem::take(&mut self.timestamps);
         if moments.len() == requests.len() {
             let mut both: Vec<_> = moments.into_iter().zip(requests).collect();
             both.sort_by(|(one, _), (other, _)| one.total_cmp(other));
@@ -297,32 +300,33 @@ impl Reader {
             moments.clear();
         }
         let mut sizes = vec![0; self.numbers.len()];
-        for Request { object, bytes } in &requests {
+        for TraceRequest { object, bytes } in &requests {
             let size = &mut sizes[*object as usize];
             *size = (*bytes).max(*size);
         }
-        // Numbers stay without gaps, and in the order of the first requests.
+        // Renumber the objects without gaps, in the order of their first requests.
         let mut numbers = HashMap::new();
         let mut moments = moments.into_iter();
-        for Request { object, .. } in requests {
+        for TraceRequest { object, .. } in requests {
             let (at, bytes) = (moments.next(), sizes[object as usize]);
             if bytes == 0 {
-                self.left_out += 1;
+                self.skipped_lines += 1;
                 continue;
             }
             let next = numbers.len() as u32;
             let object = *numbers.entry(object).or_insert(next);
-            self.requests.push(Request { object, bytes });
-            self.moments.extend(at);
+            self.requests.push(TraceRequest { object, bytes });
+            self.timestamps.extend(at);
         }
-        if self.left_out > 0 {
-            let what = "are no successful GET requests for content, and were ignored";
-            self.notes.push(format!("{} lines {what}", self.left_out));
+        if self.skipped_lines > 0 {
+            let what = "are not successful GET requests for content, and were ignored";
+            self.notes.push(format!("{} lines {what}", self.skipped_lines));
         }
     }
 }
 
-/// What ends the lines of a trace that begins so: LF, or CR where a file of old Macs has no LF.
+/// Detects the line terminator from the start of a trace: LF, or CR for classic Mac files without
+/// any LF.
 fn line_end(begin: &[u8]) -> Result<u8> {
     ensure!(
         input::utf16_order(begin).is_none(),
@@ -331,13 +335,14 @@ fn line_end(begin: &[u8]) -> Result<u8> {
     let first = begin.split(|byte| *byte == b'\n').next().unwrap_or_default();
     ensure!(
         !first.contains(&0),
-        "the trace is no text; only gzip is unpacked here: `zstdcat TRACE | shoal-loadtest policy --trace -`"
+        "the trace is not text; only gzip is unpacked here: `zstdcat TRACE | shoal-loadtest \
+         policy --trace -`"
     );
-    let is_old = !begin.contains(&b'\n') && begin.trim_ascii_end().contains(&b'\r');
-    Ok(if is_old { b'\r' } else { b'\n' })
+    let is_cr_only = !begin.contains(&b'\n') && begin.trim_ascii_end().contains(&b'\r');
+    Ok(if is_cr_only { b'\r' } else { b'\n' })
 }
 
-fn wrong_form(line: usize, text: &str) -> String {
+fn invalid_line_message(line: usize, text: &str) -> String {
     format!("line {line} is {text:?}; write `id,size` with the size in bytes, as in `1047,65536`")
 }
 

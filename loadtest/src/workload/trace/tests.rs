@@ -1,9 +1,9 @@
-//! Traces as people have them.
+//! Tests for reading traces in the formats that users have.
 
 use super::*;
 
-fn request(object: u32, bytes: u64) -> Request {
-    Request { object, bytes }
+fn request(object: u32, bytes: u64) -> TraceRequest {
+    TraceRequest { object, bytes }
 }
 
 fn requests(text: &str) -> Vec<(u32, u64)> {
@@ -11,9 +11,9 @@ fn requests(text: &str) -> Vec<(u32, u64)> {
     read.requests.iter().map(|request| (request.object, request.bytes)).collect()
 }
 
-/// What `fuzz/` calls for hours, for a moment.
+/// A short version of the fuzz target in `fuzz/`.
 #[test]
-fn nonsense_is_refused_or_read_and_never_more() {
+fn random_input_never_yields_more_requests_than_lines() {
     let mut state = 7_u64;
     let mut next = |end: usize| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -31,7 +31,7 @@ fn nonsense_is_refused_or_read_and_never_more() {
 }
 
 #[test]
-fn ids_are_numbered_as_they_come() {
+fn ids_are_numbered_by_first_appearance() {
     let read = read(&b"id,size\n7,10\n# a remark\n\nx/y , 20,99\n7,10\r\n"[..]).unwrap();
     assert_eq!(read.requests, [request(0, 10), request(1, 20), request(0, 10)]);
     assert_eq!(read.notes, [""; 0]);
@@ -44,7 +44,7 @@ fn a_first_line_may_be_a_request() {
 }
 
 #[test]
-fn wrong_lines_are_named() {
+fn errors_name_the_invalid_line() {
     for (text, wanted) in [
         ("id,size\n1,2\n1;2\n", "line 3 is \"1;2\""),
         ("1,2\n1,-2\n", "line 2"),
@@ -76,13 +76,13 @@ fn a_trace_is_the_same_however_it_was_saved() {
     }
     let notes = |text: &str| read(text.as_bytes()).unwrap().notes.join("\n");
     assert_eq!(notes("id,op,size\na,get,5\n"), "ignored columns: op");
-    assert!(notes("Monday\na,5\n").contains("line 1 is no request"));
+    assert!(notes("Monday\na,5\n").contains("line 1 is not a request"));
     let wide: Vec<u8> = "\u{feff}a,1\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert!(read(&wide[..]).unwrap_err().to_string().contains("the trace is UTF-16"));
 }
 
 #[test]
-fn moments_are_found_by_name_and_unit() {
+fn timestamp_column_and_unit_are_detected() {
     for text in [
         "time,id,size\n1700000000,17,1000\n1700000001,18,2000\n1700000002,17,1000\n",
         "a,1000,1798049962000\nb,2000,1798049963000\na,1000,1798049964000\n",
@@ -92,13 +92,13 @@ fn moments_are_found_by_name_and_unit() {
     ] {
         let timed = read_timed(text.as_bytes()).unwrap();
         assert_eq!(timed.requests, [request(0, 1000), request(1, 2000), request(0, 1000)]);
-        let moments: Vec<_> = timed.moments.iter().map(Duration::as_millis).collect();
+        let moments: Vec<_> = timed.timestamps.iter().map(Duration::as_millis).collect();
         assert_eq!(moments, [0, 1000, 2000], "{text}");
     }
 }
 
 #[test]
-fn access_logs_are_traces() {
+fn access_logs_are_read_as_traces() {
     let line = |second: u32, request: &str, status: &str| {
         format!("192.0.2.0 - - [24/Dec/2026:04:00:{second:02} +0000] \"{request}\" {status}\n")
     };
@@ -113,12 +113,12 @@ fn access_logs_are_traces() {
     let timed = read_timed(log.concat().as_bytes()).unwrap();
     let expected = [request(0, 1000), request(1, 2000), request(0, 1000), request(1, 2000)];
     assert_eq!(timed.requests, expected, "in the order of their times, with whole sizes");
-    let moments: Vec<_> = timed.moments.iter().map(Duration::as_secs).collect();
+    let moments: Vec<_> = timed.timestamps.iter().map(Duration::as_secs).collect();
     assert_eq!(moments, [0, 1, 4, 5]);
     assert!(timed.notes[0].starts_with("2 lines"), "{:?}", timed.notes);
     let own = r#"{"time_ms":1798084800000,"method":"GET","host":"a","target":"/b","status":200,"bytes":7}"#;
     let timed = read_timed(own.as_bytes()).unwrap();
-    assert_eq!((timed.requests, timed.moments), (vec![request(0, 7)], vec![Duration::ZERO]));
+    assert_eq!((timed.requests, timed.timestamps), (vec![request(0, 7)], vec![Duration::ZERO]));
     let old = log.concat().replace('\n', "\r");
     assert_eq!(
         read_timed(old.as_bytes()).unwrap().requests,
@@ -130,20 +130,20 @@ fn access_logs_are_traces() {
 }
 
 #[test]
-fn moments_count_from_the_first() {
+fn timestamps_are_relative_to_the_first() {
     let timed = read_timed(&b"id,size,time\na,10,100.5\nb,20,100.5\na,10,103"[..]).unwrap();
     assert_eq!(timed.requests, [request(0, 10), request(1, 20), request(0, 10)]);
-    let moments: Vec<_> = timed.moments.iter().map(Duration::as_millis).collect();
+    let moments: Vec<_> = timed.timestamps.iter().map(Duration::as_millis).collect();
     assert_eq!(moments, [0, 0, 2500]);
     let untimed = read_timed(&b"a,10\nb,20,x\n"[..]).unwrap();
-    assert_eq!((untimed.requests.len(), untimed.moments.len()), (2, 0));
+    assert_eq!((untimed.requests.len(), untimed.timestamps.len()), (2, 0));
 }
 
 #[test]
-fn moments_that_are_missing_or_go_back_are_named() {
+fn missing_or_decreasing_timestamps_are_rejected() {
     for (text, wanted) in [
-        ("a,1,5\nb,1\n", "line 2: \"\" is no moment"),
-        ("a,1,5\nb,1,4.9\n", "line 2: \"4.9\" is no moment"),
+        ("a,1,5\nb,1\n", "line 2: \"\" is not a valid time"),
+        ("a,1,5\nb,1,4.9\n", "line 2: \"4.9\" is not a valid time"),
         ("a,1,5\nb,1,-1\n", "line 2: \"-1\""),
         ("a,1,5\nb,1,NaN\n", "write seconds in the third column"),
     ] {

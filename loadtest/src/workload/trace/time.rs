@@ -1,28 +1,30 @@
-//! Moments in traces (PURE): numbers in seconds or smaller units, and dates of web servers.
+//! Timestamps in traces (PURE): numbers in seconds or smaller units, and web server dates.
 
 use chrono::{DateTime, FixedOffset};
 
-/// The latest moment in seconds. Larger numbers are of a smaller unit.
-const MOMENT_MAX_S: f64 = 4e9;
-/// Units by the end of a column's name, and by how large the first moment is.
+/// The largest timestamp in seconds. Larger numbers must be in a smaller unit.
+const TIMESTAMP_MAX_S: f64 = 4e9;
+/// For each unit: column name suffixes, units per second, and the smallest first value that implies
+/// it.
 const UNITS: [(&[&str], f64, f64); 3] = [
     (&["ms", "millis", "milliseconds"], 1e3, 1e11),
     (&["us", "micros", "microseconds"], 1e6, 1e14),
     (&["ns", "nanos", "nanoseconds"], 1e9, 1e17),
 ];
 
-/// The unit of a column of moments.
+/// The unit of a timestamp column.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Unit {
-    /// So many are a second.
+pub(super) enum TimestampUnit {
+    /// A number, with this many units per second.
     PerSecond(f64),
     /// Dates.
     Date,
 }
 
-impl Unit {
-    /// The unit of the column called `name` whose first value is `text`; `None` if that is no moment.
-    pub(super) fn of(name: &str, text: &str) -> Option<Self> {
+impl TimestampUnit {
+    /// Detects the unit from the column's `name` and its first value; `None` if `text` is not a
+    /// timestamp.
+    pub(super) fn detect(name: &str, text: &str) -> Option<Self> {
         let Some(number) = number(text) else { return date_s(text).map(|_| Self::Date) };
         let word = name.rsplit('_').next().unwrap_or(name);
         let named = UNITS.iter().find(|(names, ..)| names.contains(&word));
@@ -31,13 +33,13 @@ impl Unit {
         unit.seconds(text).map(|_| unit)
     }
 
-    /// A moment in seconds.
+    /// Converts a timestamp to seconds.
     pub(super) fn seconds(self, text: &str) -> Option<f64> {
         let seconds = match self {
             Self::PerSecond(factor) => number(text)? / factor,
             Self::Date => date_s(text)?,
         };
-        Some(seconds).filter(|seconds| (0.0..=MOMENT_MAX_S).contains(seconds))
+        Some(seconds).filter(|seconds| (0.0..=TIMESTAMP_MAX_S).contains(seconds))
     }
 }
 
@@ -45,8 +47,8 @@ fn number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
-/// Seconds since 1970 of `2026-12-24T04:00:00.5Z`, of the same with a space, or of
-/// `24/Dec/2026:04:00:00 +0100`. Without a zone it is UTC.
+/// Parses `2026-12-24T04:00:00.5Z`, the same with a space, or `24/Dec/2026:04:00:00 +0100` into
+/// Unix seconds. A date without a zone is UTC.
 pub(super) fn date_s(text: &str) -> Option<f64> {
     let text = text.trim_matches(['[', ']', ' ']);
     let text = text.trim_end_matches("GMT").trim_end_matches("UTC");
@@ -90,8 +92,8 @@ mod tests {
     }
 
     #[test]
-    fn units_are_known_by_name_or_size() {
-        let at = |name, text| Unit::of(name, text).and_then(|unit| unit.seconds(text));
+    fn unit_is_detected_from_column_name_or_magnitude() {
+        let at = |name, text| TimestampUnit::detect(name, text).and_then(|unit| unit.seconds(text));
         for (name, text, seconds) in [
             ("time", "12.5", 12.5),
             ("time", "1798049962", 1_798_049_962.0),

@@ -7,18 +7,18 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
 use super::super::EdgeConfig;
-use super::rig::{Rig, bind, until};
+use super::rig::{EdgeRig, bind, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// More than the sockets between an origin and a client hold.
 const LARGE_BYTES: usize = 48 << 20;
 
-async fn start(keys: &str) -> (Rig, TcpListener) {
+async fn start(keys: &str) -> (EdgeRig, TcpListener) {
     let (origin, address) = bind().await;
-    (Rig::with_site(&address.to_string(), keys).await, origin)
+    (EdgeRig::with_site(&address.to_string(), keys).await, origin)
 }
 
-async fn send(rig: &Rig, method: &str, rest: &str) -> TcpStream {
+async fn send(rig: &EdgeRig, method: &str, rest: &str) -> TcpStream {
     let mut client = rig.connect().await;
     let request = format!("{method} / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n{rest}");
     client.write_all(request.as_bytes()).await.unwrap();
@@ -39,7 +39,7 @@ async fn accept(origin: &TcpListener, request_end: &str) -> TcpStream {
     stream
 }
 
-fn buffered_bytes(rig: &Rig) -> i64 {
+fn buffered_bytes(rig: &EdgeRig) -> i64 {
     rig.edge.metrics.buffered_bytes.get()
 }
 
@@ -94,7 +94,11 @@ async fn uploads_that_must_stream_reach_the_origin_before_their_end() {
 
 /// Lets the origin send [`LARGE_BYTES`] to a client that reads nothing for up to `pause`, and then all.
 /// Returns whether the origin finished during the pause, and the bytes buffered after it.
-async fn download((rig, origin): (Rig, TcpListener), header: &str, pause: Duration) -> (bool, i64) {
+async fn download(
+    (rig, origin): (EdgeRig, TcpListener),
+    header: &str,
+    pause: Duration,
+) -> (bool, i64) {
     let mut client = send(&rig, "GET", "\r\n").await;
     let mut upstream = accept(&origin, "\r\n\r\n").await;
     let body = (0..=250).collect::<Vec<u8>>().repeat(LARGE_BYTES / 251 + 1);
@@ -135,11 +139,11 @@ async fn a_slow_reader_does_not_occupy_the_origin() {
 async fn a_response_is_buffered_within_the_limits_of_site_and_node() {
     const LIMIT: i64 = 8 << 20;
     let pause = Duration::from_millis(500);
-    let of_site = start("buffer = { response_bytes = \"8MiB\" }").await;
+    let site_limited = start("buffer = { response_bytes = \"8MiB\" }").await;
     let (origin, address) = bind().await;
     let config = EdgeConfig { buffer_bytes: 1 << 20, ..EdgeConfig::default() };
-    let of_node = (Rig::before(&address.to_string(), config).await, origin);
-    for (rig, limit) in [(of_site, LIMIT), (of_node, 1 << 20)] {
+    let node_limited = (EdgeRig::with_origin(&address.to_string(), config).await, origin);
+    for (rig, limit) in [(site_limited, LIMIT), (node_limited, 1 << 20)] {
         let (_, buffered) = download(rig, "Connection: close", pause).await;
         assert!(buffered < limit + (1 << 20), "{buffered}");
     }

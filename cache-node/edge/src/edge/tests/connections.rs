@@ -11,8 +11,8 @@ use super::rig::*;
 use crate::edge::EdgeConfig;
 
 #[tokio::test]
-async fn a_connection_is_kept_and_pipelined() {
-    let (rig, _) = Rig::new(|request: Request<Incoming>| async move {
+async fn keep_alive_connection_supports_pipelining() {
+    let (rig, _) = EdgeRig::new(|request: Request<Incoming>| async move {
         Response::new(text(request.uri().path().to_owned()))
     })
     .await;
@@ -29,17 +29,17 @@ async fn a_connection_is_kept_and_pipelined() {
 }
 
 #[tokio::test]
-async fn a_parked_connection_loses_nothing() {
-    let (rig, _) = Rig::new(|request: Request<Incoming>| async move {
+async fn parking_loses_no_request() {
+    let (rig, _) = EdgeRig::new(|request: Request<Incoming>| async move {
         Response::new(text(request.uri().path().to_owned()))
     })
     .await;
     let config = EdgeConfig { park_ms: 20, ..EdgeConfig::default() };
-    let mut stream = tokio::net::TcpStream::connect(rig.beside(config).await).await.unwrap();
+    let mut stream = tokio::net::TcpStream::connect(rig.add_edge(config).await).await.unwrap();
     let request = |path| format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n\r\n");
     let (first, second) = (request("/2"), request("/3"));
     let (half, rest) = second.split_at(20);
-    // Alone; with half of the next; its rest; and one more.
+    // Sends a whole request; one with half of the next; the other half; and a last one.
     let last = "GET /4 HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n";
     for sent in [request("/1"), format!("{first}{half}"), rest.to_owned(), last.to_owned()] {
         stream.write_all(sent.as_bytes()).await.unwrap();
@@ -55,7 +55,7 @@ async fn a_parked_connection_loses_nothing() {
 #[tokio::test]
 async fn clients_that_never_finish_a_head_are_closed() {
     let config = EdgeConfig { head_ms: 150, ..EdgeConfig::default() };
-    let rig = Rig::before("127.0.0.1:1", config).await;
+    let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
     // Nothing; half of HTTP/2's preface; half a head; an idle connection, which is parked meanwhile.
     for sent in ["", "PRI * HT", "GET / HTTP/1.1\r\nHo", "GET / HTTP/1.1\r\nHost: b\r\n\r\n"] {
         let mut stream = rig.connect().await;
@@ -68,7 +68,7 @@ async fn clients_that_never_finish_a_head_are_closed() {
 
 #[tokio::test]
 async fn heads_are_bounded() {
-    let (rig, log) = Rig::new(|_| async { Response::new(text("")) }).await;
+    let (rig, log) = EdgeRig::new(|_| async { Response::new(text("")) }).await;
     let many = "X: 1\r\n".repeat(200);
     assert_eq!(rig.get("/", &many).await.status(), 431);
     let large = format!("X: {}\r\n", "x".repeat(64 * 1024));
@@ -81,15 +81,15 @@ async fn heads_are_bounded() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_is_cut() {
+async fn client_that_stops_reading_is_disconnected() {
     let endless = "x".repeat(32 * 1024 * 1024);
-    let (rig, _) = Rig::new(move |_| {
+    let (rig, _) = EdgeRig::new(move |_| {
         let body = text(endless.clone());
         async { Response::new(body) }
     })
     .await;
     let config = EdgeConfig { stall_ms: 200, ..EdgeConfig::default() };
-    let mut stream = tokio::net::TcpStream::connect(rig.beside(config).await).await.unwrap();
+    let mut stream = tokio::net::TcpStream::connect(rig.add_edge(config).await).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await.unwrap();
     until(|| rig.edge.metrics.connections.get() == 1).await;
     until(|| rig.edge.metrics.connections.get() == 0).await;
@@ -98,7 +98,7 @@ async fn a_client_that_takes_nothing_is_cut() {
 #[tokio::test]
 async fn more_connections_than_the_cap_wait() {
     let config = EdgeConfig { connections_max: 1, ..EdgeConfig::default() };
-    let rig = Rig::before("127.0.0.1:1", config).await;
+    let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
     let first = rig.connect().await;
     until(|| rig.edge.metrics.connections.get() == 1).await;
     let mut second = rig.connect().await;
@@ -113,9 +113,9 @@ async fn more_connections_than_the_cap_wait() {
 }
 
 /// An origin that answers when it is allowed to.
-async fn gated() -> (Rig, Log, &'static Semaphore) {
+async fn gated() -> (EdgeRig, RequestLog, &'static Semaphore) {
     let gate: &'static Semaphore = Box::leak(Box::new(Semaphore::new(0)));
-    let (rig, log) = Rig::new(move |_| async move {
+    let (rig, log) = EdgeRig::new(move |_| async move {
         gate.acquire().await.unwrap().forget();
         Response::new(text("at last"))
     })
@@ -124,7 +124,7 @@ async fn gated() -> (Rig, Log, &'static Semaphore) {
 }
 
 #[tokio::test]
-async fn a_drain_finishes_what_is_in_flight_and_takes_nothing_new() {
+async fn drain_finishes_requests_in_flight_and_accepts_no_new_ones() {
     let (rig, log, gate) = gated().await;
     let mut idle = rig.connect().await;
     let mut busy = rig.connect().await;
@@ -145,18 +145,18 @@ async fn a_drain_finishes_what_is_in_flight_and_takes_nothing_new() {
     let mut answer = String::new();
     busy.read_to_string(&mut answer).await.unwrap();
     assert!(answer.ends_with("at last") && answer.contains("connection: close"), "{answer}");
-    let (head, body) = whole(multiplexed.await).await.unwrap();
+    let (head, body) = collect_response(multiplexed.await).await.unwrap();
     assert_eq!((head.status.as_u16(), &body[..]), (200, &b"at last"[..]));
     assert!(rig.tasks.shutdown(Duration::from_secs(5)).await, "the edge has ended");
     assert_eq!(rig.edge.metrics.connections.get(), 0);
 }
 
 #[tokio::test]
-async fn a_drain_has_an_end() {
+async fn drain_ends_at_its_deadline() {
     let config = EdgeConfig { drain_ms: 100, ..EdgeConfig::default() };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let origin = listener.local_addr().unwrap().to_string();
-    let rig = Rig::before(&origin, config).await;
+    let rig = EdgeRig::with_origin(&origin, config).await;
     let mut stuck = rig.connect().await;
     let upload = b"POST / HTTP/1.1\r\nHost: a.test\r\nContent-Length: 9\r\n\r\nhalf";
     stuck.write_all(upload).await.unwrap();
@@ -168,12 +168,12 @@ async fn a_drain_has_an_end() {
 #[tokio::test]
 async fn every_response_has_a_line_in_the_access_log() {
     use crate::edge::{AccessAddresses, AccessFormat, AccessLog};
-    let (rig, _) = Rig::new(|_| async { Response::new(text("0123456789")) }).await;
+    let (rig, _) = EdgeRig::new(|_| async { Response::new(text("0123456789")) }).await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
-    let how = (AccessFormat::Common, AccessAddresses::Truncated);
+    let options = (AccessFormat::Common, AccessAddresses::Truncated);
     let lost = rig.edge.metrics.access_lines_lost.clone();
-    let (log, lines) = AccessLog::open(&path, how, lost).await.unwrap();
+    let (log, lines) = AccessLog::open(&path, options, lost).await.unwrap();
     let (sites, metrics) = (rig.edge.sites.clone(), rig.edge.metrics.clone());
     let (config, read_path) = (EdgeConfig::default(), rig.edge.read_path.clone());
     let mut edge = crate::edge::Edge::new(config, sites, [7; 32], read_path, metrics);
@@ -196,11 +196,13 @@ async fn every_response_has_a_line_in_the_access_log() {
     let read = || std::fs::read_to_string(&path).unwrap_or_default();
     until(|| read().lines().count() == 3).await;
     let lines = read();
-    let said: Vec<_> = lines.lines().map(|line| line.split('"').skip(1).collect()).collect();
-    let said: Vec<String> = said.into_iter().map(|parts: Vec<&str>| parts.concat()).collect();
+    let parts_per_line: Vec<_> =
+        lines.lines().map(|line| line.split('"').skip(1).collect()).collect();
+    let requests: Vec<String> =
+        parts_per_line.into_iter().map(|parts: Vec<&str>| parts.concat()).collect();
     let refused = "421 Misdirected Request: unknown host\n".len();
     let expected = ["GET /a HTTP/1.1 200 10".to_owned(), "HEAD /b HTTP/1.1 200 0".to_owned()];
-    assert_eq!(said[..2], expected);
-    assert_eq!(said[2], format!("GET /c<d HTTP/1.1 421 {refused}"));
+    assert_eq!(requests[..2], expected);
+    assert_eq!(requests[2], format!("GET /c<d HTTP/1.1 421 {refused}"));
     assert!(lines.lines().all(|line| line.starts_with("127.0.0.0 - - [")), "{lines}");
 }

@@ -1,21 +1,21 @@
-//! Documents whose links lead through the cache, and the files that they lead to.
+//! Tests of link rewriting in documents, and of fetching the linked files.
 
-use super::fronts::{header, origin, response};
+use super::forwarding::{header, origin, response};
 use super::rig::*;
 
-/// A host of files that answers with what it was asked.
+/// A file host that echoes the request.
 async fn files() -> String {
     origin(|head, _| {
         let line = head.lines().next().unwrap();
         let names = ["host", "authorization", "cookie", "x-site"];
-        let told = names.map(|name| header(head, name).unwrap_or("-")).join(" ");
+        let echoed = names.map(|name| header(head, name).unwrap_or("-")).join(" ");
         let lines = "Cache-Control: max-age=60\r\nLocation: /elsewhere\r\n";
-        response("200 OK", lines, &format!("{line}|{told}"))
+        response("200 OK", lines, &format!("{line}|{echoed}"))
     })
     .await
 }
 
-/// An index whose documents name a file there, and itself.
+/// An index whose documents link to the file host and to the index itself.
 async fn index(files: String) -> String {
     origin(move |head, _| {
         let path = head.split(' ').nth(1).unwrap();
@@ -36,30 +36,30 @@ async fn index(files: String) -> String {
     .await
 }
 
-async fn rig() -> (Rig, String) {
+async fn rig() -> (EdgeRig, String) {
     let files = files().await;
     let keys =
         format!("links = [{files:?}]\nrequest_headers = {{ set = {{ X-Site = \"s3cret\" }} }}\n");
-    (Rig::with_site(&index(files.clone()).await, &keys).await, files)
+    (EdgeRig::with_site(&index(files.clone()).await, &keys).await, files)
 }
 
-fn led(files: &str) -> String {
+fn rewritten_path(files: &str) -> String {
     format!("/.shoal/http/{}/f?x", files.replace(':', "~"))
 }
 
-/// Over HTTP/1.0 a body has no frame.
-async fn ask(rig: &Rig, method: &str, path: &str, lines: &str) -> Answer {
+/// Uses HTTP/1.0, so that the body is not chunked.
+async fn send_http10(rig: &EdgeRig, method: &str, path: &str, lines: &str) -> RawResponse {
     let head = format!("{method} {path} HTTP/1.0\r\nHost: a.test:8080\r\n");
-    rig.ask(&format!("{head}Content-Length: 0\r\n{lines}\r\n")).await
+    rig.send(&format!("{head}Content-Length: 0\r\n{lines}\r\n")).await
 }
 
 #[tokio::test]
-async fn links_in_documents_lead_back_to_the_cache() {
+async fn document_links_are_rewritten_to_the_cache() {
     let (rig, files) = rig().await;
     let document = format!(
         "{{\"file\":\"http://a.test:8080{}#sha256=ab\",\"own\":\"http://a.test:8080/o\",\
          \"coding\":\"readable\"}}",
-        led(&files)
+        rewritten_path(&files)
     );
     for (method, path, hit) in [
         ("GET", "/kept", false),
@@ -67,33 +67,35 @@ async fn links_in_documents_lead_back_to_the_cache() {
         ("GET", "/passed", false),
         ("POST", "/passed", false),
     ] {
-        let answer = ask(&rig, method, path, "Accept-Encoding: br\r\nRange: bytes=0-1\r\n").await;
+        let answer =
+            send_http10(&rig, method, path, "Accept-Encoding: br\r\nRange: bytes=0-1\r\n").await;
         assert_eq!((answer.status(), answer.body()), (200, &*document), "{method} {path}");
         assert_eq!(answer.cache_status().contains("hit"), hit, "{answer:?}");
         for name in ["content-length", "accept-ranges", "content-range"] {
             assert_eq!(answer.header(name), None, "{answer:?}");
         }
     }
-    let tag = ask(&rig, "HEAD", "/kept", "").await.header("etag").unwrap().to_owned();
+    let tag = send_http10(&rig, "HEAD", "/kept", "").await.header("etag").unwrap().to_owned();
     for (known, status) in [(&*tag, 304), ("\"1\"", 200), ("W/\"1\"", 200)] {
-        let answer = ask(&rig, "GET", "/kept", &format!("If-None-Match: {known}\r\n")).await;
+        let answer =
+            send_http10(&rig, "GET", "/kept", &format!("If-None-Match: {known}\r\n")).await;
         assert_eq!((answer.status(), answer.header("etag")), (status, Some(&*tag)), "{known}");
     }
 }
 
 #[tokio::test]
-async fn files_are_cached_and_learn_no_credentials() {
+async fn linked_files_are_cached_and_fetched_without_credentials() {
     let (rig, files) = rig().await;
     for hit in [false, true] {
         let lines = "Authorization: Basic czNjcmV0\r\nCookie: a=s3cret\r\n";
-        let answer = ask(&rig, "GET", &led(&files), lines).await;
+        let answer = send_http10(&rig, "GET", &rewritten_path(&files), lines).await;
         assert_eq!(answer.body(), format!("GET /f?x HTTP/1.1|{files} - - -"));
         assert_eq!(answer.cache_status().contains("hit"), hit, "{answer:?}");
-        let elsewhere = led(&files).replace("/f?x", "/elsewhere");
+        let elsewhere = rewritten_path(&files).replace("/f?x", "/elsewhere");
         let elsewhere = format!("http://a.test:8080{elsewhere}");
         assert_eq!(answer.header("location"), Some(&*elsewhere));
     }
-    // A host that is not listed is a path of the origin's own.
-    let other = ask(&rig, "GET", "/.shoal/http/127.0.0.1~1/f", "").await;
+    // The path of an unlisted host is treated as an ordinary path on the origin.
+    let other = send_http10(&rig, "GET", "/.shoal/http/127.0.0.1~1/f", "").await;
     assert!(other.body().contains("\"own\""), "{other:?}");
 }

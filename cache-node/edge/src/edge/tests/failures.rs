@@ -1,4 +1,5 @@
-//! Origins that fail before or within their response: an honest error, or a cut connection.
+//! Tests of origins that fail before or during a response: the client gets an error or an aborted
+//! connection.
 
 use http::{Request, Version};
 
@@ -6,16 +7,16 @@ use super::rig::*;
 use crate::edge::EdgeConfig;
 
 #[tokio::test]
-async fn an_origin_that_cannot_be_had_is_said_so() {
-    let unreachable = Rig::before("127.0.0.1:1", EdgeConfig::default()).await;
-    let silent = Rig::raw("", false).await;
-    let closing = Rig::raw("", true).await;
-    let babbling = Rig::raw("nonsense\r\n\r\n", true).await;
+async fn origin_failures_return_descriptive_errors() {
+    let unreachable = EdgeRig::with_origin("127.0.0.1:1", EdgeConfig::default()).await;
+    let silent = EdgeRig::with_raw_origin("", false).await;
+    let closing = EdgeRig::with_raw_origin("", true).await;
+    let malformed = EdgeRig::with_raw_origin("nonsense\r\n\r\n", true).await;
     for (rig, status, detail) in [
         (unreachable, 502, "origin unreachable"),
         (silent, 504, "origin timed out"),
         (closing, 502, "origin unreachable"),
-        (babbling, 502, "origin response malformed"),
+        (malformed, 502, "origin response malformed"),
     ] {
         let answer = rig.get("/secret-path", "").await;
         assert_eq!(answer.status(), status, "{detail}");
@@ -23,7 +24,7 @@ async fn an_origin_that_cannot_be_had_is_said_so() {
         assert_eq!(answer.header("cache-control"), Some("no-store"));
         assert!(answer.body().contains(&format!(": {detail}\nThe cache is running")), "{answer:?}");
         assert!(!answer.text.contains("127.0.0.1") && !answer.text.contains("secret"));
-        let post = rig.ask("POST / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
+        let post = rig.send("POST / HTTP/1.1\r\nHost: a.test\r\n\r\n").await;
         assert_eq!(post.status(), status);
         assert_eq!(post.cache_status(), format!("shoal; fwd=method; detail=\"{detail}\""));
         assert_eq!(rig.edge.metrics.errors.get(), 2);
@@ -37,14 +38,14 @@ const OPEN: &str = "HTTP/1.1 200 OK\r\nCache-Control: max-age=60\r\n\
 const PRIVATE: &str =
     "HTTP/1.1 200 OK\r\nCache-Control: no-store\r\nContent-Length: 9\r\n\r\nhello";
 
-/// Origin's answer, and whether it then closes or falls silent.
+/// The origin's response, and whether the origin then closes the connection or stalls.
 const BROKEN: [(&str, bool); 6] =
     [(SHORT, true), (SHORT, false), (OPEN, true), (OPEN, false), (PRIVATE, true), (PRIVATE, false)];
 
 #[tokio::test]
-async fn a_truncated_body_is_never_a_whole_answer() {
+async fn truncated_body_never_looks_complete() {
     for (answer, close) in BROKEN {
-        let rig = Rig::raw(answer, close).await;
+        let rig = EdgeRig::with_raw_origin(answer, close).await;
         let got = rig.get("/x", "").await;
         assert_eq!(got.status(), 200);
         match got.header("content-length") {
@@ -64,39 +65,42 @@ async fn a_truncated_body_is_never_a_whole_answer() {
 #[tokio::test]
 async fn a_truncated_body_resets_its_http2_stream() {
     for (answer, close) in BROKEN {
-        let rig = Rig::raw(answer, close).await;
+        let rig = EdgeRig::with_raw_origin(answer, close).await;
         let mut client = rig.http2().await;
         for _ in 0..2 {
             let request = Request::get("http://a.test/x").body(text("")).unwrap();
             let answer = client.send_request(request).await.unwrap();
             assert_eq!(answer.version(), Version::HTTP_2);
-            assert!(whole(Ok(answer)).await.is_err(), "and the connection goes on");
+            assert!(
+                collect_response(Ok(answer)).await.is_err(),
+                "the stream is reset, but the connection stays usable"
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn a_truncated_body_resets_a_connection_that_would_delimit_it() {
+async fn truncated_close_delimited_body_resets_the_connection() {
     for close in [true, false] {
-        let rig = Rig::raw(OPEN, close).await;
-        let got = rig.ask("GET /x HTTP/1.0\r\nHost: a.test\r\n\r\n").await;
+        let rig = EdgeRig::with_raw_origin(OPEN, close).await;
+        let got = rig.send("GET /x HTTP/1.0\r\nHost: a.test\r\n\r\n").await;
         assert!(got.reset, "{got:?}");
     }
-    let whole = Rig::raw("HTTP/1.1 200 OK\r\n\r\nhello", true).await;
-    let got = whole.ask("GET /x HTTP/1.0\r\nHost: a.test\r\n\r\n").await;
+    let whole = EdgeRig::with_raw_origin("HTTP/1.1 200 OK\r\n\r\nhello", true).await;
+    let got = whole.send("GET /x HTTP/1.0\r\nHost: a.test\r\n\r\n").await;
     assert!(!got.reset && got.body() == "hello", "{got:?}");
 }
 
 #[tokio::test]
-async fn a_broken_upload_never_looks_whole_to_the_origin() {
+async fn truncated_upload_never_looks_complete_to_the_origin() {
     use http_body_util::BodyExt;
     let seen = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
     let log = seen.clone();
-    let (rig, _) = Rig::new(move |request: Request<hyper::body::Incoming>| {
+    let (rig, _) = EdgeRig::new(move |request: Request<hyper::body::Incoming>| {
         let log = log.clone();
         async move {
-            let came = request.into_body().collect().await.is_ok();
-            log.lock().unwrap().push(came);
+            let is_complete = request.into_body().collect().await.is_ok();
+            log.lock().unwrap().push(is_complete);
             http::Response::new(text("done"))
         }
     })

@@ -1,5 +1,5 @@
-//! Floods of HTTP/2 frames, made by hand: each meets a limit of `accept.rs`, and costs the origin
-//! nothing or next to nothing.
+//! Tests with floods of raw HTTP/2 frames. Each flood hits a limit in `accept.rs` and causes few or
+//! no origin requests.
 
 use std::time::Duration;
 
@@ -34,18 +34,18 @@ fn get() -> Vec<u8> {
 }
 
 /// A connection that has sent its preface and settings.
-async fn begun(rig: &Rig) -> TcpStream {
-    begin(rig.connect().await, &[]).await
+async fn connect_http2(rig: &EdgeRig) -> TcpStream {
+    send_preface(rig.connect().await, &[]).await
 }
 
-async fn begin(mut stream: TcpStream, settings: &[u8]) -> TcpStream {
+async fn send_preface(mut stream: TcpStream, settings: &[u8]) -> TcpStream {
     stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     stream.write_all(&frame(SETTINGS, 0, 0, settings)).await.unwrap();
     stream
 }
 
-/// Reads frames until the connection ends; the error of its GOAWAY.
-async fn ended(stream: &mut TcpStream) -> Option<u32> {
+/// Reads frames until the connection closes, and returns the error code of its GOAWAY.
+async fn read_goaway_code(stream: &mut TcpStream) -> Option<u32> {
     let mut all = Vec::new();
     let read = tokio::time::timeout(Duration::from_secs(5), stream.read_to_end(&mut all)).await;
     assert!(read.is_ok(), "the flood holds its connection");
@@ -61,26 +61,26 @@ async fn ended(stream: &mut TcpStream) -> Option<u32> {
 }
 
 #[tokio::test]
-async fn streams_opened_and_reset_end_the_connection() {
-    let (rig, log) = Rig::new(|_| async { Response::new(text("hello")) }).await;
-    let mut stream = begun(&rig).await;
+async fn rapid_reset_closes_the_connection() {
+    let (rig, log) = EdgeRig::new(|_| async { Response::new(text("hello")) }).await;
+    let mut stream = connect_http2(&rig).await;
     let mut flood = Vec::new();
     for number in (1..2_000).step_by(2) {
         flood.extend(frame(HEADERS, END_HEADERS | END_STREAM, number, &get()));
         flood.extend(frame(RST_STREAM, 0, number, &8u32.to_be_bytes()));
     }
     let _ = stream.write_all(&flood).await;
-    if let Some(code) = ended(&mut stream).await {
+    if let Some(code) = read_goaway_code(&mut stream).await {
         assert_eq!(code, ENHANCE_YOUR_CALM);
     }
-    let asked = log.lock().unwrap().len();
-    assert!(asked < 100, "the origin was asked {asked} times");
+    let requests = log.lock().unwrap().len();
+    assert!(requests < 100, "the origin was asked {requests} times");
 }
 
 #[tokio::test]
-async fn a_head_that_never_ends_ends_the_connection() {
-    let (rig, log) = Rig::new(|_| async { Response::new(text("hello")) }).await;
-    let mut stream = begun(&rig).await;
+async fn continuation_flood_closes_the_connection() {
+    let (rig, log) = EdgeRig::new(|_| async { Response::new(text("hello")) }).await;
+    let mut stream = connect_http2(&rig).await;
     let mut flood = frame(HEADERS, END_STREAM, 1, &get());
     // A literal header of a kilobyte (RFC 7541 section 6.2.2), again and again.
     let literal = [&[0, 1, b'x', 0x7f, 0xe1, 6][..], &[b'y'; 992]].concat();
@@ -88,61 +88,61 @@ async fn a_head_that_never_ends_ends_the_connection() {
         flood.extend(frame(CONTINUATION, 0, 1, &literal));
     }
     let _ = stream.write_all(&flood).await;
-    ended(&mut stream).await;
+    read_goaway_code(&mut stream).await;
     assert!(log.lock().unwrap().is_empty());
     until(|| rig.edge.metrics.connections.get() == 0).await;
 }
 
 #[tokio::test]
-async fn questions_whose_answers_nobody_reads_end_the_connection() {
-    for question in [frame(PING, 0, 0, &[0; 8]), frame(SETTINGS, 0, 0, &[])] {
+async fn ping_and_settings_floods_close_the_connection() {
+    for flood_frame in [frame(PING, 0, 0, &[0; 8]), frame(SETTINGS, 0, 0, &[])] {
         let config = EdgeConfig { stall_ms: 200, ..EdgeConfig::default() };
-        let rig = Rig::before("127.0.0.1:1", config).await;
-        let mut stream = begun(&rig).await;
-        let many = question.repeat(10_000);
+        let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
+        let mut stream = connect_http2(&rig).await;
+        let many = flood_frame.repeat(10_000);
         let flood = async { while stream.write_all(&many).await.is_ok() {} };
-        let cut = tokio::time::timeout(Duration::from_secs(10), flood).await;
-        assert!(cut.is_ok(), "the flood went on");
+        let closed = tokio::time::timeout(Duration::from_secs(10), flood).await;
+        assert!(closed.is_ok(), "the flood went on");
         until(|| rig.edge.metrics.connections.get() == 0).await;
     }
 }
 
-/// The edge is patient with clients for a fifth of a second.
-async fn impatient(rig: &Rig, settings: &[u8]) -> TcpStream {
+/// Connects to an edge with a stall timeout of 200 ms.
+async fn connect_with_short_timeout(rig: &EdgeRig, settings: &[u8]) -> TcpStream {
     let config = EdgeConfig { stall_ms: 200, ..EdgeConfig::default() };
-    begin(TcpStream::connect(rig.beside(config).await).await.unwrap(), settings).await
+    send_preface(TcpStream::connect(rig.add_edge(config).await).await.unwrap(), settings).await
 }
 
 #[tokio::test]
-async fn a_client_that_makes_no_room_is_cut_though_it_pings() {
-    // More than the edge gives to a connection at once; less, so that the edge itself is done.
+async fn client_with_zero_window_is_disconnected_despite_pings() {
+    // One body exceeds the send buffer; the other fits, so the edge has finished writing it.
     for length in [8 * 1024 * 1024, 100] {
         let body = "x".repeat(length);
-        let (rig, _) = Rig::new(move |_| {
+        let (rig, _) = EdgeRig::new(move |_| {
             let body = text(body.clone());
             async { Response::new(body) }
         })
         .await;
-        // SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113 section 6.5.2) of nothing.
-        let mut stream = impatient(&rig, &[0, 4, 0, 0, 0, 0]).await;
-        let asked = frame(HEADERS, END_HEADERS | END_STREAM, 1, &get());
-        stream.write_all(&asked).await.unwrap();
+        // SETTINGS_INITIAL_WINDOW_SIZE (RFC 9113 section 6.5.2) of zero.
+        let mut stream = connect_with_short_timeout(&rig, &[0, 4, 0, 0, 0, 0]).await;
+        let request = frame(HEADERS, END_HEADERS | END_STREAM, 1, &get());
+        stream.write_all(&request).await.unwrap();
         let ping = frame(PING, 0, 0, &[0; 8]);
         let pings = async {
             while stream.write_all(&ping).await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        let cut = tokio::time::timeout(Duration::from_secs(10), pings).await;
-        assert!(cut.is_ok(), "{length} bytes are held for it");
+        let closed = tokio::time::timeout(Duration::from_secs(10), pings).await;
+        assert!(closed.is_ok(), "{length} bytes are held for it");
         until(|| rig.edge.metrics.connections.get() == 0).await;
     }
 }
 
 #[tokio::test]
-async fn a_client_that_asks_for_nothing_is_told_to_leave() {
-    let rig = Rig::before("127.0.0.1:1", EdgeConfig::default()).await;
-    let mut stream = impatient(&rig, &[]).await;
-    assert_eq!(ended(&mut stream).await, Some(0), "closed without a word");
+async fn idle_client_gets_goaway() {
+    let rig = EdgeRig::with_origin("127.0.0.1:1", EdgeConfig::default()).await;
+    let mut stream = connect_with_short_timeout(&rig, &[]).await;
+    assert_eq!(read_goaway_code(&mut stream).await, Some(0), "closed without a GOAWAY");
     until(|| rig.edge.metrics.connections.get() == 0).await;
 }

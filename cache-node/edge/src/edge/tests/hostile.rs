@@ -1,4 +1,5 @@
-//! Hostile requests: each kind meets a named limit or rule, and nothing of it reaches another.
+//! Tests with hostile requests: each one hits a specific limit or rule and affects no other
+//! request.
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -6,27 +7,28 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::rig::*;
 
-/// An origin that tells what it was asked, host and forwarded host included, fresh for a minute.
-async fn telling(request: Request<Incoming>) -> Response<OriginBody> {
-    let of = |name: &str| request.headers().get(name).map_or("-", |value| value.to_str().unwrap());
-    let told = format!(
+/// An origin that echoes the request line and forwarding headers, fresh for a minute.
+async fn echo_request(request: Request<Incoming>) -> Response<TestBody> {
+    let header =
+        |name: &str| request.headers().get(name).map_or("-", |value| value.to_str().unwrap());
+    let echoed = format!(
         "{} {} host={} xfh={} xff={} fwd={} override={}",
         request.method(),
         request.uri(),
-        of("host"),
-        of("x-forwarded-host"),
-        of("x-forwarded-for"),
-        of("forwarded"),
-        of("x-http-method-override"),
+        header("host"),
+        header("x-forwarded-host"),
+        header("x-forwarded-for"),
+        header("forwarded"),
+        header("x-http-method-override"),
     );
-    Response::builder().header("cache-control", "max-age=60").body(text(told)).unwrap()
+    Response::builder().header("cache-control", "max-age=60").body(text(echoed)).unwrap()
 }
 
 /// RFC 9112 sections 2.2, 5, 6 and 7.1: ambiguous framing ends the connection. Each request carries
 /// a second one that must never be read as such.
 #[tokio::test]
-async fn ambiguous_framing_smuggles_nothing() {
-    let (rig, log) = Rig::new(telling).await;
+async fn ambiguous_framing_is_rejected() {
+    let (rig, log) = EdgeRig::new(echo_request).await;
     const HIDDEN: &str = "GET /hidden HTTP/1.1\r\nHost: a.test\r\n\r\n";
     for (lines, body) in [
         ("Content-Length: 1\r\nContent-Length: 0", ""),
@@ -58,10 +60,11 @@ async fn ambiguous_framing_smuggles_nothing() {
     assert!(log.lock().unwrap().is_empty(), "{log:?}");
 }
 
-/// RFC 9112 section 6.1: of two lengths the coding counts, and nothing more is read after it.
+/// RFC 9112 section 6.1: `Transfer-Encoding` overrides `Content-Length`, and the connection is
+/// closed afterwards.
 #[tokio::test]
 async fn a_chunked_request_is_the_last_on_its_connection() {
-    let (rig, log) = Rig::new(telling).await;
+    let (rig, log) = EdgeRig::new(echo_request).await;
     for lines in [
         "Content-Length: 0\r\nTransfer-Encoding: chunked",
         "Transfer-Encoding: chunked\r\nContent-Length: 60",
@@ -82,8 +85,8 @@ async fn a_chunked_request_is_the_last_on_its_connection() {
 
 /// RFC 9112 section 7.1: a body's chunks are read strictly, and what surrounds them is bounded.
 #[tokio::test]
-async fn malformed_chunks_are_no_body() {
-    let (rig, _) = Rig::new(|request: Request<Incoming>| async move {
+async fn malformed_chunks_are_rejected() {
+    let (rig, _) = EdgeRig::new(|request: Request<Incoming>| async move {
         use http_body_util::BodyExt;
         let whole = request.into_body().collect().await;
         Response::new(text(whole.map_or("broken".into(), |body| body.to_bytes())))
@@ -102,19 +105,23 @@ async fn malformed_chunks_are_no_body() {
         &trailers,
     ] {
         let head = "POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n";
-        let answer = rig.ask(&format!("{head}{body}")).await;
+        let answer = rig.send(&format!("{head}{body}")).await;
         assert_ne!(answer.status(), 200, "{:?}: {answer:?}", &body[..body.len().min(40)]);
     }
     let extended = "POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\n\
                     1;a=\"b\"\r\nx\r\n0\r\nTrailer: 1\r\n\r\n";
-    let answer = rig.ask(extended).await;
-    assert_eq!((answer.status(), answer.body()), (200, "x"), "extensions and trailers end here");
+    let answer = rig.send(extended).await;
+    assert_eq!(
+        (answer.status(), answer.body()),
+        (200, "x"),
+        "chunk extensions and trailers are not forwarded"
+    );
 }
 
-/// What a client says of itself or of the host, and what is not in the key, changes no stored answer.
+/// Client-supplied forwarding headers and other unkeyed headers cannot change a stored response.
 #[tokio::test]
-async fn unkeyed_headers_poison_nothing() {
-    let (rig, log) = Rig::new(telling).await;
+async fn unkeyed_headers_cannot_poison_the_cache() {
+    let (rig, log) = EdgeRig::new(echo_request).await;
     let clean = "GET / host=";
     let evil = "X-Forwarded-Host: evil.test\r\nX-Host: evil.test\r\nX-Original-URL: /admin\r\n\
                 X-Rewrite-URL: /admin\r\nX-Forwarded-Scheme: nothttps\r\nForwarded: host=evil\r\n\
@@ -125,13 +132,14 @@ async fn unkeyed_headers_poison_nothing() {
         assert!(answer.body().starts_with(clean), "{answer:?}");
         assert!(answer.body().ends_with(" xfh=- xff=- fwd=- override=-"), "{answer:?}");
     }
-    assert_eq!(log.lock().unwrap().len(), 1, "one answer for both");
+    assert_eq!(log.lock().unwrap().len(), 1, "both requests share one response");
 }
 
-/// A client cannot take away what decides about caching, or slip a mark of ours into a response.
+/// `Connection` cannot strip the headers that control caching, and Shoal's internal headers cannot
+/// be injected into a response.
 #[tokio::test]
-async fn our_own_words_cannot_be_forged() {
-    let (rig, _) = Rig::new(|_| async {
+async fn internal_headers_cannot_be_forged() {
+    let (rig, _) = EdgeRig::new(|_| async {
         let response = Response::builder().header("cache-control", "max-age=60");
         let response = response.header("connection", "cache-control, vary, close");
         let response = response.header("shoal-selected", "00").header("vary", "*");
@@ -147,7 +155,7 @@ async fn our_own_words_cannot_be_forged() {
 
 #[tokio::test]
 async fn targets_are_bounded() {
-    let (rig, log) = Rig::new(telling).await;
+    let (rig, log) = EdgeRig::new(echo_request).await;
     let target = |bytes: usize| format!("/{}", "x".repeat(bytes - 1));
     assert_eq!(rig.get(&target(8 * 1024), "").await.status(), 200);
     assert_eq!(rig.get(&target(8 * 1024 + 1), "").await.status(), 414);
@@ -155,10 +163,11 @@ async fn targets_are_bounded() {
     assert_eq!(log.lock().unwrap().len(), 1);
 }
 
-/// However many ranges are asked for, no more bytes come than the object has, and their heads.
+/// However many ranges are requested, the response is no larger than the object plus the part
+/// headers.
 #[tokio::test]
-async fn ranges_amplify_nothing() {
-    let (rig, _) = Rig::new(|_| async {
+async fn overlapping_ranges_do_not_amplify_the_response() {
+    let (rig, _) = EdgeRig::new(|_| async {
         let fresh = Response::builder().header("cache-control", "max-age=60");
         fresh.body(text("x".repeat(10_000))).unwrap()
     })
@@ -170,10 +179,10 @@ async fn ranges_amplify_nothing() {
     }
 }
 
-/// Only configured sites are ever asked, whatever form names another.
+/// Only configured origins are contacted, however a request names another host.
 #[tokio::test]
-async fn no_other_host_is_ever_asked() {
-    let (rig, log) = Rig::new(telling).await;
+async fn unconfigured_hosts_are_never_contacted() {
+    let (rig, log) = EdgeRig::new(echo_request).await;
     for request in [
         "GET http://nowhere.invalid/latest/ HTTP/1.1\r\nHost: a.test\r\n\r\n",
         "GET / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n",
@@ -185,10 +194,13 @@ async fn no_other_host_is_ever_asked() {
         "GET //evil.test/ HTTP/1.1\r\nHost: evil.test\r\n\r\n",
         "GET @evil.test HTTP/1.1\r\nHost: a.test\r\n\r\n",
     ] {
-        let answer = rig.ask(request).await;
+        let answer = rig.send(request).await;
         assert!(matches!(answer.status(), 400 | 421), "{request}: {answer:?}");
     }
     assert!(log.lock().unwrap().is_empty());
     let doubled = rig.get("//evil.test/", "").await;
-    assert!(doubled.body().contains(" host=127.0.0.1:"), "a path, and no host: {doubled:?}");
+    assert!(
+        doubled.body().contains(" host=127.0.0.1:"),
+        "the target is a path, not a host: {doubled:?}"
+    );
 }

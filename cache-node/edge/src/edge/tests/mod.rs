@@ -1,20 +1,20 @@
-//! The edge over real sockets: raw bytes and an HTTP/2 client before it, real origins behind it.
-//! The read path is the simplest that can be: a map of whole objects over the origin client.
+//! Tests of the edge over real sockets, with raw and HTTP/2 clients and real origins. The read path
+//! is a minimal fake: a map of whole objects on top of the origin client.
 
-mod answers;
 mod buffers;
 mod connections;
-mod cost;
 mod documents;
 mod failures;
 mod floods;
-mod fronts;
+mod forwarding;
 mod health;
 mod hostile;
 mod interim;
+mod metrics_cost;
 mod plain;
 mod poison;
 mod purge;
+mod responses;
 mod rig;
 mod secure;
 mod statuses;

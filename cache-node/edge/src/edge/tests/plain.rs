@@ -10,16 +10,18 @@ use tokio::net::TcpStream;
 use super::rig::*;
 use crate::edge::EdgeConfig;
 
-/// The path, so often that a small and a large body are sent in different ways; fresh for a minute.
-async fn paths(request: Request<Incoming>) -> Response<OriginBody> {
+/// Returns the path as the body, fresh for a minute. For `/large` the path is repeated, so that
+/// both send paths are used.
+async fn paths(request: Request<Incoming>) -> Response<TestBody> {
     let path = request.uri().path();
     let times = if path.starts_with("/large") { 15_000 } else { 1 };
     let fresh = Response::builder().header("cache-control", "max-age=60").header("etag", "\"1\"");
     fresh.body(text(path.repeat(times))).unwrap()
 }
 
-/// Head lines in order, without what changes by the second and the end of the connection; and the body.
-fn facts(answer: &str) -> (Vec<&str>, &str) {
+/// Returns the sorted head lines, without time-dependent values and `Connection: close`, and the
+/// body.
+fn normalize_response(answer: &str) -> (Vec<&str>, &str) {
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     let mut lines: Vec<_> =
         head.split("\r\n").filter(|line| *line != "connection: close").collect();
@@ -34,13 +36,13 @@ fn facts(answer: &str) -> (Vec<&str>, &str) {
 
 #[tokio::test]
 async fn hits_are_the_same_however_their_requests_arrive() {
-    let (rig, log) = Rig::new(paths).await;
+    let (rig, log) = EdgeRig::new(paths).await;
     for path in ["/a", "/large"] {
         rig.get(path, "").await;
     }
     until(|| rig.edge.read_path.stored.lock().unwrap().len() == 2).await;
     let config = EdgeConfig { park_ms: 20, ..EdgeConfig::default() };
-    let address = rig.beside(config).await;
+    let address = rig.add_edge(config).await;
     for path in ["/a", "/large"] {
         let request = format!("GET {path} HTTP/1.1\r\nHost: a.test\r\nX-Request-Id: abc\r\n\r\n");
         let last = request.replacen("\r\n", "\r\nConnection: close\r\n", 1);
@@ -53,7 +55,8 @@ async fn hits_are_the_same_however_their_requests_arrive() {
         }
         let mut got = String::new();
         client.read_to_string(&mut got).await.unwrap();
-        let answers: Vec<_> = got.split("HTTP/1.1 200 OK\r\n").skip(1).map(facts).collect();
+        let answers: Vec<_> =
+            got.split("HTTP/1.1 200 OK\r\n").skip(1).map(normalize_response).collect();
         assert_eq!(answers.len(), 7);
         let by_hyper = &answers[6];
         assert!(by_hyper.0.contains(&"x-request-id: abc") && by_hyper.1.starts_with(path));
@@ -63,15 +66,15 @@ async fn hits_are_the_same_however_their_requests_arrive() {
 }
 
 #[tokio::test]
-async fn who_takes_no_hit_is_cut_and_who_asks_for_no_more_is_closed() {
-    let (rig, _) = Rig::new(paths).await;
+async fn stalled_and_idle_clients_are_disconnected() {
+    let (rig, _) = EdgeRig::new(paths).await;
     rig.get("/large", "").await;
     until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
     // 64 bytes, so that no read ends within a request.
     let pad = "x".repeat(22);
     let request = format!("GET /large HTTP/1.1\r\nHost: a.test\r\nX: {pad}\r\n\r\n");
     let config = EdgeConfig { stall_ms: 200, head_ms: 400, ..EdgeConfig::default() };
-    let address = rig.beside(config).await;
+    let address = rig.add_edge(config).await;
     let mut greedy = TcpStream::connect(address).await.unwrap();
     greedy.write_all(request.repeat(500).as_bytes()).await.unwrap();
     until(|| rig.edge.metrics.connections.get() == 1).await;

@@ -1,4 +1,4 @@
-//! Attempts to have others served what they must not get: poisoning, deception, errors that stay.
+//! Tests of cache poisoning, cache deception and cached errors.
 
 use http::{Request, Response};
 use hyper::body::Incoming;
@@ -7,8 +7,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::rig::*;
 use crate::edge::EdgeConfig;
 
-/// An origin that keeps its pages private, whatever they are called, and its errors for a moment.
-async fn careless(request: Request<Incoming>) -> Response<OriginBody> {
+/// An origin whose account pages are private under any name, and which returns 400 for `X-Odd`.
+async fn account_origin(request: Request<Incoming>) -> Response<TestBody> {
     let path = request.uri().path().to_owned();
     let odd = request.headers().contains_key("x-odd");
     let response = match path.as_str() {
@@ -19,14 +19,15 @@ async fn careless(request: Request<Incoming>) -> Response<OriginBody> {
         }
         _ => Response::builder().header("cache-control", "max-age=60"),
     };
-    let told = request.headers().get("cookie").map_or("-", |cookie| cookie.to_str().unwrap());
-    response.body(text(format!("{path} {told}"))).unwrap()
+    let sent_cookie =
+        request.headers().get("cookie").map_or("-", |cookie| cookie.to_str().unwrap());
+    response.body(text(format!("{path} {sent_cookie}"))).unwrap()
 }
 
 /// Web cache deception: a name that looks static makes nothing shareable, however it is written.
 #[tokio::test]
-async fn a_name_that_looks_static_makes_nothing_public() {
-    let (rig, _) = Rig::new(careless).await;
+async fn static_looking_path_does_not_make_a_page_cacheable() {
+    let (rig, _) = EdgeRig::new(account_origin).await;
     for path in [
         "/account/x.css",
         "/account;x.js",
@@ -43,33 +44,34 @@ async fn a_name_that_looks_static_makes_nothing_public() {
     }
 }
 
-/// Denial by a poisoned cache: what a header made the origin refuse is refused to its sender alone.
+/// Cache-poisoned denial of service: an error caused by a request header reaches only the client
+/// that sent it.
 #[tokio::test]
-async fn an_error_that_a_header_provoked_is_not_kept() {
-    let (rig, _) = Rig::new(careless).await;
+async fn error_caused_by_a_header_is_not_cached() {
+    let (rig, _) = EdgeRig::new(account_origin).await;
     assert_eq!(rig.get("/page", "X-Odd: 1\r\n").await.status(), 400);
     let clean = rig.get("/page", "").await;
     assert_eq!((clean.status(), clean.body()), (200, "/page -"));
     let odd = rig.get("/page", "X-Odd: 1\r\n").await;
-    assert_eq!(odd.status(), 200, "and what is kept, everybody gets");
+    assert_eq!(odd.status(), 200, "the cached response is served to every client");
 }
 
-/// A body in a `GET` is in no key: what comes of it is nobody else's.
+/// The body of a `GET` is not part of the key, so the response must not be shared.
 #[tokio::test]
-async fn a_get_with_a_body_fills_nothing() {
-    let (rig, log) = Rig::new(careless).await;
+async fn get_with_a_body_is_not_cached() {
+    let (rig, log) = EdgeRig::new(account_origin).await;
     let fat = "GET /fat HTTP/1.1\r\nHost: a.test\r\nContent-Length: 4\r\n\r\nevil";
-    let answer = rig.ask(fat).await;
+    let answer = rig.send(fat).await;
     assert!(answer.cache_status().ends_with("detail=pass"), "{answer:?}");
     assert!(rig.get("/fat", "").await.cache_status().contains("stored"));
     assert_eq!(log.lock().unwrap().len(), 2);
 }
 
-/// One URL has one key: whatever could be read as another path has another, but for spellings that
-/// are the same by RFC 3986 section 6.2.2.
+/// Paths that an origin could distinguish get separate keys. Only spellings that are equivalent
+/// under RFC 3986 section 6.2.2 share one.
 #[tokio::test]
-async fn paths_that_an_origin_may_tell_apart_have_keys_of_their_own() {
-    let (rig, log) = Rig::new(careless).await;
+async fn distinct_paths_have_distinct_keys() {
+    let (rig, log) = EdgeRig::new(account_origin).await;
     let paths = [
         "/a", "/A", "/%2561", "//a", "/%2Fa", "/./a", "/b/../a", "/a/", "/a?", "/a;x", "/a%20",
         "/a+", "/a.",
@@ -77,24 +79,24 @@ async fn paths_that_an_origin_may_tell_apart_have_keys_of_their_own() {
     for path in paths {
         rig.get(path, "").await;
     }
-    let asked = log.lock().unwrap().clone();
+    let requests = log.lock().unwrap().clone();
     assert_eq!(
-        asked,
+        requests,
         paths.map(|path| format!("GET {path}")),
-        "each went to the origin as it came"
+        "each path reaches the origin unchanged"
     );
     assert_eq!(rig.get("/%61", "").await.body(), "/a -");
 }
 
-/// What an origin answers to an unusual spelling alone is not kept for the usual one.
+/// An error for an unusual spelling is not cached for the usual one.
 #[tokio::test]
-async fn an_error_that_a_spelling_provoked_is_not_kept() {
+async fn error_caused_by_a_spelling_is_not_cached() {
     let routes = |request: Request<Incoming>| async move {
         let known = request.uri().path() == "/a~";
         let response = Response::builder().status(if known { 200 } else { 404 });
         response.header("cache-control", "max-age=60").body(text("x")).unwrap()
     };
-    let (rig, _) = Rig::new(routes).await;
+    let (rig, _) = EdgeRig::new(routes).await;
     for odd in ["/%61~", "/a%7E"] {
         assert_eq!(rig.get(odd, "").await.status(), 404, "{odd}");
         assert_eq!(rig.get("/a~", "").await.status(), 200, "after {odd}");
@@ -102,10 +104,10 @@ async fn an_error_that_a_spelling_provoked_is_not_kept() {
     }
 }
 
-/// RFC 9112 section 2.2: a line feed alone ends a line here, and what goes on has none.
+/// RFC 9112 section 2.2: a bare line feed ends a line, and is never forwarded.
 #[tokio::test]
 async fn a_bare_line_feed_hides_no_header() {
-    let (rig, log) = Rig::new(careless).await;
+    let (rig, log) = EdgeRig::new(account_origin).await;
     let mut stream = rig.connect().await;
     let request = "POST /lf HTTP/1.1\r\nHost: a.test\r\nX: y\nTransfer-Encoding: chunked\r\n\
                    Content-Length: 5\r\n\r\n0\r\n\r\nGET /hidden HTTP/1.1\r\nHost: a.test\r\n\r\n";
@@ -117,21 +119,21 @@ async fn a_bare_line_feed_hides_no_header() {
     assert!(!log.lock().unwrap().iter().any(|line| line.contains("hidden")), "{log:?}");
 }
 
-/// A client that stops within its upload is given up, and its origin with it.
+/// When an upload stalls, the connections to both the client and the origin are closed.
 #[tokio::test]
-async fn an_upload_that_stalls_is_cut() {
+async fn stalled_upload_is_aborted() {
     let (origin, address) = bind().await;
     let config = EdgeConfig { upload_silence_ms: 200, ..EdgeConfig::default() };
-    let rig = Rig::before(&address.to_string(), config).await;
+    let rig = EdgeRig::with_origin(&address.to_string(), config).await;
     let mut stream = rig.connect().await;
     let head = "POST /slow HTTP/1.1\r\nHost: a.test\r\nContent-Length: 99999999\r\n\r\nhalf";
     stream.write_all(head.as_bytes()).await.unwrap();
     let (mut upstream, _) = origin.accept().await.unwrap();
-    let mut came = Vec::new();
-    let five = std::time::Duration::from_secs(5);
-    let ended = tokio::time::timeout(five, upstream.read_to_end(&mut came)).await;
+    let mut received = Vec::new();
+    let timeout = std::time::Duration::from_secs(5);
+    let ended = tokio::time::timeout(timeout, upstream.read_to_end(&mut received)).await;
     assert!(ended.is_ok(), "the origin is left waiting");
     let mut answer = Vec::new();
-    let ended = tokio::time::timeout(five, stream.read_to_end(&mut answer)).await;
+    let ended = tokio::time::timeout(timeout, stream.read_to_end(&mut answer)).await;
     assert!(ended.is_ok(), "the client holds its connection");
 }

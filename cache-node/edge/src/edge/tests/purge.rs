@@ -1,9 +1,9 @@
-//! `PURGE` at the edge: who may, what it answers, and that nothing of it reaches an origin.
+//! Tests of `PURGE`: who may use it, its responses, and that it does not reach the origin.
 
 use super::rig::*;
-use crate::policy::key::earlier_key;
+use crate::policy::key::legacy_key;
 
-/// An origin whose answers are fresh for a minute, raw, for as many connections as come.
+/// A raw origin whose responses are fresh for a minute.
 async fn origin() -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let (listener, address) = bind().await;
@@ -20,17 +20,17 @@ async fn origin() -> String {
     address.to_string()
 }
 
-async fn purge(rig: &Rig, path: &str, lines: &str) -> Answer {
-    rig.ask(&format!("PURGE {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
+async fn purge(rig: &EdgeRig, path: &str, lines: &str) -> RawResponse {
+    rig.send(&format!("PURGE {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
 }
 
-async fn is_stored(rig: &Rig, path: &str) -> bool {
+async fn is_stored(rig: &EdgeRig, path: &str) -> bool {
     rig.get(path, "").await.cache_status().starts_with("shoal; hit")
 }
 
 #[tokio::test]
-async fn nobody_purges_unless_the_site_says_so() {
-    let rig = Rig::with_site(&origin().await, "").await;
+async fn purge_is_off_by_default() {
+    let rig = EdgeRig::with_site(&origin().await, "").await;
     rig.get("/x", "").await;
     let refused = purge(&rig, "/x", "Authorization: Bearer secret\r\n").await;
     assert_eq!(refused.status(), 405);
@@ -39,9 +39,9 @@ async fn nobody_purges_unless_the_site_says_so() {
 }
 
 #[tokio::test]
-async fn clients_of_the_listed_ranges_purge() {
+async fn clients_in_listed_ranges_can_purge() {
     let keys = "purge = { from = [\"127.0.0.0/8\"] }\n";
-    let rig = Rig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&origin().await, keys).await;
     rig.get("/x?q", "").await;
     let done = purge(&rig, "/x?q", "").await;
     assert_eq!(done.status(), 200);
@@ -52,19 +52,19 @@ async fn clients_of_the_listed_ranges_purge() {
     rig.get("/%7ex%2f", "").await;
     assert_eq!(purge(&rig, "/~x%2F", "").await.status(), 200, "in any spelling");
     assert!(!is_stored(&rig, "/%7Ex%2F").await);
-    assert_eq!(purge(&rig, "/never", "").await.status(), 404, "nobody had it");
+    assert_eq!(purge(&rig, "/never", "").await.status(), 404, "no node had the URL");
     assert_eq!(purge(&rig, "/x", "Shoal-Purge: Soft\r\n").await.status(), 404);
     assert_eq!(purge(&rig, "/x", "Shoal-Purge: gently\r\n").await.status(), 400);
     assert_eq!(purge(&rig, "/x", "Host: b.test\r\n").await.status(), 400);
 }
 
 #[tokio::test]
-async fn what_release_0_1_stored_under_a_spelling_is_served_and_purged() {
+async fn objects_under_legacy_keys_are_served_and_purged() {
     let keys = "purge = { from = [\"127.0.0.0/8\"] }\n";
-    let rig = Rig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&origin().await, keys).await;
     rig.get("/a%2Fb", "").await;
     let site = rig.edge.sites.with(|sites| sites.get("a")).unwrap();
-    let earlier = earlier_key(&[7; 32], &site, "a.test", "/a%2fb").unwrap();
+    let earlier = legacy_key(&[7; 32], &site, "a.test", "/a%2fb").unwrap();
     {
         let mut stored = rig.edge.read_path.stored.lock().unwrap();
         let object = stored.drain().next().unwrap().1;
@@ -76,9 +76,9 @@ async fn what_release_0_1_stored_under_a_spelling_is_served_and_purged() {
 }
 
 #[tokio::test]
-async fn others_do_not_whatever_they_say_of_themselves() {
+async fn unlisted_clients_cannot_purge_with_spoofed_headers() {
     let keys = "purge = { from = [\"10.0.0.0/8\"] }\n";
-    let rig = Rig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&origin().await, keys).await;
     rig.get("/x", "").await;
     for lines in [
         "",
@@ -92,9 +92,9 @@ async fn others_do_not_whatever_they_say_of_themselves() {
 }
 
 #[tokio::test]
-async fn a_token_purges_what_its_scope_says() {
+async fn token_purges_only_within_its_scope() {
     let keys = "purge = { token = true }\n";
-    let rig = Rig::with_site(&origin().await, keys).await;
+    let rig = EdgeRig::with_site(&origin().await, keys).await;
     rig.get("/mine/x", "").await;
     for (path, lines, status) in [
         ("/mine/x", "", 403),
@@ -110,10 +110,10 @@ async fn a_token_purges_what_its_scope_says() {
 }
 
 #[tokio::test]
-async fn a_site_that_names_the_method_passes_it_on() {
-    let rig = Rig::with_site(&origin().await, "methods = [\"GET\", \"PURGE\"]\n").await;
+async fn purge_is_forwarded_if_the_site_lists_the_method() {
+    let rig = EdgeRig::with_site(&origin().await, "methods = [\"GET\", \"PURGE\"]\n").await;
     let passed = purge(&rig, "/x", "").await;
     assert_eq!((passed.status(), passed.body()), (200, "x"));
-    let rig = Rig::with_site(&origin().await, "methods = [\"GET\"]\n").await;
+    let rig = EdgeRig::with_site(&origin().await, "methods = [\"GET\"]\n").await;
     assert_eq!(purge(&rig, "/x", "").await.header("allow"), Some("GET"));
 }

@@ -1,4 +1,4 @@
-//! A whole edge: clients, sites, a read path without peers, an origin.
+//! The test rig: an edge with clients, sites, a read path without peers, and an origin.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -22,30 +22,35 @@ use tokio::net::{TcpListener, TcpStream};
 use super::super::*;
 use crate::clock;
 use crate::fetch::{BodyError, FetchError, FetchedObject, Lookup, OriginRequest};
-use crate::metrics::{Metrics, OriginMetrics, SiteMetrics, Tier};
-use crate::policy::freshness::{Times, freshness};
+use crate::metrics::{Metrics, OriginMetrics, ResponseSource, SiteMetrics};
+use crate::policy::freshness::{ExchangeTimes, freshness};
 use crate::policy::hop;
 use crate::policy::site::SiteConfig;
 use crate::policy::storable::{RequestFacts, ResponseFacts, is_for_all_spellings, storable};
 use crate::tasks::Tasks;
 
 /// Memory and origin: no peers, no disk, no collapsing, no revalidation.
-pub(super) struct Direct {
+pub(super) struct FakeReadPath {
     origin: OriginClient,
     pub(super) stored: Mutex<HashMap<ObjectKey, (Arc<ObjectHead>, Bytes)>>,
 }
 
-impl Direct {
-    fn found(&self, key: &ObjectKey) -> Option<Fetched> {
+impl FakeReadPath {
+    fn find_fresh(&self, key: &ObjectKey) -> Option<Fetched> {
         let (head, bytes) = self.stored.lock().unwrap().get(key)?.clone();
         if !head.freshness.is_fresh(clock::unix_ms()) {
             return None;
         }
-        Some(Fetched::Object(of_bytes(head, bytes, Lookup::Hit, Tier::Memory)))
+        Some(Fetched::Object(object_from_bytes(head, bytes, Lookup::Hit, ResponseSource::Memory)))
     }
 }
 
-fn of_bytes(head: Arc<ObjectHead>, bytes: Bytes, lookup: Lookup, tier: Tier) -> FetchedObject {
+fn object_from_bytes(
+    head: Arc<ObjectHead>,
+    bytes: Bytes,
+    lookup: Lookup,
+    tier: ResponseSource,
+) -> FetchedObject {
     FetchedObject::new(head, tier, lookup, move |range| {
         let part = match range {
             Some(range) => bytes.slice(range.start as usize..range.end as usize),
@@ -55,26 +60,26 @@ fn of_bytes(head: Arc<ObjectHead>, bytes: Bytes, lookup: Lookup, tier: Tier) -> 
     })
 }
 
-impl ReadPath for Arc<Direct> {
-    fn hit(&self, asked: &Question<'_>) -> Option<Hit> {
-        let (head, bytes) = self.stored.lock().unwrap().get(&asked.key)?.clone();
-        if !head.freshness.is_fresh(asked.now_ms) || bytes.is_empty() {
+impl ReadPath for Arc<FakeReadPath> {
+    fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
+        let (head, bytes) = self.stored.lock().unwrap().get(&query.key)?.clone();
+        if !head.freshness.is_fresh(query.now_ms) || bytes.is_empty() {
             return None;
         }
-        let hashes = vec![ChunkHash::of(&bytes)];
+        let hashes = vec![ChunkHash::from_chunk(&bytes)];
         let manifest = Manifest::new((*head).clone(), bytes.len() as u64, hashes).ok()?;
-        Some(Hit::of(manifest, bytes))
+        Some(Hit::new(manifest, bytes))
     }
 
     async fn get(&self, request: FetchRequest) -> Result<Fetched, FetchError> {
-        if let Some(found) = self.found(&request.key) {
+        if let Some(found) = self.find_fresh(&request.key) {
             return Ok(found);
         }
         if request.client.only_if_cached {
             return Err(FetchError::NotCached);
         }
         let request_ms = clock::unix_ms();
-        let asked = OriginRequest {
+        let origin_request = OriginRequest {
             method: request.method.clone(),
             target: request.target.clone(),
             client_authority: request.client_authority,
@@ -83,8 +88,8 @@ impl ReadPath for Arc<Direct> {
             interims: request.interims,
             ..OriginRequest::default()
         };
-        let response = self.origin.send(&request.site, asked).await?;
-        let times = Times { request_ms, response_ms: clock::unix_ms() };
+        let response = self.origin.send(&request.site, origin_request).await?;
+        let times = ExchangeTimes { request_ms, response_ms: clock::unix_ms() };
         let facts = ResponseFacts {
             status: response.status,
             headers: &response.headers,
@@ -92,9 +97,9 @@ impl ReadPath for Arc<Direct> {
             times,
         };
         let authorized = request.authorized;
-        let asked = RequestFacts { method: &request.method, authorized, cookies: false };
+        let request_facts = RequestFacts { method: &request.method, authorized, cookies: false };
         let is_shared = is_for_all_spellings(&request.target, facts.status, facts.headers).is_ok();
-        if !is_shared || storable(asked, facts, &request.site).is_err() {
+        if !is_shared || storable(request_facts, facts, &request.site).is_err() {
             return Ok(Fetched::Pass(response));
         }
         let head = Arc::new(ObjectHead {
@@ -110,35 +115,40 @@ impl ReadPath for Arc<Direct> {
         });
         let (this, filled) = (Arc::clone(self), Arc::clone(&head));
         let body = Mutex::new(Some((response.body, this, filled)));
-        Ok(Fetched::Object(FetchedObject::new(head, Tier::Origin, Lookup::Miss, move |range| {
-            assert!(range.is_none(), "this read path cuts no range from a fill");
-            let (mut body, this, filled) = body.lock().unwrap().take().expect("one reader");
-            let (send, receive) = tokio::sync::mpsc::channel(1);
-            Tasks::new().spawn("tee", async move {
-                let mut whole = Vec::new();
-                while let Some(piece) = body.next().await {
-                    match &piece {
-                        Ok(bytes) => whole.extend_from_slice(bytes),
-                        Err(_) => return drop(send.send(piece).await),
+        Ok(Fetched::Object(FetchedObject::new(
+            head,
+            ResponseSource::Origin,
+            Lookup::Miss,
+            move |range| {
+                assert!(range.is_none(), "this read path cuts no range from a fill");
+                let (mut body, this, filled) = body.lock().unwrap().take().expect("one reader");
+                let (send, receive) = tokio::sync::mpsc::channel(1);
+                Tasks::new().spawn("tee", async move {
+                    let mut whole = Vec::new();
+                    while let Some(piece) = body.next().await {
+                        match &piece {
+                            Ok(bytes) => whole.extend_from_slice(bytes),
+                            Err(_) => return drop(send.send(piece).await),
+                        }
+                        drop(send.send(piece).await);
                     }
-                    drop(send.send(piece).await);
-                }
-                let mut head = (*filled).clone();
-                head.length = Some(whole.len() as u64);
-                let entry = (Arc::new(head), Bytes::from(whole));
-                this.stored.lock().unwrap().insert(filled.key, entry);
-            });
-            Box::pin(tokio_stream::wrappers::ReceiverStream::new(receive))
-        })))
+                    let mut head = (*filled).clone();
+                    head.length = Some(whole.len() as u64);
+                    let entry = (Arc::new(head), Bytes::from(whole));
+                    this.stored.lock().unwrap().insert(filled.key, entry);
+                });
+                Box::pin(tokio_stream::wrappers::ReceiverStream::new(receive))
+            },
+        )))
     }
 
     fn origin(&self) -> &OriginClient {
         &self.origin
     }
 
-    async fn purge(&self, _: &Site, key: ObjectKey, _: bool) -> Result<Purged, RpcError> {
+    async fn purge(&self, _: &Site, key: ObjectKey, _: bool) -> Result<PurgeResult, RpcError> {
         let found = self.stored.lock().unwrap().remove(&key).is_some();
-        Ok(Purged { found, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
+        Ok(PurgeResult { found, position: 7, nodes_acknowledged: 1, nodes_expired: 0 })
     }
 
     async fn invalidate(&self, _: &Site, key: ObjectKey) {
@@ -147,39 +157,40 @@ impl ReadPath for Arc<Direct> {
 }
 
 /// A body that an origin of these tests may send.
-pub(super) type OriginBody = UnsyncBoxBody<Bytes, BodyError>;
+pub(super) type TestBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// A body of that text.
-pub(super) fn text(body: impl Into<Bytes>) -> OriginBody {
+pub(super) fn text(body: impl Into<Bytes>) -> TestBody {
     Full::new(body.into()).map_err(|never| match never {}).boxed_unsync()
 }
 
-pub(super) struct Rig {
+pub(super) struct EdgeRig {
     pub(super) address: SocketAddr,
-    pub(super) edge: Arc<Edge<Arc<Direct>>>,
+    pub(super) edge: Arc<Edge<Arc<FakeReadPath>>>,
     pub(super) tasks: Tasks,
     pub(super) metrics: Metrics,
     origins: Tasks,
 }
 
-impl Drop for Rig {
+impl Drop for EdgeRig {
     fn drop(&mut self) {
         self.tasks.stop();
         self.origins.stop();
     }
 }
 
-/// What an origin was asked: `METHOD target`, in order.
-pub(super) type Log = Arc<Mutex<Vec<String>>>;
+/// The requests that an origin received, as `METHOD target`, in order.
+pub(super) type RequestLog = Arc<Mutex<Vec<String>>>;
 
-impl Rig {
-    /// An edge before a hyper origin that answers by `answer`; the log of what it was asked.
-    pub(super) async fn new<F, A>(answer: F) -> (Self, Log)
+impl EdgeRig {
+    /// Starts an edge in front of a hyper origin that responds with `answer`. Also returns the
+    /// origin's request log.
+    pub(super) async fn new<F, A>(answer: F) -> (Self, RequestLog)
     where
         F: Fn(Request<Incoming>) -> A + Clone + Send + 'static,
-        A: Future<Output = Response<OriginBody>> + Send + 'static,
+        A: Future<Output = Response<TestBody>> + Send + 'static,
     {
-        let log = Log::default();
+        let log = RequestLog::default();
         let (listener, origin) = bind().await;
         let origins = Tasks::new();
         let (tasks, seen) = (origins.clone(), Arc::clone(&log));
@@ -202,16 +213,16 @@ impl Rig {
         (rig, log)
     }
 
-    /// An edge before the origin at `origin`, with more keys of its site, and a token that may purge
-    /// what is under `/mine/`.
+    /// Starts an edge in front of `origin`, with extra site options and a token that may purge
+    /// paths under `/mine/`.
     pub(super) async fn with_site(origin: &str, keys: &str) -> Self {
         let more =
             format!("first_byte_timeout_ms = 20000\nbetween_bytes_timeout_ms = 20000\n{keys}");
-        Self::of_site(origin, EdgeConfig::default(), &more, Tasks::new()).await
+        Self::from_site_options(origin, EdgeConfig::default(), &more, Tasks::new()).await
     }
 
-    /// One more edge over the same read path.
-    pub(super) async fn beside(&self, config: EdgeConfig) -> SocketAddr {
+    /// Starts another edge on the same read path.
+    pub(super) async fn add_edge(&self, config: EdgeConfig) -> SocketAddr {
         let Edge { sites, read_path, metrics, .. } = &*self.edge;
         let edge = Edge::new(config, sites.clone(), [7; 32], read_path.clone(), metrics.clone());
         let (listener, address) = bind().await;
@@ -219,8 +230,9 @@ impl Rig {
         address
     }
 
-    /// An edge before an origin that sends raw bytes to whoever connects, then closes, or not.
-    pub(super) async fn raw(answer: &'static str, close: bool) -> Self {
+    /// Starts an edge in front of an origin that sends raw bytes on every connection, and closes it
+    /// if `close` is set.
+    pub(super) async fn with_raw_origin(answer: &'static str, close: bool) -> Self {
         let (listener, origin) = bind().await;
         let origins = Tasks::new();
         let tasks = origins.clone();
@@ -239,19 +251,24 @@ impl Rig {
         Self::build(&origin.to_string(), EdgeConfig::default(), 500, origins).await
     }
 
-    /// An edge before the origin at `origin`.
-    pub(super) async fn before(origin: &str, config: EdgeConfig) -> Self {
+    /// Starts an edge in front of `origin`.
+    pub(super) async fn with_origin(origin: &str, config: EdgeConfig) -> Self {
         Self::build(origin, config, 20_000, Tasks::new()).await
     }
 
-    /// Site `a` for `a.test`, which waits so long for its origin.
+    /// Builds the site `a` for `a.test`, with origin timeouts of `wait_ms`.
     async fn build(origin: &str, config: EdgeConfig, wait_ms: u64, origins: Tasks) -> Self {
         let waits =
             format!("first_byte_timeout_ms = {wait_ms}\nbetween_bytes_timeout_ms = {wait_ms}\n");
-        Self::of_site(origin, config, &waits, origins).await
+        Self::from_site_options(origin, config, &waits, origins).await
     }
 
-    async fn of_site(origin: &str, config: EdgeConfig, keys: &str, origins: Tasks) -> Self {
+    async fn from_site_options(
+        origin: &str,
+        config: EdgeConfig,
+        keys: &str,
+        origins: Tasks,
+    ) -> Self {
         let text =
             format!("name = \"a\"\nhosts = [\"a.test\"]\norigin = \"http://{origin}\"\n{keys}");
         let site: SiteConfig = toml::from_str(&text).unwrap();
@@ -259,15 +276,15 @@ impl Rig {
         let metrics = Metrics::new().unwrap();
         let tasks = Tasks::new();
         let by_site = SiteMetrics::new(&metrics).unwrap();
-        by_site.keep(["a"]);
+        by_site.set_sites(["a"]);
         let origin_metrics = OriginMetrics::new(&metrics).unwrap().by_site(by_site.clone());
         let origin = OriginClient::new(origin_metrics, origins.clone()).unwrap();
-        let direct = Arc::new(Direct { origin, stored: Mutex::default() });
+        let direct = Arc::new(FakeReadPath { origin, stored: Mutex::default() });
         let edge_metrics = EdgeMetrics::new(&metrics).unwrap().by_site(by_site);
         let mut edge = Edge::new(config, sites, [7; 32], direct, edge_metrics);
         edge.token_purges = Some(TokenPurges::new(|secret, site, path| {
-            let may = secret == b"secret" && site == "a" && path.starts_with("/mine/");
-            may.then(|| "ci".to_owned())
+            let is_allowed = secret == b"secret" && site == "a" && path.starts_with("/mine/");
+            is_allowed.then(|| "ci".to_owned())
         }));
         let edge = Arc::new(edge);
         let (listener, address) = bind().await;
@@ -280,36 +297,36 @@ impl Rig {
     }
 
     /// One raw exchange; `Connection: close` is added, so that the answer ends with the connection.
-    pub(super) async fn ask(&self, request: &str) -> Answer {
-        self.ask_at(self.address, request).await
+    pub(super) async fn send(&self, request: &str) -> RawResponse {
+        self.send_to(self.address, request).await
     }
 
-    /// The same with the edge at `address`.
-    pub(super) async fn ask_at(&self, address: SocketAddr, request: &str) -> Answer {
+    /// Like `send`, for the edge at `address`.
+    pub(super) async fn send_to(&self, address: SocketAddr, request: &str) -> RawResponse {
         let request = request.replacen("\r\n", "\r\nConnection: close\r\n", 1);
         let mut stream = TcpStream::connect(address).await.unwrap();
         // An edge that refuses a head need not read all of it.
         let _ = stream.write_all(request.as_bytes()).await;
         let mut bytes = Vec::new();
         let ended = stream.read_to_end(&mut bytes).await;
-        Answer { text: String::from_utf8(bytes).unwrap(), reset: ended.is_err() }
+        RawResponse { text: String::from_utf8(bytes).unwrap(), reset: ended.is_err() }
     }
 
     /// `GET` of a path of `a.test`, with more header lines.
-    pub(super) async fn get(&self, path: &str, lines: &str) -> Answer {
-        self.ask(&format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
+    pub(super) async fn get(&self, path: &str, lines: &str) -> RawResponse {
+        self.send(&format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
     }
 
     /// An HTTP/2 connection by prior knowledge.
-    pub(super) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<OriginBody> {
+    pub(super) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<TestBody> {
         self.http2_at(self.address).await
     }
 
-    /// The same to the edge at `address`.
+    /// Like `http2`, for the edge at `address`.
     pub(super) async fn http2_at(
         &self,
         address: SocketAddr,
-    ) -> hyper::client::conn::http2::SendRequest<OriginBody> {
+    ) -> hyper::client::conn::http2::SendRequest<TestBody> {
         let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
         let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), stream);
         let (client, connection) = handshake.await.unwrap();
@@ -324,14 +341,14 @@ pub(super) async fn bind() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// All that came until the connection ended.
+/// Everything received until the connection closed.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct RawResponse {
     pub(super) text: String,
     pub(super) reset: bool,
 }
 
-impl Answer {
+impl RawResponse {
     pub(super) fn status(&self) -> u16 {
         self.text.get(9..12).and_then(|text| text.parse().ok()).unwrap_or(0)
     }
@@ -354,7 +371,7 @@ impl Answer {
 }
 
 /// A head and an HTTP/2 body, or how it failed.
-pub(super) async fn whole(
+pub(super) async fn collect_response(
     answer: Result<Response<Incoming>, hyper::Error>,
 ) -> Result<(http::response::Parts, Bytes), hyper::Error> {
     let (parts, body) = answer?.into_parts();
@@ -369,5 +386,5 @@ pub(super) async fn until(done: impl Fn() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    panic!("it did not come to pass");
+    panic!("timed out waiting for the condition");
 }

@@ -12,10 +12,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::rig::*;
-use crate::edge::{Door, EdgeTls, serve};
+use crate::edge::{ClientListener, EdgeTls, serve};
 
 /// Writes a certificate for `a.test` and its key into `folder`.
-fn write(folder: &Path) -> CertificateDer<'static> {
+fn write_certificate(folder: &Path) -> CertificateDer<'static> {
     let made = rcgen::generate_simple_self_signed(vec!["a.test".to_owned()]).unwrap();
     std::fs::write(folder.join("cert.pem"), made.cert.pem()).unwrap();
     std::fs::write(folder.join("key.pem"), made.signing_key.serialize_pem()).unwrap();
@@ -26,12 +26,12 @@ fn load(folder: &Path) -> EdgeTls {
     EdgeTls::load(&folder.join("cert.pem"), &folder.join("key.pem")).unwrap()
 }
 
-/// A TLS door to the rig's edge.
-async fn door(rig: &Rig, tls: Arc<EdgeTls>) -> std::net::SocketAddr {
+/// Adds a TLS listener to the rig's edge.
+async fn listen_tls(rig: &EdgeRig, tls: Arc<EdgeTls>) -> std::net::SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (edge, tasks) = (rig.edge.clone(), rig.tasks.clone());
-    rig.tasks.spawn("edge-tls", serve(Door { listener, tls: Some(tls) }, edge, tasks));
+    rig.tasks.spawn("edge-tls", serve(ClientListener { listener, tls: Some(tls) }, edge, tasks));
     address
 }
 
@@ -53,16 +53,16 @@ async fn connect(
     TlsConnector::from(Arc::new(config)).connect(name, tcp).await
 }
 
-async fn origin(_: Request<hyper::body::Incoming>) -> http::Response<OriginBody> {
+async fn origin(_: Request<hyper::body::Incoming>) -> http::Response<TestBody> {
     http::Response::new(text("hello"))
 }
 
 #[tokio::test]
-async fn both_protocols_are_spoken_by_alpn() {
+async fn alpn_negotiates_http1_and_http2() {
     let folder = tempfile::tempdir().unwrap();
-    let trusted = write(folder.path());
-    let (rig, _) = Rig::new(origin).await;
-    let address = door(&rig, Arc::new(load(folder.path()))).await;
+    let trusted = write_certificate(folder.path());
+    let (rig, _) = EdgeRig::new(origin).await;
+    let address = listen_tls(&rig, Arc::new(load(folder.path()))).await;
 
     let mut one = connect(address, &trusted, &[b"http/1.1"]).await.unwrap();
     assert_eq!(one.get_ref().1.alpn_protocol(), Some(&b"http/1.1"[..]));
@@ -78,45 +78,45 @@ async fn both_protocols_are_spoken_by_alpn() {
     let (mut client, connection) = shake.await.unwrap();
     rig.tasks.child().spawn_until_stopped("client", async move { drop(connection.await) });
     let request = Request::get("https://a.test/").body(text("")).unwrap();
-    let (head, body) = whole(client.send_request(request).await).await.unwrap();
+    let (head, body) = collect_response(client.send_request(request).await).await.unwrap();
     assert_eq!((head.version, &body[..]), (Version::HTTP_2, &b"hello"[..]));
     assert!(connect(address, &trusted, &[b"spdy/3"]).await.is_err(), "nothing in common");
 }
 
 #[tokio::test]
-async fn who_chose_http2_may_speak_nothing_else() {
+async fn http1_is_rejected_after_alpn_chose_http2() {
     let folder = tempfile::tempdir().unwrap();
-    let trusted = write(folder.path());
-    let (rig, _) = Rig::new(origin).await;
-    let address = door(&rig, Arc::new(load(folder.path()))).await;
+    let trusted = write_certificate(folder.path());
+    let (rig, _) = EdgeRig::new(origin).await;
+    let address = listen_tls(&rig, Arc::new(load(folder.path()))).await;
 
     let mut chosen = connect(address, &trusted, &[b"h2"]).await.unwrap();
     chosen.write_all(b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
-    // Closed, in order or not, and no word of HTTP/1.1.
+    // The connection closes, cleanly or not, without an HTTP/1.1 response.
     let _ = chosen.read_to_end(&mut answer).await;
     assert!(!answer.starts_with(b"HTTP/1"), "{}", String::from_utf8_lossy(&answer));
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_shown_and_a_torn_one_is_not() {
+async fn reload_applies_a_new_certificate_unless_half_written() {
     let folder = tempfile::tempdir().unwrap();
-    let first = write(folder.path());
-    let (rig, _) = Rig::new(origin).await;
+    let first = write_certificate(folder.path());
+    let (rig, _) = EdgeRig::new(origin).await;
     let tls = Arc::new(load(folder.path()));
-    let address = door(&rig, tls.clone()).await;
+    let address = listen_tls(&rig, tls.clone()).await;
     let mut open = connect(address, &first, &[b"http/1.1"]).await.unwrap();
     assert!(!tls.reload().unwrap(), "nothing has changed");
     let day = |year, month, day| rcgen::date_time_ymd(year, month, day).unix_timestamp();
     assert_eq!(tls.lifetime(), Some((day(1975, 1, 1), day(4096, 1, 1))), "as it was made");
 
     let key = std::fs::read(folder.path().join("key.pem")).unwrap();
-    let second = write(folder.path());
+    let second = write_certificate(folder.path());
     let new_key = std::fs::read(folder.path().join("key.pem")).unwrap();
     std::fs::write(folder.path().join("key.pem"), key).unwrap();
     let refused = tls.reload().unwrap_err().to_string();
     assert!(refused.contains("cert.pem"), "{refused}");
-    assert!(connect(address, &first, &[]).await.is_ok(), "half replaced: as it was");
+    assert!(connect(address, &first, &[]).await.is_ok(), "the old certificate stays in use");
 
     std::fs::write(folder.path().join("key.pem"), new_key).unwrap();
     assert!(tls.reload().unwrap());
@@ -125,13 +125,13 @@ async fn a_new_certificate_is_shown_and_a_torn_one_is_not() {
     open.write_all(b"GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n").await.unwrap();
     let mut answer = String::new();
     open.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.ends_with("hello"), "what was open goes on");
+    assert!(answer.ends_with("hello"), "open connections keep working");
 }
 
 #[test]
-fn files_that_are_none_are_refused_by_name() {
+fn invalid_pem_files_are_named_in_the_error() {
     let folder = tempfile::tempdir().unwrap();
-    write(folder.path());
+    write_certificate(folder.path());
     let (cert, key) = (folder.path().join("cert.pem"), folder.path().join("key.pem"));
     for (cert, key, named) in
         [(&key, &key, "key.pem"), (&cert, &cert, "cert.pem"), (&cert, &cert.join("x"), "x")]
@@ -142,12 +142,12 @@ fn files_that_are_none_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_client_that_never_shakes_hands_is_closed() {
+async fn tls_handshake_times_out() {
     let folder = tempfile::tempdir().unwrap();
-    write(folder.path());
+    write_certificate(folder.path());
     let config = crate::edge::EdgeConfig { head_ms: 150, ..Default::default() };
-    let rig = Rig::before("127.0.0.1:1", config).await;
-    let address = door(&rig, Arc::new(load(folder.path()))).await;
+    let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
+    let address = listen_tls(&rig, Arc::new(load(folder.path()))).await;
     let mut silent = TcpStream::connect(address).await.unwrap();
     let mut rest = Vec::new();
     let closed = silent.read_to_end(&mut rest);

@@ -3,11 +3,11 @@
 use http::{Request, Response};
 use hyper::body::Incoming;
 
-use super::rig::{Rig, text};
+use super::rig::{EdgeRig, text};
 
 #[tokio::test]
 async fn responses_from_origins_and_to_clients_are_counted_by_class() {
-    let (rig, _) = Rig::new(|request: Request<Incoming>| async move {
+    let (rig, _) = EdgeRig::new(|request: Request<Incoming>| async move {
         let status = &request.uri().path()[1..];
         let control = if status == "503" { "no-store" } else { "max-age=600" };
         let response = Response::builder().status(status).header("cache-control", control);

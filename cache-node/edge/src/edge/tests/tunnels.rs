@@ -10,10 +10,10 @@ use super::rig::*;
 use crate::tasks::Tasks;
 
 const ALLOWED: &str = "upgrade = { protocols = [\"websocket\"], max = 2, idle_ms = 1000 }\n";
-const ASK: &str = "GET /ws?q HTTP/1.1\r\nHost: a.test\r\nConnection: keep-alive, Upgrade\r\n\
+const UPGRADE_REQUEST: &str = "GET /ws?q HTTP/1.1\r\nHost: a.test\r\nConnection: keep-alive, Upgrade\r\n\
                    Upgrade: websocket\r\nSec-WebSocket-Key: abc\r\nSec-WebSocket-Version: 13\r\n\r\n";
 
-/// An origin that switches whoever asks well to an echo; `to` is the protocol that it names.
+/// An origin that upgrades valid requests to an echo tunnel, and names `to` as the protocol.
 async fn echo(to: &'static str) -> String {
     let (listener, address) = bind().await;
     let tasks = Tasks::new();
@@ -28,11 +28,11 @@ async fn echo(to: &'static str) -> String {
 
 async fn answer(mut stream: TcpStream, to: &'static str) {
     let head = head(&mut stream).await;
-    let meant = head.contains("\r\nupgrade: websocket\r\n")
+    let is_upgrade = head.contains("\r\nupgrade: websocket\r\n")
         && head.contains("\r\nconnection: upgrade\r\n")
         && head.contains("\r\nsec-websocket-key: abc\r\n")
         && head.starts_with("GET /ws?q HTTP/1.1\r\n");
-    if !meant {
+    if !is_upgrade {
         let body = "HTTP/1.1 426 Upgrade Required\r\nContent-Length: 2\r\n\r\nno";
         let _ = stream.write_all(body.as_bytes()).await;
         return;
@@ -59,9 +59,9 @@ async fn head(stream: &mut TcpStream) -> String {
     text.replace("get /ws?q http/1.1", "GET /ws?q HTTP/1.1")
 }
 
-async fn opened(rig: &Rig) -> TcpStream {
+async fn open_tunnel(rig: &EdgeRig) -> TcpStream {
     let mut stream = rig.connect().await;
-    stream.write_all(ASK.as_bytes()).await.unwrap();
+    stream.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
     let head = head(&mut stream).await;
     assert!(head.starts_with("http/1.1 101 "), "{head}");
     for line in ["connection: upgrade", "upgrade: websocket", "sec-websocket-accept: xyz"] {
@@ -69,11 +69,11 @@ async fn opened(rig: &Rig) -> TcpStream {
     }
     let mut greeting = [0; 5];
     stream.read_exact(&mut greeting).await.unwrap();
-    assert_eq!(&greeting, b"hello", "what came with the origin's head");
+    assert_eq!(&greeting, b"hello", "bytes that arrived with the origin's head are relayed");
     stream
 }
 
-async fn closes(stream: &mut TcpStream, within: Duration) {
+async fn assert_closes(stream: &mut TcpStream, within: Duration) {
     let mut rest = Vec::new();
     let ended = tokio::time::timeout(within, stream.read_to_end(&mut rest)).await;
     assert!(ended.is_ok(), "the tunnel stays open");
@@ -81,8 +81,8 @@ async fn closes(stream: &mut TcpStream, within: Duration) {
 
 #[tokio::test]
 async fn an_allowed_protocol_is_carried_both_ways() {
-    let rig = Rig::with_site(&echo("websocket").await, ALLOWED).await;
-    let mut stream = opened(&rig).await;
+    let rig = EdgeRig::with_site(&echo("websocket").await, ALLOWED).await;
+    let mut stream = open_tunnel(&rig).await;
     for _ in 0..3 {
         stream.write_all(b"ping\x00\xff").await.unwrap();
         let mut back = [0; 6];
@@ -91,77 +91,77 @@ async fn an_allowed_protocol_is_carried_both_ways() {
     }
     assert_eq!(rig.edge.metrics.tunnels.get(), 1);
     stream.shutdown().await.unwrap();
-    closes(&mut stream, Duration::from_secs(5)).await;
+    assert_closes(&mut stream, Duration::from_secs(5)).await;
     until(|| rig.edge.metrics.tunnels.get() == 0).await;
 }
 
 #[tokio::test]
-async fn tunnels_are_bounded_in_number_and_in_silence() {
-    let rig = Rig::with_site(&echo("websocket").await, ALLOWED).await;
-    let (mut first, mut second) = (opened(&rig).await, opened(&rig).await);
+async fn tunnels_have_a_count_limit_and_an_idle_timeout() {
+    let rig = EdgeRig::with_site(&echo("websocket").await, ALLOWED).await;
+    let (mut first, mut second) = (open_tunnel(&rig).await, open_tunnel(&rig).await);
     let mut third = rig.connect().await;
-    third.write_all(ASK.as_bytes()).await.unwrap();
+    third.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
     let refused = head(&mut third).await;
     assert!(refused.starts_with("http/1.1 503 "), "{refused}");
     for silent in [&mut first, &mut second] {
-        closes(silent, Duration::from_secs(5)).await;
+        assert_closes(silent, Duration::from_secs(5)).await;
     }
     until(|| rig.edge.metrics.tunnels.get() == 0).await;
-    opened(&rig).await;
+    open_tunnel(&rig).await;
 }
 
 #[tokio::test]
 async fn a_leaving_node_closes_its_tunnels() {
     let keys = ALLOWED.replace("1000", "60000");
-    let rig = Rig::with_site(&echo("websocket").await, &keys).await;
-    let mut stream = opened(&rig).await;
+    let rig = EdgeRig::with_site(&echo("websocket").await, &keys).await;
+    let mut stream = open_tunnel(&rig).await;
     rig.edge.leaving.store(true, std::sync::atomic::Ordering::Relaxed);
-    closes(&mut stream, Duration::from_secs(5)).await;
+    assert_closes(&mut stream, Duration::from_secs(5)).await;
     let mut late = rig.connect().await;
-    late.write_all(ASK.as_bytes()).await.unwrap();
+    late.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
     assert!(head(&mut late).await.starts_with("http/1.1 503 "));
     rig.edge.leaving.store(false, std::sync::atomic::Ordering::Relaxed);
-    let mut stream = opened(&rig).await;
+    let mut stream = open_tunnel(&rig).await;
     rig.tasks.stop();
-    closes(&mut stream, Duration::from_secs(5)).await;
+    assert_closes(&mut stream, Duration::from_secs(5)).await;
 }
 
 #[tokio::test]
-async fn an_origin_that_does_not_switch_has_answered() {
-    let rig = Rig::with_site(&echo("websocket").await, ALLOWED).await;
-    let answer = rig.ask(&ASK.replace("abc", "other")).await;
+async fn declined_upgrade_returns_the_origin_response() {
+    let rig = EdgeRig::with_site(&echo("websocket").await, ALLOWED).await;
+    let answer = rig.send(&UPGRADE_REQUEST.replace("abc", "other")).await;
     assert_eq!((answer.status(), answer.body()), (426, "no"));
     assert_eq!(rig.edge.metrics.tunnels.get(), 0);
 }
 
 #[tokio::test]
-async fn an_origin_that_switches_to_something_else_is_not_believed() {
-    let rig = Rig::with_site(&echo("h2c").await, ALLOWED).await;
+async fn upgrade_to_another_protocol_returns_502() {
+    let rig = EdgeRig::with_site(&echo("h2c").await, ALLOWED).await;
     let mut stream = rig.connect().await;
-    stream.write_all(ASK.as_bytes()).await.unwrap();
+    stream.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
     assert!(head(&mut stream).await.starts_with("http/1.1 502 "));
     assert_eq!(rig.edge.metrics.tunnels.get(), 0);
 }
 
 #[tokio::test]
-async fn what_is_not_allowed_goes_on_without() {
+async fn disallowed_upgrade_is_forwarded_as_a_plain_request() {
     let origin = echo("websocket").await;
     for keys in ["", "upgrade = { protocols = [\"mqtt\"] }\n"] {
-        let rig = Rig::with_site(&origin, keys).await;
+        let rig = EdgeRig::with_site(&origin, keys).await;
         let mut stream = rig.connect().await;
-        stream.write_all(ASK.as_bytes()).await.unwrap();
+        stream.write_all(UPGRADE_REQUEST.as_bytes()).await.unwrap();
         assert!(head(&mut stream).await.starts_with("http/1.1 426 "), "{keys}");
     }
-    let rig = Rig::with_site(&origin, ALLOWED).await;
+    let rig = EdgeRig::with_site(&origin, ALLOWED).await;
     for changed in [
-        ASK.replace("keep-alive, Upgrade", "keep-alive"),
-        ASK.replace("GET", "POST"),
-        ASK.replace("Upgrade: websocket", "Upgrade: h2c"),
-        ASK.replace("HTTP/1.1", "HTTP/1.0"),
+        UPGRADE_REQUEST.replace("keep-alive, Upgrade", "keep-alive"),
+        UPGRADE_REQUEST.replace("GET", "POST"),
+        UPGRADE_REQUEST.replace("Upgrade: websocket", "Upgrade: h2c"),
+        UPGRADE_REQUEST.replace("HTTP/1.1", "HTTP/1.0"),
     ] {
         let mut stream = rig.connect().await;
         stream.write_all(changed.as_bytes()).await.unwrap();
-        let told = head(&mut stream).await;
-        assert!(told.contains(" 426 "), "{changed}: {told}");
+        let response = head(&mut stream).await;
+        assert!(response.contains(" 426 "), "{changed}: {response}");
     }
 }

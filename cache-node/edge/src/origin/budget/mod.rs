@@ -29,7 +29,7 @@ pub(super) use permit::BudgetPermit;
 use super::{OriginClient, OriginRequest, Result};
 use crate::clock;
 use crate::directory::Directory;
-use crate::policy::budget::speaks_for_cluster;
+use crate::policy::budget::is_anonymous_read;
 use crate::policy::site::{OriginUrl, Site};
 use crate::tasks::Tasks;
 use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
@@ -74,7 +74,7 @@ pub enum RequestPriority {
     Client,
     /// Only the store: a prefetch, a copy or a refresh.
     Background,
-    /// Nobody any more.
+    /// All clients have left.
     Abandoned,
 }
 
@@ -101,7 +101,7 @@ impl std::fmt::Debug for PrioritySource {
 }
 
 /// The budgets that this node has used, by the labels of their sites.
-pub(super) struct Budgets {
+pub(super) struct SiteBudgets {
     directory: Arc<Directory>,
     tasks: Tasks,
     by_label: Mutex<HashMap<String, Arc<SiteBudget>>>,
@@ -125,12 +125,12 @@ struct BudgetState {
     /// When the budget was last in use.
     used_ms: u64,
     is_renewing: bool,
-    /// Of the latest request for a share.
+    /// The sequence number of the latest request for a share.
     sequence: u64,
     /// All known pauses.
     pauses: Pauses,
-    /// Those that upstreams requested of this node. Only these are reported: a pause that went back and
-    /// forth would grow by each delay.
+    /// Pauses that upstreams requested from this node. Only these are reported, because a pause
+    /// echoed back and forth would grow with each delay.
     own_pauses: Pauses,
 }
 
@@ -167,7 +167,7 @@ impl Drop for BudgetEntry {
     }
 }
 
-impl Budgets {
+impl SiteBudgets {
     /// Registers a request, and starts the renewals if necessary. Returns `None` if the queue is full.
     fn enter(&self, site: &Site, is_background: bool) -> Option<BudgetEntry> {
         let create = || {
@@ -281,7 +281,7 @@ impl OriginClient {
     /// Applies the sites' cluster-wide budgets, with shares that tasks in `tasks` lease from `directory`.
     #[must_use]
     pub fn with_budgets(self, directory: Arc<Directory>, tasks: Tasks) -> Self {
-        let budgets = Budgets { directory, tasks, by_label: Mutex::default() };
+        let budgets = SiteBudgets { directory, tasks, by_label: Mutex::default() };
         Self { budgets: Some(Arc::new(budgets)), ..self }
     }
 
@@ -307,7 +307,7 @@ impl OriginClient {
         let waited = entry.wait(site, priority, &upstreams).await;
         self.metrics.budget_wait_seconds.observe(clock::since(started).as_secs_f64());
         waited.map_err(|(limit, retry_ms)| self.refuse(limit, retry_ms))?;
-        let may_pause = speaks_for_cluster(site, method, target, headers);
+        let may_pause = is_anonymous_read(site, method, target, headers);
         let has_body = *method != http::Method::HEAD;
         Ok(BudgetPermit { entry: Some(entry), obeys_pauses, may_pause, has_body })
     }

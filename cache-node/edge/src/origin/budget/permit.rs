@@ -15,7 +15,7 @@ use shoal_tier::budget::BYTE_RATE;
 
 use super::{BudgetEntry, SiteBudget, hash_upstream};
 use crate::clock;
-use crate::origin::{BodyStream, Destination, OriginResponse, Piece};
+use crate::origin::{BodyPiece, BodyStream, Destination, OriginResponse};
 use crate::policy::site::OriginUrl;
 
 /// A body is throttled in pieces of at most this fraction of the budget's bytes per second.
@@ -75,7 +75,7 @@ impl BudgetPermit {
             return response;
         };
         if is_event_stream(&response.headers) {
-            entry.release_place();
+            entry.release_concurrency();
         }
         let body = BudgetedBody {
             budget: Arc::clone(&entry.budget),
@@ -91,7 +91,7 @@ impl BudgetPermit {
 
 impl BudgetEntry {
     /// Stops counting against the concurrent requests. The node keeps renewing its share for the bytes.
-    fn release_place(&mut self) {
+    fn release_concurrency(&mut self) {
         let mut state = self.budget.state.lock();
         if std::mem::take(&mut self.is_running) {
             state.queue.finish(self.ticket);
@@ -118,7 +118,7 @@ struct BudgetedBody {
 }
 
 impl BudgetedBody {
-    async fn next(&mut self) -> Option<Piece> {
+    async fn next(&mut self) -> Option<BodyPiece> {
         if self.pending.is_empty() {
             match self.body.next().await? {
                 Ok(bytes) => self.pending = bytes,

@@ -176,7 +176,8 @@ impl<W> BudgetQueue<W> {
     pub(super) fn demand(&mut self, now_ms: u64) -> Demand {
         let waiting_clients = self.waiting.keys().take_while(|it| !it.is_background).count() as u64;
         let requests = self.requests.demand(now_ms, self.budget[REQUEST_RATE]);
-        // Bytes have no priority: a starved prefetch would keep a place that a client waits for.
+        // Bytes have no priority: a starved prefetch would hold a slot that a client is waiting
+        // for.
         let bytes = self.bytes.demand(now_ms, self.budget[BYTE_RATE]);
         let concurrent = match waiting_clients {
             0 => self.running_clients,

@@ -12,7 +12,7 @@ use crate::directory::Directory;
 
 /// Interval between renewals, in milliseconds. It bounds how late a node learns of a pause.
 const RENEW_MS: u64 = 200;
-/// The same while requests wait or the share is shrinking.
+/// The interval while requests wait or the share is shrinking.
 const RENEW_BUSY_MS: u64 = 50;
 /// A node stops renewing after this many milliseconds without a request.
 const IDLE_MS: u64 = 10_000;
@@ -25,7 +25,7 @@ impl SiteBudget {
             let sent_ms = self.now_ms();
             let Some(request) = self.next_request(sent_ms, nodes) else { return };
             let mut grant = None;
-            if directory.session_holds() {
+            if directory.has_session_lease() {
                 match directory.lease_budget(&self.name, &request).await {
                     Ok(granted) => grant = Some(granted),
                     Err(error) => tracing::debug!(site = self.name, %error, "no share was leased"),
@@ -35,7 +35,7 @@ impl SiteBudget {
                 Some(grant) => self.accept_grant(sent_ms, &request, &grant),
                 None => {
                     let mut state = self.state.lock();
-                    state.queue.lease.record_failure(self.now_ms(), directory.session_holds());
+                    state.queue.lease.record_failure(self.now_ms(), directory.has_session_lease());
                     (RENEW_MS, 0)
                 }
             };

@@ -1,7 +1,8 @@
-//! One connection: opened, driven, and left when it is idle or silent.
+//! One HTTP/2 connection to an origin: opens it, drives it, and closes it when it is idle or
+//! unresponsive.
 //!
-//! Invariants: its window has room for all of its streams' windows, so that readers who stop take
-//! nothing from the others; nothing is sent before the origin has said how many streams it takes.
+//! Invariants: the connection window covers all stream windows, so stalled readers do not block
+//! others; nothing is sent before the origin has announced its stream limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -16,8 +17,8 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::super::IDLE_MS;
-use super::super::connect::{BoxError, Connector};
-use super::super::tracked::{Facts, Tracked};
+use super::super::connect::{BoxError, OriginConnector};
+use super::super::tracked::{ConnectionState, TrackedConnection};
 
 /// Streams on one connection; more requests open another one.
 pub(super) const STREAMS_MAX: usize = 32;
@@ -29,31 +30,34 @@ const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * STREAMS_MAX as u32;
 const HEADER_LIST_BYTES_MAX: u32 = 64 * 1024;
 
 /// A connection as requests see it.
-pub(super) struct Connection {
+pub(super) struct Http2Connection {
     requests: SendRequest<Bytes>,
-    /// Places taken.
+    /// Number of streams in use.
     pub(super) streams: AtomicUsize,
     /// All streams that were ever begun.
     begun: AtomicU64,
-    pub(super) facts: Arc<Facts>,
-    /// Somebody wants a sign of life.
-    doubted: Notify,
+    pub(super) state: Arc<ConnectionState>,
+    /// Notified to request a ping.
+    ping_requested: Notify,
     /// Cancelled when the connection is closed because it was silent.
     pub(super) silent: CancellationToken,
-    /// It takes no more requests; those that it has go on.
+    /// The connection accepts no more requests; running ones continue.
     pub(super) retired: AtomicBool,
 }
 
-/// A connection that nobody drives yet.
-pub(super) struct Opened {
-    pub(super) connection: Arc<Connection>,
-    driven: h2::client::Connection<Tracked, Bytes>,
+/// A connection that is not driven yet.
+pub(super) struct OpenedConnection {
+    pub(super) connection: Arc<Http2Connection>,
+    driven: h2::client::Connection<TrackedConnection, Bytes>,
 }
 
 /// Opens a connection to `origin`; `None` if it does not offer HTTP/2.
-pub(super) async fn open(connector: &Connector, origin: &Uri) -> Result<Option<Opened>, BoxError> {
+pub(super) async fn open(
+    connector: &OriginConnector,
+    origin: &Uri,
+) -> Result<Option<OpenedConnection>, BoxError> {
     let io = connector.open(origin).await?;
-    let facts = Arc::clone(&io.facts);
+    let facts = Arc::clone(&io.state);
     if !facts.is_http2 {
         return Ok(None);
     }
@@ -73,21 +77,22 @@ pub(super) async fn open(connector: &Connector, origin: &Uri) -> Result<Option<O
         Poll::Pending => Poll::Pending,
     })
     .await?;
-    let connection = Arc::new(Connection {
+    let connection = Arc::new(Http2Connection {
         requests,
         streams: AtomicUsize::new(0),
         begun: AtomicU64::new(0),
-        facts,
-        doubted: Notify::new(),
+        state: facts,
+        ping_requested: Notify::new(),
         silent: CancellationToken::new(),
         retired: AtomicBool::new(false),
     });
-    Ok(Some(Opened { connection, driven }))
+    Ok(Some(OpenedConnection { connection, driven }))
 }
 
-impl Opened {
-    /// Drives the connection until it ends, is silent, or `is_idle` confirms that nobody wants it.
-    pub(super) async fn drive(self, is_idle: impl Fn(&Arc<Connection>) -> bool + Send) {
+impl OpenedConnection {
+    /// Drives the connection until it closes, stops responding, or `is_idle` confirms that it is
+    /// unused.
+    pub(super) async fn drive(self, is_idle: impl Fn(&Arc<Http2Connection>) -> bool + Send) {
         let Self { connection, mut driven } = self;
         let pings = driven.ping_pong();
         tokio::select! {
@@ -96,62 +101,62 @@ impl Opened {
                     tracing::debug!(%error, "an HTTP/2 connection to an origin ended");
                 }
             }
-            () = connection.answer_doubts(pings) => {}
+            () = connection.send_pings(pings) => {}
             () = connection.silent.cancelled() => {
                 tracing::debug!("an HTTP/2 connection to an origin is silent: closed");
             }
-            () = connection.idle(is_idle) => {}
+            () = connection.wait_until_idle(is_idle) => {}
         }
     }
 }
 
-impl Connection {
-    /// How many streams it takes at a time.
+impl Http2Connection {
+    /// How many concurrent streams the connection allows.
     pub(super) fn limit(&self) -> usize {
         self.requests.current_max_send_streams().clamp(1, STREAMS_MAX)
     }
 
-    /// Whether it takes more requests: the origin has not said that it goes away.
+    /// Whether the connection accepts more requests: the origin has not sent a GOAWAY.
     pub(super) fn is_open(&self) -> bool {
         let mut cx = Context::from_waker(Waker::noop());
         let ready = self.requests.clone().poll_ready(&mut cx);
         !self.retired.load(Ordering::Relaxed) && !matches!(ready, Poll::Ready(Err(_)))
     }
 
-    /// For one request.
-    pub(super) fn requests(&self) -> SendRequest<Bytes> {
+    /// Returns a sender for one request.
+    pub(super) fn begin_request(&self) -> SendRequest<Bytes> {
         self.begun.fetch_add(1, Ordering::Relaxed);
         self.requests.clone()
     }
 
-    /// Ends, and closes the connection, once nothing has arrived for `patience`, and nothing arrives in
-    /// answer to a ping for as long again.
-    pub(super) async fn falls_silent(&self, patience: Duration) {
+    /// Closes the connection and returns once nothing has arrived for `ping_delay`, and a ping has
+    /// gone unanswered for as long again.
+    pub(super) async fn close_when_unresponsive(&self, ping_delay: Duration) {
         loop {
-            let before = self.facts.reads();
-            tokio::time::sleep(patience).await;
-            if self.facts.reads() != before {
+            let before = self.state.reads();
+            tokio::time::sleep(ping_delay).await;
+            if self.state.reads() != before {
                 continue;
             }
-            self.doubted.notify_one();
-            tokio::time::sleep(patience).await;
-            if self.facts.reads() == before {
+            self.ping_requested.notify_one();
+            tokio::time::sleep(ping_delay).await;
+            if self.state.reads() == before {
                 return self.silent.cancel();
             }
         }
     }
 
-    async fn answer_doubts(&self, mut pings: Option<PingPong>) {
+    async fn send_pings(&self, mut pings: Option<PingPong>) {
         loop {
-            self.doubted.notified().await;
+            self.ping_requested.notified().await;
             if let Some(pings) = &mut pings {
-                // What counts is that bytes arrive, whatever they are.
+                // Only the arrival of bytes matters, not the ping's result.
                 let _ = pings.ping(Ping::opaque()).await;
             }
         }
     }
 
-    async fn idle(self: &Arc<Self>, is_idle: impl Fn(&Arc<Self>) -> bool) {
+    async fn wait_until_idle(self: &Arc<Self>, is_idle: impl Fn(&Arc<Self>) -> bool) {
         let mut before = None;
         loop {
             let begun = Some(self.begun.load(Ordering::Relaxed));

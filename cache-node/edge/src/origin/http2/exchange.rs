@@ -1,7 +1,7 @@
-//! The stream of one request: its body out, its response in.
+//! One request's HTTP/2 stream: sends its body and receives its response.
 //!
-//! Invariants: neither is read ahead of its recipient; a response ends without an error only if its
-//! origin has ended it; dropping the response resets the stream.
+//! Invariants: neither body is read ahead of its recipient; a response ends without an error only
+//! if the origin ended it; dropping the response resets the stream.
 
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
@@ -14,37 +14,37 @@ use http::{Request, Response};
 use http_body::{Body, Frame};
 use http_body_util::BodyExt;
 
-use super::super::body::{Received, SendBody};
+use super::super::body::{ReceivedBody, SendBody};
 use super::super::connect::BoxError;
-use super::super::failure::{Failure, wait};
+use super::super::failure::{SendFailure, wait_for_head};
 use super::super::interim::Interims;
 use super::super::is_repeatable;
-use super::pool::Stream;
+use super::pool::StreamSlot;
 
 /// Why there was no response, and the request's body if the request can be sent again.
-type Lost = (Failure, Option<Box<SendBody>>);
+type ExchangeError = (SendFailure, Option<Box<SendBody>>);
 
 /// Sends a request, and waits for the response head up to `limit`, as long as the connection is not
-/// silent for twice `patience`.
+/// silent for twice `ping_delay`.
 pub(super) async fn exchange(
-    stream: Stream,
+    stream: StreamSlot,
     head: Request<()>,
     body: SendBody,
-    (limit, patience): (Duration, Duration),
-) -> Result<Response<Received>, Lost> {
-    let Stream { connection, pool } = &stream;
+    (limit, ping_delay): (Duration, Duration),
+) -> Result<Response<ReceivedBody>, ExchangeError> {
+    let StreamSlot { connection, pool } = &stream;
     let interims = head.extensions().get::<Interims>().cloned();
-    let (reads, is_over) = (connection.facts.reads(), body.is_end_stream());
+    let (reads, is_over) = (connection.state.reads(), body.is_end_stream());
     let is_repeatable = is_repeatable(head.method(), is_over);
-    let (mut response, sink) = match connection.requests().send_request(head, is_over) {
+    let (mut response, sink) = match connection.begin_request().send_request(head, is_over) {
         Ok(sent) => sent,
         Err(error) => {
             // The connection ended just now.
             let is_unsent = error.is_go_away() || error.is_io();
-            return Err((Failure::Http2(error), is_unsent.then(|| Box::new(body))));
+            return Err((SendFailure::Http2(error), is_unsent.then(|| Box::new(body))));
         }
     };
-    let mut upload = Upload { body, sink, is_over };
+    let mut upload = Upload { body, sink, is_finished: is_over };
     let progress = upload.body.progress.clone();
     let answer = std::future::poll_fn(|cx| {
         upload.poll(cx);
@@ -57,52 +57,56 @@ pub(super) async fn exchange(
     });
     let answered = tokio::select! {
         biased;
-        answered = wait(answer, &progress, limit) => answered,
-        () = connection.falls_silent(patience) => {
-            return Err((Failure::ConnectionSilent, upload.body.again().filter(|_| is_repeatable)));
+        answered = wait_for_head(answer, &progress, limit) => answered,
+        () = connection.close_when_unresponsive(ping_delay) => {
+            return Err((SendFailure::ConnectionSilent, upload.body.rewind().filter(|_| is_repeatable)));
         }
     };
     let error = match answered {
         Some(Ok(response)) => {
             return Ok(response.map(|incoming| {
-                Download { incoming, upload, is_over: false, _stream: stream }.boxed_unsync()
+                Download { incoming, upload, is_data_finished: false, _stream: stream }
+                    .boxed_unsync()
             }));
         }
         Some(Err(error)) => error,
         None => {
-            let is_silent = connection.facts.reads() == reads;
+            let is_silent = connection.state.reads() == reads;
             connection.retired.fetch_or(is_silent, Ordering::Relaxed);
-            return Err((Failure::Silent, None));
+            return Err((SendFailure::HeadTimeout, None));
         }
     };
     let reason = error.reason();
     let is_unprocessed = (error.is_reset() && reason == Some(Reason::REFUSED_STREAM))
-        // Streams up to the last one of a GOAWAY go on, and end otherwise.
+        // Streams up to a GOAWAY's last stream continue, so they do not fail with this error.
         || (error.is_go_away() && error.is_remote());
     let wants_http1 = reason == Some(Reason::HTTP_1_1_REQUIRED);
     if wants_http1 {
-        pool.wants_http1();
+        pool.fall_back_to_http1();
     }
     if !is_unprocessed && connection.silent.is_cancelled() {
-        return Err((Failure::ConnectionSilent, upload.body.again().filter(|_| is_repeatable)));
+        return Err((
+            SendFailure::ConnectionSilent,
+            upload.body.rewind().filter(|_| is_repeatable),
+        ));
     }
-    let again = if is_unprocessed || wants_http1 { upload.body.again() } else { None };
-    Err((Failure::Http2(error), again))
+    let again = if is_unprocessed || wants_http1 { upload.body.rewind() } else { None };
+    Err((SendFailure::Http2(error), again))
 }
 
 /// A request's body as it is sent.
 struct Upload {
     body: SendBody,
     sink: SendStream<Bytes>,
-    is_over: bool,
+    is_finished: bool,
 }
 
 impl Upload {
     /// Sends as much as the origin takes.
     fn poll(&mut self, cx: &mut Context<'_>) {
-        while !self.is_over {
-            let Poll::Ready(goes_on) = self.poll_one(cx) else { return };
-            self.is_over = !goes_on;
+        while !self.is_finished {
+            let Poll::Ready(has_more) = self.poll_one(cx) else { return };
+            self.is_finished = !has_more;
         }
     }
 
@@ -137,11 +141,11 @@ impl Upload {
 /// A response's body as it arrives.
 struct Download {
     incoming: RecvStream,
-    /// It may go on while the response arrives.
+    /// The upload, which may continue while the response arrives.
     upload: Upload,
     /// Only trailers may follow.
-    is_over: bool,
-    _stream: Stream,
+    is_data_finished: bool,
+    _stream: StreamSlot,
 }
 
 impl Body for Download {
@@ -154,7 +158,7 @@ impl Body for Download {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let this = &mut *self;
         this.upload.poll(cx);
-        if !this.is_over {
+        if !this.is_data_finished {
             if let Some(read) = ready!(this.incoming.poll_data(cx)) {
                 let read = read.and_then(|bytes: Bytes| {
                     this.incoming.flow_control().release_capacity(bytes.len())?;
@@ -162,7 +166,7 @@ impl Body for Download {
                 });
                 return Poll::Ready(Some(read.map_err(BoxError::from)));
             }
-            this.is_over = true;
+            this.is_data_finished = true;
         }
         let trailers = ready!(this.incoming.poll_trailers(cx)).transpose();
         Poll::Ready(trailers.map(|read| read.map(Frame::trailers).map_err(BoxError::from)))

@@ -1,16 +1,16 @@
-//! Requests over HTTP/2: for sites that ask for it, at origins that offer it by ALPN.
+//! Origin requests over HTTP/2, for sites that enable it and origins that offer it by ALPN.
 //!
-//! Invariants: a request has no `Host` beside `:authority`; one that the origin has certainly not
-//! processed (RFC 9113 section 8.7) is sent again on another connection, whatever its method, as
-//! long as what was sent of its body is kept; one on a connection that fell silent is sent again
-//! only if that is harmless; attempts are bounded.
+//! Invariants: a request has no `Host` besides `:authority`. A request that the origin has
+//! certainly not processed (RFC 9113 section 8.7) is retried on another connection, whatever its
+//! method, as long as the sent part of its body was kept. A request on an unresponsive connection
+//! is retried only if that is safe. Attempts are bounded.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | one request, and its further attempts |
-//! | `pool` | the connections of one origin: how many there are, and which one a request takes |
-//! | `connection` | opens a connection, drives it, and notices that it is silent |
-//! | `exchange` | the stream of one request: its body out, its response in |
+//! | `mod` | sends one request, with retries |
+//! | `pool` | the connections to one origin, and which one a request uses |
+//! | `connection` | opens and drives a connection, and detects that it is unresponsive |
+//! | `exchange` | one request's stream: sends its body and receives its response |
 
 mod connection;
 mod exchange;
@@ -28,14 +28,14 @@ use http::{HeaderValue, Method, Request, Response, Uri, Version};
 use http_body::Body as _;
 use parking_lot::Mutex;
 
-use super::body::{Received, SendBody};
-use super::connect::Connector;
-use super::failure::{Failure, within};
+use super::body::{ReceivedBody, SendBody};
+use super::connect::OriginConnector;
+use super::failure::{SendFailure, with_connect_timeout};
 use crate::clock;
 use crate::policy::site::Site;
 use crate::tasks::Tasks;
 use exchange::exchange;
-use pool::Pool;
+use pool::Http2Pool;
 
 /// Attempts of one request.
 const TRIES_MAX: usize = 4;
@@ -43,9 +43,9 @@ const TRIES_MAX: usize = 4;
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
 /// What became of a request.
-pub(super) enum Sent {
+pub(super) enum Http2Outcome {
     /// It was answered.
-    Answered(Response<Received>),
+    Answered(Response<ReceivedBody>),
     /// The origin wants HTTP/1.1: here is the request again.
     WantsHttp1(Box<(Request<()>, SendBody)>),
 }
@@ -53,17 +53,17 @@ pub(super) enum Sent {
 /// The connections of all origins.
 #[derive(Clone)]
 pub(super) struct Http2 {
-    connector: Connector,
+    connector: OriginConnector,
     tasks: Tasks,
-    pools: Arc<Mutex<HashMap<Authority, Arc<Pool>>>>,
+    pools: Arc<Mutex<HashMap<Authority, Arc<Http2Pool>>>>,
 }
 
 impl Http2 {
-    pub(super) fn new(connector: Connector, tasks: Tasks) -> Self {
+    pub(super) fn new(connector: OriginConnector, tasks: Tasks) -> Self {
         Self { connector, tasks, pools: Arc::default() }
     }
 
-    fn pool(&self, origin: &Uri) -> Arc<Pool> {
+    fn pool(&self, origin: &Uri) -> Arc<Http2Pool> {
         let mut pools = self.pools.lock();
         let Some(authority) = origin.authority() else { return Arc::default() };
         if !pools.contains_key(authority) {
@@ -78,22 +78,24 @@ impl Http2 {
         site: &Site,
         head: Request<()>,
         mut body: SendBody,
-    ) -> Result<Sent, Failure> {
+    ) -> Result<Http2Outcome, SendFailure> {
         let pool = self.pool(head.uri());
         let begun = clock::monotonic();
         body.keep(KEPT_BYTES_MAX);
         let mut tries = 1;
         loop {
-            let connected = within(site.connect_timeout, pool.stream(self, head.uri())).await;
-            let connected = connected.ok_or(Failure::Connect(site.connect_timeout))?;
-            let Some(stream) = connected.map_err(Failure::Connection)? else {
-                return Ok(Sent::WantsHttp1(Box::new((head, body))));
+            let connected =
+                with_connect_timeout(site.connect_timeout, pool.acquire_stream(self, head.uri()))
+                    .await;
+            let connected = connected.ok_or(SendFailure::Connect(site.connect_timeout))?;
+            let Some(stream) = connected.map_err(SendFailure::Connection)? else {
+                return Ok(Http2Outcome::WantsHttp1(Box::new((head, body))));
             };
             let left = site.first_byte_timeout.saturating_sub(clock::since(begun));
-            let patience = patience(site.first_byte_timeout, stream.connection.facts.round_trip);
+            let patience = ping_delay(site.first_byte_timeout, stream.connection.state.round_trip);
             let sent = exchange(stream, to_http2(&head, &body), body, (left, patience)).await;
             body = match sent {
-                Ok(response) => return Ok(Sent::Answered(response)),
+                Ok(response) => return Ok(Http2Outcome::Answered(response)),
                 Err((_, Some(again))) if tries < TRIES_MAX => *again,
                 Err((failure, _)) => return Err(failure),
             };
@@ -124,12 +126,12 @@ fn to_http2(head: &Request<()>, body: &SendBody) -> Request<()> {
     head
 }
 
-/// How long a connection may be silent while a response is waited for, before it gets a ping: short
-/// enough for another attempt within the site's time-out.
-fn patience(first_byte_timeout: Duration, round_trip: Duration) -> Duration {
-    /// Part of the time-out.
-    const PART: u32 = 5;
+/// How long a connection may receive nothing during a request before it is pinged. Short enough to
+/// allow a retry within the site's timeout.
+fn ping_delay(first_byte_timeout: Duration, round_trip: Duration) -> Duration {
+    /// The timeout is divided by this.
+    const DIVISOR: u32 = 5;
     const MIN: Duration = Duration::from_millis(250);
     const MAX: Duration = Duration::from_secs(5);
-    (first_byte_timeout / PART).clamp(MIN, MAX).max(round_trip * 4)
+    (first_byte_timeout / DIVISOR).clamp(MIN, MAX).max(round_trip * 4)
 }

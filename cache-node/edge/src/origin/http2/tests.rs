@@ -13,31 +13,33 @@ use tokio::net::TcpStream;
 use tokio::sync::Barrier;
 use tokio_rustls::server::TlsStream;
 
-use super::super::reuse_tests::{Certified, certified, client_of};
-use super::super::tests::{Sent, collect, site, upload};
+use super::super::reuse_tests::{TlsListener, bind_tls, client_with_roots};
+use super::super::tests::{SendResult, collect, site, upload};
 use super::super::{OriginClient, OriginError, OriginRequest, RequestBody};
 use super::*;
 
-type Stream = TlsStream<TcpStream>;
+type ServerStream = TlsStream<TcpStream>;
 
 /// An origin behind TLS, and a client of it.
-struct Rig {
+struct Http2Rig {
     client: OriginClient,
     url: String,
     tasks: Tasks,
     connections: Arc<AtomicUsize>,
 }
 
-impl Drop for Rig {
+impl Drop for Http2Rig {
     fn drop(&mut self) {
         self.tasks.stop();
     }
 }
 
-impl Rig {
+impl Http2Rig {
     /// Each connection is served by `serve`, which gets its number.
-    async fn new(serve: impl Fn(Stream, usize) -> BoxFuture<'static, ()> + Send + 'static) -> Self {
-        let Certified { roots, acceptor, listener, url } = certified(&[b"h2"]).await;
+    async fn new(
+        serve: impl Fn(ServerStream, usize) -> BoxFuture<'static, ()> + Send + 'static,
+    ) -> Self {
+        let TlsListener { roots, acceptor, listener, url } = bind_tls(&[b"h2"]).await;
         let tasks = Tasks::new();
         let connections = Arc::new(AtomicUsize::new(0));
         let (count, inner) = (Arc::clone(&connections), tasks.clone());
@@ -48,11 +50,11 @@ impl Rig {
                 inner.spawn_until_stopped("origin-connection", serve(stream, number));
             }
         });
-        Self { client: client_of(&tasks, roots), url, tasks, connections }
+        Self { client: client_with_roots(&tasks, roots), url, tasks, connections }
     }
 
-    /// Each connection has so many streams, and each request is answered by `answer`.
-    async fn answering(streams: u32, answer: impl Answer) -> Self {
+    /// Starts an origin that allows `streams` streams per connection and responds with `answer`.
+    async fn answering(streams: u32, answer: impl RequestHandler) -> Self {
         let answer = Arc::new(answer);
         Self::new(move |stream, _| {
             let answer = Arc::clone(&answer);
@@ -69,7 +71,7 @@ impl Rig {
         .await
     }
 
-    async fn send(&self, method: &str, more: &str, body: Option<RequestBody>) -> Sent {
+    async fn send(&self, method: &str, more: &str, body: Option<RequestBody>) -> SendResult {
         let request = OriginRequest {
             method: Method::from_bytes(method.as_bytes()).unwrap(),
             target: "/x".into(),
@@ -87,12 +89,12 @@ impl Rig {
     }
 }
 
-trait Answer:
+trait RequestHandler:
     Fn(Request<RecvStream>, SendResponse<Bytes>) -> BoxFuture<'static, ()> + Send + Sync + 'static
 {
 }
 
-impl<F> Answer for F where
+impl<F> RequestHandler for F where
     F: Fn(Request<RecvStream>, SendResponse<Bytes>) -> BoxFuture<'static, ()>
         + Send
         + Sync
@@ -100,7 +102,7 @@ impl<F> Answer for F where
 {
 }
 
-fn say(mut response: SendResponse<Bytes>, text: impl Into<Bytes>) {
+fn respond(mut response: SendResponse<Bytes>, text: impl Into<Bytes>) {
     let mut body = response.send_response(Response::new(()), false).unwrap();
     body.send_data(text.into(), true).unwrap();
 }
@@ -115,14 +117,14 @@ async fn read(mut body: RecvStream) -> String {
 }
 
 #[tokio::test]
-async fn the_authority_stands_alone_and_is_what_the_site_says() {
-    let rig = Rig::answering(100, |request, response| {
+async fn authority_follows_the_site_and_host_is_omitted() {
+    let rig = Http2Rig::answering(100, |request, response| {
         let (parts, body) = request.into_parts();
         async move {
             let authority = parts.uri.authority().unwrap();
             let (host, length) = (parts.headers.get(HOST), parts.headers.get(CONTENT_LENGTH));
             let text = read(body).await;
-            say(response, format!("{} {authority} {host:?} {length:?} {text}", parts.method));
+            respond(response, format!("{} {authority} {host:?} {length:?} {text}", parts.method));
         }
         .boxed()
     })
@@ -143,13 +145,13 @@ async fn the_authority_stands_alone_and_is_what_the_site_says() {
 async fn an_origin_that_allows_few_streams_gets_more_connections() {
     const REQUESTS: usize = 40;
     for (streams, most) in [(4, 20), (1, REQUESTS), (100, 4)] {
-        // Nobody is answered before all have asked.
+        // No request is answered until all have arrived.
         let all = Arc::new(Barrier::new(REQUESTS));
-        let rig = Rig::answering(streams, move |_, response| {
+        let rig = Http2Rig::answering(streams, move |_, response| {
             let all = Arc::clone(&all);
             async move {
                 all.wait().await;
-                say(response, "all");
+                respond(response, "all");
             }
             .boxed()
         })
@@ -163,17 +165,17 @@ async fn an_origin_that_allows_few_streams_gets_more_connections() {
 }
 
 #[tokio::test]
-async fn refused_streams_are_sent_again_whatever_they_are() {
+async fn refused_streams_are_retried_for_any_method() {
     let refused = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&refused);
-    let rig = Rig::answering(100, move |request, mut response| {
+    let rig = Http2Rig::answering(100, move |request, mut response| {
         let refuse = count.fetch_add(1, Ordering::Relaxed).is_multiple_of(2);
         async move {
             let text = read(request.into_body()).await;
             if refuse {
                 response.send_reset(Reason::REFUSED_STREAM);
             } else {
-                say(response, text);
+                respond(response, text);
             }
         }
         .boxed()
@@ -186,7 +188,7 @@ async fn refused_streams_are_sent_again_whatever_they_are() {
         assert_eq!(got, expected, "{method}");
     }
     assert_eq!(refused.load(Ordering::Relaxed), 6);
-    // More than is kept: nobody can send it again.
+    // The body is larger than the retry buffer, so it cannot be resent.
     let large = vec!["x".repeat(KEPT_BYTES_MAX), "y".to_owned()];
     let parts = futures::stream::iter(large.into_iter().map(|part| Ok(Bytes::from(part))));
     let trailers = super::super::Trailers::default();
@@ -195,10 +197,10 @@ async fn refused_streams_are_sent_again_whatever_they_are() {
 }
 
 #[tokio::test]
-async fn an_origin_that_always_refuses_is_not_asked_for_ever() {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&asked);
-    let rig = Rig::answering(100, move |_, mut response| {
+async fn retries_of_refused_streams_are_bounded() {
+    let requests = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&requests);
+    let rig = Http2Rig::answering(100, move |_, mut response| {
         count.fetch_add(1, Ordering::Relaxed);
         response.send_reset(Reason::REFUSED_STREAM);
         async {}.boxed()
@@ -206,7 +208,7 @@ async fn an_origin_that_always_refuses_is_not_asked_for_ever() {
     .await;
     let refused = rig.send("GET", "", None).await.unwrap_err();
     assert!(matches!(refused, OriginError::Unreachable { .. }), "{refused}");
-    assert_eq!(asked.load(Ordering::Relaxed), TRIES_MAX);
+    assert_eq!(requests.load(Ordering::Relaxed), TRIES_MAX);
 }
 
 /// A frame by hand (RFC 9113 section 4.1).
@@ -216,13 +218,13 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&head, payload].concat()
 }
 
-/// `:status: 200`, and the end of the stream.
-fn answer(stream: u32) -> Vec<u8> {
+/// A frame with `:status: 200` that ends the stream.
+fn ok_frame(stream: u32) -> Vec<u8> {
     frame(1, 0x5, stream, &[0x88])
 }
 
 /// Reads frames until the next head of a request, whose stream it returns; `None` at the end.
-async fn next_request(io: &mut Stream) -> Option<u32> {
+async fn next_request(io: &mut ServerStream) -> Option<u32> {
     loop {
         let mut head = [0; 9];
         io.read_exact(&mut head).await.ok()?;
@@ -236,16 +238,16 @@ async fn next_request(io: &mut Stream) -> Option<u32> {
 }
 
 /// Reads the preface and sends empty settings.
-async fn greet(io: &mut Stream) {
+async fn handshake(io: &mut ServerStream) {
     io.read_exact(&mut [0; 24]).await.unwrap();
     io.write_all(&frame(4, 0, 0, &[])).await.unwrap();
 }
 
 #[tokio::test]
 async fn requests_above_the_last_stream_of_a_goaway_are_sent_again() {
-    let rig = Rig::new(|mut io, connection| {
+    let rig = Http2Rig::new(|mut io, connection| {
         async move {
-            greet(&mut io).await;
+            handshake(&mut io).await;
             if connection == 0 {
                 let mut streams = Vec::new();
                 for _ in 0..3 {
@@ -254,11 +256,11 @@ async fn requests_above_the_last_stream_of_a_goaway_are_sent_again() {
                 assert_eq!(streams, [1, 3, 5]);
                 let last = [&1_u32.to_be_bytes()[..], &[0; 4]].concat();
                 io.write_all(&frame(7, 0, 0, &last)).await.unwrap();
-                io.write_all(&answer(1)).await.unwrap();
+                io.write_all(&ok_frame(1)).await.unwrap();
             }
             while let Some(stream) = next_request(&mut io).await {
                 assert!(connection > 0, "stream {stream} after the GOAWAY");
-                io.write_all(&answer(stream)).await.unwrap();
+                io.write_all(&ok_frame(stream)).await.unwrap();
             }
         }
         .boxed()
@@ -273,11 +275,11 @@ async fn requests_above_the_last_stream_of_a_goaway_are_sent_again() {
 }
 
 #[tokio::test]
-async fn readers_who_stop_stall_nobody_else() {
+async fn stalled_readers_do_not_block_other_streams() {
     const STALLED: usize = 2 * connection::STREAMS_MAX - 1;
     const LENGTH: usize = 3 * 1024 * 1024;
-    let rig = Rig::answering(100, |_, response| {
-        say(response, vec![b'x'; LENGTH]);
+    let rig = Http2Rig::answering(100, |_, response| {
+        respond(response, vec![b'x'; LENGTH]);
         async {}.boxed()
     })
     .await;
@@ -287,21 +289,25 @@ async fn readers_who_stop_stall_nobody_else() {
         assert_eq!(got.unwrap().len(), LENGTH);
     }
     for sent in stalled {
-        assert_eq!(collect(sent).await.unwrap().len(), LENGTH, "they go on where they stopped");
+        assert_eq!(
+            collect(sent).await.unwrap().len(),
+            LENGTH,
+            "stalled streams continue where they stopped"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_silent_connection_is_left_in_time_for_another_try() {
-    let rig = Rig::new(|mut io, connection| {
+async fn unresponsive_connection_is_closed_in_time_for_a_retry() {
+    let rig = Http2Rig::new(|mut io, connection| {
         async move {
-            greet(&mut io).await;
+            handshake(&mut io).await;
             while let Some(stream) = next_request(&mut io).await {
                 if connection == 0 && stream > 1 {
                     // Nothing is read or written any more, and nothing is closed.
                     std::future::pending::<()>().await;
                 }
-                io.write_all(&answer(stream)).await.unwrap();
+                io.write_all(&ok_frame(stream)).await.unwrap();
             }
         }
         .boxed()
@@ -315,16 +321,16 @@ async fn a_silent_connection_is_left_in_time_for_another_try() {
 }
 
 #[tokio::test]
-async fn an_origin_that_thinks_for_long_is_not_silent() {
-    let rig = Rig::answering(100, |_, response| {
+async fn slow_origin_that_answers_pings_keeps_its_connection() {
+    let rig = Http2Rig::answering(100, |_, response| {
         async move {
             tokio::time::sleep(Duration::from_millis(1_500)).await;
-            say(response, "at last");
+            respond(response, "at last");
         }
         .boxed()
     })
     .await;
-    // Long enough for several signs of life.
+    // Long enough for several pings.
     let sent = rig.send("GET", "first_byte_timeout_ms = 10000", None);
     let quick = rig.send("GET", "first_byte_timeout_ms = 1000", None);
     let (sent, late) = futures::join!(sent, quick);
@@ -336,7 +342,7 @@ async fn an_origin_that_thinks_for_long_is_not_silent() {
 #[tokio::test]
 async fn a_body_that_is_reset_never_looks_whole() {
     for reason in [Reason::NO_ERROR, Reason::CANCEL, Reason::INTERNAL_ERROR] {
-        let rig = Rig::answering(100, move |_, mut response| {
+        let rig = Http2Rig::answering(100, move |_, mut response| {
             async move {
                 let mut body = response.send_response(Response::new(()), false).unwrap();
                 body.send_data(Bytes::from_static(b"half"), false).unwrap();
@@ -352,10 +358,10 @@ async fn a_body_that_is_reset_never_looks_whole() {
 }
 
 #[tokio::test]
-async fn an_answer_before_the_end_of_an_upload_is_whole() {
-    let rig = Rig::answering(100, |_, response| {
-        // What is left of the request is refused by a reset without an error.
-        say(response, "enough");
+async fn response_before_the_end_of_the_upload_is_complete() {
+    let rig = Http2Rig::answering(100, |_, response| {
+        // The rest of the request is refused by a reset without an error.
+        respond(response, "enough");
         async {}.boxed()
     })
     .await;
@@ -368,12 +374,13 @@ async fn an_answer_before_the_end_of_an_upload_is_whole() {
 
 #[tokio::test]
 async fn an_origin_that_wants_http1_gets_it() {
-    let rig = Rig::answering(100, |_, mut response| {
+    let rig = Http2Rig::answering(100, |_, mut response| {
         response.send_reset(Reason::HTTP_1_1_REQUIRED);
         async {}.boxed()
     })
     .await;
-    // It offers HTTP/2 alone, so that there is nothing left to try; but it was tried.
+    // The origin offers only HTTP/2, so the fallback fails; the second connection shows that it was
+    // attempted.
     assert!(rig.send("GET", "", None).await.is_err());
     assert_eq!(rig.connections(), 2);
 }

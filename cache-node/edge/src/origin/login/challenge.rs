@@ -1,5 +1,5 @@
-//! PURE. What a registry wants (`WWW-Authenticate`, RFC 9110 section 11.6.1), and where its tokens
-//! are issued.
+//! PURE. Parses a registry's challenge (`WWW-Authenticate`, RFC 9110 section 11.6.1), and
+//! determines where to request tokens.
 
 use http::header::WWW_AUTHENTICATE;
 use http::uri::Scheme;
@@ -8,12 +8,12 @@ use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
 
 use super::s3::RESERVED;
 use crate::origin::Destination;
-use crate::policy::directives::pieces;
+use crate::policy::directives::split_unquoted;
 use crate::policy::site::{OriginUrl, host_of};
 
 /// Longest header with a challenge, in bytes.
 const CHALLENGE_BYTES_MAX: usize = 4_096;
-/// What is encoded in the parameters of a request for a token.
+/// Characters that are encoded in the parameters of a token request.
 const IN_PARAMETERS: &AsciiSet = &RESERVED.remove(b':').remove(b'/').remove(b',');
 
 /// What a 401 asks for.
@@ -25,7 +25,7 @@ pub(super) enum Challenge {
     Bearer(Realm),
 }
 
-/// Who issues tokens. The scope in a challenge is ignored: it may ask for more than a pull.
+/// The token server. The scope in a challenge is ignored, since it may ask for more than a pull.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Realm {
     url: String,
@@ -34,19 +34,19 @@ pub(super) struct Realm {
 
 impl Challenge {
     /// The challenge in a response; a token is preferred to a password.
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(super) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let lines = headers.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
         let lines = lines.filter(|line| line.len() <= CHALLENGE_BYTES_MAX);
-        lines.flat_map(read).min_by_key(|challenge| *challenge == Self::Basic)
+        lines.flat_map(parse_challenges).min_by_key(|challenge| *challenge == Self::Basic)
     }
 }
 
 /// All challenges in one header line that are understood.
-fn read(text: &str) -> Vec<Challenge> {
+fn parse_challenges(text: &str) -> Vec<Challenge> {
     let mut found = Vec::new();
-    for (member, _) in pieces(text.as_bytes(), b',') {
+    for (member, _) in split_unquoted(text.as_bytes(), b',') {
         let member = std::str::from_utf8(member).unwrap_or_default().trim();
-        // A scheme stands before the first of its parameters.
+        // The scheme precedes its first parameter.
         let (scheme, parameter) = match member.split_once([' ', '\t']) {
             Some((scheme, parameter)) if !scheme.contains('=') => (scheme, parameter.trim_start()),
             _ if member.contains('=') => ("", member),
@@ -148,7 +148,7 @@ mod tests {
         for line in lines {
             headers.append(WWW_AUTHENTICATE, line.parse().unwrap());
         }
-        Challenge::of(&headers)
+        Challenge::from_headers(&headers)
     }
 
     fn site(hosts: &str) -> Arc<Site> {
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_come_from_listed_hosts_alone() {
+    fn tokens_are_requested_only_from_listed_hosts() {
         let url = "https://auth.docker.test/token?service=registry.docker.test&\
                    scope=repository:library/alpine:pull";
         assert_eq!(locate(DOCKER, "\"auth.docker.test\""), Ok(url.to_owned()));

@@ -22,15 +22,15 @@ use percent_encoding::{percent_decode, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::s3::{RESERVED, SESSION};
-use crate::origin::body::Received;
+use crate::origin::body::ReceivedBody;
 use crate::origin::connect::BoxError;
-use crate::origin::response::Checked;
+use crate::origin::response::CheckedResponse;
 use crate::policy::site::Site;
 
 /// Shortest tokens that are searched for by themselves, in bytes. Shorter ones occur by chance.
 const IN_HEADER_BYTES_MIN: usize = 6;
 const IN_BODY_BYTES_MIN: usize = 8;
-/// The same for a password without its user name, which may be an ordinary word.
+/// The minimum for a password without its user name, which may be an ordinary word.
 const PASSWORD_BYTES_MIN: usize = 12;
 /// Longest error body that is read for its code, in bytes, and the longest wait for it.
 const ERROR_BYTES_MAX: usize = 64 * 1024;
@@ -114,10 +114,10 @@ impl SentSecret {
     /// When the response redirects to a URL that contains the secret.
     pub(super) async fn remove_from(
         mut self,
-        mut response: Checked,
+        mut response: CheckedResponse,
         site: &Site,
         method: &Method,
-    ) -> Result<Checked, &'static str> {
+    ) -> Result<CheckedResponse, &'static str> {
         let (status, headers) = (response.parts.status, &mut response.parts.headers);
         let leaks =
             |name: &HeaderName| headers.get_all(name).iter().any(|it| self.is_in_header(it));
@@ -190,12 +190,12 @@ fn is_listed(list: &str, name: &HeaderName) -> bool {
     list.split(' ').any(|known| known == name || (known.ends_with('-') && name.starts_with(known)))
 }
 
-fn full_body(bytes: Bytes) -> Received {
+fn full_body(bytes: Bytes) -> ReceivedBody {
     Full::new(bytes).map_err(BoxError::from).boxed_unsync()
 }
 
 /// Reads an error body; empty if it breaks off or is too long.
-fn read_error(body: Received) -> BoxFuture<'static, Bytes> {
+fn read_error(body: ReceivedBody) -> BoxFuture<'static, Bytes> {
     let read = Limited::new(body, ERROR_BYTES_MAX).collect();
     read.map(|read| read.map(|read| read.to_bytes()).unwrap_or_default()).boxed()
 }
@@ -203,7 +203,7 @@ fn read_error(body: Received) -> BoxFuture<'static, Bytes> {
 /// A body that fails before the first byte of the secret, and has no trailers.
 struct SearchedBody {
     /// `None` after its end.
-    body: Option<Received>,
+    body: Option<ReceivedBody>,
     secret: SentSecret,
     /// Received bytes that may be the beginning of the secret.
     held: Bytes,

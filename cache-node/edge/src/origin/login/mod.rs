@@ -30,13 +30,13 @@ use http::{HeaderMap, Request, StatusCode};
 use parking_lot::Mutex;
 
 use super::body::SendBody;
-use super::response::Checked;
+use super::response::CheckedResponse;
 use super::{Destination, OriginClient, OriginError, OriginRequest, Result};
 use crate::clock;
 use crate::generations::Generations;
 use crate::policy::credentials::{CloudIdentity, LoginFacts, Scheme, headers_with_secret};
 use crate::policy::date;
-use crate::policy::rights::credentials::without;
+use crate::policy::rights::credentials::without_credentials;
 use crate::policy::site::Site;
 use challenge::Challenge;
 use echo::SentSecret;
@@ -46,13 +46,14 @@ pub(super) use secret::check_hosts_file;
 use secret::{Login, SecretFolder};
 use tokens::RegistryTokens;
 
-/// Object stores refuse signatures that are 15 minutes old; a response takes a while.
+/// Clock skew from which a 403 is blamed on the clocks. Object stores allow 15 minutes; the rest
+/// covers response time.
 const SKEW_MS_MAX: u64 = 14 * 60 * 1_000;
 /// The same problem of a site is logged again after this time, in milliseconds.
 const REPORT_EVERY_MS: u64 = 60_000;
-/// Most problems in one of two generations.
+/// Maximum number of reported problems per generation.
 const REPORTS_MAX: usize = 1_024;
-/// Where S3 says that a bucket is.
+/// The header in which S3 reports a bucket's region.
 const BUCKET_REGION: &str = "x-amz-bucket-region";
 
 /// Where the credentials for a request come from.
@@ -63,7 +64,7 @@ pub(super) enum LoginSource {
     Identity(CloudIdentity),
 }
 
-/// What all requests share of credentials.
+/// Credential state shared by all requests.
 #[derive(Default)]
 pub(super) struct Logins {
     secrets: SecretFolder,
@@ -101,7 +102,7 @@ impl Logins {
 }
 
 impl OriginRequest {
-    /// What decides whether the request gets the site's credentials.
+    /// The facts that decide whether the request gets the site's credentials.
     pub(super) fn login_facts(&self) -> LoginFacts<'_> {
         LoginFacts {
             method: &self.method,
@@ -122,13 +123,13 @@ impl OriginClient {
         Self { logins: Arc::new(logins), ..self }
     }
 
-    /// The credentials for a request, which is prepared for them; `None` if it gets none.
+    /// Prepares the request for the site's credentials and returns them; `None` if it gets none.
     pub(super) async fn login(
         &self,
         site: &Site,
         request: &mut OriginRequest,
     ) -> Result<Option<LoginSource>> {
-        if !site.credentials.are_for(request.login_facts()) {
+        if !site.credentials.applies_to(request.login_facts()) {
             return Ok(None);
         }
         let login = match site.credentials.identity {
@@ -145,7 +146,7 @@ impl OriginClient {
             request.interims = None;
         }
         if site.credentials.scheme == Scheme::S3 {
-            request.target = s3::canonical(&without(&request.target));
+            request.target = s3::canonical(&without_credentials(&request.target));
         }
         Ok(Some(login))
     }
@@ -157,7 +158,7 @@ impl OriginClient {
         to: Destination<'_>,
         head: Request<()>,
         body: SendBody,
-    ) -> Result<Checked> {
+    ) -> Result<CheckedResponse> {
         // Boxed, so that requests without credentials need no room for these steps.
         match login {
             None => self.send_to(to, head, body).await,
@@ -176,7 +177,7 @@ impl OriginClient {
         to: Destination<'_>,
         mut head: Request<()>,
         body: SendBody,
-    ) -> Result<Checked> {
+    ) -> Result<CheckedResponse> {
         let target = super::follow::find_token_target(&head);
         match login {
             Login::Fixed(value) => drop(head.headers_mut().insert(AUTHORIZATION, value.clone())),
@@ -191,27 +192,27 @@ impl OriginClient {
                 head.headers_mut().extend(token.map(|token| (AUTHORIZATION, token)));
             }
         }
-        let mut again = head.clone();
-        let answer = self.send_guarded(login, to, head, body).await?;
-        let status = answer.parts.status;
+        let mut retry = head.clone();
+        let response = self.send_guarded(login, to, head, body).await?;
+        let status = response.parts.status;
         if let Login::Registry(user) = login
             && status == StatusCode::UNAUTHORIZED
-            && let Some(challenge) = Challenge::of(&answer.parts.headers)
+            && let Some(challenge) = Challenge::from_headers(&response.parts.headers)
         {
-            let refused = (challenge, again.headers().get(AUTHORIZATION).cloned());
+            let refused = (challenge, retry.headers().get(AUTHORIZATION).cloned());
             if let Some(token) = self.token(to, &target, user.as_ref(), Some(refused)).await {
-                again.headers_mut().insert(AUTHORIZATION, token);
-                return self.send_guarded(login, to, again, SendBody::new(None)).await;
+                retry.headers_mut().insert(AUTHORIZATION, token);
+                return self.send_guarded(login, to, retry, SendBody::new(None)).await;
             }
-            // The challenge must not pass for a refusal of guests.
+            // A token server outage must not be mistaken for a refusal of guests.
             if to.site.credentials.is_guest && self.is_token_unavailable(to, &target).await {
                 return Err(to.unreachable("its token server has failed".to_owned()));
             }
         }
-        if let Some(reason) = explain(login, to.site, (status, &answer.parts.headers)) {
+        if let Some(reason) = explain_refusal(login, to.site, (status, &response.parts.headers)) {
             self.logins.report(to.site, &reason);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends a request, and removes the secret that it carries from the response.
@@ -221,21 +222,21 @@ impl OriginClient {
         to: Destination<'_>,
         head: Request<()>,
         body: SendBody,
-    ) -> Result<Checked> {
+    ) -> Result<CheckedResponse> {
         let secret = login.has_secret().then(|| SentSecret::find(head.headers())).flatten();
         let method = head.method().clone();
         // Boxed, so that requests without credentials need no stack for these steps.
-        let answer = Box::pin(self.send_to(to, head, body)).await?;
-        let Some(secret) = secret else { return Ok(answer) };
-        Box::pin(secret.remove_from(answer, to.site, &method)).await.map_err(|reason| {
+        let response = Box::pin(self.send_to(to, head, body)).await?;
+        let Some(secret) = secret else { return Ok(response) };
+        Box::pin(secret.remove_from(response, to.site, &method)).await.map_err(|reason| {
             self.logins.report(to.site, reason);
             to.malformed(reason.to_owned())
         })
     }
 }
 
-/// Why an origin refuses the site's credentials, as far as its answer shows that.
-fn explain(
+/// Why an origin refuses the site's credentials, as far as its response shows that.
+fn explain_refusal(
     login: &Login,
     site: &Site,
     (status, headers): (StatusCode, &HeaderMap),
@@ -297,7 +298,7 @@ mod tests {
                 headers.insert(BUCKET_REGION, HeaderValue::from_static(region));
             }
             let status = StatusCode::from_u16(status).unwrap();
-            let found = explain(&Login::Signed(key.clone()), &site, (status, &headers));
+            let found = explain_refusal(&Login::Signed(key.clone()), &site, (status, &headers));
             let found = found.unwrap_or_default();
             assert!(
                 found.contains(part) && found.is_empty() == part.is_empty(),

@@ -83,7 +83,7 @@ mod tests {
             ("ns=two.test", None),
             ("ns=three.test", None),
         ] {
-            let found = secret.find(&site.clone().at(&format!("/v2/?{query}")));
+            let found = secret.find(&site.clone().for_target(&format!("/v2/?{query}")));
             let expected = expected.map(|pair| format!("Basic {}", BASE64.encode(pair.as_bytes())));
             assert_eq!(found.map(|it| it.to_str().unwrap().to_owned()), expected, "{query}");
         }

@@ -25,11 +25,11 @@ use crate::tasks;
 
 /// Time for which a file is not read again, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
-/// The ending of a file beside a secret's, which lists the only hosts that may get the secret.
-const HOSTS: &str = ".hosts";
+/// The suffix of a file next to a secret that lists the only hosts allowed to receive it.
+const HOSTS_SUFFIX: &str = ".hosts";
 /// Longest such file, in bytes.
 const HOSTS_BYTES_MAX: u64 = 64 * 1024;
-/// Most secrets in one of two generations.
+/// Maximum number of cached secrets per generation.
 const SECRETS_MAX: usize = 1_024;
 
 /// How requests of a site are authorised.
@@ -52,7 +52,7 @@ impl Login {
 
 /// What the file of a secret contains.
 #[derive(Clone)]
-enum Content {
+enum SecretContent {
     One(Login),
     /// A login for each registry.
     ByRegistry(Arc<PullSecret>),
@@ -91,15 +91,15 @@ impl Recipient {
 }
 
 /// A secret, and the only servers that may get it, if its owner has limited them.
-type Kept = (Content, Recipients);
+type LoadedSecret = (SecretContent, Recipients);
 type Recipients = Option<Arc<[Recipient]>>;
-type Known = Generations<(Scheme, String), (u64, Result<Kept, String>), SECRETS_MAX>;
+type SecretCache = Generations<(Scheme, String), (u64, Result<LoadedSecret, String>), SECRETS_MAX>;
 
 /// The secrets in the node's directory.
 #[derive(Default)]
 pub(super) struct SecretFolder {
     pub(super) folder: Option<PathBuf>,
-    known: Mutex<Known>,
+    known: Mutex<SecretCache>,
 }
 
 impl SecretFolder {
@@ -107,26 +107,26 @@ impl SecretFolder {
         Self { folder, ..Self::default() }
     }
 
-    /// What a site's secret says at the moment.
+    /// Returns the login from the current content of a site's secret.
     ///
-    /// # Errors
-    /// When the site cannot use it: the secret, what is wrong, and the remedy.
+    /// # Errors When the site cannot use it; the message names the secret, the problem and the
+    /// remedy.
     pub(super) async fn login(&self, site: &Site) -> Result<Login, String> {
         let Credentials { scheme, secret, .. } = &site.credentials;
         if secret.is_empty() {
             return Ok(Login::Registry(None));
         }
-        let (content, recipients) = self.kept(*scheme, secret).await?;
+        let (content, recipients) = self.load_cached(*scheme, secret).await?;
         site.origins().try_for_each(|origin| check_listed(&recipients, secret, origin))?;
         match content {
-            Content::One(_) if site.credentials.is_for_wildcard && recipients.is_none() => {
+            SecretContent::One(_) if site.credentials.is_for_wildcard && recipients.is_none() => {
                 Err(format!(
                     "secret {secret:?} is for a wildcard, so clients could send it to any matching \
-                     host; list its hosts in the file {secret}{HOSTS}, or use a .dockerconfigjson"
+                     host; list its hosts in the file {secret}{HOSTS_SUFFIX}, or use a .dockerconfigjson"
                 ))
             }
-            Content::One(login) => Ok(login),
-            Content::ByRegistry(entries) => match (entries.find(site), scheme) {
+            SecretContent::One(login) => Ok(login),
+            SecretContent::ByRegistry(entries) => match (entries.find(site), scheme) {
                 (Some(user), Scheme::Registry) => Ok(Login::Registry(Some(user))),
                 (Some(user), _) => Ok(Login::Fixed(user)),
                 (None, _) => Err(format!(
@@ -150,10 +150,10 @@ impl SecretFolder {
         if secret.is_empty() {
             return Ok(());
         }
-        check_listed(&self.kept(*scheme, secret).await?.1, secret, server)
+        check_listed(&self.load_cached(*scheme, secret).await?.1, secret, server)
     }
 
-    async fn kept(&self, scheme: Scheme, secret: &str) -> Result<Kept, String> {
+    async fn load_cached(&self, scheme: Scheme, secret: &str) -> Result<LoadedSecret, String> {
         let key = (scheme, secret.to_owned());
         let now_ms = clock::unix_ms();
         if let Some((read_ms, kept)) = self.known.lock().get(&key)
@@ -198,16 +198,16 @@ fn check_listed(recipients: &Recipients, secret: &str, server: &OriginUrl) -> Re
     }
     Err(format!(
         "secret {secret:?} is not for {server}; if that is right, add it to the file \
-         {secret}{HOSTS} in node.secrets_dir"
+         {secret}{HOSTS_SUFFIX} in node.secrets_dir"
     ))
 }
 
-fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
+fn read(path: &Path, scheme: Scheme) -> Result<LoadedSecret, String> {
     let file = SecretFile::read(path).map_err(|error| error.reason())?;
     let is_json = file.bytes().trim_ascii().starts_with(b"{");
     let content = match is_json && matches!(scheme, Scheme::Basic | Scheme::Registry) {
-        true => Content::ByRegistry(Arc::new(PullSecret::parse(file.bytes())?)),
-        false => Content::One(parse_login(&file, scheme)?),
+        true => SecretContent::ByRegistry(Arc::new(PullSecret::parse(file.bytes())?)),
+        false => SecretContent::One(parse_login(&file, scheme)?),
     };
     Ok((content, read_recipients(path)?))
 }
@@ -215,7 +215,7 @@ fn read(path: &Path, scheme: Scheme) -> Result<Kept, String> {
 /// Reads the file `NAME.hosts` beside a secret, if there is one.
 fn read_recipients(path: &Path) -> Result<Recipients, String> {
     let mut name = path.as_os_str().to_owned();
-    name.push(HOSTS);
+    name.push(HOSTS_SUFFIX);
     let list = match input::read_text(Path::new(&name), HOSTS_BYTES_MAX) {
         Ok(list) => list,
         // A broken link must not lift the limit.
@@ -224,13 +224,13 @@ fn read_recipients(path: &Path) -> Result<Recipients, String> {
         {
             return Ok(None);
         }
-        Err(error) => return Err(format!("its file {HOSTS}: {error}")),
+        Err(error) => return Err(format!("its file {HOSTS_SUFFIX}: {error}")),
     };
     // Entries are not quoted: a secret may have been written into the wrong file.
     let recipients = list.split_whitespace().zip(1_usize..).map(|(entry, number)| {
         Recipient::read(entry).ok_or_else(|| {
             format!(
-                "entry {number} of its file {HOSTS} is invalid: write \"example.com\", \
+                "entry {number} of its file {HOSTS_SUFFIX} is invalid: write \"example.com\", \
                  \"*.example.com\", \"example.com:5000\" or \"https://example.com\""
             )
         })
@@ -240,7 +240,7 @@ fn read_recipients(path: &Path) -> Result<Recipients, String> {
 
 /// Parses a secret; errors say what is wrong, and never quote it.
 fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
-    let word = || file.word().map_err(|error| error.reason());
+    let word = || file.single_word().map_err(|error| error.reason());
     let value = |text: String| {
         let value = HeaderValue::from_str(&text);
         let mut value = value.map_err(|_| "it is not text".to_owned())?;
@@ -278,7 +278,7 @@ mod tests {
     use crate::policy::site::Sites;
 
     #[test]
-    fn secrets_are_read_with_care_and_never_quoted() {
+    fn secrets_are_validated_and_never_quoted_in_errors() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("hub");
         let read = |scheme, text: &str| {

@@ -20,10 +20,10 @@ use crate::generations::Generations;
 use crate::origin::body::SendBody;
 use crate::origin::{Destination, OriginClient};
 use crate::policy::resume::is_transient;
-use crate::policy::target::normal_path;
+use crate::policy::target::normalize_path;
 
-/// Longest answer of a token server, in bytes.
-const ANSWER_BYTES_MAX: usize = 256 * 1024;
+/// Longest response body of a token server, in bytes.
+const RESPONSE_BYTES_MAX: usize = 256 * 1024;
 /// Longest wait for a token.
 const TOKEN_WAIT: Duration = Duration::from_secs(10);
 /// Lifetime of a token whose server states none, in seconds.
@@ -32,19 +32,19 @@ const LIFETIME_S: u64 = 60;
 const LIFETIME_S_MAX: u64 = 3_600;
 /// Time for which a refusal is remembered, in milliseconds.
 const REFUSED_MS: u64 = 5_000;
-/// Most tokens in one of two generations.
+/// Maximum number of tokens per generation.
 const TOKENS_MAX: usize = 4_096;
 
 /// What comes after a repository's name in the paths of registries.
 const MARKERS: [&str; 4] = ["blobs", "manifests", "referrers", "tags"];
 
 /// Site, origin and repository.
-type Place = (String, String, String);
-type Entry = Arc<tokio::sync::Mutex<Option<RegistryToken>>>;
+type TokenKey = (String, String, String);
+type TokenSlot = Arc<tokio::sync::Mutex<Option<RegistryToken>>>;
 
 /// The tokens of all sites.
 #[derive(Default)]
-pub(super) struct RegistryTokens(Mutex<Generations<Place, Entry, TOKENS_MAX>>);
+pub(super) struct RegistryTokens(Mutex<Generations<TokenKey, TokenSlot, TOKENS_MAX>>);
 
 struct RegistryToken {
     challenge: Challenge,
@@ -52,7 +52,7 @@ struct RegistryToken {
     user: Option<HeaderValue>,
     /// `None` after a refusal.
     value: Option<HeaderValue>,
-    /// The token server has failed, and so has refused nothing.
+    /// The token server failed, which is not a refusal.
     is_unavailable: bool,
     renew_ms: u64,
     expires_ms: u64,
@@ -77,12 +77,17 @@ impl From<String> for TokenError {
 }
 
 /// The challenge of a response with 401, and the `Authorization` that it refused.
-pub(super) type Refused = (Challenge, Option<HeaderValue>);
+pub(super) type RejectedAuthorization = (Challenge, Option<HeaderValue>);
 
 impl RegistryToken {
-    /// Whether it can be used, or another request would not get one either.
-    fn holds(&self, user: Option<&HeaderValue>, refused: Option<&Refused>) -> bool {
-        let is_other = |(challenge, sent): &Refused| {
+    /// Whether this entry still applies: its token is usable, or a new request would be refused
+    /// too.
+    fn is_current(
+        &self,
+        user: Option<&HeaderValue>,
+        refused: Option<&RejectedAuthorization>,
+    ) -> bool {
+        let is_other = |(challenge, sent): &RejectedAuthorization| {
             self.challenge == *challenge && (self.value.is_none() || self.value != *sent)
         };
         clock::unix_ms() < self.renew_ms
@@ -92,21 +97,21 @@ impl RegistryToken {
 }
 
 impl RegistryTokens {
-    fn entry(&self, to: Destination<'_>, target: &str, is_new: bool) -> Option<Entry> {
+    fn entry(&self, to: Destination<'_>, target: &str, is_new: bool) -> Option<TokenSlot> {
         let repository = repository(target);
-        let place = (to.site.name().to_owned(), to.origin.to_string(), repository);
+        let key = (to.site.name().to_owned(), to.origin.to_string(), repository);
         let mut entries = self.0.lock();
-        if is_new && entries.get(&place).is_none() {
-            entries.insert(place.clone(), Entry::default());
+        if is_new && entries.get(&key).is_none() {
+            entries.insert(key.clone(), TokenSlot::default());
         }
-        entries.get(&place).cloned()
+        entries.get(&key).cloned()
     }
 }
 
 /// The repository in a target of a registry; empty if there is none, or its name is invalid. An
 /// invalid name could add actions or other repositories to a scope.
 fn repository(target: &str) -> String {
-    let path = normal_path(target);
+    let path = normalize_path(target);
     let rest = path.strip_prefix("/v2/").unwrap_or_default();
     let ends = MARKERS.iter().filter_map(|marker| rest.rfind(&format!("/{marker}/")));
     let name = ends.max().map_or("", |end| &rest[..end]);
@@ -124,16 +129,17 @@ impl OriginClient {
         to: Destination<'_>,
         target: &str,
         user: Option<&HeaderValue>,
-        refused: Option<Refused>,
+        refused: Option<RejectedAuthorization>,
     ) -> Option<HeaderValue> {
         let entry = self.logins.tokens.entry(to, target, refused.is_some())?;
         let mut held = entry.lock().await;
-        if let Some(token) = held.as_ref().filter(|token| token.holds(user, refused.as_ref())) {
+        if let Some(token) = held.as_ref().filter(|token| token.is_current(user, refused.as_ref()))
+        {
             return token.value.clone();
         }
         let known = held.as_ref().map(|token| token.challenge.clone());
         let challenge = refused.as_ref().map(|(challenge, _)| challenge.clone()).or(known)?;
-        let answered = match &challenge {
+        let result = match &challenge {
             Challenge::Basic => user
                 .map(|user| (user.clone(), LIFETIME_S_MAX))
                 .ok_or("the registry wants a user and a password; name a secret".to_owned().into()),
@@ -147,8 +153,8 @@ impl OriginClient {
             }
         };
         let now_ms = clock::unix_ms();
-        let is_unavailable = answered.as_ref().is_err_and(|error| error.is_temporary);
-        let (value, renew_ms, expires_ms) = match answered {
+        let is_unavailable = result.as_ref().is_err_and(|error| error.is_temporary);
+        let (value, renew_ms, expires_ms) = match result {
             Ok((value, lifetime_s)) => {
                 let lifetime_ms = lifetime_s.min(LIFETIME_S_MAX) * 1_000;
                 (Some(value), now_ms + lifetime_ms / 4 * 3, now_ms + lifetime_ms)
@@ -197,8 +203,8 @@ impl OriginClient {
             .body(())
             .map_err(|error| error.to_string())?;
         head.headers_mut().extend(user.map(|user| (AUTHORIZATION, user.clone())));
-        let there = Destination { origin: &server, ..to };
-        let answered = self.send_to(there, head, SendBody::new(None)).await;
+        let token_server = Destination { origin: &server, ..to };
+        let answered = self.send_to(token_server, head, SendBody::new(None)).await;
         let answered = answered.map_err(TokenError::temporary)?;
         let status = answered.parts.status;
         if is_transient(status) {
@@ -220,20 +226,20 @@ impl OriginClient {
             )
             .into());
         }
-        let body = answered.read(ANSWER_BYTES_MAX).await;
+        let body = answered.read(RESPONSE_BYTES_MAX).await;
         let token = body.and_then(|body| read_token(&body));
         token.ok_or_else(|| format!("the token server {server} sent no token").into())
     }
 }
 
-/// The token in a server's answer, and its lifetime in seconds.
+/// Parses a token server's response: the token, and its lifetime in seconds.
 fn read_token(body: &[u8]) -> Option<(HeaderValue, u64)> {
-    let answer: Value = serde_json::from_slice(body).ok()?;
-    let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
+    let document: Value = serde_json::from_slice(body).ok()?;
+    let text = |name: &str| document[name].as_str().filter(|text| !text.is_empty());
     let token = text("token").or(text("access_token"))?;
     let mut value = HeaderValue::from_str(&format!("Bearer {token}")).ok()?;
     value.set_sensitive(true);
-    let lifetime_s = answer["expires_in"].as_u64().filter(|seconds| *seconds > 0);
+    let lifetime_s = document["expires_in"].as_u64().filter(|seconds| *seconds > 0);
     Some((value, lifetime_s.unwrap_or(LIFETIME_S)))
 }
 

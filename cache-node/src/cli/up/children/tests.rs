@@ -1,13 +1,13 @@
-//! How the end of a child process is told.
+//! Tests starting and stopping child processes, and the reports of their exits.
 
 use std::os::unix::process::ExitStatusExt;
 
 use super::*;
 use crate::clock;
 
-fn children() -> (tempfile::TempDir, Children) {
+fn children() -> (tempfile::TempDir, ChildProcesses) {
     let folder = tempfile::tempdir().unwrap();
-    let children = Children::new(folder.path().to_owned());
+    let children = ChildProcesses::new(folder.path().to_owned());
     (folder, children)
 }
 
@@ -23,11 +23,11 @@ fn alive(pid: u32) -> bool {
 }
 
 #[tokio::test]
-async fn an_end_is_told_with_its_cause_and_the_others_go_on() {
+async fn exit_is_reported_with_status_and_others_keep_running() {
     let (_folder, mut children) = children();
-    children.start("node-0", Kind::Node, shell("echo last words; exit 3")).unwrap();
-    children.start("node-1", Kind::Node, shell("cat")).unwrap();
-    let end = children.next_end().await;
+    children.start("node-0", ChildKind::Node, shell("echo last words; exit 3")).unwrap();
+    children.start("node-1", ChildKind::Node, shell("cat")).unwrap();
+    let end = children.next_exit().await;
     assert_eq!((end.name.as_str(), end.status.code()), ("node-0", Some(3)));
     assert!(end.to_string().contains("exit status: 3"), "{end}");
     assert_eq!(children.log_tail("node-0"), "last words");
@@ -38,10 +38,10 @@ async fn an_end_is_told_with_its_cause_and_the_others_go_on() {
 }
 
 #[tokio::test]
-async fn a_signal_is_told_as_one() {
+async fn death_by_signal_is_reported() {
     let (_folder, mut children) = children();
-    children.start("node-0", Kind::Node, shell("kill -9 $$")).unwrap();
-    let end = children.next_end().await;
+    children.start("node-0", ChildKind::Node, shell("kill -9 $$")).unwrap();
+    let end = children.next_exit().await;
     assert_eq!(end.status.signal(), Some(9));
     assert!(end.to_string().contains("signal: 9"), "{end}");
 }
@@ -50,7 +50,8 @@ async fn a_signal_is_told_as_one() {
 async fn nodes_stop_before_super_nodes_before_the_origin() {
     let (folder, mut children) = children();
     let order = folder.path().join("order");
-    for (name, kind) in [("o", Kind::Origin), ("s", Kind::Super), ("n", Kind::Node)] {
+    for (name, kind) in [("o", ChildKind::Origin), ("s", ChildKind::Super), ("n", ChildKind::Node)]
+    {
         let note = format!("echo {name} >> {}", order.display());
         let script = format!("trap '{note}; exit 0' TERM; echo ready; while :; do read x; done");
         children.start(name, kind, shell(&script)).unwrap();
@@ -63,29 +64,30 @@ async fn nodes_stop_before_super_nodes_before_the_origin() {
 }
 
 #[tokio::test]
-async fn a_child_hears_the_end_of_its_parent() {
+async fn child_exits_when_its_stdin_closes() {
     let (_folder, mut children) = children();
-    children.start("node-0", Kind::Node, shell("cat; echo parent gone")).unwrap();
+    children.start("node-0", ChildKind::Node, shell("cat; echo parent gone")).unwrap();
     children.processes[0]._stdin = None;
-    let end = children.next_end().await;
+    let end = children.next_exit().await;
     assert!(end.status.success());
     assert_eq!(children.log_tail("node-0"), "parent gone");
 }
 
 #[tokio::test]
-async fn waiting_can_be_broken_off() {
+async fn waiting_for_an_exit_is_cancel_safe() {
     let (_folder, mut children) = children();
-    children.start("node-0", Kind::Node, shell("read x; exit 0")).unwrap();
+    children.start("node-0", ChildKind::Node, shell("read x; exit 0")).unwrap();
     let started = clock::monotonic();
-    let waited = tokio::time::timeout(Duration::from_millis(50), children.next_end()).await;
+    let waited = tokio::time::timeout(Duration::from_millis(50), children.next_exit()).await;
     assert!(waited.is_err() && clock::since(started) >= Duration::from_millis(50));
     assert!(alive(children.pid("node-0").unwrap()));
     children.stop().await;
 }
 
 #[tokio::test]
-async fn a_program_that_is_not_there_is_named() {
+async fn spawn_failure_names_the_child() {
     let (_folder, mut children) = children();
-    let refused = children.start("node-0", Kind::Node, Command::new("/none")).unwrap_err().text();
+    let refused =
+        children.start("node-0", ChildKind::Node, Command::new("/none")).unwrap_err().text();
     assert!(refused.starts_with("node-0: cannot be started"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! The data directory of a local cluster, made and met again.
+//! Tests creating and reopening the data directory of a local cluster.
 
 use super::super::UpArgs;
 use super::*;
@@ -11,27 +11,27 @@ fn options(folder: &Path) -> UpArgs {
     UpArgs { data_dir: Some(folder.to_owned()), ..UpArgs::default() }
 }
 
-fn write(folder: &Path, options: &UpArgs) -> Plan {
+fn write(folder: &Path, options: &UpArgs) -> LocalClusterPlan {
     let record = inspect(folder).unwrap();
-    let plan = Plan::new(options, record.as_ref()).unwrap();
+    let plan = LocalClusterPlan::new(options, record.as_ref()).unwrap();
     let layout = match record {
-        Some(record) => Layout::open(folder, record).unwrap(),
-        None => Layout::create(folder, &plan).unwrap(),
+        Some(record) => ClusterLayout::open(folder, record).unwrap(),
+        None => ClusterLayout::create(folder, &plan).unwrap(),
     };
     layout.write(&plan).unwrap();
     plan
 }
 
 #[test]
-fn members_can_read_what_is_written_for_them() {
+fn generated_member_configurations_load() {
     let folder = tempfile::tempdir().unwrap();
-    let asked = UpArgs {
+    let args = UpArgs {
         store_budget: Some("1GiB".into()),
         unknown_host: Some(404),
         first_byte_timeout: Some(std::time::Duration::from_millis(1500)),
         ..options(folder.path())
     };
-    let plan = write(folder.path(), &asked);
+    let plan = write(folder.path(), &args);
     for member in plan.members() {
         let file = folder.path().join(&member.name).join("config.toml");
         let config = Config::load(Some(&file), Settings::default()).unwrap();
@@ -52,15 +52,15 @@ fn members_can_read_what_is_written_for_them() {
 }
 
 #[test]
-fn nodes_that_choose_find_one_another() {
+fn auto_nodes_are_configured_with_each_others_addresses() {
     let folder = tempfile::tempdir().unwrap();
-    let asked = UpArgs {
+    let args = UpArgs {
         auto: Some(4),
         super_nodes_wanted: Some("1".into()),
         replace_after: Some("20s".into()),
         ..options(folder.path())
     };
-    let plan = write(folder.path(), &asked);
+    let plan = write(folder.path(), &args);
     for member in plan.members() {
         let file = folder.path().join(&member.name).join("config.toml");
         let config = Config::load(Some(&file), Settings::default()).unwrap();
@@ -71,7 +71,7 @@ fn nodes_that_choose_find_one_another() {
         let selection = config.cluster.selection;
         assert_eq!((selection.voters, selection.replace_after_ms), (1, 20_000));
     }
-    assert_eq!(write(folder.path(), &options(folder.path())).nodes.len(), 4, "as it was");
+    assert_eq!(write(folder.path(), &options(folder.path())).nodes.len(), 4, "the count is kept");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn insecure_clusters_have_no_certificates() {
 }
 
 #[test]
-fn somebody_elses_folder_is_left_alone() {
+fn folder_with_other_files_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("thesis.tex"), "years of work").unwrap();
     let refused = inspect(folder.path()).unwrap_err();
@@ -109,18 +109,18 @@ fn somebody_elses_folder_is_left_alone() {
 }
 
 #[test]
-fn strange_records_are_refused() {
+fn invalid_records_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let newer = r#"{"format":2,"cluster_id":"a","base_port":1,"super_nodes":1,"nodes":1}"#;
-    for strange in ["", "{}", newer] {
-        fs::write(folder.path().join(RECORD_FILE), strange).unwrap();
+    for invalid in ["", "{}", newer] {
+        fs::write(folder.path().join(RECORD_FILE), invalid).unwrap();
         let refused = inspect(folder.path()).unwrap_err().text();
         assert!(refused.contains(RECORD_FILE) && refused.contains("--data-dir"), "{refused}");
     }
 }
 
 #[test]
-fn leftovers_of_a_broken_start_are_no_obstacle() {
+fn leftovers_of_an_interrupted_start_are_ignored() {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("lock"), "").unwrap();
     fs::write(folder.path().join("cluster.json.tmp"), "{").unwrap();
@@ -131,9 +131,9 @@ fn leftovers_of_a_broken_start_are_no_obstacle() {
 #[test]
 fn a_cluster_that_is_up_is_found_by_its_lock() {
     let folder = tempfile::tempdir().unwrap();
-    let plan = Plan::new(&options(folder.path()), None).unwrap();
-    let _up = Layout::create(folder.path(), &plan).unwrap();
+    let plan = LocalClusterPlan::new(&options(folder.path()), None).unwrap();
+    let _up = ClusterLayout::create(folder.path(), &plan).unwrap();
     let record = inspect(folder.path()).unwrap().unwrap();
-    let refused = Layout::open(folder.path(), record).unwrap_err().text();
+    let refused = ClusterLayout::open(folder.path(), record).unwrap_err().text();
     assert!(refused.contains("in use by another process"), "{refused}");
 }

@@ -2,7 +2,7 @@
 //! rate.
 //!
 //! A node's uploads wait in a queue, and a few are sent at a time. They share the connections of
-//! sender and receiver with all other transfers (`lines`), so that busy receivers delay a sender,
+//! sender and receiver with all other transfers (`links`), so that busy receivers delay a sender,
 //! as with TCP. The filling node receives the object in order at the rate of its own connection.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -10,14 +10,16 @@ use std::time::Duration;
 
 use shoal_proto::NodeId;
 
-use super::lines::{Flow, Lines};
+use super::links::{Flow, Links};
 use crate::availability::{gather_time, ranges};
 use crate::members::{Follower, others};
-use crate::swarm::{Action, Ending, Event, Facts, Swarm, TICK_MS, choose_mates};
+use crate::swarm::{
+    PeerInfo, RequestOutcome, Swarm, SwarmAction, SwarmEvent, TICK_MS, choose_mates,
+};
 
 /// The parameters of a simulation.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Setup {
+pub(super) struct SimulationSetup {
     pub(super) nodes: usize,
     pub(super) zones: usize,
     pub(super) chunks: u32,
@@ -40,7 +42,7 @@ pub(super) struct Setup {
 
 /// The result of a simulation.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct SimulationResult {
     /// Times of the nodes that completed, relative to the ideal time, sorted.
     pub(super) times: Vec<f64>,
     /// Bytes sent by the filling node, relative to the size of the object.
@@ -60,15 +62,15 @@ const STEPS_PER_CHUNK: u64 = 16;
 const STEPS_PER_LINE: u64 = 512 * STEPS_PER_CHUNK;
 
 #[derive(Clone, Debug)]
-enum What {
+enum SimulatorEvent {
     Fill(u32),
-    /// The hashes of so many chunks reach all nodes.
+    /// The hashes of this many chunks reach all nodes.
     Known(u32),
     /// A node reports its newest chunks to those that chose it.
-    Tells(usize),
+    SendReport(usize),
     /// That report arrives.
     Has(usize, Vec<(u32, u32)>),
-    Asked(usize, usize, u64, Vec<u32>),
+    Requested(usize, usize, u64, Vec<u32>),
     /// A step of the connections has passed.
     Step,
     Arrived(usize, usize, u64, u32),
@@ -76,14 +78,14 @@ enum What {
     Kill(usize),
 }
 
-struct Host {
+struct SimulatedHost {
     swarm: Swarm,
     has: Vec<bool>,
     /// The number of these chunks, and of those before the first missing one.
     here: usize,
     read: usize,
     /// Chunks that are not reported yet.
-    news: Vec<u32>,
+    unreported: Vec<u32>,
     queue: VecDeque<(usize, u64, u32)>,
     alive: bool,
     done_us: Option<u64>,
@@ -94,12 +96,12 @@ struct Host {
 }
 
 pub(super) struct Simulator {
-    setup: Setup,
-    hosts: Vec<Host>,
-    /// By their times, in microseconds.
-    events: BTreeMap<u64, Vec<What>>,
+    setup: SimulationSetup,
+    hosts: Vec<SimulatedHost>,
+    /// Pending events by time, in microseconds.
+    events: BTreeMap<u64, Vec<SimulatorEvent>>,
     now_us: u64,
-    lines: Lines,
+    links: Links,
     /// The nodes that still fetch the object.
     waiting: usize,
     sent: Vec<u64>,
@@ -108,14 +110,14 @@ pub(super) struct Simulator {
 }
 
 impl Simulator {
-    pub(super) fn new(setup: Setup) -> Self {
-        let Setup { nodes, chunks, chunk_bytes, .. } = setup;
-        let hosts = (0..nodes).map(|host| Host {
+    pub(super) fn new(setup: SimulationSetup) -> Self {
+        let SimulationSetup { nodes, chunks, chunk_bytes, .. } = setup;
+        let hosts = (0..nodes).map(|host| SimulatedHost {
             swarm: Swarm::new(0, NodeId(host as u64), (host % setup.zones) as u32, 7, chunk_bytes),
             has: vec![false; chunks as usize],
             here: 0,
             read: 0,
-            news: Vec::new(),
+            unreported: Vec::new(),
             queue: VecDeque::new(),
             alive: true,
             done_us: None,
@@ -126,7 +128,7 @@ impl Simulator {
             hosts: hosts.collect(),
             events: BTreeMap::new(),
             now_us: 0,
-            lines: Lines::new(nodes, chunk_bytes as f32 / STEPS_PER_CHUNK as f32),
+            links: Links::new(nodes, chunk_bytes as f32 / STEPS_PER_CHUNK as f32),
             waiting: nodes - 1,
             sent: vec![0; nodes],
             entered: vec![0; setup.zones],
@@ -134,30 +136,30 @@ impl Simulator {
             setup,
         };
         for host in 1..nodes {
-            sim.tell(host, Event::Met(Facts { id: NodeId(0), zone: 0, mate: false }));
+            sim.deliver(host, SwarmEvent::Met(PeerInfo { id: NodeId(0), zone: 0, mate: false }));
             let follower =
                 |host| Follower { id: NodeId(host as u64), zone: (host % setup.zones) as u32 };
-            let told = others(follower(host), (1..nodes).map(follower));
-            for id in &told.nodes {
+            let report = others(follower(host), (1..nodes).map(follower));
+            for id in &report.nodes {
                 let zone = sim.zone(id.0 as usize) as u32;
-                sim.tell(host, Event::Pulls { id: *id, zone });
+                sim.deliver(host, SwarmEvent::Pulls { id: *id, zone });
             }
-            sim.hosts[host].swarm.take_place(told.place);
-            let members = told.nodes.into_iter();
+            sim.hosts[host].swarm.set_position(report.place);
+            let members = report.nodes.into_iter();
             for id in choose_mates(NodeId(host as u64), members, setup.mates_max) {
                 let zone = sim.zone(id.0 as usize) as u32;
-                sim.tell(host, Event::Met(Facts { id, zone, mate: true }));
+                sim.deliver(host, SwarmEvent::Met(PeerInfo { id, zone, mate: true }));
                 sim.hosts[id.0 as usize].chosen_by.push(host);
             }
-            sim.at((TICK_MS + host as u64 % TICK_MS) * 1_000, What::Tick(host));
+            sim.schedule((TICK_MS + host as u64 % TICK_MS) * 1_000, SimulatorEvent::Tick(host));
         }
         for chunk in 0..chunks {
             let at = if setup.filled { 0 } else { sim.chunk_us() * (u64::from(chunk) + 1) };
-            sim.at(at, What::Fill(chunk));
+            sim.schedule(at, SimulatorEvent::Fill(chunk));
         }
-        sim.at(sim.step_us(), What::Step);
+        sim.schedule(sim.step_us(), SimulatorEvent::Step);
         for victim in 1..=setup.killed {
-            sim.at(sim.ideal_us() / 2, What::Kill(victim));
+            sim.schedule(sim.ideal_us() / 2, SimulatorEvent::Kill(victim));
         }
         sim
     }
@@ -182,18 +184,18 @@ impl Simulator {
         self.chunk_us() * u64::from(self.setup.chunks)
     }
 
-    fn at(&mut self, at_us: u64, what: What) {
-        self.events.entry(at_us).or_default().push(what);
+    fn schedule(&mut self, at_us: u64, event: SimulatorEvent) {
+        self.events.entry(at_us).or_default().push(event);
     }
 
-    pub(super) fn run(mut self) -> Outcome {
+    pub(super) fn run(mut self) -> SimulationResult {
         let end_us = self.ideal_us() * TIMES_IDEAL_MAX;
         while let Some((at_us, events)) = self.events.pop_first() {
             self.now_us = at_us;
             if at_us > end_us || self.waiting == 0 {
                 break;
             }
-            events.into_iter().for_each(|what| self.happens(what));
+            events.into_iter().for_each(|what| self.handle(what));
         }
         let ideal = self.ideal_us() as f64;
         let mut times: Vec<f64> =
@@ -201,7 +203,7 @@ impl Simulator {
         times.sort_by(f64::total_cmp);
         let chunks = f64::from(self.setup.chunks);
         let entered = self.entered.iter().skip(1).max().copied().unwrap_or_default();
-        Outcome {
+        SimulationResult {
             times,
             filler_sent: self.sent[0] as f64 / chunks,
             zone_entered: entered as f64 / chunks,
@@ -209,90 +211,101 @@ impl Simulator {
         }
     }
 
-    fn happens(&mut self, what: What) {
-        match what {
-            What::Fill(chunk) => {
+    fn handle(&mut self, event: SimulatorEvent) {
+        match event {
+            SimulatorEvent::Fill(chunk) => {
                 self.hosts[0].has[chunk as usize] = true;
-                self.at(self.now_us + self.setup.latency_us, What::Known(chunk + 1));
+                self.schedule(
+                    self.now_us + self.setup.latency_us,
+                    SimulatorEvent::Known(chunk + 1),
+                );
             }
-            What::Known(count) => {
+            SimulatorEvent::Known(count) => {
                 for host in 1..self.hosts.len() {
                     self.hosts[host].swarm.peer_has(NodeId(0), count - 1, 1);
-                    self.tell(host, Event::Known { count, all: count == self.setup.chunks });
+                    self.deliver(
+                        host,
+                        SwarmEvent::Known { count, all: count == self.setup.chunks },
+                    );
                 }
             }
-            What::Tells(host) => {
-                let news = ranges(std::mem::take(&mut self.hosts[host].news));
+            SimulatorEvent::SendReport(host) => {
+                let news = ranges(std::mem::take(&mut self.hosts[host].unreported));
                 let news = news.into_iter().map(|run| (run.first, run.count)).collect();
-                self.at(self.now_us + self.setup.latency_us, What::Has(host, news));
+                self.schedule(self.now_us + self.setup.latency_us, SimulatorEvent::Has(host, news));
             }
-            What::Has(host, news) => {
+            SimulatorEvent::Has(host, news) => {
                 let peer = NodeId(host as u64);
                 let Some((&(first, count), others)) = news.split_last() else { return };
                 for mate in self.hosts[host].chosen_by.clone() {
                     for (first, count) in others {
                         self.hosts[mate].swarm.peer_has(peer, *first, *count);
                     }
-                    self.tell(mate, Event::Has { peer, first, count });
+                    self.deliver(mate, SwarmEvent::Has { peer, first, count });
                 }
             }
-            What::Asked(host, from, request, chunks) if self.hosts[host].alive => {
+            SimulatorEvent::Requested(host, from, request, chunks) if self.hosts[host].alive => {
                 let queue = &mut self.hosts[host].queue;
                 queue.extend(chunks.into_iter().map(|chunk| (from, request, chunk)));
                 self.upload(host);
             }
-            What::Asked(_, from, request, _) => {
-                self.end(from, request, Ending::Failed);
+            SimulatorEvent::Requested(_, from, request, _) => {
+                self.end(from, request, RequestOutcome::Failed);
             }
-            What::Step => self.step(),
-            What::Arrived(host, from, request, chunk) => self.arrived(host, from, request, chunk),
-            What::Tick(host) => {
-                let Host { has, read, .. } = &mut self.hosts[host];
+            SimulatorEvent::Step => self.step(),
+            SimulatorEvent::Arrived(host, from, request, chunk) => {
+                self.arrived(host, from, request, chunk)
+            }
+            SimulatorEvent::Tick(host) => {
+                let SimulatedHost { has, read, .. } = &mut self.hosts[host];
                 *read += has[*read..].iter().take_while(|has| **has).count();
                 let chunk = *read as u32;
-                self.tell(host, Event::Reads { chunk });
-                self.tell(host, Event::Tick);
+                self.deliver(host, SwarmEvent::Reads { chunk });
+                self.deliver(host, SwarmEvent::Tick);
                 if self.hosts[host].alive && self.hosts[host].done_us.is_none() {
-                    self.at(self.now_us + TICK_MS * 1_000, What::Tick(host));
+                    self.schedule(self.now_us + TICK_MS * 1_000, SimulatorEvent::Tick(host));
                 }
             }
-            What::Kill(victim) => {
+            SimulatorEvent::Kill(victim) => {
                 self.hosts[victim].alive = false;
                 self.waiting -= usize::from(self.hosts[victim].done_us.is_none());
                 self.hosts[victim].queue.clear();
-                self.lines.cut(victim);
+                self.links.cut(victim);
                 (0..self.hosts.len()).for_each(|host| self.upload(host));
                 for host in 1..self.hosts.len() {
-                    self.tell(host, Event::Lost(NodeId(victim as u64)));
+                    self.deliver(host, SwarmEvent::Lost(NodeId(victim as u64)));
                 }
             }
         }
     }
 
-    fn end(&mut self, host: usize, request: u64, ending: Ending) {
-        self.tell(host, Event::Ended { request, ending });
+    fn end(&mut self, host: usize, request: u64, ending: RequestOutcome) {
+        self.deliver(host, SwarmEvent::Ended { request, ending });
     }
 
     /// Sends waiting chunks, as many as the slots allow.
     fn upload(&mut self, host: usize) {
-        while self.lines.uploads(host).len() < self.setup.slots
+        while self.links.uploads(host).len() < self.setup.slots
             && let Some((to, request, chunk)) = self.next_upload(host)
         {
             let wanted = self.hosts[to].expected.contains(&(request, chunk));
             if !self.hosts[host].alive || !wanted {
                 continue;
             }
-            assert!(self.hosts[host].has[chunk as usize], "{host} was asked for what it has not");
+            assert!(
+                self.hosts[host].has[chunk as usize],
+                "{host} was asked for a chunk that it does not have"
+            );
             self.sent[host] += 1;
             let bytes = self.setup.chunk_bytes as f32;
-            self.lines.add(Flow { from: host, to, request, chunk, bytes });
+            self.links.add(Flow { from: host, to, request, chunk, bytes });
         }
     }
 
     /// Selects the oldest waiting chunk whose receiver gets no other chunk from this host at the
     /// moment.
     fn next_upload(&mut self, host: usize) -> Option<(usize, u64, u32)> {
-        let uploads = self.lines.uploads(host);
+        let uploads = self.links.uploads(host);
         let free = |(to, ..): &(usize, u64, u32)| uploads.iter().all(|flow| flow.to != *to);
         let at = self.hosts[host].queue.iter().position(free)?;
         self.hosts[host].queue.remove(at)
@@ -307,11 +320,14 @@ impl Simulator {
                 100 * here / (self.hosts.len() - 1) / self.setup.chunks as usize
             );
         }
-        for Flow { from, to, request, chunk, .. } in self.lines.step() {
-            self.at(self.now_us + self.setup.latency_us, What::Arrived(to, from, request, chunk));
+        for Flow { from, to, request, chunk, .. } in self.links.step() {
+            self.schedule(
+                self.now_us + self.setup.latency_us,
+                SimulatorEvent::Arrived(to, from, request, chunk),
+            );
             self.upload(from);
         }
-        self.at(self.now_us + self.step_us(), What::Step);
+        self.schedule(self.now_us + self.step_us(), SimulatorEvent::Step);
     }
 
     fn arrived(&mut self, host: usize, from: usize, request: u64, chunk: u32) {
@@ -326,39 +342,39 @@ impl Simulator {
         receiver.expected.retain(|expected| *expected != (request, chunk));
         if !std::mem::replace(&mut receiver.has[chunk as usize], true) {
             receiver.here += 1;
-            receiver.news.push(chunk);
-            if let [_] = receiver.news[..] {
+            receiver.unreported.push(chunk);
+            if let [_] = receiver.unreported[..] {
                 let pause = gather_time(Duration::from_micros(self.now_us), receiver.here);
                 // Timers of the runtime end on whole milliseconds.
                 let at_us = (self.now_us + pause.as_micros() as u64).next_multiple_of(1_000);
-                self.at(at_us, What::Tells(host));
+                self.schedule(at_us, SimulatorEvent::SendReport(host));
             }
         }
-        self.tell(host, Event::Good { request, chunk });
+        self.deliver(host, SwarmEvent::Good { request, chunk });
         if !self.hosts[host].expected.iter().any(|(number, _)| *number == request) {
-            self.end(host, request, Ending::Served);
+            self.end(host, request, RequestOutcome::Served);
         }
     }
 
-    fn tell(&mut self, host: usize, event: Event) {
+    fn deliver(&mut self, host: usize, event: SwarmEvent) {
         if host == 0 || !self.hosts[host].alive {
             return;
         }
         for action in self.hosts[host].swarm.on(self.now_us / 1_000, event) {
             match action {
-                Action::Request { request, peer, chunks, .. } => {
+                SwarmAction::Request { request, peer, chunks, .. } => {
                     self.hosts[host].expected.extend(chunks.iter().map(|chunk| (request, *chunk)));
-                    let asked = What::Asked(peer.0 as usize, host, request, chunks);
-                    self.at(self.now_us + self.setup.latency_us, asked);
+                    let asked = SimulatorEvent::Requested(peer.0 as usize, host, request, chunks);
+                    self.schedule(self.now_us + self.setup.latency_us, asked);
                 }
-                Action::Cancel { request } => {
+                SwarmAction::Cancel { request } => {
                     self.hosts[host].expected.retain(|(number, _)| *number != request);
                 }
-                Action::Done => {
+                SwarmAction::Done => {
                     self.hosts[host].done_us = Some(self.now_us);
                     self.waiting -= 1;
                 }
-                Action::Stuck => {
+                SwarmAction::Stuck => {
                     (self.stuck, self.waiting) = (self.stuck + 1, self.waiting - 1);
                     self.hosts[host].alive = false;
                 }

@@ -6,9 +6,9 @@ mod server;
 use std::path::Path;
 use std::process::Command;
 
-use super::{Bench, DEADLINE};
-use crate::common::{Client, Setup, run, shoal, turn, until};
-use crate::guide::fenced;
+use super::{DEADLINE, LoginFixture};
+use crate::common::{Client, ClusterSetup, run, shoal, turn, until};
+use crate::guide::read_fenced_blocks;
 use clouds::{CONTENT, Clouds, REGION, SECRET_MARK};
 
 const HOUR_S: u64 = 3_600;
@@ -24,10 +24,14 @@ const CLOUD_SITES: [(&str, &str, &str, &str); 6] = [
 const ENDPOINTS: [&str; 5] = ["sts", "agent", "ecr-api", "metadata", "entra"];
 
 /// Starts a cluster whose nodes may send the listed identities to their origins in [`CLOUD_SITES`].
-fn start_cluster(identities: &[&str], uses_web_identity: bool, lifetime_s: u64) -> (Bench, Clouds) {
+fn start_cluster(
+    identities: &[&str],
+    uses_web_identity: bool,
+    lifetime_s: u64,
+) -> (LoginFixture, Clouds) {
     let folder = tempfile::tempdir().unwrap();
     let clouds = Clouds::start(folder.path(), lifetime_s);
-    let mut setup = Setup::new(&folder.path().join("cluster"), clouds.url("unlisted"))
+    let mut setup = ClusterSetup::new(&folder.path().join("cluster"), clouds.url("unlisted"))
         .members(1, 1)
         .variable("SHOAL_LOG_LEVEL", "info,shoal_edge=trace,reqsign_aws_core=trace");
     for (name, value) in clouds.pod_variables(uses_web_identity) {
@@ -39,10 +43,15 @@ fn start_cluster(identities: &[&str], uses_web_identity: bool, lifetime_s: u64) 
         setup =
             setup.variable(&format!("SHOAL_{}_HOSTS", identity.to_uppercase()), &hosts.join(","));
     }
-    (Bench { cluster: setup.start(), secrets: folder.path().to_owned(), folder }, clouds)
+    (LoginFixture { cluster: setup.start(), secrets: folder.path().to_owned(), folder }, clouds)
 }
 
-fn set_identity_site(bench: &Bench, name: &str, origin: &str, (identity, scheme): (&str, &str)) {
+fn set_identity_site(
+    bench: &LoginFixture,
+    name: &str,
+    origin: &str,
+    (identity, scheme): (&str, &str),
+) {
     let keys = format!(
         "credentials.identity={identity} credentials.scheme={scheme} credentials.region={REGION} \
          credentials.everyone_may_read=true credentials.token_hosts=[\"127.0.0.1\"]"
@@ -51,7 +60,7 @@ fn set_identity_site(bench: &Bench, name: &str, origin: &str, (identity, scheme)
 }
 
 /// Reads four objects of every site at once.
-fn read_from_all_sites(bench: &Bench, round: &str) {
+fn read_from_all_sites(bench: &LoginFixture, round: &str) {
     std::thread::scope(|scope| {
         for (site, _, _, folder) in CLOUD_SITES {
             for number in 0..4 {
@@ -98,7 +107,7 @@ fn each_identity_opens_its_store_and_registry_and_is_renewed_after_a_refusal() {
     ] {
         assert_eq!(bench.status(site, target), status, "{target}");
     }
-    bench.has_nowhere(&[SECRET_MARK]);
+    bench.assert_no_leak(&[SECRET_MARK]);
 }
 
 #[test]
@@ -153,7 +162,7 @@ fn pod_identity_is_renewed_before_it_expires_and_a_failing_agent_is_reported() {
     assert!(clouds.statuses("agent").len() <= 4, "failures are retried without a pause");
     assert!(clouds.statuses("sts").is_empty());
     assert!(bench.log().contains("answers 503 Service Unavailable (Refused)"), "{}", bench.log());
-    bench.has_nowhere(&[SECRET_MARK]);
+    bench.assert_no_leak(&[SECRET_MARK]);
 }
 
 #[test]
@@ -188,7 +197,7 @@ fn the_recipe_for_a_private_bucket_works_as_written() {
     const S3_HOST: &str = "s3.eu-west-1.amazonaws.com";
     let _turn = turn();
     let (bench, clouds) = start_cluster(&["aws"], true, HOUR_S);
-    let mut blocks = fenced(Path::new("../docs/upstreams.md"));
+    let mut blocks = read_fenced_blocks(Path::new("../docs/upstreams.md"));
     blocks.retain(|block| block.text.contains("my-bucket"));
     let (cluster, site) = blocks[0].text.split_once("sites:\n  private-bucket:\n").unwrap();
     assert!(cluster.contains(&format!("identity.aws_hosts: {S3_HOST}\n")), "{cluster}");

@@ -1,8 +1,8 @@
 //! A node as the home of keys while no super-node answers. It looks up holders in its own store and
-//! in what other nodes have announced to it. It also answers if it reaches the tier itself: the
-//! caller knows why it asks.
+//! in what other nodes have announced to it. It also answers while it reaches the tier itself,
+//! because the caller may not.
 //!
-//! Must not know HTTP or origins: the caller validates every object that is named here.
+//! Must not know HTTP or origins: the caller validates every object that is returned here.
 
 use std::time::Instant;
 
@@ -11,21 +11,23 @@ use shoal_proto::limits::{ANNOUNCE_CHANGES_MAX, FILL_LEASE_MS};
 use shoal_proto::wire::{WireError, id_from, v1};
 use shoal_proto::{LeaseId, NodeId, ObjectId, ObjectKey, RpcError};
 
-use super::table::{Held, Table};
+use super::table::{Acquisition, HolderTable};
 use crate::directory::Directory;
-use crate::directory::homes::Avoided;
-use crate::home::{self, Ask, Claim, Found, Holding, Home, LeaseTable, LiveHolder, Probes};
+use crate::directory::homes::RecentFailures;
+use crate::home::{
+    self, HolderLookup, Holding, Home, KeyQuery, LeaseClaim, LeaseTable, LiveHolder, Probes,
+};
 use crate::membership::Member;
 use crate::{as_ms, clock};
 
 /// What this node knows as a home, and about other homes.
 pub(in crate::directory) struct HomeNode {
     leases: Mutex<LeaseTable>,
-    table: Mutex<Table>,
+    table: Mutex<HolderTable>,
     probes: Probes,
     started: Instant,
     /// Other home nodes that failed a moment ago.
-    pub(super) avoided: Avoided,
+    pub(super) avoided: RecentFailures,
 }
 
 impl HomeNode {
@@ -35,7 +37,7 @@ impl HomeNode {
             table: Mutex::default(),
             probes: Probes::default(),
             started: clock::monotonic(),
-            avoided: Avoided::default(),
+            avoided: RecentFailures::default(),
         }
     }
 
@@ -45,20 +47,20 @@ impl HomeNode {
 }
 
 impl Directory {
-    pub(super) fn table<T>(&self, use_table: impl FnOnce(u64, &mut Table) -> T) -> T {
+    pub(super) fn table<T>(&self, use_table: impl FnOnce(u64, &mut HolderTable) -> T) -> T {
         use_table(self.home.now_ms(), &mut self.home.table.lock())
     }
 
     /// Finds the announced object, or the one in this node's store. A newer fill was announced
     /// last.
-    fn find_object(&self, ask: &Ask) -> Option<(ObjectId, Vec<Member>)> {
+    fn find_object(&self, ask: &KeyQuery) -> Option<(ObjectId, Vec<Member>)> {
         let me = self.node_id();
         let is_useful = |id: &NodeId| *id != ask.node && !ask.failed.contains(id);
         let announced = self.table(|now_ms, table| table.find(now_ms, &ask.key));
-        let here = (self.local.held)(&ask.key).filter(|_| is_useful(&me));
-        let (object, mut holders) = announced.or_else(|| Some((here?, Vec::new())))?;
+        let local_object = (self.local.held)(&ask.key).filter(|_| is_useful(&me));
+        let (object, mut holders) = announced.or_else(|| Some((local_object?, Vec::new())))?;
         holders.retain(|id| is_useful(id) && *id != me);
-        if here == Some(object) {
+        if local_object == Some(object) {
             holders.insert(0, me);
         }
         let members: Vec<_> = holders.into_iter().filter_map(|id| self.find_member(id)).collect();
@@ -66,17 +68,17 @@ impl Directory {
             return Some((object, members));
         }
         // No announced holder is left, but this node has another version.
-        Some((here?, vec![self.find_member(me)?]))
+        Some((local_object?, vec![self.find_member(me)?]))
     }
 
-    /// A node reports a lease, renews it, or has ended it.
-    pub(in crate::directory) fn shadow_here(
+    /// Handles a node's report that it holds, renews or has ended a lease.
+    pub(in crate::directory) fn handle_shadow(
         &self,
         request: v1::ShadowRequest,
     ) -> Result<v1::ShadowReply, RpcError> {
         let v1::ShadowRequest { key, lease_id, node_id, lease_ms, ended, .. } = request;
-        let id = home::lease_id(lease_id, lease_ms)?;
-        let claim = Claim { key: id_from("key", &key)?, id, node: NodeId(node_id) };
+        let id = home::validate_lease(lease_id, lease_ms)?;
+        let claim = LeaseClaim { key: id_from("key", &key)?, id, node: NodeId(node_id) };
         self.leases(|now_ms, leases| match ended {
             true => leases.end(claim),
             false => leases.shadow(now_ms, claim, None),
@@ -84,40 +86,45 @@ impl Directory {
         Ok(v1::ShadowReply {})
     }
 
-    /// A node has filled an object.
-    pub(in crate::directory) fn publish_here(
+    /// Handles a node's report that it has filled an object.
+    pub(in crate::directory) fn handle_publish(
         &self,
         request: v1::PublishRequest,
     ) -> Result<v1::PublishReply, RpcError> {
         let head = request.head.ok_or_else(|| WireError::field("head", "missing", "a head"))?;
         let (key, object) = (id_from("key", &head.key)?, id_from("object_id", &head.object_id)?);
         let node = NodeId(request.node_id);
-        let lease = Claim { key, id: LeaseId(request.lease_id), node };
+        let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node };
         self.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, true));
-        self.table(|now_ms, table| table.holds(now_ms, (key, object), node, Held::JustFilled));
+        self.table(|now_ms, table| {
+            table.insert_holder(now_ms, (key, object), node, Acquisition::JustFilled)
+        });
         Ok(v1::PublishReply { position: 0, current: true })
     }
 
-    /// A node has ended its lease without an object.
-    pub(in crate::directory) fn release_here(
+    /// Handles a node's report that it has ended its lease without an object.
+    pub(in crate::directory) fn handle_release(
         &self,
         request: v1::ReleaseRequest,
     ) -> Result<v1::ReleaseReply, RpcError> {
         let v1::ReleaseRequest { key, node_id, lease_id, pass_ms } = request;
         let key = id_from("key", &key)?;
-        let claim = Claim { key, id: LeaseId(lease_id), node: NodeId(node_id) };
+        let claim = LeaseClaim { key, id: LeaseId(lease_id), node: NodeId(node_id) };
         self.leases(|now_ms, leases| leases.release(now_ms, claim, pass_ms));
         Ok(v1::ReleaseReply {})
     }
 
-    /// A node announces what it holds, or no longer holds.
-    pub(super) fn tell_here(&self, request: &v1::TellRequest) -> Result<v1::TellReply, RpcError> {
-        let (node, holdings) = (NodeId(request.node_id), holdings(request)?);
+    /// Handles a node's announcement of what it holds, or no longer holds.
+    pub(super) fn handle_announcement(
+        &self,
+        request: &v1::TellRequest,
+    ) -> Result<v1::TellReply, RpcError> {
+        let (node, holdings) = (NodeId(request.node_id), parse_holdings(request)?);
         self.table(|now_ms, table| {
             for (object, held) in holdings {
                 match held {
-                    true => table.holds(now_ms, object, node, Held::Before),
-                    false => table.dropped(&object.0, &object.1, node),
+                    true => table.insert_holder(now_ms, object, node, Acquisition::Earlier),
+                    false => table.remove_holder(&object.0, &object.1, node),
                 }
             }
         });
@@ -128,7 +135,9 @@ impl Directory {
 type Announced = Vec<((ObjectKey, ObjectId), bool)>;
 
 /// PURE. Reads which objects a node holds whole, and which not.
-pub(in crate::directory) fn holdings(request: &v1::TellRequest) -> Result<Announced, WireError> {
+pub(in crate::directory) fn parse_holdings(
+    request: &v1::TellRequest,
+) -> Result<Announced, WireError> {
     let count = request.holdings.len();
     if count > ANNOUNCE_CHANGES_MAX {
         let most = format!("at most {ANNOUNCE_CHANGES_MAX}");
@@ -142,8 +151,10 @@ pub(in crate::directory) fn holdings(request: &v1::TellRequest) -> Result<Announ
 }
 
 impl Home for Directory {
-    async fn find(&self, ask: &Ask) -> Result<Found, RpcError> {
-        let Some((object, members)) = self.find_object(ask) else { return Ok(Found::default()) };
+    async fn find(&self, ask: &KeyQuery) -> Result<HolderLookup, RpcError> {
+        let Some((object, members)) = self.find_object(ask) else {
+            return Ok(HolderLookup::default());
+        };
         let head = v1::IndexHead {
             key: ask.key.to_wire(),
             object_id: object.to_wire(),
@@ -153,7 +164,7 @@ impl Home for Directory {
         let complete =
             |member: Member| LiveHolder { member: member.into(), holding: Holding::Complete };
         let holders = members.into_iter().map(complete).collect();
-        Ok(Found { head: Some(head), holders, fresh: true })
+        Ok(HolderLookup { head: Some(head), holders, fresh: true })
     }
 
     fn leases<T>(&self, use_leases: impl FnOnce(u64, &mut LeaseTable) -> T) -> T {
@@ -178,7 +189,7 @@ impl Home for Directory {
         member.map(|member| Member { up: true, ..member })
     }
 
-    async fn probe(&self, filler: Claim) -> bool {
+    async fn probe(&self, filler: LeaseClaim) -> bool {
         let Some(member) = self.find_member(filler.node) else { return false };
         self.home.probes.holds_lease(&self.channels, member, filler).await
     }

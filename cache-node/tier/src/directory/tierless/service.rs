@@ -9,14 +9,14 @@ use shoal_proto::{NodeId, RpcError};
 use tonic::{Request, Response, Status};
 
 use crate::directory::Directory;
-use crate::home::{self, Ask, Home};
+use crate::home::{self, Home, KeyQuery};
 use crate::rpc::{self, MESSAGE_BYTES_MAX};
 
 /// Answers other nodes.
 #[derive(Clone)]
 pub struct HomeService(Arc<Directory>);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RpcResult<T> = Result<Response<T>, Status>;
 
 impl Directory {
     /// Returns the service for other nodes that reach no super-node; to be added to the cluster
@@ -29,8 +29,9 @@ impl Directory {
 }
 
 impl HomeService {
-    /// Returns a request of the node `id`, if that is the caller.
-    fn of_node<T>(&self, request: Request<T>, id: impl Fn(&T) -> u64) -> Result<T, RpcError> {
+    /// Returns the request's message after checking that the caller is the node that `id` extracts
+    /// from it.
+    fn authenticate<T>(&self, request: Request<T>, id: impl Fn(&T) -> u64) -> Result<T, RpcError> {
         let id = id(request.get_ref());
         let unknown = || RpcError::retry(format!("node {id} is not in this node's view"));
         let member = self.0.find_member(NodeId(id)).ok_or_else(unknown)?;
@@ -41,32 +42,32 @@ impl HomeService {
 
 #[tonic::async_trait]
 impl v1::home_server::Home for HomeService {
-    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Answer<v1::AcquireReply> {
-        let ask = Ask::try_from(self.of_node(request, |request| request.node_id)?)?;
+    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> RpcResult<v1::AcquireReply> {
+        let ask = KeyQuery::try_from(self.authenticate(request, |request| request.node_id)?)?;
         Ok(Response::new(home::acquire(&*self.0, &ask).await?))
     }
 
-    async fn shadow(&self, request: Request<v1::ShadowRequest>) -> Answer<v1::ShadowReply> {
-        let request = self.of_node(request, |request| request.node_id)?;
-        Ok(Response::new(self.0.shadow_here(request)?))
+    async fn shadow(&self, request: Request<v1::ShadowRequest>) -> RpcResult<v1::ShadowReply> {
+        let request = self.authenticate(request, |request| request.node_id)?;
+        Ok(Response::new(self.0.handle_shadow(request)?))
     }
 
-    async fn publish(&self, request: Request<v1::PublishRequest>) -> Answer<v1::PublishReply> {
-        let request = self.of_node(request, |request| request.node_id)?;
-        Ok(Response::new(self.0.publish_here(request)?))
+    async fn publish(&self, request: Request<v1::PublishRequest>) -> RpcResult<v1::PublishReply> {
+        let request = self.authenticate(request, |request| request.node_id)?;
+        Ok(Response::new(self.0.handle_publish(request)?))
     }
 
-    async fn release(&self, request: Request<v1::ReleaseRequest>) -> Answer<v1::ReleaseReply> {
-        let request = self.of_node(request, |request| request.node_id)?;
-        Ok(Response::new(self.0.release_here(request)?))
+    async fn release(&self, request: Request<v1::ReleaseRequest>) -> RpcResult<v1::ReleaseReply> {
+        let request = self.authenticate(request, |request| request.node_id)?;
+        Ok(Response::new(self.0.handle_release(request)?))
     }
 
-    async fn tell(&self, request: Request<v1::TellRequest>) -> Answer<v1::TellReply> {
-        let request = self.of_node(request, |request| request.node_id)?;
-        Ok(Response::new(self.0.tell_here(&request)?))
+    async fn tell(&self, request: Request<v1::TellRequest>) -> RpcResult<v1::TellReply> {
+        let request = self.authenticate(request, |request| request.node_id)?;
+        Ok(Response::new(self.0.handle_announcement(&request)?))
     }
 
-    async fn followed(&self, _: Request<v1::FollowedRequest>) -> Answer<v1::FollowedReply> {
+    async fn followed(&self, _: Request<v1::FollowedRequest>) -> RpcResult<v1::FollowedReply> {
         let tier = self.0.config.followed.get().map(Into::into);
         Ok(Response::new(v1::FollowedReply { tier }))
     }

@@ -15,12 +15,12 @@ pub(super) const KEPT_MS: u64 = 15 * 60 * 1_000;
 const KEYS_MAX: usize = 131_072;
 /// Most holders per key. The oldest announcement is replaced first.
 const HOLDERS_MAX: usize = 8;
-/// Between two removals of expired entries from a full table, in milliseconds.
+/// Interval between removals of expired entries from a full table, in milliseconds.
 const SWEEP_EVERY_MS: u64 = 1_000;
 
 /// The announced object of a key.
 #[derive(Debug)]
-struct Entry {
+struct AnnouncedObject {
     object: ObjectId,
     holders: Vec<NodeId>,
     until_ms: u64,
@@ -28,36 +28,36 @@ struct Entry {
 
 /// The holders of keys.
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    entries: HashMap<ObjectKey, Entry>,
+pub(super) struct HolderTable {
+    entries: HashMap<ObjectKey, AnnouncedObject>,
     swept_ms: u64,
 }
 
 /// How a node got an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Held {
+pub(super) enum Acquisition {
     /// The node has had the object for some time. A known other version stays.
-    Before,
+    Earlier,
     /// The node has just filled the object. It replaces a known other version.
     JustFilled,
 }
 
-impl Table {
+impl HolderTable {
     /// Adds a holder of an object.
-    pub(super) fn holds(
+    pub(super) fn insert_holder(
         &mut self,
         now_ms: u64,
         (key, object): (ObjectKey, ObjectId),
         node: NodeId,
-        held: Held,
+        acquisition: Acquisition,
     ) {
         if !self.entries.contains_key(&key) && !self.has_room(now_ms) {
             return;
         }
-        let fresh = || Entry { object, holders: Vec::new(), until_ms: 0 };
+        let fresh = || AnnouncedObject { object, holders: Vec::new(), until_ms: 0 };
         let entry = self.entries.entry(key).or_insert_with(fresh);
         if entry.object != object {
-            if held == Held::Before && now_ms < entry.until_ms {
+            if acquisition == Acquisition::Earlier && now_ms < entry.until_ms {
                 return;
             }
             *entry = fresh();
@@ -71,7 +71,7 @@ impl Table {
     }
 
     /// Removes a holder of an object.
-    pub(super) fn dropped(&mut self, key: &ObjectKey, object: &ObjectId, node: NodeId) {
+    pub(super) fn remove_holder(&mut self, key: &ObjectKey, object: &ObjectId, node: NodeId) {
         let Some(entry) = self.entries.get_mut(key) else { return };
         if entry.object == *object {
             entry.holders.retain(|known| *known != node);
@@ -106,7 +106,7 @@ mod tests {
     const A: NodeId = NodeId(1);
     const B: NodeId = NodeId(2);
 
-    fn of(key: u8, object: u8) -> (ObjectKey, ObjectId) {
+    fn ids(key: u8, object: u8) -> (ObjectKey, ObjectId) {
         (ObjectKey::new([key; 32]), ObjectId::new([object; 32]))
     }
 
@@ -115,54 +115,54 @@ mod tests {
     }
 
     #[test]
-    fn a_fill_stands_against_what_was_known_and_an_announcement_does_not() {
-        let mut table = Table::default();
-        let (key, old) = of(1, 1);
-        let new = of(1, 2).1;
-        table.holds(0, (key, old), A, Held::Before);
-        table.holds(1, (key, new), B, Held::Before);
+    fn a_fill_replaces_the_known_version_but_an_announcement_does_not() {
+        let mut table = HolderTable::default();
+        let (key, old) = ids(1, 1);
+        let new = ids(1, 2).1;
+        table.insert_holder(0, (key, old), A, Acquisition::Earlier);
+        table.insert_holder(1, (key, new), B, Acquisition::Earlier);
         assert_eq!(table.find(2, &key), Some((old, vec![A])));
-        table.holds(3, (key, new), B, Held::JustFilled);
-        table.holds(4, (key, old), A, Held::Before);
+        table.insert_holder(3, (key, new), B, Acquisition::JustFilled);
+        table.insert_holder(4, (key, old), A, Acquisition::Earlier);
         assert_eq!(table.find(5, &key), Some((new, vec![B])));
-        table.dropped(&key, &old, B);
+        table.remove_holder(&key, &old, B);
         assert_eq!(table.find(5, &key), Some((new, vec![B])), "another version was dropped");
-        table.dropped(&key, &new, B);
+        table.remove_holder(&key, &new, B);
         assert_eq!(table.find(5, &key), None);
     }
 
     #[test]
-    fn statements_run_out() {
-        let mut table = Table::default();
-        table.holds(0, of(1, 1), A, Held::Before);
-        assert!(table.find(KEPT_MS - 1, &of(1, 1).0).is_some());
-        assert!(table.find(KEPT_MS, &of(1, 1).0).is_none());
-        table.holds(KEPT_MS, of(1, 2), B, Held::Before);
-        assert_eq!(table.find(KEPT_MS, &of(1, 1).0), Some((of(1, 2).1, vec![B])));
+    fn announcements_expire() {
+        let mut table = HolderTable::default();
+        table.insert_holder(0, ids(1, 1), A, Acquisition::Earlier);
+        assert!(table.find(KEPT_MS - 1, &ids(1, 1).0).is_some());
+        assert!(table.find(KEPT_MS, &ids(1, 1).0).is_none());
+        table.insert_holder(KEPT_MS, ids(1, 2), B, Acquisition::Earlier);
+        assert_eq!(table.find(KEPT_MS, &ids(1, 1).0), Some((ids(1, 2).1, vec![B])));
     }
 
     #[test]
     fn the_latest_holders_are_kept() {
-        let mut table = Table::default();
+        let mut table = HolderTable::default();
         for node in 1..=HOLDERS_MAX as u64 + 2 {
-            table.holds(0, of(1, 1), NodeId(node), Held::Before);
+            table.insert_holder(0, ids(1, 1), NodeId(node), Acquisition::Earlier);
         }
-        table.holds(1, of(1, 1), NodeId(5), Held::Before);
-        let holders = table.find(2, &of(1, 1).0).unwrap().1;
+        table.insert_holder(1, ids(1, 1), NodeId(5), Acquisition::Earlier);
+        let holders = table.find(2, &ids(1, 1).0).unwrap().1;
         assert_eq!(holders.len(), HOLDERS_MAX);
         assert_eq!((holders[0], holders[1]), (NodeId(5), NodeId(10)));
     }
 
     #[test]
-    fn a_full_table_learns_again_once_old_statements_have_run_out() {
-        let mut table = Table::default();
-        let object = of(0, 0).1;
+    fn a_full_table_accepts_keys_again_once_old_ones_expire() {
+        let mut table = HolderTable::default();
+        let object = ids(0, 0).1;
         for n in 0..=KEYS_MAX {
-            table.holds(0, (numbered(n), object), A, Held::Before);
+            table.insert_holder(0, (numbered(n), object), A, Acquisition::Earlier);
         }
         assert_eq!(table.entries.len(), KEYS_MAX);
         assert_eq!(table.find(1, &numbered(KEYS_MAX)), None);
-        table.holds(KEPT_MS, (numbered(KEYS_MAX), object), A, Held::Before);
+        table.insert_holder(KEPT_MS, (numbered(KEYS_MAX), object), A, Acquisition::Earlier);
         assert_eq!(table.entries.len(), 1);
     }
 }

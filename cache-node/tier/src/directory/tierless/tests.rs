@@ -1,10 +1,10 @@
-//! Home nodes by script, without sockets.
+//! Tests a node as the home of keys, by calling it directly without sockets.
 
 use tokio::sync::watch;
 use v1::acquire_reply::Answer;
 
 use super::*;
-use crate::directory::{DirectoryConfig, Followed, Local, Secret, SitesHere};
+use crate::directory::{DirectoryConfig, FollowedTier, NodeHooks, SecretFingerprint, SitesHook};
 use crate::membership::{ClusterView, Member, Role};
 use crate::metrics::{DirectoryMetrics, Metrics};
 use crate::rpc::Channels;
@@ -20,14 +20,14 @@ const NEWER: ObjectId = ObjectId::new([2; 32]);
 
 fn member(id: NodeId) -> Member {
     Member {
-        // Nobody listens there: a filler that is suspected does not answer.
+        // Nothing listens on this port, so a probe of a suspected filler fails.
         cluster_address: "127.0.0.1:1".into(),
         ..Member::node(id, format!("node-{id}"))
     }
 }
 
-/// A home node whose own store holds `here` of [`KEY`].
-fn home(here: Option<ObjectId>) -> Directory {
+/// A home node whose own store holds `stored` for [`KEY`].
+fn home(stored: Option<ObjectId>) -> Directory {
     let config = DirectoryConfig {
         instance: 1,
         cluster: "test".parse().unwrap(),
@@ -35,13 +35,13 @@ fn home(here: Option<ObjectId>) -> Directory {
         seeds: Vec::new(),
         fence_position: 0,
         role: watch::channel(Role::Node).1,
-        followed: Followed::default(),
-        secret: Secret::default(),
+        followed: FollowedTier::default(),
+        secret: SecretFingerprint::default(),
     };
-    let local = Local {
+    let local = NodeHooks {
         stats: Arc::new(v1::NodeStats::default),
-        held: Arc::new(move |key: &ObjectKey| here.filter(|_| *key == KEY)),
-        sites: SitesHere { revision: 0, take: Arc::new(|_| true) },
+        held: Arc::new(move |key: &ObjectKey| stored.filter(|_| *key == KEY)),
+        sites: SitesHook { revision: 0, apply: Arc::new(|_| true) },
     };
     let metrics = DirectoryMetrics::new(&Metrics::new().unwrap()).unwrap();
     let channels = Channels::new(Security::Insecure);
@@ -54,27 +54,27 @@ fn home(here: Option<ObjectId>) -> Directory {
 fn publish(home: &Directory, lease_id: u64, node: NodeId, object: ObjectId) {
     let (key, object_id) = (KEY.to_wire(), object.to_wire());
     let head = Some(v1::IndexHead { key, object_id, ..Default::default() });
-    home.publish_here(v1::PublishRequest { node_id: node.0, lease_id, head }).unwrap();
+    home.handle_publish(v1::PublishRequest { node_id: node.0, lease_id, head }).unwrap();
 }
 
 fn announce(home: &Directory, object: ObjectId, node: NodeId, held: bool) {
     let (key, object_id) = (KEY.to_wire(), object.to_wire());
     let holdings = vec![v1::Holding { key, object_id, gone: !held }];
-    home.tell_here(&v1::TellRequest { node_id: node.0, holdings }).unwrap();
+    home.handle_announcement(&v1::TellRequest { node_id: node.0, holdings }).unwrap();
 }
 
 fn shadow(home: &Directory, lease_id: u64, node: NodeId, ended: bool) {
     let (key, lease_ms) = (KEY.to_wire(), 5_000);
     let request =
         v1::ShadowRequest { key, lease_id, node_id: node.0, lease_ms, ended, fence_position: 0 };
-    home.shadow_here(request).unwrap();
+    home.handle_shadow(request).unwrap();
 }
 
-fn ask(node: NodeId) -> Ask {
-    Ask { key: KEY, node, stale: None, suspect: None, failed: Vec::new(), since: 0 }
+fn query(node: NodeId) -> KeyQuery {
+    KeyQuery { key: KEY, node, stale: None, suspect: None, failed: Vec::new(), since: 0 }
 }
 
-async fn answer(home: &Directory, ask: Ask) -> Answer {
+async fn acquire(home: &Directory, ask: KeyQuery) -> Answer {
     home::acquire(home, &ask).await.unwrap().answer.unwrap()
 }
 
@@ -86,61 +86,62 @@ fn holders(answer: Answer) -> (ObjectId, Vec<u64>) {
 }
 
 #[tokio::test]
-async fn one_fills_the_others_follow_and_then_have() {
+async fn first_node_fills_and_others_follow_until_it_publishes() {
     let home = home(None);
-    let Answer::Fill(fill) = answer(&home, ask(A)).await else { panic!("nobody has it") };
-    let Answer::Follow(follow) = answer(&home, ask(B)).await else { panic!("A fills it") };
+    let Answer::Fill(fill) = acquire(&home, query(A)).await else { panic!("nobody has it") };
+    let Answer::Follow(follow) = acquire(&home, query(B)).await else { panic!("A fills it") };
     assert_eq!((follow.lease_id, follow.filler.unwrap().node_id), (fill.lease_id, A.0));
     publish(&home, fill.lease_id, A, OBJECT);
-    assert_eq!(holders(answer(&home, ask(B)).await), (OBJECT, vec![A.0]));
-    // The only holder asks because what it has is outdated: it is to fetch the newer one.
-    assert!(matches!(answer(&home, ask(A)).await, Answer::Fill(_)));
+    assert_eq!(holders(acquire(&home, query(B)).await), (OBJECT, vec![A.0]));
+    // The only holder sends a request because its copy is outdated, so it must fetch the new
+    // version.
+    assert!(matches!(acquire(&home, query(A)).await, Answer::Fill(_)));
 }
 
 #[tokio::test]
-async fn what_is_here_is_named_first_and_a_newer_fill_before_it() {
+async fn own_copy_is_returned_first_unless_a_newer_fill_exists() {
     let home = home(Some(OBJECT));
-    assert_eq!(holders(answer(&home, ask(A)).await), (OBJECT, vec![ME.0]));
+    assert_eq!(holders(acquire(&home, query(A)).await), (OBJECT, vec![ME.0]));
     announce(&home, OBJECT, B, true);
-    assert_eq!(holders(answer(&home, ask(A)).await), (OBJECT, vec![ME.0, B.0]));
+    assert_eq!(holders(acquire(&home, query(A)).await), (OBJECT, vec![ME.0, B.0]));
     publish(&home, 0, B, NEWER);
-    assert_eq!(holders(answer(&home, ask(A)).await), (NEWER, vec![B.0]));
+    assert_eq!(holders(acquire(&home, query(A)).await), (NEWER, vec![B.0]));
     announce(&home, NEWER, B, false);
-    assert_eq!(holders(answer(&home, ask(A)).await), (OBJECT, vec![ME.0]));
-    let failed = Ask { failed: vec![ME], ..ask(A) };
-    assert!(matches!(answer(&home, failed).await, Answer::Fill(_)));
+    assert_eq!(holders(acquire(&home, query(A)).await), (OBJECT, vec![ME.0]));
+    let failed = KeyQuery { failed: vec![ME], ..query(A) };
+    assert!(matches!(acquire(&home, failed).await, Answer::Fill(_)));
 }
 
 #[tokio::test]
 async fn a_filler_that_does_not_answer_loses_its_lease() {
     let home = home(None);
-    let Answer::Fill(fill) = answer(&home, ask(A)).await else { panic!("nobody has it") };
-    let suspecting = Ask { suspect: Some((A, LeaseId(fill.lease_id))), ..ask(B) };
-    let Answer::Fill(taken) = answer(&home, suspecting).await else { panic!("A is gone") };
+    let Answer::Fill(fill) = acquire(&home, query(A)).await else { panic!("nobody has it") };
+    let suspecting = KeyQuery { suspect: Some((A, LeaseId(fill.lease_id))), ..query(B) };
+    let Answer::Fill(taken) = acquire(&home, suspecting).await else { panic!("A is gone") };
     assert_ne!(taken.lease_id, fill.lease_id);
 }
 
 #[tokio::test]
-async fn a_shadow_stands_where_no_lease_was_given() {
+async fn a_shadow_lease_is_followed_until_it_ends() {
     let home = home(None);
     shadow(&home, 7, A, false);
-    assert!(matches!(answer(&home, ask(B)).await, Answer::Follow(f) if f.lease_id == 7));
+    assert!(matches!(acquire(&home, query(B)).await, Answer::Follow(f) if f.lease_id == 7));
     shadow(&home, 7, A, true);
-    assert!(matches!(answer(&home, ask(B)).await, Answer::Fill(_)));
+    assert!(matches!(acquire(&home, query(B)).await, Answer::Fill(_)));
 }
 
 #[tokio::test]
 async fn a_response_that_cannot_be_stored_is_passed() {
     let home = home(None);
-    let Answer::Fill(fill) = answer(&home, ask(A)).await else { panic!("nobody has it") };
+    let Answer::Fill(fill) = acquire(&home, query(A)).await else { panic!("nobody has it") };
     let (key, lease_id) = (KEY.to_wire(), fill.lease_id);
     let release = v1::ReleaseRequest { key, node_id: A.0, lease_id, pass_ms: 5_000 };
-    home.release_here(release).unwrap();
-    assert!(matches!(answer(&home, ask(B)).await, Answer::Pass(_)));
+    home.handle_release(release).unwrap();
+    assert!(matches!(acquire(&home, query(B)).await, Answer::Pass(_)));
 }
 
 #[test]
-fn the_home_is_the_first_in_rank_and_this_node_is_one_too() {
+fn home_nodes_are_in_rank_order_and_include_this_node() {
     let home = home(None);
     let mut first = std::collections::HashSet::new();
     for n in 0..100u64 {
@@ -149,9 +150,9 @@ fn the_home_is_the_first_in_rank_and_this_node_is_one_too() {
         let ids = home.home_nodes(&key);
         assert_eq!(ids, expected);
         first.insert(ids[0]);
-        home.home.avoided.note(ids[0], true);
-        assert_eq!(home.home_nodes(&key)[2], expected[0], "who failed comes last");
-        home.home.avoided.note(ids[0], false);
+        home.home.avoided.record(ids[0], true);
+        assert_eq!(home.home_nodes(&key)[2], expected[0], "a failed node comes last");
+        home.home.avoided.record(ids[0], false);
     }
     assert_eq!(first.len(), 3);
 }
@@ -160,10 +161,10 @@ fn the_home_is_the_first_in_rank_and_this_node_is_one_too() {
 fn holdings_are_read_within_their_limits() {
     let holding = |gone| v1::Holding { key: KEY.to_wire(), object_id: OBJECT.to_wire(), gone };
     let request = |holdings| v1::TellRequest { node_id: 2, holdings };
-    let read = holdings(&request(vec![holding(false), holding(true)]));
+    let read = parse_holdings(&request(vec![holding(false), holding(true)]));
     assert_eq!(read, Ok(vec![((KEY, OBJECT), true), ((KEY, OBJECT), false)]));
     let short = v1::Holding { key: vec![1; 31].into(), ..holding(false) };
-    assert_eq!(holdings(&request(vec![short])).unwrap_err().field, "key");
+    assert_eq!(parse_holdings(&request(vec![short])).unwrap_err().field, "key");
     let many = vec![holding(true); ANNOUNCE_CHANGES_MAX + 1];
-    assert_eq!(holdings(&request(many)).unwrap_err().field, "holdings");
+    assert_eq!(parse_holdings(&request(many)).unwrap_err().field, "holdings");
 }

@@ -1,4 +1,4 @@
-//! Leases by script, and by chance.
+//! Tests the lease table with fixed scenarios and with random sequences of operations.
 
 use std::collections::HashMap;
 
@@ -15,40 +15,40 @@ fn key(n: u8) -> ObjectKey {
     ObjectKey::new([n; 32])
 }
 
-fn claim(k: u8, id: u64, node: NodeId) -> Claim {
-    Claim { key: key(k), id: LeaseId(id), node }
+fn claim(k: u8, id: u64, node: NodeId) -> LeaseClaim {
+    LeaseClaim { key: key(k), id: LeaseId(id), node }
 }
 
-fn ask(node: NodeId) -> Ask {
-    Ask { key: key(1), node, stale: None, suspect: None, failed: Vec::new(), since: 0 }
+fn query(node: NodeId) -> KeyQuery {
+    KeyQuery { key: key(1), node, stale: None, suspect: None, failed: Vec::new(), since: 0 }
 }
 
-fn suspecting(node: NodeId, filler: NodeId, lease: u64) -> Ask {
-    Ask { suspect: Some((filler, LeaseId(lease))), ..ask(node) }
+fn suspecting(node: NodeId, filler: NodeId, lease: u64) -> KeyQuery {
+    KeyQuery { suspect: Some((filler, LeaseId(lease))), ..query(node) }
 }
 
-fn grant(id: u64) -> (bool, Grant) {
-    (false, Grant { id: LeaseId(id), fence_position: id })
+fn grant(id: u64) -> (bool, NewLease) {
+    (false, NewLease { id: LeaseId(id), fence_position: id })
 }
 
-fn up(_: &Lease) -> Filler {
-    Filler::Up
+fn up(_: &LeaseRecord) -> FillerStatus {
+    FillerStatus::Up
 }
 
-fn gone(_: &Lease) -> Filler {
-    Filler::Gone
+fn gone(_: &LeaseRecord) -> FillerStatus {
+    FillerStatus::Gone
 }
 
-fn filled(answer: Answer) -> u64 {
+fn filled(answer: LeaseAnswer) -> u64 {
     match answer {
-        Answer::Fill(lease) => lease.id.0,
+        LeaseAnswer::Fill(lease) => lease.id.0,
         other => panic!("expected a lease, got {other:?}"),
     }
 }
 
-fn followed(answer: Answer) -> u64 {
+fn followed(answer: LeaseAnswer) -> u64 {
     match answer {
-        Answer::Follow(lease) => lease.id.0,
+        LeaseAnswer::Follow(lease) => lease.id.0,
         other => panic!("expected to follow, got {other:?}"),
     }
 }
@@ -56,92 +56,108 @@ fn followed(answer: Answer) -> u64 {
 #[test]
 fn the_first_fills_and_the_others_follow() {
     let mut home = LeaseTable::new(LEASE_MS);
-    assert_eq!(filled(home.acquire(0, &ask(A), grant(1), up)), 1);
-    assert_eq!(followed(home.acquire(10, &ask(B), grant(2), up)), 1);
-    assert_eq!(filled(home.acquire(20, &ask(A), grant(3), up)), 1, "the same lease again");
-    assert_eq!(home.acquire(30, &ask(B), (true, grant(4).1), up), Answer::Have);
+    assert_eq!(filled(home.acquire(0, &query(A), grant(1), up)), 1);
+    assert_eq!(followed(home.acquire(10, &query(B), grant(2), up)), 1);
+    assert_eq!(filled(home.acquire(20, &query(A), grant(3), up)), 1, "the same lease again");
+    assert_eq!(home.acquire(30, &query(B), (true, grant(4).1), up), LeaseAnswer::Have);
     assert_eq!(home.len(), 1);
 }
 
 #[test]
-fn a_lease_runs_out_unless_it_is_renewed() {
+fn a_lease_expires_unless_it_is_renewed() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
+    home.acquire(0, &query(A), grant(1), up);
     assert!(home.renew(9_000, claim(1, 1, A)));
-    assert_eq!(followed(home.acquire(18_999, &ask(B), grant(2), up)), 1);
-    assert_eq!(filled(home.acquire(19_000, &ask(B), grant(3), up)), 3);
-    assert!(!home.renew(19_001, claim(1, 1, A)), "it is B's by now");
+    assert_eq!(followed(home.acquire(18_999, &query(B), grant(2), up)), 1);
+    assert_eq!(filled(home.acquire(19_000, &query(B), grant(3), up)), 3);
+    assert!(!home.renew(19_001, claim(1, 1, A)), "B holds the lease now");
 }
 
 #[test]
 fn leases_outlive_a_pause_of_their_home() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
+    home.acquire(0, &query(A), grant(1), up);
     home.sweep(500);
-    assert_eq!(home.filler(500, &key(1)).map(|lease| lease.node), Some(A));
+    assert_eq!(home.live_lease(500, &key(1)).map(|lease| lease.node), Some(A));
     home.sweep(30_500);
-    assert_eq!(followed(home.acquire(30_501, &ask(B), grant(2), up)), 1, "nobody could renew it");
+    assert_eq!(followed(home.acquire(30_501, &query(B), grant(2), up)), 1, "nobody could renew it");
     (31..41).for_each(|second| home.sweep(second * 1_000));
-    assert_eq!(filled(home.acquire(40_501, &ask(B), grant(3), up)), 3, "nobody did afterwards");
+    assert_eq!(
+        filled(home.acquire(40_501, &query(B), grant(3), up)),
+        3,
+        "it was not renewed after the pause"
+    );
 }
 
 #[test]
 fn a_suspected_filler_is_probed_and_replaced_only_when_it_is_gone() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
+    home.acquire(0, &query(A), grant(1), up);
     let probed = home.acquire(10, &suspecting(B, A, 1), grant(2), up);
-    assert!(matches!(probed, Answer::Probe(lease) if lease.node == A));
-    assert_eq!(followed(home.acquire(20, &suspecting(B, A, 9), grant(3), gone)), 1, "old news");
-    assert_eq!(followed(home.acquire(20, &ask(B), grant(3), gone)), 1, "nobody complained");
+    assert!(matches!(probed, LeaseAnswer::Probe(lease) if lease.node == A));
+    assert_eq!(
+        followed(home.acquire(20, &suspecting(B, A, 9), grant(3), gone)),
+        1,
+        "the suspicion is about another lease"
+    );
+    assert_eq!(
+        followed(home.acquire(20, &query(B), grant(3), gone)),
+        1,
+        "no node suspects the filler"
+    );
     let taken = home.acquire(30, &suspecting(B, A, 1), grant(4), gone);
-    assert!(matches!(taken, Answer::Fill(lease) if lease.fence_position == Some(1)));
+    assert!(matches!(taken, LeaseAnswer::Fill(lease) if lease.fence_position == Some(1)));
     assert_eq!(followed(home.acquire(40, &suspecting(C, A, 1), grant(5), gone)), 4);
 }
 
 #[test]
-fn a_filler_that_nobody_knows_is_replaced_at_once() {
+fn an_unknown_filler_is_replaced_at_once() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
-    assert_eq!(filled(home.acquire(1, &ask(B), grant(2), |_| Filler::Unknown)), 2);
+    home.acquire(0, &query(A), grant(1), up);
+    assert_eq!(filled(home.acquire(1, &query(B), grant(2), |_| FillerStatus::Unknown)), 2);
 }
 
 #[test]
 fn the_second_home_knows_who_fills() {
     let mut second = LeaseTable::new(LEASE_MS);
     assert!(second.shadow(0, claim(1, 7, A), None));
-    assert_eq!(followed(second.acquire(1, &ask(B), grant(2), up)), 7);
-    assert!(!second.shadow(2, claim(1, 8, C), None), "one lease a key");
+    assert_eq!(followed(second.acquire(1, &query(B), grant(2), up)), 7);
+    assert!(!second.shadow(2, claim(1, 8, C), None), "one lease per key");
     assert!(second.shadow(9_000, claim(1, 7, A), None), "renewed");
-    assert_eq!(followed(second.acquire(18_000, &ask(B), grant(3), up)), 7);
+    assert_eq!(followed(second.acquire(18_000, &query(B), grant(3), up)), 7);
     let taken = second.acquire(18_001, &suspecting(B, A, 7), grant(4), gone);
-    assert!(matches!(taken, Answer::Fill(lease) if lease.fence_position == Some(4)));
+    assert!(matches!(taken, LeaseAnswer::Fill(lease) if lease.fence_position == Some(4)));
     second.end(claim(1, 7, A));
-    assert_eq!(followed(second.acquire(18_002, &ask(C), grant(5), up)), 4, "the end is of another");
+    assert_eq!(
+        followed(second.acquire(18_002, &query(C), grant(5), up)),
+        4,
+        "a different lease has ended"
+    );
 }
 
 #[test]
-fn a_publish_ends_the_lease_and_holds_off_time() {
+fn a_lease_survives_while_publishing_and_ends_on_success() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
+    home.acquire(0, &query(A), grant(1), up);
     home.publish_begun(9_000, claim(1, 1, A), 10_000);
     let late = home.acquire(15_000, &suspecting(B, A, 1), grant(2), gone);
     assert_eq!(followed(late), 1, "its publish is on the way");
     home.publish_ended(16_000, claim(1, 1, A), false);
-    assert_eq!(followed(home.acquire(25_999, &ask(B), grant(3), up)), 1);
+    assert_eq!(followed(home.acquire(25_999, &query(B), grant(3), up)), 1);
     home.publish_ended(25_999, claim(1, 1, A), true);
     assert_eq!(home.len(), 0);
 }
 
 #[test]
-fn what_cannot_be_stored_is_passed_for_a_while() {
+fn an_uncacheable_key_is_passed_for_a_while() {
     let mut home = LeaseTable::new(LEASE_MS);
-    home.acquire(0, &ask(A), grant(1), up);
+    home.acquire(0, &query(A), grant(1), up);
     home.release(10, claim(1, 1, A), 5_000);
-    assert_eq!(home.acquire(20, &ask(B), grant(2), up), Answer::Pass);
-    assert_eq!(home.acquire(20, &ask(B), (true, grant(2).1), up), Answer::Have);
-    assert_eq!(filled(home.acquire(5_010, &ask(B), grant(3), up)), 3);
+    assert_eq!(home.acquire(20, &query(B), grant(2), up), LeaseAnswer::Pass);
+    assert_eq!(home.acquire(20, &query(B), (true, grant(2).1), up), LeaseAnswer::Have);
+    assert_eq!(filled(home.acquire(5_010, &query(B), grant(3), up)), 3);
     home.release(5_020, claim(1, 1, A), 60_000);
-    assert_eq!(followed(home.acquire(5_030, &ask(C), grant(4), up)), 3, "not A's to release");
+    assert_eq!(followed(home.acquire(5_030, &query(C), grant(4), up)), 3, "not A's to release");
 }
 
 #[test]
@@ -149,17 +165,17 @@ fn the_table_is_bounded_and_swept() {
     let mut home = LeaseTable::new(LEASE_MS);
     for n in 0..LEASES_MAX as u64 {
         let key = ObjectKey::new(*blake3::hash(&n.to_le_bytes()).as_bytes());
-        assert!(home.shadow(0, Claim { key, id: LeaseId(n + 1), node: A }, None));
+        assert!(home.shadow(0, LeaseClaim { key, id: LeaseId(n + 1), node: A }, None));
     }
-    assert_eq!(home.acquire(1, &ask(B), grant(9), up), Answer::Pass);
+    assert_eq!(home.acquire(1, &query(B), grant(9), up), LeaseAnswer::Pass);
     home.sweep(LEASE_MS);
     assert_eq!(home.len(), 0);
-    assert_eq!(filled(home.acquire(LEASE_MS, &ask(B), grant(9), up)), 9);
+    assert_eq!(filled(home.acquire(LEASE_MS, &query(B), grant(9), up)), 9);
 }
 
 #[derive(Clone, Debug)]
-enum Step {
-    Acquire { node: u64, k: u8, suspects: bool, filler: Filler },
+enum LeaseOperation {
+    Acquire { node: u64, k: u8, suspects: bool, filler: FillerStatus },
     Renew { node: u64, k: u8 },
     Shadow { node: u64, k: u8 },
     Release { node: u64, k: u8 },
@@ -167,23 +183,25 @@ enum Step {
     Sweep,
 }
 
-fn any_step() -> impl Strategy<Value = Step> {
+fn any_step() -> impl Strategy<Value = LeaseOperation> {
     let (node, k) = (1u64..5, 0u8..3);
-    let filler = prop_oneof![Just(Filler::Up), Just(Filler::Gone), Just(Filler::Unknown)];
+    let filler =
+        prop_oneof![Just(FillerStatus::Up), Just(FillerStatus::Gone), Just(FillerStatus::Unknown)];
     prop_oneof![
         4 => (node.clone(), k.clone(), any::<bool>(), filler)
-            .prop_map(|(node, k, suspects, filler)| Step::Acquire { node, k, suspects, filler }),
-        1 => (node.clone(), k.clone()).prop_map(|(node, k)| Step::Renew { node, k }),
-        1 => (node.clone(), k.clone()).prop_map(|(node, k)| Step::Shadow { node, k }),
-        1 => (node.clone(), k.clone()).prop_map(|(node, k)| Step::Release { node, k }),
+            .prop_map(|(node, k, suspects, filler)| LeaseOperation::Acquire { node, k, suspects, filler }),
+        1 => (node.clone(), k.clone()).prop_map(|(node, k)| LeaseOperation::Renew { node, k }),
+        1 => (node.clone(), k.clone()).prop_map(|(node, k)| LeaseOperation::Shadow { node, k }),
+        1 => (node.clone(), k.clone()).prop_map(|(node, k)| LeaseOperation::Release { node, k }),
         1 => (node, k, any::<bool>())
-            .prop_map(|(node, k, done)| Step::Publish { node, k, done }),
-        1 => Just(Step::Sweep),
+            .prop_map(|(node, k, done)| LeaseOperation::Publish { node, k, done }),
+        1 => Just(LeaseOperation::Sweep),
     ]
 }
 
-/// What the fillers themselves believe: each lease they were given, until when it surely lives.
-type Believed = HashMap<u8, (u64, u64, u64)>;
+/// The fillers' own view: per key, the lease id, its holder, and the time until which it is
+/// certainly live.
+type FillerViews = HashMap<u8, (u64, u64, u64)>;
 
 proptest! {
     #[test]
@@ -191,41 +209,41 @@ proptest! {
         steps in prop::collection::vec((0u64..4_000, any_step()), 1..200),
     ) {
         let mut home = LeaseTable::new(LEASE_MS);
-        let mut believed = Believed::new();
+        let mut believed = FillerViews::new();
         let mut now = 0;
         for (n, (pause, step)) in steps.into_iter().enumerate() {
             now += pause;
             let next = n as u64 + 1;
-            let lease_of = |believed: &Believed, k: u8, node: u64| {
+            let lease_of = |believed: &FillerViews, k: u8, node: u64| {
                 believed.get(&k).filter(|(_, holder, _)| *holder == node).map_or(0, |b| b.0)
             };
             match step {
-                Step::Acquire { node, k, suspects, filler } => {
+                LeaseOperation::Acquire { node, k, suspects, filler } => {
                     let held = believed.get(&k).copied().filter(|(.., until)| now < *until);
                     let suspect = held.filter(|_| suspects);
                     let suspect = suspect.map(|(id, node, _)| (NodeId(node), LeaseId(id)));
-                    let ask = Ask { key: key(k), node: NodeId(node), suspect, ..ask(A) };
+                    let ask = KeyQuery { key: key(k), node: NodeId(node), suspect, ..query(A) };
                     match home.acquire(now, &ask, grant(next), |_| filler) {
-                        Answer::Fill(lease) => {
-                            let lost = filler == Filler::Unknown
-                                || (filler == Filler::Gone && suspect.is_some());
+                        LeaseAnswer::Fill(lease) => {
+                            let lost = filler == FillerStatus::Unknown
+                                || (filler == FillerStatus::Gone && suspect.is_some());
                             let others = held.is_some_and(|(_, holder, _)| holder != node);
                             prop_assert!(!others || lost, "two live leases at {}", now);
                             believed.insert(k, (lease.id.0, node, now + LEASE_MS));
                         }
-                        Answer::Follow(lease) | Answer::Probe(lease) => {
+                        LeaseAnswer::Follow(lease) | LeaseAnswer::Probe(lease) => {
                             prop_assert_ne!(lease.node, NodeId(node));
                         }
-                        Answer::Have | Answer::Pass => {}
+                        LeaseAnswer::Have | LeaseAnswer::Pass => {}
                     }
                 }
-                Step::Renew { node, k } => {
+                LeaseOperation::Renew { node, k } => {
                     let id = lease_of(&believed, k, node);
                     if home.renew(now, claim(k, id, NodeId(node))) {
                         believed.insert(k, (id, node, now + LEASE_MS));
                     }
                 }
-                Step::Shadow { node, k } => {
+                LeaseOperation::Shadow { node, k } => {
                     let held = believed.get(&k).copied().filter(|(.., until)| now < *until);
                     let known = held.filter(|(_, holder, _)| *holder == node);
                     let id = known.map_or(next, |(id, ..)| id);
@@ -234,12 +252,12 @@ proptest! {
                         believed.insert(k, (id, node, now + LEASE_MS));
                     }
                 }
-                Step::Release { node, k } => {
+                LeaseOperation::Release { node, k } => {
                     let id = lease_of(&believed, k, node);
                     home.release(now, claim(k, id, NodeId(node)), 0);
                     believed.retain(|at, (_, holder, _)| *at != k || *holder != node);
                 }
-                Step::Publish { node, k, done } => {
+                LeaseOperation::Publish { node, k, done } => {
                     let id = lease_of(&believed, k, node);
                     home.publish_begun(now, claim(k, id, NodeId(node)), 1_000);
                     home.publish_ended(now, claim(k, id, NodeId(node)), done);
@@ -247,28 +265,32 @@ proptest! {
                         believed.retain(|at, (_, holder, _)| *at != k || *holder != node);
                     }
                 }
-                Step::Sweep => home.sweep(now),
+                LeaseOperation::Sweep => home.sweep(now),
             }
         }
     }
 }
 
 #[test]
-fn a_fill_of_before_a_purge_is_nobodys_any_more() {
+fn a_fill_that_began_before_a_purge_loses_its_lease() {
     let mut home = LeaseTable::new(LEASE_MS);
-    let since = |node, since| Ask { since, ..ask(node) };
-    assert_eq!(filled(home.acquire(0, &ask(A), grant(5), up)), 5);
+    let since = |node, since| KeyQuery { since, ..query(node) };
+    assert_eq!(filled(home.acquire(0, &query(A), grant(5), up)), 5);
     assert_eq!(followed(home.acquire(0, &since(B, 5), grant(6), up)), 5, "it began at 5");
     assert_eq!(filled(home.acquire(0, &since(B, 7), grant(8), up)), 8);
-    assert_eq!(followed(home.acquire(0, &since(A, 7), grant(9), up)), 8, "the second one will do");
+    assert_eq!(
+        followed(home.acquire(0, &since(A, 7), grant(9), up)),
+        8,
+        "the second fill is recent enough"
+    );
     assert!(!home.renew(1, claim(1, 5, A)));
-    // The same node may have begun too early, too.
+    // This also applies to the requesting node's own fill.
     assert_eq!(filled(home.acquire(0, &since(B, 9), grant(10), up)), 10);
-    // Of a shadow's beginning nothing may be known.
+    // The start position of a shadow lease may be unknown.
     let mut second = LeaseTable::new(LEASE_MS);
     assert!(second.shadow(0, claim(1, 3, A), None));
     assert_eq!(filled(second.acquire(0, &since(B, 1), grant(4), up)), 4);
-    let mut told = LeaseTable::new(LEASE_MS);
-    assert!(told.shadow(0, claim(1, 3, A), Some(2)));
-    assert_eq!(followed(told.acquire(0, &since(B, 2), grant(4), up)), 3);
+    let mut with_position = LeaseTable::new(LEASE_MS);
+    assert!(with_position.shadow(0, claim(1, 3, A), Some(2)));
+    assert_eq!(followed(with_position.acquire(0, &since(B, 2), grant(4), up)), 3);
 }

@@ -14,13 +14,13 @@ use shoal_proto::wire::{WireError, check_labels, id_from};
 use shoal_proto::{ManifestId, NodeId, ObjectId, ObjectKey, ObjectRef};
 
 use super::fences::{FenceTable, subject};
-use super::members::{Changed, Members};
+use super::members::{ChangedMembers, MemberTable};
 use super::slot_list::Slot;
-use super::slots::Slots;
+use super::slots::SlotTable;
 use super::staging::Staging;
 use super::tables::{FENCES, FenceEntry, MEMBERS, MembersKey, SITES, removed_site_key, site_key};
-use super::{IndexError, Tables};
-use crate::fences::{Fenced, Matcher};
+use super::{IndexError, IndexTables};
+use crate::fences::{FenceRule, Matcher};
 
 /// Most heads that one command removes.
 pub(in crate::supernode) const CLEAR_HEADS_MAX: usize = 1_024;
@@ -28,19 +28,19 @@ pub(in crate::supernode) const CLEAR_HEADS_MAX: usize = 1_024;
 const REFUSED: v1::CommandReply = v1::CommandReply { refused: true, created: false };
 const DONE: v1::CommandReply = v1::CommandReply { refused: false, created: false };
 
-type Applied = Result<v1::CommandReply, IndexError>;
+type ApplyResult = Result<v1::CommandReply, IndexError>;
 
 /// A group of positions that is being applied, with its own tables and staged writes.
-pub(super) struct Group<'a> {
-    tables: Tables,
+pub(super) struct GroupApplier<'a> {
+    tables: IndexTables,
     staging: Staging<'a>,
     /// It ignores announcements.
     #[cfg(test)]
     pub(super) faulty: bool,
 }
 
-impl<'a> Group<'a> {
-    pub(super) fn new(tables: Tables, db: &'a DB, batch: &'a mut WriteBatch) -> Self {
+impl<'a> GroupApplier<'a> {
+    pub(super) fn new(tables: IndexTables, db: &'a DB, batch: &'a mut WriteBatch) -> Self {
         Self {
             tables,
             staging: Staging::new(db, batch),
@@ -50,41 +50,41 @@ impl<'a> Group<'a> {
     }
 
     /// Returns the changed tables. All writes are in the batch.
-    pub(super) fn finish(self) -> Result<Tables, IndexError> {
+    pub(super) fn finish(self) -> Result<IndexTables, IndexError> {
         self.staging.finish(&self.tables.digests.record())?;
         Ok(self.tables)
     }
 
     /// Applies one position's commands.
-    pub(super) fn position(
+    pub(super) fn apply_position(
         &mut self,
         position: u64,
         commands: &v1::CommandBatch,
     ) -> Result<Vec<v1::CommandReply>, IndexError> {
         self.staging.digest = self.tables.digests.begin(position);
         let commands = commands.commands.iter();
-        let replies = commands.map(|command| self.command(position, command)).collect();
+        let replies = commands.map(|command| self.apply_command(position, command)).collect();
         Arc::make_mut(&mut self.tables.digests).end(position, &self.staging.digest);
         replies
     }
 
-    fn command(&mut self, position: u64, command: &v1::Command) -> Applied {
+    fn apply_command(&mut self, position: u64, command: &v1::Command) -> ApplyResult {
         match &command.command {
             Some(Command::PutMember(put)) => self.put_member(position, put),
             Some(Command::MemberDown(down)) => {
                 let Some(changed) = self.members().down(position, down) else { return Ok(REFUSED) };
-                self.member_changed(position, &changed)
+                self.write_members(position, &changed)
             }
             Some(Command::PutHead(head)) => self.put_head(head),
-            Some(Command::Holders(holders)) => self.holders(holders),
-            Some(Command::Fence(matcher)) => self.fence(position, matcher),
+            Some(Command::Holders(holders)) => self.apply_holders(holders),
+            Some(Command::Fence(matcher)) => self.add_fence(position, matcher),
             Some(Command::HeadsChecked(upto)) => {
-                let changed = self.fences().heads_checked(upto.position.min(position));
+                let changed = self.fences().mark_heads_checked(upto.position.min(position));
                 self.write_fences(changed)
             }
             Some(Command::Retire(gone)) => {
                 let changed = self.members().retire(position, &gone.node_ids);
-                self.member_changed(position, &changed)
+                self.write_members(position, &changed)
             }
             Some(Command::Clear(clear)) => self.clear(position, clear),
             Some(Command::ChangeSites(change)) => self.change_sites(position, change),
@@ -94,11 +94,11 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn members(&mut self) -> &mut Members {
+    fn members(&mut self) -> &mut MemberTable {
         Arc::make_mut(&mut self.tables.members)
     }
 
-    fn slots(&mut self) -> &mut Slots {
+    fn slots(&mut self) -> &mut SlotTable {
         Arc::make_mut(&mut self.tables.slots)
     }
 
@@ -107,28 +107,28 @@ impl<'a> Group<'a> {
     }
 
     /// The index knows nothing of a node without a slot, so the node must announce its holdings.
-    fn put_member(&mut self, position: u64, put: &v1::PutMember) -> Applied {
+    fn put_member(&mut self, position: u64, put: &v1::PutMember) -> ApplyResult {
         let node = NodeId(put.node.as_ref().map_or(0, |info| info.node_id));
         if !self.tables.slots.has_room_for(node) {
             return Ok(REFUSED);
         }
         let Some(changed) = self.members().put(position, put) else { return Ok(REFUSED) };
         if changed.renamed {
-            self.void(node, position)?;
+            self.void_node_slot(node, position)?;
         }
-        self.member_changed(position, &changed)?;
+        self.write_members(position, &changed)?;
         // Changing the slots copies all of them.
         if self.tables.slots.find(node).is_some() {
             return Ok(DONE);
         }
-        let Some((slot, created)) = self.slots().take(node) else { return Ok(REFUSED) };
+        let Some((slot, created)) = self.slots().assign(node) else { return Ok(REFUSED) };
         if created {
             self.write_slot(slot)?;
         }
         Ok(v1::CommandReply { refused: false, created })
     }
 
-    fn member_changed(&mut self, position: u64, changed: &Changed) -> Applied {
+    fn write_members(&mut self, position: u64, changed: &ChangedMembers) -> ApplyResult {
         for node in &changed.nodes {
             let record = self.tables.members.get(*node).map(v1::MemberRecord::from);
             let record = record.map(|record| record.encode_to_vec());
@@ -136,13 +136,13 @@ impl<'a> Group<'a> {
             let retired = self.tables.members.retired_at(*node).map(u64::to_be_bytes);
             self.staging.write(MEMBERS, &MembersKey::Retired(*node).encode(), retired)?;
             if record.is_none() {
-                self.void(*node, position)?;
+                self.void_node_slot(*node, position)?;
             }
         }
         Ok(DONE)
     }
 
-    fn void(&mut self, node: NodeId, position: u64) -> Result<(), IndexError> {
+    fn void_node_slot(&mut self, node: NodeId, position: u64) -> Result<(), IndexError> {
         self.slots().void(node, position).map_or(Ok(()), |slot| self.write_slot(slot))
     }
 
@@ -151,7 +151,7 @@ impl<'a> Group<'a> {
         self.staging.write(MEMBERS, &MembersKey::Slot(slot).encode(), record)
     }
 
-    fn put_head(&mut self, head: &v1::IndexHead) -> Applied {
+    fn put_head(&mut self, head: &v1::IndexHead) -> ApplyResult {
         let Ok((key, object)) = check_head(head) else { return Ok(REFUSED) };
         let fenced = self.tables.fences.refuses(&subject(&key, head));
         let publisher = self.tables.slots.find(NodeId(head.publisher_node_id));
@@ -161,7 +161,7 @@ impl<'a> Group<'a> {
         Ok(DONE)
     }
 
-    fn holders(&mut self, holders: &v1::NodeHolders) -> Applied {
+    fn apply_holders(&mut self, holders: &v1::NodeHolders) -> ApplyResult {
         #[cfg(test)]
         if self.faulty {
             return Ok(DONE);
@@ -177,7 +177,7 @@ impl<'a> Group<'a> {
             return Ok(REFUSED);
         };
         self.set_complete(slot, true, complete)?;
-        if !partial.is_empty() && self.slots().has_partials_now(slot) {
+        if !partial.is_empty() && self.slots().mark_has_partials(slot) {
             self.write_slot(slot)?;
         }
         for (object, partial) in objects.into_iter().zip(partial) {
@@ -188,8 +188,8 @@ impl<'a> Group<'a> {
         Ok(DONE)
     }
 
-    /// Sets whether a slot has some objects whole or not at all. Its partial holdings of them are
-    /// removed.
+    /// Sets whether a slot holds the given objects completely or not at all, and removes its
+    /// partial holdings of them.
     fn set_complete(&mut self, slot: Slot, holds: bool, packed: &[u8]) -> Result<(), IndexError> {
         self.staging.set_complete(slot, holds, packed);
         match self.tables.slots.has_partials(slot) {
@@ -198,9 +198,9 @@ impl<'a> Group<'a> {
         }
     }
 
-    fn fence(&mut self, position: u64, matcher: &v1::FenceMatcher) -> Applied {
-        let Ok(fenced) = Fenced::try_from(matcher) else { return Ok(REFUSED) };
-        if let Fenced { matcher: Matcher::Key(key), soft: false } = &fenced {
+    fn add_fence(&mut self, position: u64, matcher: &v1::FenceMatcher) -> ApplyResult {
+        let Ok(fenced) = FenceRule::try_from(matcher) else { return Ok(REFUSED) };
+        if let FenceRule { matcher: Matcher::Key(key), soft: false } = &fenced {
             self.staging.drop_head(*key)?;
         }
         let changed = self.fences().add(position, fenced);
@@ -208,7 +208,7 @@ impl<'a> Group<'a> {
     }
 
     /// A new site with the name of a removed one begins empty.
-    fn change_sites(&mut self, position: u64, change: &v1::ChangeSites) -> Applied {
+    fn change_sites(&mut self, position: u64, change: &v1::ChangeSites) -> ApplyResult {
         let touched = Arc::make_mut(&mut self.tables.sites).change(position, change);
         let Some(touched) = touched else { return Ok(REFUSED) };
         for name in &touched {
@@ -219,13 +219,13 @@ impl<'a> Group<'a> {
         }
         for name in &change.drop {
             let matcher = Matcher::Site(name.clone());
-            let changed = self.fences().add(position, Fenced { matcher, soft: false });
+            let changed = self.fences().add(position, FenceRule { matcher, soft: false });
             self.write_fences(changed)?;
         }
         Ok(DONE)
     }
 
-    fn write_fences(&mut self, changed: Vec<FenceEntry>) -> Applied {
+    fn write_fences(&mut self, changed: Vec<FenceEntry>) -> ApplyResult {
         for changed in changed {
             let position = self.tables.fences.entry(&changed).map(u64::to_be_bytes);
             self.staging.write(FENCES, &changed.encode(), position)?;
@@ -235,7 +235,7 @@ impl<'a> Group<'a> {
 
     /// Each record is checked again: another command may have changed it since the leader's
     /// proposal.
-    fn clear(&mut self, position: u64, clear: &v1::Clear) -> Applied {
+    fn clear(&mut self, position: u64, clear: &v1::Clear) -> ApplyResult {
         let v1::Clear { expired, holdings, slots, heads } = clear;
         let (heads, rest) = heads.as_chunks::<HASH_BYTES>();
         if !rest.is_empty() || heads.len() > CLEAR_HEADS_MAX || !are_within_limits(holdings) {
@@ -244,17 +244,17 @@ impl<'a> Group<'a> {
         for down in expired {
             let node = NodeId(down.node_id);
             if self.tables.members.is_down(node, down.session_id) {
-                self.void(node, position)?;
+                self.void_node_slot(node, position)?;
             }
         }
         for v1::VoidHoldings { slot, complete, partial } in holdings {
-            if let Some(slot) = slot.and_then(|slot| self.void_slot(slot)) {
+            if let Some(slot) = slot.and_then(|slot| self.find_void_slot(slot)) {
                 self.staging.set_complete(slot, false, complete);
                 self.staging.drop_partials(slot, partial)?;
             }
         }
         for void in slots {
-            if let Some(slot) = self.void_slot(*void)
+            if let Some(slot) = self.find_void_slot(*void)
                 && self.slots().free(slot, void.since)
             {
                 self.write_slot(slot)?;
@@ -264,25 +264,25 @@ impl<'a> Group<'a> {
         Ok(DONE)
     }
 
-    fn void_slot(&self, void: v1::VoidSlot) -> Option<Slot> {
+    fn find_void_slot(&self, void: v1::VoidSlot) -> Option<Slot> {
         let slot = Slot::try_from(void.slot).ok()?;
         self.tables.slots.is_void(slot, void.since).then_some(slot)
     }
 
     fn clear_heads(&mut self, keys: &[[u8; HASH_BYTES]]) -> Result<(), IndexError> {
-        let mut doubtful = Vec::new();
+        let mut candidates = Vec::new();
         for key in keys.iter().map(|key| ObjectKey::new(*key)) {
             let Some(head) = self.staging.head(&key)? else { continue };
-            if self.tables.fences.outdates(&subject(&key, &head)) {
+            if self.tables.fences.should_drop(&subject(&key, &head)) {
                 self.staging.drop_head(key)?;
             } else if let Ok((_, object)) = check_head(&head) {
-                doubtful.push((key, object));
+                candidates.push((key, object));
             }
         }
-        let objects: Vec<_> = doubtful.iter().map(|(_, object)| *object).collect();
+        let objects: Vec<_> = candidates.iter().map(|(_, object)| *object).collect();
         let slots = Arc::clone(&self.tables.slots);
-        let held = self.staging.held(&objects, |slot| slots.node(slot).is_some())?;
-        for ((key, _), _) in doubtful.iter().zip(held).filter(|(_, held)| !held) {
+        let held = self.staging.are_held(&objects, |slot| slots.node(slot).is_some())?;
+        for ((key, _), _) in candidates.iter().zip(held).filter(|(_, held)| !held) {
             self.staging.drop_head(*key)?;
         }
         Ok(())
@@ -349,7 +349,7 @@ pub(in crate::supernode) fn check_partial(
     ObjectRef::read(object_ref).ok_or_else(expected)
 }
 
-/// Whether the holdings that void slots lose are complete and not too many.
+/// Whether the holdings to remove from void slots are well-formed and within the limit.
 fn are_within_limits(holdings: &[v1::VoidHoldings]) -> bool {
     let count = |holdings: &v1::VoidHoldings| {
         holdings.slot?;

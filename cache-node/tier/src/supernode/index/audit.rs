@@ -13,7 +13,7 @@ use rocksdb::{DB, IteratorMode, ReadOptions};
 pub use shoal_proto::wire::v1::audited_reply::Result as AuditResult;
 use shoal_proto::wire::v1::{self, command::Command};
 
-use super::digest::{Digest, DigestAt};
+use super::digest::{DigestAt, DigestBytes};
 use super::tables::{COLUMN_FAMILIES, HOLDERS};
 use super::{Index, IndexError, storage};
 use crate::{clock, tasks};
@@ -23,11 +23,11 @@ const AUDITS_MAX: usize = 8;
 
 /// Whether `batch` must end its group: an audit needs the state at this position.
 pub fn ends_group(batch: &v1::CommandBatch) -> bool {
-    audits(batch).next().is_some()
+    audit_ids(batch).next().is_some()
 }
 
 /// The audits that a batch asks for.
-pub(super) fn audits(batch: &v1::CommandBatch) -> impl Iterator<Item = u64> + '_ {
+pub(super) fn audit_ids(batch: &v1::CommandBatch) -> impl Iterator<Item = u64> + '_ {
     batch.commands.iter().filter_map(|command| match &command.command {
         Some(Command::Audit(audit)) => Some(audit.id),
         _ => None,
@@ -107,7 +107,7 @@ impl Audits {
 
 /// Hashes all records of `db` at the time of the call; `taken` is notified when the snapshot
 /// exists.
-fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(Digest, u64), IndexError> {
+fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(DigestBytes, u64), IndexError> {
     let snapshot = db.snapshot();
     // The caller may no longer wait.
     let _ = taken.send(());
@@ -120,7 +120,7 @@ fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(Digest, u64), IndexErr
         let family = storage::family(db, name)?;
         for entry in snapshot.iterator_cf_opt(family, options, IteratorMode::Start) {
             let (key, value) = entry?;
-            // Empty lists do not count: replicas remove them at different times.
+            // Skip empty lists: replicas remove them at different times.
             if name == HOLDERS && value.is_empty() {
                 continue;
             }

@@ -9,8 +9,8 @@
 
 use std::collections::VecDeque;
 
-/// A digest.
-pub type Digest = [u8; blake3::OUT_LEN];
+/// A BLAKE3 hash.
+pub type DigestBytes = [u8; blake3::OUT_LEN];
 
 /// The version of the digest's input. Replicas with different versions are not compared. Raise it
 /// whenever `apply` writes other data or another format.
@@ -28,7 +28,7 @@ pub struct DigestAt {
     /// The position.
     pub position: u64,
     /// The digest of all changes up to this position.
-    pub digest: Digest,
+    pub digest: DigestBytes,
 }
 
 /// The newest digest, and some before it.
@@ -59,7 +59,7 @@ impl Digests {
         hasher
     }
 
-    /// Ends it.
+    /// Finishes the digest of `position`.
     pub(super) fn end(&mut self, position: u64, hasher: &blake3::Hasher) {
         let passed = position.saturating_sub(1) / REMEMBERED_EVERY * REMEMBERED_EVERY;
         if self.last.position > 0 && passed >= self.last.position {
@@ -71,7 +71,7 @@ impl Digests {
         self.last = DigestAt { position, digest: *hasher.finalize().as_bytes() };
     }
 
-    /// The newest.
+    /// The newest digest.
     pub(super) fn last(&self) -> DigestAt {
         self.last
     }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_remember_the_same_positions_wherever_they_stand() {
+    fn replicas_at_different_positions_remember_the_same_checkpoints() {
         let positions = [1, 5, 63, 64, 65, 70, 200, 201, 1_000];
         let (one, other) = (after(positions), after(positions[..8].iter().copied()));
         let at = |digests: &Digests| digests.all().iter().map(|d| d.position).collect::<Vec<_>>();
@@ -109,16 +109,16 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_goes_on() {
-        let mut again = Digests::restore(&after([1, 2]).record()).unwrap();
-        let hasher = again.begin(3);
-        again.end(3, &hasher);
-        assert_eq!(again.last(), after([1, 2, 3]).last());
+    fn digest_continues_after_a_restart() {
+        let mut restored = Digests::restore(&after([1, 2]).record()).unwrap();
+        let hasher = restored.begin(3);
+        restored.end(3, &hasher);
+        assert_eq!(restored.last(), after([1, 2, 3]).last());
         assert!(Digests::restore(&[0; 39]).is_none() && Digests::restore(&[0; 41]).is_none());
     }
 
     #[test]
-    fn what_is_remembered_is_bounded() {
+    fn remembered_digests_are_bounded() {
         let digests = after((1..100_000).step_by(50));
         assert_eq!(digests.all().len(), REMEMBERED_MAX + 1);
     }

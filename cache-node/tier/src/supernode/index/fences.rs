@@ -1,15 +1,15 @@
-//! PURE. The fences that the index knows, and up to where it has forgotten older ones.
+//! PURE. The index's fences, and the position up to which it has forgotten older ones.
 //!
 //! Invariants: deterministic; bounded; forgetting a fence never makes an object current again. A
 //! fill that began before the newest forgotten fence is refused, and a member that missed this
-//! fence must treat everything as purged. Regular passes drop the covered heads. A forgotten fence
-//! from after the last pass hides every older head.
+//! fence must treat everything as purged. Periodic cleanup passes drop the covered heads. A fence
+//! that is forgotten before a pass has checked it hides every older head.
 
 use shoal_proto::limits::FENCES_MAX;
 use shoal_proto::wire::v1;
 
 use super::tables::FenceEntry;
-use crate::fences::{Fenced, Fences, Matcher, Subject, Verdict};
+use crate::fences::{FenceRule, FenceSubject, FenceVerdict, Fences, Matcher};
 
 /// The heads under the newest soft fences are kept, up to this number of fences. Older soft fences
 /// will soon be forgotten, so a pass drops the heads under them.
@@ -27,7 +27,7 @@ pub(super) struct FenceTable {
 
 impl FenceTable {
     /// Adds a fence; returns the changed entries, which must be written.
-    pub(super) fn add(&mut self, position: u64, fenced: Fenced) -> Vec<FenceEntry> {
+    pub(super) fn add(&mut self, position: u64, fenced: FenceRule) -> Vec<FenceEntry> {
         self.kept.add(position, fenced.clone());
         let mut changed = vec![FenceEntry::Fenced(fenced)];
         if self.kept.len() > FENCES_MAX
@@ -35,9 +35,10 @@ impl FenceTable {
         {
             self.floor = self.floor.max(position);
             changed.push(FenceEntry::Floor);
-            // The key's head was dropped at once.
-            let at_once = matches!(oldest, Fenced { matcher: Matcher::Key(_), soft: false });
-            if !at_once && position > self.checked {
+            // A hard fence on a key dropped its head immediately.
+            let dropped_immediately =
+                matches!(oldest, FenceRule { matcher: Matcher::Key(_), soft: false });
+            if !dropped_immediately && position > self.checked {
                 self.heads_floor = self.heads_floor.max(position);
                 changed.push(FenceEntry::HeadsFloor);
             }
@@ -46,37 +47,39 @@ impl FenceTable {
         changed
     }
 
-    /// Whether a pass drops this head.
-    pub(super) fn outdates(&self, subject: &Subject<'_>) -> bool {
+    /// Whether a cleanup pass must drop this head.
+    pub(super) fn should_drop(&self, subject: &FenceSubject<'_>) -> bool {
         match self.verdict(subject) {
-            Verdict::Clear => false,
-            Verdict::Stale => subject.fence_position < self.aged(),
-            Verdict::Gone => true,
+            FenceVerdict::Clear => false,
+            FenceVerdict::Stale => subject.fence_position < self.aged_position(),
+            FenceVerdict::Gone => true,
         }
     }
 
     /// The newest fence under which all heads are dropped.
-    fn aged(&self) -> u64 {
+    fn aged_position(&self) -> u64 {
         let surplus = self.kept.len().saturating_sub(SOFT_KEPT);
         let last = surplus.checked_sub(1).and_then(|at| self.kept.after(0).nth(at));
         last.map_or(0, |(position, _)| *position)
     }
 
-    /// The position up to which a pass that begins now will have checked every head; `None` if a
-    /// pass is useless.
-    pub(super) fn checkable(&self) -> Option<u64> {
-        let aged = self.aged();
+    /// The position up to which a pass that begins now will have checked every head; `None` if no
+    /// pass is needed.
+    pub(super) fn checkable_position(&self) -> Option<u64> {
+        let aged = self.aged_position();
         let left = self.kept.after(aged).find(|(_, fenced)| fenced.soft);
         let upto = left.map_or(self.position(), |(position, _)| position.saturating_sub(1));
-        let at_once = |fenced: &Fenced| matches!(fenced.matcher, Matcher::Key(_)) && !fenced.soft;
+        let drops_immediately =
+            |fenced: &FenceRule| matches!(fenced.matcher, Matcher::Key(_)) && !fenced.soft;
         let mut unchecked = self.kept.after(self.checked).take_while(|(at, _)| *at <= upto);
-        let wanted = self.heads_floor > 0 || unchecked.any(|(_, fenced)| !at_once(fenced));
+        let wanted =
+            self.heads_floor > 0 || unchecked.any(|(_, fenced)| !drops_immediately(fenced));
         (wanted && upto > self.checked).then_some(upto)
     }
 
     /// Notes that a pass has checked every head against the fences up to `position`; returns the
     /// changed entries.
-    pub(super) fn heads_checked(&mut self, position: u64) -> Vec<FenceEntry> {
+    pub(super) fn mark_heads_checked(&mut self, position: u64) -> Vec<FenceEntry> {
         self.checked = self.checked.max(position);
         let mut changed = vec![FenceEntry::Checked];
         if self.heads_floor != 0 && self.heads_floor <= self.checked {
@@ -108,14 +111,14 @@ impl FenceTable {
 
     /// Whether a fill must not be published: a later fence covers it, hard or soft, or may cover
     /// it.
-    pub(super) fn refuses(&self, subject: &Subject<'_>) -> bool {
-        subject.fence_position < self.floor || self.verdict(subject) != Verdict::Clear
+    pub(super) fn refuses(&self, subject: &FenceSubject<'_>) -> bool {
+        subject.fence_position < self.floor || self.verdict(subject) != FenceVerdict::Clear
     }
 
-    /// What the fences leave of an object in the index.
-    pub(super) fn verdict(&self, subject: &Subject<'_>) -> Verdict {
+    /// Whether an indexed object is clear, stale or gone under the fences.
+    pub(super) fn verdict(&self, subject: &FenceSubject<'_>) -> FenceVerdict {
         if subject.fence_position < self.heads_floor {
-            return Verdict::Gone;
+            return FenceVerdict::Gone;
         }
         self.kept.verdict(subject)
     }
@@ -129,7 +132,7 @@ impl FenceTable {
     pub(super) fn after(&self, position: u64) -> Vec<v1::Fence> {
         let forgotten = v1::Fence { position: self.floor, matcher: None };
         let missed = (position < self.floor).then_some(forgotten);
-        let to_wire = |(position, fenced): &(u64, Fenced)| v1::Fence {
+        let to_wire = |(position, fenced): &(u64, FenceRule)| v1::Fence {
             position: *position,
             matcher: Some(fenced.into()),
         };
@@ -138,9 +141,12 @@ impl FenceTable {
 }
 
 /// The properties of a head that fences match.
-pub(super) fn subject<'a>(key: &'a shoal_proto::ObjectKey, head: &'a v1::IndexHead) -> Subject<'a> {
+pub(super) fn subject<'a>(
+    key: &'a shoal_proto::ObjectKey,
+    head: &'a v1::IndexHead,
+) -> FenceSubject<'a> {
     let labels = head.labels.as_ref();
-    Subject {
+    FenceSubject {
         key,
         site: &head.site,
         labels: labels.map_or(&[], |labels| &labels.hashes),
@@ -160,24 +166,24 @@ mod tests {
         ObjectKey::new(*blake3::hash(&n.to_le_bytes()).as_bytes())
     }
 
-    fn of_key(n: u64) -> Fenced {
-        Fenced { matcher: Matcher::Key(key(n)), soft: false }
+    fn key_fence(n: u64) -> FenceRule {
+        FenceRule { matcher: Matcher::Key(key(n)), soft: false }
     }
 
-    fn of_site(site: &str) -> Fenced {
-        Fenced { matcher: Matcher::Site(site.into()), soft: false }
+    fn site_fence(site: &str) -> FenceRule {
+        FenceRule { matcher: Matcher::Site(site.into()), soft: false }
     }
 
-    fn at<'a>(key: &'a ObjectKey, site: &'a str, fence_position: u64) -> Subject<'a> {
-        Subject { key, site, labels: &[1], every_tag: false, fence_position }
+    fn at<'a>(key: &'a ObjectKey, site: &'a str, fence_position: u64) -> FenceSubject<'a> {
+        FenceSubject { key, site, labels: &[1], every_tag: false, fence_position }
     }
 
     #[test]
-    fn a_fence_stands_against_older_fills_that_it_matches() {
+    fn fence_refuses_older_fills_that_it_matches() {
         let mut table = FenceTable::default();
-        table.add(5, of_key(1));
-        table.add(7, of_site("docs"));
-        table.add(9, Fenced { matcher: Matcher::Site("apt".into()), soft: true });
+        table.add(5, key_fence(1));
+        table.add(7, site_fence("docs"));
+        table.add(9, FenceRule { matcher: Matcher::Site("apt".into()), soft: true });
         let [one, two] = [key(1), key(2)];
         assert!(table.refuses(&at(&one, "x", 4)));
         assert!(!table.refuses(&at(&one, "x", 5)));
@@ -185,15 +191,15 @@ mod tests {
         assert!(!table.refuses(&at(&two, "docs", 7)));
         assert!(!table.refuses(&at(&two, "x", 0)));
         assert!(table.refuses(&at(&two, "apt", 8)), "a soft one, too");
-        assert_eq!(table.verdict(&at(&two, "apt", 8)), Verdict::Stale);
+        assert_eq!(table.verdict(&at(&two, "apt", 8)), FenceVerdict::Stale);
         assert_eq!(table.position(), 9);
     }
 
     #[test]
     fn fencing_again_keeps_one_entry() {
         let mut table = FenceTable::default();
-        table.add(5, of_key(1));
-        table.add(9, of_key(1));
+        table.add(5, key_fence(1));
+        table.add(9, key_fence(1));
         assert_eq!(table.after(0).len(), 1);
         assert_eq!(table.after(5)[0].position, 9);
         assert!(table.after(9).is_empty());
@@ -201,20 +207,20 @@ mod tests {
 
     fn flood(table: &mut FenceTable, from: u64) {
         for position in from..from + FENCES_MAX as u64 {
-            table.add(position, of_key(position));
+            table.add(position, key_fence(position));
         }
         assert_eq!(table.kept.len(), FENCES_MAX);
     }
 
     #[test]
-    fn forgotten_fences_still_stand_against_old_fills_and_old_members() {
+    fn forgotten_fences_still_apply_to_old_fills_and_old_members() {
         let mut table = FenceTable::default();
-        table.add(1, of_site("docs"));
+        table.add(1, site_fence("docs"));
         flood(&mut table, 2);
         let k = key(0);
         assert!(table.refuses(&at(&k, "apt", 0)));
-        assert_eq!(table.verdict(&at(&k, "docs", 0)), Verdict::Gone, "nobody looked at it");
-        assert_eq!(table.verdict(&at(&k, "docs", 1)), Verdict::Clear);
+        assert_eq!(table.verdict(&at(&k, "docs", 0)), FenceVerdict::Gone, "no pass has checked it");
+        assert_eq!(table.verdict(&at(&k, "docs", 1)), FenceVerdict::Clear);
         let missed = table.after(0);
         assert_eq!((missed[0].position, missed[0].matcher.clone()), (1, None));
         assert_eq!(missed.len(), FENCES_MAX + 1);
@@ -223,56 +229,56 @@ mod tests {
     }
 
     #[test]
-    fn fences_that_all_heads_were_held_against_hide_none_when_forgotten() {
+    fn checked_fence_hides_no_heads_when_forgotten() {
         let mut table = FenceTable::default();
-        table.add(1, of_site("docs"));
-        table.heads_checked(1);
+        table.add(1, site_fence("docs"));
+        table.mark_heads_checked(1);
         flood(&mut table, 2);
         let k = key(0);
-        assert_eq!(table.verdict(&at(&k, "apt", 0)), Verdict::Clear);
-        assert!(table.refuses(&at(&k, "apt", 0)), "a fill of before is refused all the same");
-        table.add(10_000, of_site("apt"));
+        assert_eq!(table.verdict(&at(&k, "apt", 0)), FenceVerdict::Clear);
+        assert!(table.refuses(&at(&k, "apt", 0)), "an earlier fill is still refused");
+        table.add(10_000, site_fence("apt"));
         flood(&mut table, 10_001);
-        assert_eq!(table.verdict(&at(&k, "x", 0)), Verdict::Gone);
-        table.heads_checked(10_000);
-        assert_eq!(table.verdict(&at(&k, "x", 0)), Verdict::Clear, "the look came later");
+        assert_eq!(table.verdict(&at(&k, "x", 0)), FenceVerdict::Gone);
+        table.mark_heads_checked(10_000);
+        assert_eq!(table.verdict(&at(&k, "x", 0)), FenceVerdict::Clear, "a later pass checked it");
     }
 
     #[test]
     fn old_soft_fences_age_into_hard_ones() {
-        let soft = || Fenced { matcher: Matcher::Site("docs".into()), soft: true };
+        let soft = || FenceRule { matcher: Matcher::Site("docs".into()), soft: true };
         let mut table = FenceTable::default();
-        assert_eq!(table.checkable(), None);
-        table.add(1, of_key(1));
-        assert_eq!(table.checkable(), None, "its head was dropped at once");
+        assert_eq!(table.checkable_position(), None);
+        table.add(1, key_fence(1));
+        assert_eq!(table.checkable_position(), None, "its head was dropped at once");
         table.add(5, soft());
-        table.add(7, of_site("apt"));
+        table.add(7, site_fence("apt"));
         let k = key(0);
-        assert!(!table.outdates(&at(&k, "docs", 4)) && table.outdates(&at(&k, "apt", 4)));
-        assert_eq!(table.checkable(), None, "what it makes stale stays, and so does it");
+        assert!(!table.should_drop(&at(&k, "docs", 4)) && table.should_drop(&at(&k, "apt", 4)));
+        assert_eq!(table.checkable_position(), None, "the soft fence and its stale heads are kept");
         let mut table = FenceTable::default();
-        table.add(5, of_site("apt"));
+        table.add(5, site_fence("apt"));
         table.add(7, soft());
-        assert_eq!(table.checkable(), Some(6));
-        table.heads_checked(6);
-        assert_eq!(table.checkable(), None);
-        (8..8 + SOFT_KEPT as u64).for_each(|n| drop(table.add(n, of_key(n))));
-        assert!(table.outdates(&at(&k, "docs", 4)), "it is about to be forgotten");
-        assert_eq!(table.checkable(), Some(7 + SOFT_KEPT as u64));
+        assert_eq!(table.checkable_position(), Some(6));
+        table.mark_heads_checked(6);
+        assert_eq!(table.checkable_position(), None);
+        (8..8 + SOFT_KEPT as u64).for_each(|n| drop(table.add(n, key_fence(n))));
+        assert!(table.should_drop(&at(&k, "docs", 4)), "it is about to be forgotten");
+        assert_eq!(table.checkable_position(), Some(7 + SOFT_KEPT as u64));
     }
 
     proptest! {
         #[test]
-        fn what_is_written_reads_back_as_the_same_table(
+        fn table_round_trips_through_its_entries(
             fences in prop::collection::vec((0..9u64, any::<bool>(), any::<bool>()), 0..40),
         ) {
             let (mut table, mut written) = (FenceTable::default(), std::collections::BTreeMap::new());
-            for (at, (n, whole, soft)) in fences.into_iter().enumerate() {
+            for (at, (n, is_tag, soft)) in fences.into_iter().enumerate() {
                 let site = Matcher::Tag("docs".into(), n);
-                let matcher = if whole { site } else { Matcher::Key(key(n)) };
-                let mut changed = table.add(at as u64 + 1, Fenced { matcher, soft });
+                let matcher = if is_tag { site } else { Matcher::Key(key(n)) };
+                let mut changed = table.add(at as u64 + 1, FenceRule { matcher, soft });
                 if n == 0 {
-                    changed.extend(table.heads_checked(at as u64));
+                    changed.extend(table.mark_heads_checked(at as u64));
                 }
                 for entry in changed {
                     match table.entry(&entry) {

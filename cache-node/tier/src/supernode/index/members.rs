@@ -4,10 +4,10 @@
 //! down only with its current session; the numbers of all members and of those that are down are
 //! bounded. A super-node that was removed from the tier is retired: its id can never belong to a
 //! super-node again. Only the newest retired ids are kept; an older one is still refused by its own
-//! data directory, which knows of the removal.
+//! data directory, which records the removal.
 //!
-//! Each group of positions that changes a member copies this. The copies share what has not changed,
-//! so that a change costs little more in a large cluster than in a small one.
+//! Each group of positions that changes a member copies this table. The copies share what has not
+//! changed, so that a change costs little more in a large cluster than in a small one.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +32,7 @@ const REMOVALS_MAX: usize = 4_096;
 
 /// A member and its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
+pub struct MemberEntry {
     /// The member. The index does not know whether it votes.
     pub member: Arc<Member>,
     /// Its session.
@@ -43,7 +43,7 @@ pub struct Record {
     pub position: u64,
 }
 
-impl Record {
+impl MemberEntry {
     /// The command that declares the member down, unless it has a newer session.
     pub(in crate::supernode) fn down(&self) -> v1::MemberDown {
         v1::MemberDown { node_id: self.member.id.0, session_id: self.session_id }
@@ -52,8 +52,8 @@ impl Record {
 
 /// All members.
 #[derive(Clone, Debug, Default)]
-pub(in crate::supernode) struct Members {
-    records: MapS<NodeId, Record>,
+pub(in crate::supernode) struct MemberTable {
+    records: MapS<NodeId, MemberEntry>,
     names: MapS<Arc<str>, NodeId>,
     /// Retired super-nodes, with the positions of their removal.
     retired: BTreeMap<NodeId, u64>,
@@ -62,9 +62,10 @@ pub(in crate::supernode) struct Members {
     /// A member's position in `changes`, if only its session has changed since then.
     listed_at: MapS<NodeId, u64>,
     /// Nodes that are down, by the position of their last change.
-    spare: BTreeSet<(u64, NodeId)>,
-    /// The position since which a member has its facts, if only its state has changed since then.
-    described: MapS<NodeId, u64>,
+    evictable: BTreeSet<(u64, NodeId)>,
+    /// The position at which a member's node information last changed, if only its state has
+    /// changed since.
+    info_positions: MapS<NodeId, u64>,
     /// Removed members by position, oldest first. All removals after `complete_since` are here.
     removals: VecDeque<(u64, NodeId)>,
     complete_since: u64,
@@ -74,7 +75,7 @@ pub(in crate::supernode) struct Members {
 
 /// The result of a change of the members.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Changed {
+pub(super) struct ChangedMembers {
     /// The members whose records must be written or removed.
     pub(super) nodes: Vec<NodeId>,
     /// The id belonged to another node until now.
@@ -84,9 +85,9 @@ pub(super) struct Changed {
 /// The differences between an older state of the members and this one.
 #[derive(Clone, Debug, Default)]
 pub(in crate::supernode) struct MembersSince {
-    /// They begin with no members: the changes since the older state are not known.
+    /// The receiver must start from an empty list: the changes since the older state are not known.
     pub(in crate::supernode) from_scratch: bool,
-    /// New members, and those whose facts may have changed.
+    /// New members, and those whose node information may have changed.
     pub(in crate::supernode) members: Vec<Arc<Member>>,
     /// Members of which only the state may have changed.
     pub(in crate::supernode) states: Vec<(NodeId, bool)>,
@@ -96,9 +97,9 @@ pub(in crate::supernode) struct MembersSince {
     pub(in crate::supernode) count: usize,
 }
 
-impl Members {
+impl MemberTable {
     /// Puts a member with a new session; `None` if a limit forbids it.
-    pub(super) fn put(&mut self, position: u64, put: &v1::PutMember) -> Option<Changed> {
+    pub(super) fn put(&mut self, position: u64, put: &v1::PutMember) -> Option<ChangedMembers> {
         let info = put.node.clone()?;
         let member = Member::try_from(v1::Member {
             info: Some(info),
@@ -121,49 +122,49 @@ impl Members {
         }
         nodes.iter().for_each(|gone| self.forget(position, *gone));
         let renamed = before.as_ref().is_some_and(|it| it.member.name != member.name);
-        let same = |it: &Record| Member { up: true, ..(*it.member).clone() } == member;
+        let same = |it: &MemberEntry| Member { up: true, ..(*it.member).clone() } == member;
         let unchanged = before.filter(same);
-        let recall = |positions: &MapS<NodeId, u64>, record: &Record| {
+        let recall = |positions: &MapS<NodeId, u64>, record: &MemberEntry| {
             positions.get(&id).copied().unwrap_or(record.position)
         };
-        let described = unchanged.as_ref().map(|it| recall(&self.described, it));
+        let described = unchanged.as_ref().map(|it| recall(&self.info_positions, it));
         let listed_at = unchanged.filter(|it| it.member.up).map(|it| recall(&self.listed_at, &it));
         let super_node = NodeId(put.super_node_id);
         let member = Arc::new(member);
-        let record = Record { member, session_id: put.session_id, super_node, position };
+        let record = MemberEntry { member, session_id: put.session_id, super_node, position };
         match listed_at {
             Some(listed_at) => self.replace_session(record, listed_at),
             None => self.insert(record),
         }
         if let Some(since) = described {
-            self.described.insert_cow(id, since);
+            self.info_positions.insert_cow(id, since);
         }
         nodes.push(id);
-        Some(Changed { nodes, renamed })
+        Some(ChangedMembers { nodes, renamed })
     }
 
     /// Declares a member down; `None` if it has a newer session.
-    pub(super) fn down(&mut self, position: u64, down: &v1::MemberDown) -> Option<Changed> {
+    pub(super) fn down(&mut self, position: u64, down: &v1::MemberDown) -> Option<ChangedMembers> {
         let id = NodeId(down.node_id);
         let record = self.records.get(&id)?.clone();
         if record.session_id != down.session_id || !record.member.up {
             return None;
         }
-        let described = self.described.get(&id).copied().unwrap_or(record.position);
+        let described = self.info_positions.get(&id).copied().unwrap_or(record.position);
         let member = Arc::new(Member { up: false, ..(*record.member).clone() });
-        self.insert(Record { member, position, ..record });
-        self.described.insert_cow(id, described);
+        self.insert(MemberEntry { member, position, ..record });
+        self.info_positions.insert_cow(id, described);
         let mut nodes = vec![id];
-        if self.spare.len() > DOWN_MEMBERS_MAX {
+        if self.evictable.len() > DOWN_MEMBERS_MAX {
             let oldest = self.oldest_down()?;
             self.forget(position, oldest);
             nodes.push(oldest);
         }
-        Some(Changed { nodes, renamed: false })
+        Some(ChangedMembers { nodes, renamed: false })
     }
 
     /// Retires super-nodes at `position`.
-    pub(super) fn retire(&mut self, position: u64, ids: &[u64]) -> Changed {
+    pub(super) fn retire(&mut self, position: u64, ids: &[u64]) -> ChangedMembers {
         let mut nodes: Vec<NodeId> = ids.iter().copied().map(NodeId).collect();
         for id in &nodes {
             self.retired.entry(*id).or_insert(position);
@@ -178,13 +179,13 @@ impl Members {
             self.retired.remove(&oldest);
             nodes.push(oldest);
         }
-        Changed { nodes, renamed: false }
+        ChangedMembers { nodes, renamed: false }
     }
 
     /// Restores a retired super-node.
     pub(super) fn restore_retired(&mut self, id: NodeId, position: u64) {
         self.retired.insert(id, position);
-        self.restored(position);
+        self.mark_restored(position);
     }
 
     /// The position at which this super-node was retired.
@@ -198,17 +199,17 @@ impl Members {
     }
 
     fn oldest_down(&self) -> Option<NodeId> {
-        self.spare.first().map(|(_, id)| *id)
+        self.evictable.first().map(|(_, id)| *id)
     }
 
     /// Adds or replaces a record.
-    fn insert(&mut self, record: Record) {
+    fn insert(&mut self, record: MemberEntry) {
         let (id, position) = (record.member.id, record.position);
         self.remove(id);
         self.names.insert_cow(record.member.name.as_str().into(), id);
         self.changes.insert_cow((position, id));
-        if is_spare(&record) {
-            self.spare.insert((position, id));
+        if is_evictable(&record) {
+            self.evictable.insert((position, id));
         }
         self.epoch = self.epoch.max(position);
         self.records.insert_cow(id, record);
@@ -216,19 +217,19 @@ impl Members {
 
     /// Replaces the record of a member that stays up. When a super-node stops, thousands of members do
     /// this, and the others need not receive it.
-    fn replace_session(&mut self, record: Record, listed_at: u64) {
+    fn replace_session(&mut self, record: MemberEntry, listed_at: u64) {
         self.epoch = self.epoch.max(record.position);
         self.listed_at.insert_cow(record.member.id, listed_at);
         self.records.insert_cow(record.member.id, record);
     }
 
-    fn remove(&mut self, id: NodeId) -> Option<Record> {
+    fn remove(&mut self, id: NodeId) -> Option<MemberEntry> {
         let record = self.records.remove_cow(&id)?;
         self.names.remove_cow(&Arc::<str>::from(record.member.name.as_str()));
         let listed_at = self.listed_at.remove_cow(&id).unwrap_or(record.position);
         self.changes.remove_cow(&(listed_at, id));
-        self.spare.remove(&(record.position, id));
-        self.described.remove_cow(&id);
+        self.evictable.remove(&(record.position, id));
+        self.info_positions.remove_cow(&id);
         Some(record)
     }
 
@@ -252,41 +253,41 @@ impl Members {
         let member =
             Member::try_from(v1::Member { info: Some(info), state: state.into(), voter: false })?;
         let position = record.position;
-        self.insert(Record {
+        self.insert(MemberEntry {
             member: Arc::new(member),
             session_id: facts.session_id,
             super_node: NodeId(facts.super_node_id),
             position,
         });
-        self.restored(position);
+        self.mark_restored(position);
         Ok(())
     }
 
-    /// Removals are not written. Each has changed or retired another member at its position, so
-    /// there is none after the last change.
-    fn restored(&mut self, position: u64) {
+    /// Removals are not stored. Each one changed or retired another member at the same position, so
+    /// none is newer than the last change.
+    fn mark_restored(&mut self, position: u64) {
         self.epoch = self.epoch.max(position);
         self.complete_since = self.epoch;
     }
 
-    /// Whether a member is down since this session ended.
+    /// Whether the member is down and this was its last session.
     pub(super) fn is_down(&self, id: NodeId, session_id: u64) -> bool {
         let record = self.records.get(&id);
         record.is_some_and(|record| !record.member.up && record.session_id == session_id)
     }
 
     /// Returns a member's record.
-    pub(super) fn get(&self, id: NodeId) -> Option<&Record> {
+    pub(super) fn get(&self, id: NodeId) -> Option<&MemberEntry> {
         self.records.get(&id)
     }
 
     /// Returns the record of the member with this name.
-    pub(in crate::supernode) fn find_named(&self, name: &str) -> Option<&Record> {
+    pub(in crate::supernode) fn find_named(&self, name: &str) -> Option<&MemberEntry> {
         self.records.get(self.names.get(name)?)
     }
 
     /// All records by id.
-    pub(super) fn records(&self) -> impl Iterator<Item = &Record> {
+    pub(super) fn records(&self) -> impl Iterator<Item = &MemberEntry> {
         self.records.into_iter().map(|(_, record)| record)
     }
 
@@ -312,7 +313,7 @@ impl Members {
         };
         for (_, id) in self.changes.range((known + 1, NodeId(0))..) {
             let Some(record) = self.records.get(id) else { continue };
-            match self.described.get(id) {
+            match self.info_positions.get(id) {
                 Some(described) if *described <= known => {
                     since.states.push((*id, record.member.up));
                 }
@@ -328,13 +329,13 @@ impl Members {
 
 /// Whether a member may be forgotten to make room. Super-nodes may not: the tier needs their
 /// addresses.
-fn is_spare(record: &Record) -> bool {
+fn is_evictable(record: &MemberEntry) -> bool {
     !record.member.up && record.member.role == Role::Node
 }
 
-impl From<&Record> for v1::MemberRecord {
-    fn from(record: &Record) -> Self {
-        let Record { member, session_id, super_node, position } = record;
+impl From<&MemberEntry> for v1::MemberRecord {
+    fn from(record: &MemberEntry) -> Self {
+        let MemberEntry { member, session_id, super_node, position } = record;
         let facts = v1::PutMember {
             node: Some((&**member).into()),
             session_id: *session_id,

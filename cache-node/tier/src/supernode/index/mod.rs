@@ -11,12 +11,12 @@ mod audit;
 mod digest;
 mod fences;
 mod members;
+mod scan;
 mod sites;
 mod slot_list;
 mod slots;
 mod staging;
 mod storage;
-mod survey;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -31,14 +31,14 @@ use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectId, ObjectKey, ObjectRef};
 use tokio::sync::watch;
 
-use self::apply::Group;
+use self::apply::GroupApplier;
 use self::audit::Audits;
 use self::digest::Digests;
 use self::fences::FenceTable;
-use self::sites::Sites;
-use self::slots::Slots;
+use self::sites::IndexedSites;
+use self::slots::SlotTable;
 use self::tables::{FenceEntry, MembersKey};
-use crate::fences::Verdict;
+use crate::fences::FenceVerdict;
 pub use crate::home::Holding;
 use crate::membership::{Member, Role};
 
@@ -46,13 +46,13 @@ pub(super) use self::apply::{
     CLEAR_HEADS_MAX, check_head, check_partial, count_changes, count_refs,
 };
 pub use self::audit::{AuditResult, ends_group};
-pub use self::digest::{DIGEST_VERSION, Digest, DigestAt};
-pub use self::members::Record;
-pub(super) use self::members::{Members, MembersSince};
+pub use self::digest::{DIGEST_VERSION, DigestAt, DigestBytes};
+pub use self::members::MemberEntry;
+pub(super) use self::members::{MemberTable, MembersSince};
+pub use self::scan::{RefsBySlot, ScanPage};
 pub use self::slot_list::Slot;
 pub use self::slots::VoidSlot;
-pub use self::storage::{Interest, descriptors};
-pub use self::survey::{Piece, Refs};
+pub use self::storage::{HolderSample, descriptors};
 pub use self::tables::COLUMN_FAMILIES;
 
 /// A fault of the index. The replica must stop, since a change may be incomplete.
@@ -75,9 +75,9 @@ pub enum IndexError {
     },
 }
 
-/// The holders of an object.
+/// The nodes that hold an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holders {
+pub struct IndexedHolders {
     /// Nodes that hold all chunks.
     pub complete: Vec<NodeId>,
     /// Nodes that hold some chunks.
@@ -86,7 +86,7 @@ pub struct Holders {
 
 /// The positions of the last changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct ChangePositions {
     /// The position at which members last changed.
     pub members_epoch: u64,
     /// The newest fence's position.
@@ -96,40 +96,40 @@ pub struct Changes {
 }
 
 /// What every member must receive: the newest fence's position, and the revision of the sites.
-pub type News = (u64, u64);
+pub type BroadcastPositions = (u64, u64);
 
 /// The parts of the state that are kept in memory. Cheap to clone, copied on write.
 #[derive(Clone, Default)]
-struct Tables {
-    members: Arc<Members>,
-    slots: Arc<Slots>,
+struct IndexTables {
+    members: Arc<MemberTable>,
+    slots: Arc<SlotTable>,
     fences: Arc<FenceTable>,
-    sites: Arc<Sites>,
+    sites: Arc<IndexedSites>,
     digests: Arc<Digests>,
 }
 
 /// What readers see: a database and the tables that belong to it.
-struct Live {
+struct VisibleState {
     db: Arc<DB>,
-    tables: Tables,
-    /// All members, once somebody has needed them.
+    tables: IndexTables,
+    /// All members, built on first use.
     list: OnceLock<Arc<[Member]>>,
 }
 
 /// The replicated state, over RocksDB.
 pub struct Index {
-    live: RwLock<Live>,
-    pending: Mutex<Option<Pending>>,
-    changes: watch::Sender<Changes>,
-    news: watch::Sender<News>,
+    live: RwLock<VisibleState>,
+    pending: Mutex<Option<UncommittedChanges>>,
+    changes: watch::Sender<ChangePositions>,
+    broadcast: watch::Sender<BroadcastPositions>,
     audits: Audits,
     #[cfg(test)]
     faulty: std::sync::atomic::AtomicBool,
 }
 
 /// Changes that were applied and not yet written.
-struct Pending {
-    tables: Tables,
+struct UncommittedChanges {
+    tables: IndexTables,
     audits: Vec<u64>,
 }
 
@@ -148,10 +148,10 @@ impl Index {
         let tables = load(&db)?;
         let changes = read_changes(&tables);
         Ok(Self {
-            live: RwLock::new(Live { db, tables, list: OnceLock::new() }),
+            live: RwLock::new(VisibleState { db, tables, list: OnceLock::new() }),
             pending: Mutex::default(),
             changes: watch::Sender::new(changes),
-            news: watch::Sender::new(changes.news()),
+            broadcast: watch::Sender::new(changes.to_broadcast()),
             audits: Audits::default(),
             #[cfg(test)]
             faulty: false.into(),
@@ -171,19 +171,19 @@ impl Index {
         batch: &mut WriteBatch,
     ) -> Result<Vec<Vec<v1::CommandReply>>, IndexError> {
         let (db, tables) = self.read(|live| (Arc::clone(&live.db), live.tables.clone()));
-        let mut applying = Group::new(tables, &db, batch);
+        let mut applying = GroupApplier::new(tables, &db, batch);
         #[cfg(test)]
         {
             applying.faulty = self.faulty.load(std::sync::atomic::Ordering::Relaxed);
         }
         let replies = group
             .iter()
-            .map(|(position, commands)| applying.position(*position, commands))
+            .map(|(position, commands)| applying.apply_position(*position, commands))
             .collect::<Result<_, _>>()?;
         let tables = applying.finish()?;
         // An audit must end its group, or it would see later changes.
-        let audits = group.last().map(|(_, batch)| audit::audits(batch).collect());
-        let pending = Pending { tables, audits: audits.unwrap_or_default() };
+        let audits = group.last().map(|(_, batch)| audit::audit_ids(batch).collect());
+        let pending = UncommittedChanges { tables, audits: audits.unwrap_or_default() };
         *self.pending.lock() = Some(pending);
         Ok(replies)
     }
@@ -191,7 +191,7 @@ impl Index {
     /// Makes the changes of the last applied group visible. Its batch must have been written.
     pub fn committed(&self) {
         let pending = self.pending.lock().take();
-        if let Some(Pending { tables, audits }) = pending {
+        if let Some(UncommittedChanges { tables, audits }) = pending {
             let running = tables.digests.last();
             self.publish(tables, None);
             for id in audits {
@@ -217,7 +217,7 @@ impl Index {
         self.read(|live| Arc::clone(&live.db))
     }
 
-    fn publish(&self, tables: Tables, db: Option<Arc<DB>>) {
+    fn publish(&self, tables: IndexTables, db: Option<Arc<DB>>) {
         let changes = read_changes(&tables);
         let mut live = self.live.write();
         if !Arc::ptr_eq(&live.tables.members, &tables.members) {
@@ -229,11 +229,11 @@ impl Index {
         drop(live);
         drop(replaced);
         self.changes.send_if_modified(|last| std::mem::replace(last, changes) != changes);
-        let news = changes.news();
-        self.news.send_if_modified(|last| std::mem::replace(last, news) != news);
+        let news = changes.to_broadcast();
+        self.broadcast.send_if_modified(|last| std::mem::replace(last, news) != news);
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Live) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&VisibleState) -> T) -> T {
         read(&self.live.read())
     }
 
@@ -246,9 +246,9 @@ impl Index {
         let (db, fences) = self.read(|live| (live.db.clone(), live.tables.fences.clone()));
         let head = storage::read_head(&db, key)?;
         Ok(head.and_then(|head| match fences.verdict(&fences::subject(key, &head)) {
-            Verdict::Clear => Some(head),
-            Verdict::Stale => Some(v1::IndexHead { fresh_until_ms: 0, ..head }),
-            Verdict::Gone => None,
+            FenceVerdict::Clear => Some(head),
+            FenceVerdict::Stale => Some(v1::IndexHead { fresh_until_ms: 0, ..head }),
+            FenceVerdict::Gone => None,
         }))
     }
 
@@ -264,20 +264,20 @@ impl Index {
     /// When RocksDB fails or a record cannot be read.
     pub fn holders(&self, object: &ObjectId) -> Result<Vec<(NodeId, Holding)>, IndexError> {
         let (db, slots) = self.read(|live| (live.db.clone(), live.tables.slots.clone()));
-        storage::holdings(&db, &slots, object.into(), None)
+        storage::read_holdings(&db, &slots, object.into(), None)
     }
 
-    /// Returns the same, or some of the holders if thousands of nodes have the object whole.
+    /// Like [`Index::holders`], but returns only a sample if thousands of nodes hold the whole
+    /// object.
     ///
-    /// # Errors
-    /// When RocksDB fails or a record cannot be read.
-    pub fn some_holders(
+    /// # Errors When RocksDB fails or a record cannot be read.
+    pub fn sample_holders(
         &self,
         object: &ObjectId,
-        interest: Interest,
+        interest: HolderSample,
     ) -> Result<Vec<(NodeId, Holding)>, IndexError> {
         let (db, slots) = self.read(|live| (live.db.clone(), live.tables.slots.clone()));
-        storage::holdings(&db, &slots, object.into(), Some(interest))
+        storage::read_holdings(&db, &slots, object.into(), Some(interest))
     }
 
     /// Returns the complete and partial holders of many objects, including nodes that are down.
@@ -285,7 +285,7 @@ impl Index {
     ///
     /// # Errors
     /// When RocksDB fails or a record cannot be read.
-    pub fn locate(&self, objects: &[ObjectRef]) -> Result<Vec<Holders>, IndexError> {
+    pub fn locate(&self, objects: &[ObjectRef]) -> Result<Vec<IndexedHolders>, IndexError> {
         let (db, slots) = self.read(|live| (live.db.clone(), live.tables.slots.clone()));
         storage::locate(&db, &slots, objects)
     }
@@ -321,8 +321,8 @@ impl Index {
         self.read(|live| live.tables.members.epoch())
     }
 
-    /// Returns the members as they are now; later changes leave them alone.
-    pub(super) fn members_now(&self) -> Arc<Members> {
+    /// Returns a snapshot of the members, which later changes do not affect.
+    pub(super) fn members_snapshot(&self) -> Arc<MemberTable> {
         self.read(|live| Arc::clone(&live.tables.members))
     }
 
@@ -341,7 +341,7 @@ impl Index {
     }
 
     /// Returns a member with its session.
-    pub fn record(&self, id: NodeId) -> Option<Record> {
+    pub fn record(&self, id: NodeId) -> Option<MemberEntry> {
         self.read(|live| live.tables.members.get(id).cloned())
     }
 
@@ -354,7 +354,7 @@ impl Index {
     }
 
     /// Returns all members with their sessions, by id.
-    pub fn records(&self) -> Vec<Record> {
+    pub fn records(&self) -> Vec<MemberEntry> {
         self.read(|live| live.tables.members.records().cloned().collect())
     }
 
@@ -371,7 +371,7 @@ impl Index {
 
     /// From now on, this replica ignores announcements.
     #[cfg(test)]
-    pub(super) fn be_faulty(&self) {
+    pub(super) fn make_faulty(&self) {
         self.faulty.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
@@ -403,14 +403,14 @@ impl Index {
     }
 
     /// Reports changes of members, fences and sites once they are visible.
-    pub fn changed(&self) -> watch::Receiver<Changes> {
+    pub fn changed(&self) -> watch::Receiver<ChangePositions> {
         self.changes.subscribe()
     }
 
     /// Reports new fences and sites once they are visible. Unlike [`Index::changed`], it does not
-    /// wake anybody for each member that comes or goes.
-    pub fn news(&self) -> watch::Receiver<News> {
-        self.news.subscribe()
+    /// fire when a member joins or leaves.
+    pub fn watch_broadcast(&self) -> watch::Receiver<BroadcastPositions> {
+        self.broadcast.subscribe()
     }
 
     /// The approximate number of heads.
@@ -423,14 +423,14 @@ impl Index {
     }
 }
 
-impl Changes {
-    fn news(self) -> News {
+impl ChangePositions {
+    fn to_broadcast(self) -> BroadcastPositions {
         (self.fence_position, self.sites_revision)
     }
 }
 
-fn read_changes(tables: &Tables) -> Changes {
-    Changes {
+fn read_changes(tables: &IndexTables) -> ChangePositions {
+    ChangePositions {
         members_epoch: tables.members.epoch(),
         fence_position: tables.fences.position(),
         sites_revision: tables.sites.revision(),
@@ -438,11 +438,11 @@ fn read_changes(tables: &Tables) -> Changes {
 }
 
 /// Reads the tables that are kept in memory.
-fn load(db: &DB) -> Result<Tables, IndexError> {
+fn load(db: &DB) -> Result<IndexTables, IndexError> {
     for name in COLUMN_FAMILIES {
         storage::family(db, name)?;
     }
-    let (mut members, mut slots) = (Members::default(), Slots::default());
+    let (mut members, mut slots) = (MemberTable::default(), SlotTable::default());
     for entry in storage::scan(db, tables::MEMBERS, &[])? {
         let (key, value) = entry?;
         let corrupt = || IndexError::Corrupt { family: tables::MEMBERS };
@@ -464,7 +464,7 @@ fn load(db: &DB) -> Result<Tables, IndexError> {
         let fenced = FenceEntry::decode(&key).ok_or_else(corrupt)?;
         fences.restore(decode_position(tables::FENCES, &value)?, fenced);
     }
-    let mut sites = Sites::default();
+    let mut sites = IndexedSites::default();
     for entry in storage::scan(db, tables::SITES, &[])? {
         let (key, value) = entry?;
         match tables::removed_site(&key) {
@@ -475,7 +475,7 @@ fn load(db: &DB) -> Result<Tables, IndexError> {
     let digest = db.get_pinned_cf(storage::family(db, tables::DIGEST)?, tables::RUNNING)?;
     let corrupt = || IndexError::Corrupt { family: tables::DIGEST };
     let digests = digest.map(|value| Digests::restore(&value).ok_or_else(corrupt)).transpose()?;
-    Ok(Tables {
+    Ok(IndexTables {
         members: Arc::new(members),
         slots: Arc::new(slots),
         fences: Arc::new(fences),

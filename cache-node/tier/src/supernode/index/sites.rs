@@ -1,7 +1,7 @@
-//! PURE. The sites of the cluster: their definitions, which the index does not read, and the names
+//! PURE. The sites of the cluster: their definitions, which are opaque to the index, and the names
 //! of removed sites.
 //!
-//! Invariants: a change is based on one revision of the table, and is made completely or not at
+//! Invariants: a change is based on one revision of the table, and is applied completely or not at
 //! all; a name belongs to a site or a removed one, never to both; a configuration file cannot
 //! create a site whose name was ever known; everything is bounded. The newest change is always
 //! visible in the table, so its revision needs no record.
@@ -15,13 +15,13 @@ use shoal_proto::wire::v1::{self, SiteSource};
 
 /// All sites.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Sites {
+pub(super) struct IndexedSites {
     sites: BTreeMap<String, v1::SiteDefinition>,
     /// The names of removed sites, with the positions of their removal.
     removed: BTreeMap<String, u64>,
 }
 
-impl Sites {
+impl IndexedSites {
     /// Makes a change. Returns the names whose records must be written; `None` if the change is
     /// refused.
     pub(super) fn change(
@@ -51,7 +51,7 @@ impl Sites {
             next.removed.remove(&oldest);
             touched.insert(oldest);
         }
-        if !next.fits() {
+        if !next.is_within_limits() {
             return None;
         }
         *self = next;
@@ -62,10 +62,10 @@ impl Sites {
         let puts = change.put.iter().map(|put| &put.name);
         let names: BTreeSet<_> = puts.chain(&change.drop).collect();
         let each_once = names.len() == change.put.len() + change.drop.len();
-        each_once && !names.is_empty() && change.put.iter().all(|put| self.takes(put))
+        each_once && !names.is_empty() && change.put.iter().all(|put| self.allows_put(put))
     }
 
-    fn takes(&self, put: &v1::SiteDefinition) -> bool {
+    fn allows_put(&self, put: &v1::SiteDefinition) -> bool {
         let known = self.sites.contains_key(&put.name) || self.removed.contains_key(&put.name);
         let source = match put.source() {
             SiteSource::Unspecified => false,
@@ -76,7 +76,7 @@ impl Sites {
         source && name && (1..=SITE_BYTES_MAX).contains(&put.definition.len())
     }
 
-    fn fits(&self) -> bool {
+    fn is_within_limits(&self) -> bool {
         let bytes: usize = self.sites.values().map(|site| site.definition.len()).sum();
         self.sites.len() <= SITES_MAX && bytes <= SITES_BYTES_MAX
     }
@@ -138,8 +138,8 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_made_for_one_revision() {
-        let mut sites = Sites::default();
+    fn change_applies_only_to_its_base_revision() {
+        let mut sites = IndexedSites::default();
         let docs = || vec![put("docs", SiteSource::Call)];
         assert_eq!(names(sites.change(5, &change(0, docs(), &[]))), ["docs"]);
         assert_eq!(sites.change(6, &change(0, docs(), &[])), None);
@@ -153,11 +153,11 @@ mod tests {
     }
 
     #[test]
-    fn a_file_names_only_what_was_never_known() {
-        let mut sites = Sites::default();
+    fn config_file_creates_only_sites_that_were_never_known() {
+        let mut sites = IndexedSites::default();
         let file = || vec![put("docs", SiteSource::File)];
         assert!(sites.change(1, &change(0, file(), &[])).is_some());
-        assert_eq!(sites.change(2, &change(1, file(), &[])), None, "it is there");
+        assert_eq!(sites.change(2, &change(1, file(), &[])), None, "the site already exists");
         assert!(sites.change(3, &change(1, vec![], &["docs"])).is_some());
         assert_eq!(sites.change(4, &change(3, file(), &[])), None, "it was removed");
         let call = vec![put("docs", SiteSource::Call)];
@@ -165,8 +165,8 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_a_limit_is_refused_whole() {
-        let mut sites = Sites::default();
+    fn invalid_change_is_refused_entirely() {
+        let mut sites = IndexedSites::default();
         let call = |name: &str| put(name, SiteSource::Call);
         let large = v1::SiteDefinition {
             definition: vec![b' '; SITE_BYTES_MAX + 1].into(),
@@ -187,19 +187,19 @@ mod tests {
         ] {
             assert_eq!(sites.change(1, &wrong), None, "{:?}", wrong.drop);
         }
-        assert_eq!(sites, Sites::default());
+        assert_eq!(sites, IndexedSites::default());
         let full = SITES_BYTES_MAX / SITE_BYTES_MAX;
-        let whole = |n: usize| v1::SiteDefinition {
+        let largest_site = |n: usize| v1::SiteDefinition {
             definition: vec![b' '; SITE_BYTES_MAX].into(),
             ..call(&format!("s{n}"))
         };
-        assert_eq!(sites.change(1, &change(0, (0..=full).map(whole).collect(), &[])), None);
-        assert!(sites.change(1, &change(0, (0..full).map(whole).collect(), &[])).is_some());
+        assert_eq!(sites.change(1, &change(0, (0..=full).map(largest_site).collect(), &[])), None);
+        assert!(sites.change(1, &change(0, (0..full).map(largest_site).collect(), &[])).is_some());
     }
 
     #[test]
     fn removed_names_are_bounded_and_the_revision_stays() {
-        let mut sites = Sites::default();
+        let mut sites = IndexedSites::default();
         for n in 0..=SITES_REMOVED_MAX as u64 {
             let (name, base) = (format!("s{n}"), sites.revision());
             sites.change(base + 1, &change(base, vec![put(&name, SiteSource::Call)], &[])).unwrap();

@@ -16,22 +16,22 @@ pub type Slot = u16;
 /// The operator's name, which RocksDB stores. Another format needs another name.
 const OPERATOR: &std::ffi::CStr = c"shoal-slots-1";
 const FILTER: &std::ffi::CStr = c"shoal-held-1";
-/// More entries are merged faster in a table of all slots than by sorting.
+/// Above this many entries, merging through a table of all slots is faster than sorting.
 const SORTED_MAX: usize = 512;
 
 /// Entries of a list: slots, and whether each holds the object.
 #[derive(Clone, Debug)]
-pub(super) struct Entries<'a> {
+pub(super) struct SlotListIter<'a> {
     bytes: &'a [u8],
     slot: Slot,
 }
 
 /// Reads a list.
-pub(super) fn entries(bytes: &[u8]) -> Entries<'_> {
-    Entries { bytes, slot: 0 }
+pub(super) fn entries(bytes: &[u8]) -> SlotListIter<'_> {
+    SlotListIter { bytes, slot: 0 }
 }
 
-impl Iterator for Entries<'_> {
+impl Iterator for SlotListIter<'_> {
     type Item = (Slot, bool);
 
     fn next(&mut self) -> Option<(Slot, bool)> {
@@ -59,7 +59,7 @@ impl Iterator for Entries<'_> {
     }
 }
 
-impl Entries<'_> {
+impl SlotListIter<'_> {
     fn end(&mut self) -> Option<(Slot, bool)> {
         self.bytes = &[];
         None
@@ -88,7 +88,7 @@ pub(super) fn encode_into(bytes: &mut Vec<u8>, entries: impl IntoIterator<Item =
 }
 
 /// Merges `lists`, oldest first. An object that all nodes of a large cluster have just fetched has
-/// thousands of them, and they are merged for every read.
+/// thousands of lists, which are merged on every read.
 pub(super) fn fold<'a>(lists: impl IntoIterator<Item = &'a [u8]>) -> Vec<(Slot, bool)> {
     let mut all: Vec<(Slot, bool)> = lists.into_iter().flat_map(entries).collect();
     if all.len() > SORTED_MAX {
@@ -136,13 +136,13 @@ fn merge_operands(operands: &MergeOperands) -> Vec<u8> {
 }
 
 /// Makes RocksDB merge lists, and remove empty ones during compaction.
-pub(super) fn merged(options: &mut Options) {
+pub(super) fn set_merge_options(options: &mut Options) {
     options.set_merge_operator(
         OPERATOR,
         |_: &[u8], value: Option<&[u8]>, operands: &MergeOperands| Some(merge(value, operands)),
         |_: &[u8], _: Option<&[u8]>, operands: &MergeOperands| Some(merge_operands(operands)),
     );
-    // Readers treat an empty value like none, so replicas may differ here.
+    // Readers treat an empty value as absent, so replicas may differ here.
     options.set_compaction_filter(FILTER, |_: u32, _: &[u8], value: &[u8]| {
         match value.is_empty() {
             true => rocksdb::CompactionDecision::Remove,
@@ -180,9 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_list_ends_it() {
+    fn invalid_byte_ends_the_list() {
         assert_eq!(entries(&[2, 0x80]).collect::<Vec<_>>(), [(1, true)]);
-        assert_eq!(entries(&[0, 2]).count(), 0, "a distance of nothing");
+        assert_eq!(entries(&[0, 2]).count(), 0, "zero distance");
         assert_eq!(entries(&[0xff, 0xff, 0xff, 1, 2]).count(), 0, "too long");
         let highest = encode([(u16::MAX, true)]);
         assert_eq!(entries(&[&highest[..], &[2]].concat()).count(), 1, "beyond the last slot");
@@ -201,7 +201,7 @@ mod tests {
         }
 
         #[test]
-        fn the_last_entry_of_a_slot_counts_in_few_lists_and_in_many(
+        fn last_entry_of_a_slot_wins_for_any_number_of_lists(
             changes in prop::collection::vec((1u16..400, any::<bool>()), 0..2 * SORTED_MAX),
         ) {
             let lists: Vec<_> = changes.iter().map(|change| encode([*change])).collect();

@@ -12,7 +12,7 @@ use shoal_proto::wire::v1;
 use super::slot_list::Slot;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Entry {
+struct SlotEntry {
     node: NodeId,
     /// The position at which the node was removed.
     void_since: Option<u64>,
@@ -22,7 +22,7 @@ struct Entry {
 /// A slot whose node was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VoidSlot {
-    /// Which.
+    /// The slot number.
     pub slot: Slot,
     /// The position since which it is void.
     pub since: u64,
@@ -38,63 +38,63 @@ impl From<VoidSlot> for v1::VoidSlot {
 
 /// All slots in use.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Slots {
-    entries: BTreeMap<Slot, Entry>,
-    of: HashMap<NodeId, Slot>,
+pub(super) struct SlotTable {
+    entries: BTreeMap<Slot, SlotEntry>,
+    by_node: HashMap<NodeId, Slot>,
     with_partials: usize,
-    /// All slots below are taken.
-    spare_from: Slot,
+    /// All slots below this one are taken.
+    free_from: Slot,
 }
 
-impl Slots {
+impl SlotTable {
     /// Returns the node's slot, and whether it is new; `None` if all are taken.
-    pub(super) fn take(&mut self, node: NodeId) -> Option<(Slot, bool)> {
-        if let Some(slot) = self.of.get(&node) {
+    pub(super) fn assign(&mut self, node: NodeId) -> Option<(Slot, bool)> {
+        if let Some(slot) = self.by_node.get(&node) {
             return Some((*slot, false));
         }
-        let slot = self.spare()?;
-        self.entries.insert(slot, Entry { node, void_since: None, partials: false });
-        self.of.insert(node, slot);
-        self.spare_from = slot;
+        let slot = self.first_free()?;
+        self.entries.insert(slot, SlotEntry { node, void_since: None, partials: false });
+        self.by_node.insert(node, slot);
+        self.free_from = slot;
         Some((slot, true))
     }
 
     /// The smallest free slot, since small numbers make short lists.
-    fn spare(&self) -> Option<Slot> {
-        (self.spare_from.max(1)..=Slot::MAX).find(|slot| !self.entries.contains_key(slot))
+    fn first_free(&self) -> Option<Slot> {
+        (self.free_from.max(1)..=Slot::MAX).find(|slot| !self.entries.contains_key(slot))
     }
 
     /// Whether the node has a slot or can have one.
     pub(super) fn has_room_for(&self, node: NodeId) -> bool {
-        self.of.contains_key(&node) || self.spare().is_some()
+        self.by_node.contains_key(&node) || self.first_free().is_some()
     }
 
     /// Makes the slot of a removed node void, and returns it.
     pub(super) fn void(&mut self, node: NodeId, position: u64) -> Option<Slot> {
-        let slot = self.of.remove(&node)?;
+        let slot = self.by_node.remove(&node)?;
         self.entries.get_mut(&slot)?.void_since = Some(position);
         Some(slot)
     }
 
-    /// Frees a slot that has been void since then; returns whether it was.
+    /// Frees the slot if it became void at position `since`; returns whether it did.
     pub(super) fn free(&mut self, slot: Slot, since: u64) -> bool {
         let void = self.is_void(slot, since);
         if void && self.entries.remove(&slot).is_some_and(|entry| entry.partials) {
             self.with_partials -= 1;
         }
         if void {
-            self.spare_from = self.spare_from.min(slot);
+            self.free_from = self.free_from.min(slot);
         }
         void
     }
 
-    /// Whether the slot has been void since then.
+    /// Whether the slot is void and became so at position `since`.
     pub(super) fn is_void(&self, slot: Slot, since: u64) -> bool {
         self.entries.get(&slot).is_some_and(|entry| entry.void_since == Some(since))
     }
 
     /// Notes that the slot has partial holdings; returns whether that is new.
-    pub(super) fn has_partials_now(&mut self, slot: Slot) -> bool {
+    pub(super) fn mark_has_partials(&mut self, slot: Slot) -> bool {
         let entry = self.entries.get_mut(&slot);
         let new = entry.is_some_and(|entry| !std::mem::replace(&mut entry.partials, true));
         self.with_partials += usize::from(new);
@@ -113,7 +113,7 @@ impl Slots {
 
     /// A node's slot.
     pub(super) fn find(&self, node: NodeId) -> Option<Slot> {
-        self.of.get(&node).copied()
+        self.by_node.get(&node).copied()
     }
 
     /// The node of a slot; `None` for void and unknown ones.
@@ -134,16 +134,16 @@ impl Slots {
     pub(super) fn restore(&mut self, slot: Slot, record: v1::SlotRecord) {
         let v1::SlotRecord { node_id, void_since, partials } = record;
         let (node, void_since) = (NodeId(node_id), (void_since != 0).then_some(void_since));
-        self.entries.insert(slot, Entry { node, void_since, partials });
+        self.entries.insert(slot, SlotEntry { node, void_since, partials });
         self.with_partials += usize::from(partials);
         if void_since.is_none() {
-            self.of.insert(node, slot);
+            self.by_node.insert(node, slot);
         }
     }
 
     /// Returns a slot's record; `None` if it is free.
     pub(super) fn record(&self, slot: Slot) -> Option<v1::SlotRecord> {
-        let Entry { node, void_since, partials } = *self.entries.get(&slot)?;
+        let SlotEntry { node, void_since, partials } = *self.entries.get(&slot)?;
         let void_since = void_since.unwrap_or_default();
         Some(v1::SlotRecord { node_id: node.0, void_since, partials })
     }
@@ -154,49 +154,49 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_void_slot_is_nobodys_until_it_is_free() {
-        let mut slots = Slots::default();
-        assert_eq!(slots.take(NodeId(5)), Some((1, true)));
-        assert_eq!(slots.take(NodeId(6)), Some((2, true)));
-        assert_eq!(slots.take(NodeId(5)), Some((1, false)));
+    fn void_slot_is_not_reassigned_until_freed() {
+        let mut slots = SlotTable::default();
+        assert_eq!(slots.assign(NodeId(5)), Some((1, true)));
+        assert_eq!(slots.assign(NodeId(6)), Some((2, true)));
+        assert_eq!(slots.assign(NodeId(5)), Some((1, false)));
         assert_eq!(slots.void(NodeId(5), 9), Some(1));
         assert_eq!(slots.void(NodeId(5), 10), None);
         assert_eq!((slots.node(1), slots.find(NodeId(5))), (None, None));
-        assert_eq!(slots.take(NodeId(5)), Some((3, true)), "not the void one");
-        assert!(!slots.free(1, 8), "another void");
+        assert_eq!(slots.assign(NodeId(5)), Some((3, true)), "not the void one");
+        assert!(!slots.free(1, 8), "voided at another position");
         assert!(!slots.free(2, 9), "in use");
         assert!(slots.free(1, 9));
-        assert_eq!(slots.take(NodeId(7)), Some((1, true)), "the smallest");
+        assert_eq!(slots.assign(NodeId(7)), Some((1, true)), "the smallest");
     }
 
     #[test]
     fn slots_run_out() {
-        let mut slots = Slots::default();
+        let mut slots = SlotTable::default();
         for id in 1..=u64::from(Slot::MAX) {
             let slot = Slot::try_from(id).unwrap();
             slots.restore(slot, v1::SlotRecord { node_id: id, void_since: 1, partials: false });
         }
         assert!(!slots.has_room_for(NodeId(70_000)));
-        assert_eq!(slots.take(NodeId(70_000)), None);
+        assert_eq!(slots.assign(NodeId(70_000)), None);
         assert!(slots.free(77, 1) && slots.has_room_for(NodeId(70_000)));
     }
 
     #[test]
-    fn records_give_back_what_they_were_made_of() {
-        let mut slots = Slots::default();
-        slots.take(NodeId(5));
-        slots.take(NodeId(6));
-        assert!(slots.has_partials_now(2) && !slots.has_partials_now(2));
+    fn slots_round_trip_through_records() {
+        let mut slots = SlotTable::default();
+        slots.assign(NodeId(5));
+        slots.assign(NodeId(6));
+        assert!(slots.mark_has_partials(2) && !slots.mark_has_partials(2));
         slots.void(NodeId(6), 4);
-        let mut again = Slots::default();
-        (1..=2).for_each(|slot| again.restore(slot, slots.record(slot).unwrap()));
-        assert_eq!((&again.entries, &again.of), (&slots.entries, &slots.of));
-        assert!(again.any_partials());
+        let mut restored = SlotTable::default();
+        (1..=2).for_each(|slot| restored.restore(slot, slots.record(slot).unwrap()));
+        assert_eq!((&restored.entries, &restored.by_node), (&slots.entries, &slots.by_node));
+        assert!(restored.any_partials());
         assert_eq!(
-            again.voids().collect::<Vec<_>>(),
+            restored.voids().collect::<Vec<_>>(),
             [VoidSlot { slot: 2, since: 4, partials: true }]
         );
         assert_eq!(slots.record(3), None);
-        assert!(again.free(2, 4) && !again.any_partials());
+        assert!(restored.free(2, 4) && !restored.any_partials());
     }
 }

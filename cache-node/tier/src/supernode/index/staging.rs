@@ -1,8 +1,8 @@
 //! The staged writes of a group. Reads see them in addition to the database.
 //!
-//! Most writes change complete holders. These are gathered, sorted, and added to the write batch at
-//! the end with one merge per object, so that neighbours in the memtable follow each other. All
-//! other writes go into the batch at once.
+//! Most writes change complete holders. These are collected, sorted, and added to the write batch
+//! at the end with one merge per object, so that the memtable receives them in key order. All other
+//! writes go into the batch immediately.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -28,7 +28,7 @@ fn length(bytes: &[u8]) -> [u8; 8] {
 
 /// A staged change of one object's list of holders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Change {
+struct HolderChange {
     object: ObjectRef,
     sequence: usize,
     slot: Slot,
@@ -41,7 +41,7 @@ pub(super) struct Staging<'a> {
     batch: &'a mut WriteBatch,
     heads: BTreeMap<ObjectKey, Option<v1::IndexHead>>,
     partials: BTreeMap<PartialKey, bool>,
-    changes: Vec<Change>,
+    changes: Vec<HolderChange>,
     /// The digest of everything that the current position stages.
     pub(super) digest: blake3::Hasher,
 }
@@ -53,7 +53,7 @@ impl<'a> Staging<'a> {
         Self { db, batch, heads, partials, changes: Vec::new(), digest }
     }
 
-    fn note(&mut self, what: u8, name: &str, parts: [&[u8]; 2]) {
+    fn hash_write(&mut self, what: u8, name: &str, parts: [&[u8]; 2]) {
         self.digest.update(&[what]).update(&length(name.as_bytes())).update(name.as_bytes());
         for part in parts {
             self.digest.update(&length(part)).update(part);
@@ -71,11 +71,11 @@ impl<'a> Staging<'a> {
         match value.as_ref().map(AsRef::as_ref) {
             Some(value) => {
                 self.batch.put_cf(family, key, value);
-                self.note(PUT, name, [key, value]);
+                self.hash_write(PUT, name, [key, value]);
             }
             None => {
                 self.batch.delete_cf(family, key);
-                self.note(DELETE, name, [key, &[]]);
+                self.hash_write(DELETE, name, [key, &[]]);
             }
         }
         Ok(())
@@ -104,13 +104,14 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Sets whether a slot has some objects whole. They are packed references, which were checked.
+    /// Sets whether a slot holds the given objects completely. `packed` holds validated object
+    /// references.
     pub(super) fn set_complete(&mut self, slot: Slot, holds: bool, packed: &[u8]) {
         let what = if holds { HOLDS } else { LACKS };
-        self.note(what, HOLDERS, [&slot.to_be_bytes(), packed]);
+        self.hash_write(what, HOLDERS, [&slot.to_be_bytes(), packed]);
         for object in ObjectRef::list(packed).into_iter().flatten() {
             let sequence = self.changes.len();
-            self.changes.push(Change { object, sequence, slot, holds });
+            self.changes.push(HolderChange { object, sequence, slot, holds });
         }
     }
 
@@ -127,14 +128,15 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    /// Removes the partial holdings of a slot. They are packed references, which were checked.
+    /// Removes a slot's partial holdings of the given objects. `packed` holds validated object
+    /// references.
     pub(super) fn drop_partials(&mut self, slot: Slot, packed: &[u8]) -> Result<(), IndexError> {
         let mut objects = ObjectRef::list(packed).into_iter().flatten();
         objects.try_for_each(|object| self.set_partial(object, slot, None))
     }
 
-    /// Returns for each object whether a slot that `counts` has chunks of it.
-    pub(super) fn held(
+    /// Returns for each object whether any slot accepted by `counts` has chunks of it.
+    pub(super) fn are_held(
         &self,
         objects: &[ObjectRef],
         counts: impl Fn(Slot) -> bool,
@@ -149,27 +151,27 @@ impl<'a> Staging<'a> {
         objects
             .iter()
             .map(|object| {
-                let mut all = storage::complete(self.db, *object)?;
+                let mut all = storage::read_complete(self.db, *object)?;
                 let changes = staged.get(object).into_iter().flatten();
                 changes.for_each(|change| slot_list::apply(&mut all, *change));
                 let complete = all.iter().any(|(slot, holds)| *holds && counts(*slot));
-                Ok(complete || self.held_partly(*object, &counts)?)
+                Ok(complete || self.is_held_partly(*object, &counts)?)
             })
             .collect()
     }
 
-    fn held_partly(
+    fn is_held_partly(
         &self,
         object: ObjectRef,
         counts: impl Fn(Slot) -> bool,
     ) -> Result<bool, IndexError> {
         let range = tables::partial_key(object, Slot::MIN)..=tables::partial_key(object, Slot::MAX);
-        let mut staged = self.partials.range(range).filter(|(_, there)| **there);
+        let mut staged = self.partials.range(range).filter(|(_, exists)| **exists);
         let slot = |key: &PartialKey| tables::partial_parts(key).map(|(_, slot)| slot);
         if staged.any(|(key, _)| slot(key).is_some_and(&counts)) {
             return Ok(true);
         }
-        for entry in storage::partial(self.db, object)? {
+        for entry in storage::read_partial(self.db, object)? {
             let (slot, _) = entry?;
             let untouched = !self.partials.contains_key(&tables::partial_key(object, slot));
             if untouched && counts(slot) {

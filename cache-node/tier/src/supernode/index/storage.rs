@@ -8,11 +8,11 @@ use shoal_proto::wire::v1;
 use shoal_proto::{NodeId, ObjectKey, ObjectRef};
 
 use super::slot_list::{self, Slot};
-use super::slots::Slots;
+use super::slots::SlotTable;
 use super::tables::{self, COLUMN_FAMILIES, HEADS, HOLDERS, PARTIAL};
-use super::{Holders, Holding, IndexError, decode};
+use super::{Holding, IndexError, IndexedHolders, decode};
 
-/// When more nodes than this have an object whole, others are not considered for an answer.
+/// If more nodes than this hold a whole object, a reply considers only a sample of about this size.
 const CONSIDERED_MAX: usize = 256;
 /// Filter bits per key, in families that are read by whole keys.
 const FILTER_BITS: f64 = 10.0;
@@ -37,7 +37,7 @@ fn options(name: &str, mut options: Options, cache: &Cache) -> Options {
     }
     options.set_block_based_table_factory(&blocks);
     if name == HOLDERS {
-        slot_list::merged(&mut options);
+        slot_list::set_merge_options(&mut options);
     }
     options
 }
@@ -47,14 +47,14 @@ pub(super) fn family<'a>(db: &'a DB, name: &'static str) -> Result<&'a ColumnFam
     db.cf_handle(name).ok_or(IndexError::Family { name })
 }
 
-type Entry = Result<(Box<[u8]>, Box<[u8]>), rocksdb::Error>;
+type RawRecord = Result<(Box<[u8]>, Box<[u8]>), rocksdb::Error>;
 
 /// All entries of a family under `prefix`, in order.
 pub(super) fn scan<'a>(
     db: &'a DB,
     name: &'static str,
     prefix: &[u8],
-) -> Result<impl Iterator<Item = Entry> + use<'a>, IndexError> {
+) -> Result<impl Iterator<Item = RawRecord> + use<'a>, IndexError> {
     let mut options = ReadOptions::default();
     if !prefix.is_empty() {
         options.set_iterate_range(PrefixRange(prefix.to_vec()));
@@ -78,7 +78,7 @@ pub(super) fn is_headless(db: &DB, key: &ObjectKey) -> Result<bool, IndexError> 
 }
 
 /// Reads the slots that have an object whole, including void ones.
-pub(super) fn complete(db: &DB, object: ObjectRef) -> Result<Vec<(Slot, bool)>, IndexError> {
+pub(super) fn read_complete(db: &DB, object: ObjectRef) -> Result<Vec<(Slot, bool)>, IndexError> {
     let value = db.get_pinned_cf(family(db, HOLDERS)?, object.0)?;
     Ok(value.map(|value| slot_list::entries(&value).collect()).unwrap_or_default())
 }
@@ -86,7 +86,7 @@ pub(super) fn complete(db: &DB, object: ObjectRef) -> Result<Vec<(Slot, bool)>, 
 type SlotBitmap = (Slot, Box<[u8]>);
 
 /// Reads the slots that have parts of an object, including void ones.
-pub(super) fn partial(
+pub(super) fn read_partial(
     db: &DB,
     object: ObjectRef,
 ) -> Result<impl Iterator<Item = Result<SlotBitmap, IndexError>> + use<'_>, IndexError> {
@@ -98,19 +98,19 @@ pub(super) fn partial(
     }))
 }
 
-/// Which holders of a popular object are of interest.
+/// Selects a sample of the holders of a popular object.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Interest {
-    /// This one, if it holds the object.
+pub struct HolderSample {
+    /// Always included if it holds the object.
     pub preferred: NodeId,
-    /// Each number selects others.
-    pub turn: u64,
+    /// Different values select different holders.
+    pub rotation: u64,
 }
 
-/// PURE. Selects some of many slots in ascending order.
-fn select(all: &[(Slot, bool)], preferred: Option<Slot>, turn: u64) -> Vec<Slot> {
+/// PURE. Samples the slots, keeping their ascending order.
+fn select(all: &[(Slot, bool)], preferred: Option<Slot>, rotation: u64) -> Vec<Slot> {
     let step = all.len().div_ceil(CONSIDERED_MAX).max(1);
-    let first = (turn % step as u64) as usize;
+    let first = (rotation % step as u64) as usize;
     let selected = all
         .iter()
         .enumerate()
@@ -120,14 +120,16 @@ fn select(all: &[(Slot, bool)], preferred: Option<Slot>, turn: u64) -> Vec<Slot>
 
 /// Reads the holders of an object, by node id. If more than [`CONSIDERED_MAX`] nodes have it whole,
 /// `interest` selects about as many of them.
-pub(super) fn holdings(
+pub(super) fn read_holdings(
     db: &DB,
-    slots: &Slots,
+    slots: &SlotTable,
     object: ObjectRef,
-    interest: Option<Interest>,
+    interest: Option<HolderSample>,
 ) -> Result<Vec<(NodeId, Holding)>, IndexError> {
-    let all = complete(db, object)?;
-    if let Some(Interest { preferred, turn }) = interest.filter(|_| all.len() > CONSIDERED_MAX) {
+    let all = read_complete(db, object)?;
+    if let Some(HolderSample { preferred, rotation: turn }) =
+        interest.filter(|_| all.len() > CONSIDERED_MAX)
+    {
         let selected = select(&all, slots.find(preferred), turn).into_iter();
         let nodes = selected.filter_map(|slot| slots.node(slot));
         return Ok(nodes.map(|node| (node, Holding::Complete)).collect());
@@ -137,7 +139,7 @@ pub(super) fn holdings(
     let mut found: Vec<_> =
         all.iter().filter_map(|(slot, _)| Some((node(*slot)?, Holding::Complete))).collect();
     if slots.any_partials() {
-        for entry in partial(db, object)? {
+        for entry in read_partial(db, object)? {
             let (slot, bitmap) = entry?;
             if let Some(node) = node(slot).filter(|_| !has_all(slot)) {
                 found.push((node, Holding::Bitmap(bitmap.into_vec())));
@@ -151,9 +153,9 @@ pub(super) fn holdings(
 /// Reads the complete and partial holders of many objects.
 pub(super) fn locate(
     db: &DB,
-    slots: &Slots,
+    slots: &SlotTable,
     objects: &[ObjectRef],
-) -> Result<Vec<Holders>, IndexError> {
+) -> Result<Vec<IndexedHolders>, IndexError> {
     let keys = objects.iter().map(|object| &object.0);
     let values = db.batched_multi_get_cf(family(db, HOLDERS)?, keys, false);
     let mut found = Vec::with_capacity(objects.len());
@@ -161,9 +163,9 @@ pub(super) fn locate(
         let value = value?;
         let all = value.iter().flat_map(|value| slot_list::entries(value));
         let complete = all.filter_map(|(slot, _)| slots.node(slot)).collect();
-        let mut holders = Holders { complete, partial: Vec::new() };
+        let mut holders = IndexedHolders { complete, partial: Vec::new() };
         if slots.any_partials() {
-            for entry in partial(db, *object)? {
+            for entry in read_partial(db, *object)? {
                 let node = slots.node(entry?.0);
                 holders.partial.extend(node.filter(|node| !holders.complete.contains(node)));
             }
@@ -178,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_of_many_holders_are_considered() {
+    fn many_holders_are_sampled() {
         let all: Vec<(Slot, bool)> = (1..=10_000).map(|slot| (slot, true)).collect();
         let some = select(&all, Some(77), 5);
         assert!((200..=CONSIDERED_MAX + 1).contains(&some.len()), "{}", some.len());

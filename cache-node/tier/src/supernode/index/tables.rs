@@ -3,24 +3,24 @@
 //! | family | key | value |
 //! |---|---|---|
 //! | `members` | `m` and a node id | a `MemberRecord` |
-//! | `members` | `r` and the id of a retired super-node | the position at which it was |
+//! | `members` | `r` and the id of a retired super-node | the position of its retirement |
 //! | `members` | `s` and a slot | a `SlotRecord` |
 //! | `heads` | an object key | an `IndexHead` |
 //! | `holders` | an object reference | the slots of nodes that have all of it, see `slot_list` |
-//! | `partial` | an object reference and a slot | a bitmap; void where `holders` has the slot |
+//! | `partial` | an object reference and a slot | a bitmap; ignored if `holders` has the slot |
 //! | `fences` | a matcher | the newest position at which it was fenced |
 //! | `sites` | `s` and a site's name | a `SiteDefinition` |
-//! | `sites` | `r` and the name of a removed site | the position at which it was |
-//! | `digest` | `running` | a position and the digest as of it, see `digest` |
+//! | `sites` | `r` and the name of a removed site | the position of its removal |
+//! | `digest` | `running` | a position and the digest at that position, see `digest` |
 //!
-//! Numbers are big-endian, so that keys are sorted by them.
+//! Numbers are big-endian, so that keys sort numerically.
 
 use shoal_proto::id::OBJECT_REF_BYTES;
 use shoal_proto::{NodeId, ObjectKey, ObjectRef};
 
 use super::slot_list::Slot;
 
-use crate::fences::{Fenced, Matcher};
+use crate::fences::{FenceRule, Matcher};
 
 pub(super) const MEMBERS: &str = "members";
 pub(super) const HEADS: &str = "heads";
@@ -107,7 +107,7 @@ pub(super) fn partial_parts(key: &[u8]) -> Option<(ObjectRef, Slot)> {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum FenceEntry {
     /// A fence, by what it matches.
-    Fenced(Fenced),
+    Fenced(FenceRule),
     /// The newest forgotten fence.
     Floor,
     /// Heads from before this position are ignored, since a forgotten fence may cover them.
@@ -116,17 +116,17 @@ pub(super) enum FenceEntry {
     Checked,
 }
 
-/// Is added to a matcher's tag for a soft fence, which gives the capital letter.
+/// Subtracted from a matcher's tag for a soft fence, which gives the capital letter.
 const SOFT: u8 = b'a' - b'A';
 
 impl FenceEntry {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let own = |tag: u8| vec![tag];
-        let Fenced { matcher, soft } = match self {
+        let tag_only = |tag: u8| vec![tag];
+        let FenceRule { matcher, soft } = match self {
             Self::Fenced(fenced) => fenced,
-            Self::Floor => return own(b'f'),
-            Self::HeadsFloor => return own(b'h'),
-            Self::Checked => return own(b'c'),
+            Self::Floor => return tag_only(b'f'),
+            Self::HeadsFloor => return tag_only(b'h'),
+            Self::Checked => return tag_only(b'c'),
         };
         let label = |label: &u64, site: &String| [&label.to_be_bytes(), site.as_bytes()].concat();
         let (tag, rest) = match matcher {
@@ -158,7 +158,7 @@ impl FenceEntry {
             b't' => label(rest).map(|(site, of)| Matcher::Tag(site, of))?,
             _ => return None,
         };
-        Some(Self::Fenced(Fenced { matcher, soft: tag.is_ascii_uppercase() }))
+        Some(Self::Fenced(FenceRule { matcher, soft: tag.is_ascii_uppercase() }))
     }
 }
 
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_give_back_what_they_were_made_of() {
+    fn keys_round_trip() {
         let object = ObjectRef([7; OBJECT_REF_BYTES]);
         assert_eq!(partial_parts(&partial_key(object, 0x0102)), Some((object, 0x0102)));
         assert_eq!(partial_parts(&[7; OBJECT_REF_BYTES]), None);
@@ -175,7 +175,7 @@ mod tests {
         for key in [member, retired, MembersKey::Slot(0x0102)] {
             assert_eq!(MembersKey::decode(&key.encode()), Some(key));
         }
-        assert_eq!(MembersKey::decode(&MembersKey::Slot(0).encode()), None, "no slot is 0");
+        assert_eq!(MembersKey::decode(&MembersKey::Slot(0).encode()), None, "slot 0 is invalid");
         assert_eq!(removed_site(&removed_site_key("docs")), Some("docs".to_owned()));
         assert_eq!(removed_site(&site_key("docs")), None);
     }
@@ -190,7 +190,8 @@ mod tests {
             Matcher::Tag(site(), u64::MAX),
         ];
         let fences = matchers.into_iter().flat_map(|matcher| {
-            [false, true].map(|soft| FenceEntry::Fenced(Fenced { matcher: matcher.clone(), soft }))
+            [false, true]
+                .map(|soft| FenceEntry::Fenced(FenceRule { matcher: matcher.clone(), soft }))
         });
         let others = [FenceEntry::Floor, FenceEntry::HeadsFloor, FenceEntry::Checked];
         for entry in fences.chain(others) {

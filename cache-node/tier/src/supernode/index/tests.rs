@@ -1,4 +1,4 @@
-//! The index over a real RocksDB.
+//! Tests of the index over a real RocksDB.
 
 use std::path::Path;
 
@@ -80,19 +80,19 @@ fn has_some(node_id: u64, o: u8, chunks: Vec<u8>) -> Command {
     Command::Holders(v1::NodeHolders { node_id, partial, ..Default::default() })
 }
 
-/// What the leader would propose after a look through everything.
-fn clearing(index: &Index) -> Vec<Command> {
+/// The commands that the leader would propose after a full scan.
+fn cleanup_commands(index: &Index) -> Vec<Command> {
     let voids = index.void_slots();
     let slots: Vec<_> = voids.iter().map(|void| void.slot).collect();
     let complete = index.find_holdings(&slots, false, &[], usize::MAX).unwrap().found;
     let partial = index.find_holdings(&slots, true, &[], usize::MAX).unwrap().found;
-    let of = |refs: &Refs, slot| refs.get(&slot).cloned().unwrap_or_default().into();
+    let refs_for = |refs: &RefsBySlot, slot| refs.get(&slot).cloned().unwrap_or_default().into();
     let holdings = voids.iter().map(|void| v1::VoidHoldings {
         slot: Some((*void).into()),
-        complete: of(&complete, void.slot),
-        partial: of(&partial, void.slot),
+        complete: refs_for(&complete, void.slot),
+        partial: refs_for(&partial, void.slot),
     });
-    let heads = index.useless_heads(&[], usize::MAX).unwrap().found;
+    let heads = index.find_obsolete_heads(&[], usize::MAX).unwrap().found;
     let heads: Vec<_> = heads.iter().flat_map(ObjectKey::as_bytes).copied().collect();
     let clear =
         v1::Clear { holdings: holdings.collect(), heads: heads.into(), ..Default::default() };
@@ -122,7 +122,7 @@ fn change_sites(base: u64, put: &[&str], drop: &[&str]) -> Command {
 }
 
 #[test]
-fn sites_change_for_one_revision_and_a_removed_one_is_purged() {
+fn site_change_needs_current_revision_and_removal_purges_the_site() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     run(&index, &[at(1, [join(5), head(2, 9, 0, 5), head(3, 8, 0, 5)])]);
@@ -137,7 +137,7 @@ fn sites_change_for_one_revision_and_a_removed_one_is_purged() {
     assert!(index.head(&key(2)).unwrap().is_none(), "all of the site is purged");
     assert!(index.head(&key(3)).unwrap().is_some());
     run(&index, &[at(4, [change_sites(3, &["docs"], &[])])]);
-    assert!(index.head(&key(2)).unwrap().is_none(), "also once it is made again");
+    assert!(index.head(&key(2)).unwrap().is_none(), "even after the site is re-created");
     let before = index.sites();
     assert_eq!((before.revision, before.sites.len(), before.removed.len()), (4, 2, 0));
     drop(index);
@@ -169,7 +169,7 @@ fn nothing_is_visible_before_it_is_committed() {
     index.committed();
     assert!(changed.has_changed().unwrap());
     let seen = *changed.borrow_and_update();
-    assert_eq!(seen, Changes { members_epoch: 1, fence_position: 1, sites_revision: 0 });
+    assert_eq!(seen, ChangePositions { members_epoch: 1, fence_position: 1, sites_revision: 0 });
 }
 
 #[test]
@@ -208,12 +208,12 @@ fn a_head_is_cleared_when_nobody_holds_it() {
     run(&index, &[at(1, [join(5), join(6), head(2, 9, 0, 5), head(3, 8, 0, 5)])]);
     run(&index, &[at(2, [has(6, [9]), lacks(5, [9])])]);
     assert_eq!(index.holders(&object(9)).unwrap(), [(NodeId(6), Holding::Complete)]);
-    assert!(index.useless_heads(&[], 10).unwrap().found.is_empty());
+    assert!(index.find_obsolete_heads(&[], 10).unwrap().found.is_empty());
     run(&index, &[at(3, [lacks(6, [9])])]);
     assert!(index.holders(&object(9)).unwrap().is_empty());
-    assert_eq!(index.useless_heads(&[], 10).unwrap().found, [key(2)]);
-    // A node comes by the object between the leader's look and its proposal.
-    let clear = clearing(&index);
+    assert_eq!(index.find_obsolete_heads(&[], 10).unwrap().found, [key(2)]);
+    // A node acquires the object between the leader's scan and its proposal.
+    let clear = cleanup_commands(&index);
     run(&index, &[at(4, [has_some(5, 9, vec![1])]), at(5, clear.clone())]);
     assert!(index.head(&key(2)).unwrap().is_some());
     run(&index, &[at(6, [lacks(5, [9])]), at(7, clear)]);
@@ -226,8 +226,8 @@ fn heads_that_a_fence_covers_are_cleared() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     run(&index, &[at(1, [join(5), head(2, 9, 0, 5), head(3, 8, 0, 5), fence_site("docs")])]);
-    assert_eq!(index.useless_heads(&[], 10).unwrap().found, [key(2)]);
-    run(&index, &[at(2, clearing(&index))]);
+    assert_eq!(index.find_obsolete_heads(&[], 10).unwrap().found, [key(2)]);
+    run(&index, &[at(2, cleanup_commands(&index))]);
     assert!(storage::read_head(&index.db(), &key(2)).unwrap().is_none());
     assert!(index.head(&key(3)).unwrap().is_some());
 }
@@ -258,8 +258,8 @@ fn holders_announce_all_or_some_chunks_within_limits() {
     assert!(replies[0].iter().all(|reply| reply.refused), "{replies:?}");
     assert!(found(8).is_empty());
     let located = index.locate(&[object(7), object(8)].map(|o| ObjectRef::from(&o))).unwrap();
-    assert_eq!(located[0], Holders { complete: vec![], partial: vec![NodeId(5)] });
-    assert_eq!(located[1], Holders::default());
+    assert_eq!(located[0], IndexedHolders { complete: vec![], partial: vec![NodeId(5)] });
+    assert_eq!(located[1], IndexedHolders::default());
 }
 
 #[test]
@@ -272,27 +272,27 @@ fn a_replaced_node_holds_nothing_any_more() {
     put.node.as_mut().unwrap().name = "n5".into();
     assert!(run(&index, &[at(3, [Command::PutMember(put)])])[0][0].created);
     assert!(index.member(NodeId(5)).is_none());
-    assert!(index.holders(&object(9)).unwrap().is_empty(), "at once");
+    assert!(index.holders(&object(9)).unwrap().is_empty(), "its holdings are ignored immediately");
     assert_eq!(index.holders(&object(3)).unwrap(), [(NodeId(4), Holding::Complete)]);
     assert_eq!(index.void_slots(), [VoidSlot { slot: 1, since: 3, partials: true }]);
-    // Its slot is nobody's before its records are gone.
+    // Its slot is not reassigned before its records are gone.
     let late = run(&index, &[at(4, [has(5, [101]), join(7), has(7, [77])])]);
     assert!(late[0][0].refused);
     assert_eq!(index.holders(&object(77)).unwrap(), [(NodeId(7), Holding::Complete)]);
-    let clear = clearing(&index);
+    let clear = cleanup_commands(&index);
     run(&index, &[at(5, clear.clone())]);
     assert!(index.void_slots().is_empty());
-    assert_eq!(index.find_holdings(&[1], false, &[], usize::MAX).unwrap().found, Refs::new());
-    assert_eq!(index.find_holdings(&[1], true, &[], usize::MAX).unwrap().found, Refs::new());
+    assert_eq!(index.find_holdings(&[1], false, &[], usize::MAX).unwrap().found, RefsBySlot::new());
+    assert_eq!(index.find_holdings(&[1], true, &[], usize::MAX).unwrap().found, RefsBySlot::new());
     assert!(index.head(&key(2)).unwrap().is_none(), "nobody can serve it");
-    // The slot is another's now: what was proposed against its former node does nothing.
+    // The slot now belongs to another node: commands proposed for its former node have no effect.
     run(&index, &[at(6, [join(8), has(8, [9])]), at(7, clear)]);
     assert_eq!(index.holders(&object(9)).unwrap(), [(NodeId(8), Holding::Complete)]);
     assert_eq!(index.find_holdings(&[1], false, &[], usize::MAX).unwrap().found.len(), 1);
 }
 
 #[test]
-fn a_member_long_down_is_to_announce_everything_again() {
+fn expired_member_must_announce_everything_again() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     let down = |session_id| v1::MemberDown { node_id: 5, session_id };
@@ -304,19 +304,19 @@ fn a_member_long_down_is_to_announce_everything_again() {
     assert!(index.has_slot(NodeId(5)), "it is up");
     assert_eq!(index.members_up_and_down(), (1, 0));
     run(&index, &[at(3, [Command::MemberDown(down(5))]), at(4, [expire(4)])]);
-    assert_eq!(index.holders(&object(9)).unwrap().len(), 1, "it may be back");
+    assert_eq!(index.holders(&object(9)).unwrap().len(), 1, "the member may still return");
     assert_eq!(index.members_up_and_down(), (0, 1));
     assert!(!run(&index, &[at(5, [join(5)])])[0][0].created);
     run(&index, &[at(6, [Command::MemberDown(down(5)), expire(5)])]);
     assert!(index.holders(&object(9)).unwrap().is_empty());
     assert!(index.member(NodeId(5)).is_some() && !index.has_slot(NodeId(5)));
-    assert_eq!(index.members_up_and_down(), (0, 0), "it is given up");
+    assert_eq!(index.members_up_and_down(), (0, 0), "it is no longer expected back");
     assert!(run(&index, &[at(7, [join(5)])])[0][0].created);
     assert!(index.holders(&object(9)).unwrap().is_empty());
 }
 
 #[test]
-fn a_survey_goes_on_where_it_stopped() {
+fn scan_resumes_where_it_stopped() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     run(&index, &[at(1, [join(5), has(5, 0..10)])]);
@@ -334,7 +334,7 @@ fn a_survey_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn a_head_takes_the_same_room_however_large_its_object_is() {
+fn head_size_does_not_depend_on_object_size() {
     let dir = tempfile::tempdir().unwrap();
     let index = open(dir.path());
     let Command::PutHead(mut large) = head(4, 8, 0, 5) else { unreachable!() };
@@ -350,7 +350,7 @@ fn a_head_takes_the_same_room_however_large_its_object_is() {
 }
 
 #[test]
-fn the_digest_tells_what_was_applied_apart() {
+fn digest_distinguishes_different_changes() {
     let dirs = [0, 1, 2, 3].map(|_| tempfile::tempdir().unwrap());
     let digest = |dir: &tempfile::TempDir, commands: Vec<Command>| {
         let index = open(dir.path());
@@ -382,9 +382,9 @@ fn the_index_is_the_same_after_a_restart() {
 }
 
 #[test]
-fn another_state_takes_the_place_of_this_one_in_one_step() {
-    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let (index, other) = (open(here.path()), open(there.path()));
+fn replace_swaps_the_state_atomically() {
+    let (own_dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (index, other) = (open(own_dir.path()), open(other_dir.path()));
     run(&index, &[at(1, [join(5), fence_key(1), head(2, 2, 1, 5)])]);
     run(&other, &[at(9, [join(6), join(7), head(1, 1, 9, 6)])]);
     let mut changed = index.changed();
@@ -396,7 +396,7 @@ fn another_state_takes_the_place_of_this_one_in_one_step() {
     assert!(changed.has_changed().unwrap());
     assert_eq!(changed.borrow_and_update().members_epoch, 9);
     assert!(old.upgrade().is_none(), "nobody has the old database open any more");
-    // It goes on from there.
+    // Later commands apply to the new state.
     run(&index, &[at(10, [fence_key(1)])]);
     assert_eq!(index.head(&key(1)).unwrap(), None);
 }

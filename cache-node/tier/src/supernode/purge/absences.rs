@@ -1,13 +1,14 @@
-//! PURE. Super-nodes that are down or have left the tier: their members may trust them for a while.
+//! PURE. Tracks super-nodes that are down or have left the tier, whose members may still hold
+//! leases for a while.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use shoal_proto::NodeId;
 
-use super::super::index::Record;
+use super::super::index::MemberEntry;
 use crate::membership::Role;
 
-/// The absent super-nodes, and since when this super-node knows that they are.
+/// The absent super-nodes, and when this super-node noticed each absence.
 #[derive(Debug, Default)]
 pub(in super::super) struct Absences {
     up: BTreeSet<NodeId>,
@@ -15,13 +16,13 @@ pub(in super::super) struct Absences {
 }
 
 impl Absences {
-    /// Updates the absences from the index's records and, read after them, its retired super-nodes.
-    /// A super-node that is new here and absent counts as just gone: it may have come and left
-    /// while this one was behind.
+    /// Updates the absences from the index's records and its retired super-nodes, which must be
+    /// read after the records. An absent super-node that is seen for the first time counts as just
+    /// gone: it may have joined and left while this one was behind.
     pub(in super::super) fn update(
         &mut self,
         now_ms: u64,
-        records: &[Record],
+        records: &[MemberEntry],
         retired: &BTreeMap<NodeId, u64>,
     ) {
         let supers = || records.iter().filter(|record| record.member.role == Role::Super);
@@ -37,8 +38,9 @@ impl Absences {
         self.up = up;
     }
 
-    /// When the members of all absent super-nodes have lost their leases; `None` if they have.
-    pub(in super::super) fn over_ms(&self, now_ms: u64, blind_ms: u64) -> Option<u64> {
+    /// When the members of all absent super-nodes will have lost their leases; `None` if they
+    /// already have.
+    pub(in super::super) fn leases_end_ms(&self, now_ms: u64, blind_ms: u64) -> Option<u64> {
         let over = self.since_ms.values().map(|since| since + blind_ms);
         over.filter(|over| *over > now_ms).max()
     }
@@ -49,35 +51,35 @@ mod tests {
     use super::*;
     use crate::membership::Member;
 
-    fn record(id: u64, up: bool) -> Record {
+    fn record(id: u64, up: bool) -> MemberEntry {
         let member = Member { role: Role::Super, up, ..Member::node(NodeId(id), format!("s{id}")) };
-        Record { member: member.into(), session_id: id, super_node: NodeId(id), position: 1 }
+        MemberEntry { member: member.into(), session_id: id, super_node: NodeId(id), position: 1 }
     }
 
     #[test]
-    fn the_absent_are_waited_for_once() {
+    fn absent_super_node_is_waited_for_once() {
         let mut absences = Absences::default();
-        let mut look = |now_ms, records: &[Record]| {
+        let mut update = |now_ms, records: &[MemberEntry]| {
             absences.update(now_ms, records, &BTreeMap::new());
-            absences.over_ms(now_ms, 50)
+            absences.leases_end_ms(now_ms, 50)
         };
-        assert_eq!(look(100, &[record(1, true), record(2, true)]), None);
-        assert_eq!(look(200, &[record(1, true), record(2, false)]), Some(250));
-        assert_eq!(look(220, &[record(1, true), record(2, false)]), Some(250));
-        assert_eq!(look(250, &[record(1, true), record(2, false)]), None);
-        assert_eq!(look(300, &[record(2, true)]), Some(350), "1 is no member any more");
+        assert_eq!(update(100, &[record(1, true), record(2, true)]), None);
+        assert_eq!(update(200, &[record(1, true), record(2, false)]), Some(250));
+        assert_eq!(update(220, &[record(1, true), record(2, false)]), Some(250));
+        assert_eq!(update(250, &[record(1, true), record(2, false)]), None);
+        assert_eq!(update(300, &[record(2, true)]), Some(350), "1 is no longer a member");
     }
 
     #[test]
-    fn who_left_before_our_first_look_is_waited_for() {
+    fn super_node_retired_before_it_was_seen_is_waited_for() {
         let mut absences = Absences::default();
         let retired = BTreeMap::from([(NodeId(1), 7)]);
         absences.update(100, &[], &BTreeMap::new());
-        assert_eq!(absences.over_ms(100, 50), None);
-        // Taken in with a snapshot: 1 was never seen here.
+        assert_eq!(absences.leases_end_ms(100, 50), None);
+        // The retirement arrives with a snapshot: 1 was never seen here.
         absences.update(120, &[record(2, true)], &retired);
         absences.update(140, &[record(2, true)], &retired);
-        assert_eq!(absences.over_ms(140, 50), Some(170));
-        assert_eq!(absences.over_ms(170, 50), None);
+        assert_eq!(absences.leases_end_ms(140, 50), Some(170));
+        assert_eq!(absences.leases_end_ms(170, 50), None);
     }
 }

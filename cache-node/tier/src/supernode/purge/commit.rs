@@ -1,24 +1,24 @@
-//! Commits a purge as a fence, and has it delivered.
+//! Commits a purge as a fence, and waits for its delivery.
 
 use shoal_proto::limits::WRITE_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, command::Command};
 use shoal_proto::{ErrorKind, RpcError};
 
-use super::super::environment::Environment;
+use super::super::environment::SuperNodeEnv;
 use super::deliver;
-use crate::fences::Fenced;
+use crate::fences::FenceRule;
 
 /// Purges what `fenced` covers; returns when no member can serve it any more.
 ///
 /// # Errors
 /// `Retry` when the fence could not be committed in time.
 pub(in super::super) async fn purge(
-    env: &impl Environment,
-    fenced: &Fenced,
+    env: &impl SuperNodeEnv,
+    fenced: &FenceRule,
 ) -> Result<v1::PurgeReply, RpcError> {
     let outcome = env.commit(Command::Fence(fenced.into())).await?;
     if outcome.reply.refused {
-        return Err(RpcError::new(ErrorKind::Invalid, "the matcher breaks a limit"));
+        return Err(RpcError::new(ErrorKind::Invalid, "the matcher exceeds a limit"));
     }
     let position = outcome.position;
     env.wait_applied(position, WRITE_DEADLINE_MS).await?;

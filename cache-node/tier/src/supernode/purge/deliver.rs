@@ -8,16 +8,16 @@ use shoal_proto::limits::RPC_DEADLINE_MS;
 use shoal_proto::wire::v1::{self, FencesAckedReply};
 use shoal_proto::{NodeId, RpcError};
 
-use super::super::environment::Environment;
-use super::super::ledger::Debt;
+use super::super::environment::SuperNodeEnv;
+use super::super::ledger::FenceAckState;
 use crate::membership::{Member, Role};
 
 /// Pause before another super-node is asked again, in milliseconds.
-const ASK_PAUSE_MS: u64 = 100;
+const RETRY_PAUSE_MS: u64 = 100;
 
-/// Returns the fences after `offered` that must be sent on a session now, and notes that they are.
+/// Returns the fences after `offered` that must be sent on a session now, and records them as sent.
 pub(in super::super) fn take_new_fences(
-    env: &impl Environment,
+    env: &impl SuperNodeEnv,
     session_id: u64,
     offered: &mut u64,
 ) -> Option<v1::FenceBatch> {
@@ -27,32 +27,34 @@ pub(in super::super) fn take_new_fences(
     }
     let fences = env.index().fences_after(*offered);
     let now_ms = env.now_ms();
-    env.ledger(|ledger| ledger.offered(now_ms, session_id, position));
+    env.ledger(|ledger| ledger.record_sent(now_ms, session_id, position));
     *offered = position;
     Some(v1::FenceBatch { fences, position })
 }
 
 /// Waits until no member of any super-node can serve what the fence at `position` covers.
-pub(super) async fn confirm_everywhere(env: &impl Environment, position: u64) -> FencesAckedReply {
+pub(super) async fn confirm_everywhere(env: &impl SuperNodeEnv, position: u64) -> FencesAckedReply {
     let committed_ms = env.now_ms();
-    let blind_ms = env.timing().blind_ms();
+    let wait_ms = env.timing().unreachable_wait_ms();
     let (records, retired) = (env.index().records(), env.index().retired());
     let absent_until = env.absences(|absences| {
         absences.update(committed_ms, &records, &retired);
-        absences.over_ms(committed_ms, blind_ms)
+        absences.leases_end_ms(committed_ms, wait_ms)
     });
     // From the same records: a super-node that leaves meanwhile is either asked or waited for.
     let members = records.into_iter().map(|record| record.member);
     let others = members.filter(|m| m.role == Role::Super && m.up && m.id != env.me());
     let others = others.map(Arc::unwrap_or_clone);
-    let asked = others.map(|other| confirm_at(env, other, position, committed_ms + blind_ms));
+    let confirmations =
+        others.map(|other| confirm_at(env, other, position, committed_ms + wait_ms));
     let absent = async {
         if let Some(until_ms) = absent_until {
             env.sleep(until_ms.saturating_sub(committed_ms)).await;
         }
     };
-    let (here, there, ()) = join3(confirm_here(env, position), join_all(asked), absent).await;
-    there.into_iter().fold(here, |sum, reply| FencesAckedReply {
+    let (local, remote, ()) =
+        join3(confirm_here(env, position), join_all(confirmations), absent).await;
+    remote.into_iter().fold(local, |sum, reply| FencesAckedReply {
         nodes_acknowledged: sum.nodes_acknowledged.saturating_add(reply.nodes_acknowledged),
         nodes_expired: sum.nodes_expired.saturating_add(reply.nodes_expired),
     })
@@ -60,22 +62,26 @@ pub(super) async fn confirm_everywhere(env: &impl Environment, position: u64) ->
 
 /// Asks another super-node until it confirms, or until its members' leases have ended anyway.
 async fn confirm_at(
-    env: &impl Environment,
+    env: &impl SuperNodeEnv,
     other: Member,
     position: u64,
-    blind_until_ms: u64,
+    leases_end_ms: u64,
 ) -> FencesAckedReply {
     loop {
-        let left_ms = blind_until_ms.saturating_sub(env.now_ms());
+        let left_ms = leases_end_ms.saturating_sub(env.now_ms());
         if left_ms == 0 {
-            tracing::warn!(name = other.name, position, "purged without this super-node's answer");
+            tracing::warn!(
+                name = other.name,
+                position,
+                "purge completed without this super-node's confirmation"
+            );
             return FencesAckedReply::default();
         }
-        match env.ask_confirmed(&other, position, left_ms).await {
+        match env.request_confirmation(&other, position, left_ms).await {
             Ok(reply) => return reply,
             Err(error) => {
                 tracing::debug!(name = other.name, %error, "a super-node did not confirm a fence");
-                env.sleep(ASK_PAUSE_MS.min(left_ms)).await;
+                env.sleep(RETRY_PAUSE_MS.min(left_ms)).await;
             }
         }
     }
@@ -86,7 +92,7 @@ async fn confirm_at(
 /// # Errors
 /// `Retry` when this super-node does not know the fence yet.
 pub(in super::super) async fn confirm(
-    env: &impl Environment,
+    env: &impl SuperNodeEnv,
     position: u64,
 ) -> Result<FencesAckedReply, RpcError> {
     env.wait_applied(position, RPC_DEADLINE_MS).await?;
@@ -95,13 +101,13 @@ pub(in super::super) async fn confirm(
 
 /// Waits until every member with a session here has acknowledged the fence or lost its lease. This
 /// always ends: the lease of a member that does not acknowledge a fence is not renewed.
-async fn confirm_here(env: &impl Environment, position: u64) -> FencesAckedReply {
+async fn confirm_here(env: &impl SuperNodeEnv, position: u64) -> FencesAckedReply {
     let mut members: BTreeMap<NodeId, bool> = BTreeMap::new();
-    env.after_acks(|| {
-        let (debts, former_until_ms) = env.debts(position);
-        members.extend(debts.iter().map(|(node, debt)| (*node, *debt == Debt::Acked)));
-        let owing = debts.values().any(|debt| matches!(debt, Debt::Owes(_)));
-        (!owing && env.now_ms() >= former_until_ms).then_some(())
+    env.poll_after_acks(|| {
+        let (acks, former_until_ms) = env.fence_acks(position);
+        members.extend(acks.iter().map(|(node, state)| (*node, *state == FenceAckState::Acked)));
+        let is_pending = acks.values().any(|debt| matches!(debt, FenceAckState::Pending(_)));
+        (!is_pending && env.now_ms() >= former_until_ms).then_some(())
     })
     .await;
     let count = |acked: bool| members.values().filter(|is| **is == acked).count();

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
-use super::Core;
-use super::sizes::Sizes;
+use super::RaftCore;
+use super::sizes::LogSizes;
 use crate::tasks::Tasks;
 
-/// Between two checks of the log's size, in milliseconds.
-const LOOK_EVERY_MS: u64 = 250;
+/// Interval between checks of the log's size, in milliseconds.
+const CHECK_INTERVAL_MS: u64 = 250;
 
 /// When snapshots are created and logs purged.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ impl Default for Compaction {
 
 /// What to do about the log's size.
 #[derive(Debug, Default, PartialEq)]
-struct Due {
+struct CompactionPlan {
     snapshot: bool,
     purge: Option<u64>,
 }
@@ -50,25 +50,30 @@ struct Due {
 impl Compaction {
     /// PURE. Returns what to do. `snapshot` is the position of the last snapshot, `purged` the last
     /// purged position.
-    fn due(&self, sizes: &Sizes, snapshot: Option<u64>, purged: Option<u64>) -> Due {
-        let purge = sizes.to_keep(self.keep_bytes).min(snapshot);
-        Due {
-            snapshot: sizes.after(snapshot) > self.every_bytes,
+    fn plan(&self, sizes: &LogSizes, snapshot: Option<u64>, purged: Option<u64>) -> CompactionPlan {
+        let purge = sizes.purge_position(self.keep_bytes).min(snapshot);
+        CompactionPlan {
+            snapshot: sizes.bytes_after(snapshot) > self.every_bytes,
             purge: purge.filter(|_| purge > purged),
         }
     }
 }
 
 /// Limits the size of the log until `core` ends.
-pub(super) fn follow(core: &Core, sizes: Arc<Sizes>, compaction: Compaction, tasks: &Tasks) {
+pub(super) fn spawn_compaction(
+    core: &RaftCore,
+    sizes: Arc<LogSizes>,
+    compaction: Compaction,
+    tasks: &Tasks,
+) {
     let (core, source) = (core.clone(), core.metrics());
     tasks.spawn_until_stopped("raft-compact", async move {
         loop {
-            tokio::time::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
+            tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
             let metrics = source.borrow_watched().clone();
             let (snapshot, purged) = (metrics.snapshot, metrics.purged);
             let position = |id: Option<super::wire::LogId>| id.map(|id| id.index);
-            let due = compaction.due(&sizes, position(snapshot), position(purged));
+            let due = compaction.plan(&sizes, position(snapshot), position(purged));
             let trigger = core.trigger();
             if due.snapshot && metrics.last_applied > snapshot && trigger.snapshot().await.is_err()
             {
@@ -90,14 +95,18 @@ mod tests {
     #[test]
     fn large_entries_are_compacted_before_there_are_many() {
         let compaction = Compaction { every_bytes: 1_000, keep_bytes: 300, ..Default::default() };
-        let sizes = Sizes::default();
-        assert_eq!(compaction.due(&sizes, None, None), Due::default());
+        let sizes = LogSizes::default();
+        assert_eq!(compaction.plan(&sizes, None, None), CompactionPlan::default());
         (0..10).for_each(|index| sizes.add(index, 1024 * 1024));
-        let due = compaction.due(&sizes, None, None);
-        assert_eq!(due, Due { snapshot: true, purge: None }, "nothing goes before a snapshot");
-        let due = compaction.due(&sizes, Some(5), None);
-        assert_eq!(due, Due { snapshot: true, purge: Some(5) });
-        let due = compaction.due(&sizes, Some(9), Some(9));
-        assert_eq!(due, Due::default());
+        let due = compaction.plan(&sizes, None, None);
+        assert_eq!(
+            due,
+            CompactionPlan { snapshot: true, purge: None },
+            "nothing is purged before the first snapshot"
+        );
+        let due = compaction.plan(&sizes, Some(5), None);
+        assert_eq!(due, CompactionPlan { snapshot: true, purge: Some(5) });
+        let due = compaction.plan(&sizes, Some(9), Some(9));
+        assert_eq!(due, CompactionPlan::default());
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Converts an error for the consensus library.
-pub(super) fn other(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+pub(super) fn to_io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::other(error)
 }
 
@@ -69,20 +69,20 @@ pub(super) fn corrupt(path: &Path, what: impl std::fmt::Display) -> io::Error {
 /// Replaces the file at `path` by a digest and `content`; durable on return.
 pub(super) fn write_checked(path: &Path, content: &[u8]) -> io::Result<()> {
     let digest = blake3::hash(content);
-    let whole = [digest.as_bytes(), content].concat();
-    files::write_whole(path, &whole, files::PLAIN_MODE).map_err(other)
+    let bytes = [digest.as_bytes(), content].concat();
+    files::write_atomically(path, &bytes, files::PLAIN_MODE).map_err(to_io_error)
 }
 
 /// Reads a file of [`write_checked`]; `None` if there is none.
 ///
 /// `InvalidData` when the content is damaged.
 pub(super) fn read_checked(path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let whole = match std::fs::read(path) {
+    let bytes = match std::fs::read(path) {
         Ok(whole) => whole,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    match whole.split_at_checked(DIGEST_BYTES) {
+    match bytes.split_at_checked(DIGEST_BYTES) {
         Some((digest, content)) if blake3::hash(content).as_bytes() == digest => {
             Ok(Some(content.to_vec()))
         }
@@ -109,10 +109,10 @@ pub(super) fn is_damage(error: &rocksdb::Error) -> bool {
 /// Simulates a crash: a step fails, and later ones do not run.
 #[cfg(test)]
 #[derive(Debug, Default)]
-pub(super) struct Crash(parking_lot::Mutex<Option<&'static str>>);
+pub(super) struct CrashPoint(parking_lot::Mutex<Option<&'static str>>);
 
 #[cfg(test)]
-impl Crash {
+impl CrashPoint {
     /// Marks the end of a step, and fails if a crash is simulated there.
     pub(super) fn after(&self, step: &'static str) -> io::Result<()> {
         match *self.0.lock() {
@@ -121,7 +121,7 @@ impl Crash {
         }
     }
 
-    pub(super) fn strike_after(&self, step: &'static str) {
+    pub(super) fn crash_after(&self, step: &'static str) {
         *self.0.lock() = Some(step);
     }
 }

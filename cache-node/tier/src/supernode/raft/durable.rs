@@ -34,12 +34,12 @@ const SYNC_GROUP_MAX: usize = 1_024;
 const NOTE_BYTES: usize = 128;
 
 /// The position after the last durable entry, or why nothing more will be durable.
-pub(super) type Progress = Result<u64, String>;
+pub(super) type DurableEnd = Result<u64, String>;
 
 /// Syncs the log. Tests can make it fail.
-pub(super) type Sync = Box<dyn Fn() -> Result<(), String> + Send>;
+pub(super) type SyncFn = Box<dyn Fn() -> Result<(), String> + Send>;
 
-struct Note {
+struct NoteFile {
     file: File,
     /// What the log contains, synced or not.
     written: Noted,
@@ -49,7 +49,7 @@ struct Note {
     durable: Noted,
 }
 
-impl Note {
+impl NoteFile {
     fn write(&self) -> io::Result<()> {
         self.file.write_all_at(&encode(&self.durable), 0)
     }
@@ -83,13 +83,13 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Noted>> {
 }
 
 /// The note and the durable end, for the writers and the thread that syncs.
-struct Shared {
-    note: Mutex<Note>,
-    progress: watch::Sender<Progress>,
+struct SyncState {
+    note: Mutex<NoteFile>,
+    progress: watch::Sender<DurableEnd>,
 }
 
-impl Shared {
-    fn sync(&self, sync: &Sync) -> Result<(), String> {
+impl SyncState {
+    fn sync(&self, sync: &SyncFn) -> Result<(), String> {
         {
             let mut note = self.note.lock();
             note.syncing = note.written;
@@ -107,7 +107,7 @@ impl Shared {
     fn run(
         &self,
         mut waiting: mpsc::Receiver<IOFlushed<Types>>,
-        sync: &Sync,
+        sync: &SyncFn,
         metrics: &IndexMetrics,
     ) {
         let mut group = Vec::with_capacity(SYNC_GROUP_MAX);
@@ -128,13 +128,13 @@ impl Shared {
 }
 
 /// Makes writes durable in groups. When dropped, it waits for the current ones.
-pub(super) struct Durable {
-    shared: Arc<Shared>,
+pub(super) struct LogSyncer {
+    shared: Arc<SyncState>,
     queue: Option<mpsc::Sender<IOFlushed<Types>>>,
     thread: Option<std::thread::JoinHandle<()>>,
 }
 
-impl Durable {
+impl LogSyncer {
     /// Starts with a durable log that `noted` describes; keeps the note at `path`.
     ///
     /// # Errors
@@ -142,16 +142,16 @@ impl Durable {
     pub(super) fn start(
         path: &Path,
         noted: Noted,
-        sync: Sync,
+        sync: SyncFn,
         metrics: IndexMetrics,
     ) -> io::Result<Self> {
         let file = File::options().write(true).create(true).truncate(false).open(path)?;
-        let note = Note { file, written: noted, syncing: noted, durable: noted };
+        let note = NoteFile { file, written: noted, syncing: noted, durable: noted };
         note.write()?;
         note.file.sync_all()?;
         disk::sync_directory(path.parent().unwrap_or(path))?;
         let progress = watch::Sender::new(Ok(noted.end));
-        let shared = Arc::new(Shared { note: Mutex::new(note), progress });
+        let shared = Arc::new(SyncState { note: Mutex::new(note), progress });
         let (queue, waiting) = mpsc::channel(SYNC_GROUP_MAX);
         let worker = shared.clone();
         let thread = tasks::thread("raft-sync", move || worker.run(waiting, &sync, &metrics))?;
@@ -159,7 +159,7 @@ impl Durable {
     }
 
     /// Reports how far the log is durable.
-    pub(super) fn progress(&self) -> watch::Receiver<Progress> {
+    pub(super) fn progress(&self) -> watch::Receiver<DurableEnd> {
         self.shared.progress.subscribe()
     }
 
@@ -184,7 +184,7 @@ impl Durable {
     /// Must be called before the log is truncated at `end`; blocks.
     pub(super) fn truncate(&self, end: u64) -> io::Result<()> {
         let mut note = self.shared.note.lock();
-        let Note { written, syncing, durable, .. } = &mut *note;
+        let NoteFile { written, syncing, durable, .. } = &mut *note;
         for noted in [written, syncing, durable] {
             noted.end = noted.end.min(end);
         }
@@ -197,7 +197,7 @@ impl Durable {
     }
 }
 
-impl Drop for Durable {
+impl Drop for LogSyncer {
     fn drop(&mut self) {
         self.queue = None;
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {

@@ -15,12 +15,12 @@ use shoal_proto::wire::v1::{self, command::Command};
 
 use super::RaftError;
 use super::disk;
-use super::generation::{TIER_FILE, note};
+use super::generation::{TIER_FILE, write_marker};
 use super::log::LogStore;
 use super::network::to_raft_node;
-use super::state::State;
-use super::wire::{LogId, Members, Meta, StoredMembers, log_id_from};
-use crate::fences::{Fenced, Matcher};
+use super::state::StateStore;
+use super::wire::{LogId, Meta, RaftMembership, StoredMembers, log_id_from_wire};
+use crate::fences::{FenceRule, Matcher};
 use crate::membership::tier::TierId;
 use crate::metrics::IndexMetrics;
 
@@ -43,39 +43,39 @@ pub(super) fn replace_lost(
     disk::remove(&unfinished)?;
     std::fs::create_dir_all(&unfinished)?;
     let log = LogStore::open(&unfinished.join("log"), identity, metrics.clone())?;
-    let state = State::open(&unfinished, identity)?;
-    let (index, term) = (tier.begins_at(), tier.founded_us / SECOND_US);
-    let at = log_id_from(v1::LogId { term, index });
+    let state = StateStore::open(&unfinished, identity)?;
+    let (index, term) = (tier.first_position(), tier.founded_us / SECOND_US);
+    let at = log_id_from_wire(v1::LogId { term, index });
     let alone = only_voter(me.node_id, to_raft_node(me))?;
     let meta = Meta { last_log_id: Some(at), last_membership: StoredMembers::new(Some(at), alone) };
     state.apply(&[(index, first_fence())], &meta)?;
     begin_log(&state, &log, at, me.node_id)?;
     drop((state, log));
-    note(&unfinished, TIER_FILE, tier)?;
+    write_marker(&unfinished, TIER_FILE, tier)?;
     std::fs::rename(&unfinished, folder)?;
     Ok(disk::sync_directory(folder.parent().unwrap_or(folder))?)
 }
 
 /// The membership of a tier with one super-node.
-pub(super) fn only_voter(id: u64, node: v1::RaftNode) -> Result<Members, RaftError> {
-    Members::new(vec![[id].into()], BTreeMap::from([(id, node)])).map_err(super::core_error)
+pub(super) fn only_voter(id: u64, node: v1::RaftNode) -> Result<RaftMembership, RaftError> {
+    RaftMembership::new(vec![[id].into()], BTreeMap::from([(id, node)])).map_err(super::core_error)
 }
 
 /// Begins the log after `at`, up to where the state is applied, with the vote of `id`.
 pub(super) fn begin_log(
-    state: &State,
+    state: &StateStore,
     log: &LogStore,
     at: LogId,
     id: u64,
 ) -> Result<(), RaftError> {
     // The snapshot must be complete on disk before the log counts as purged up to there.
-    state.build()?;
+    state.build_snapshot()?;
     log.begin_after(at, v1::Vote { term: at.leader_id.term, node_id: id, committed: false })
 }
 
-/// No key is all zeros: keys are hashes.
+/// Builds a fence that matches no object: keys are hashes, so none is all zeros.
 pub(super) fn first_fence() -> v1::CommandBatch {
     let matcher = Matcher::Key(ObjectKey::new([0; HASH_BYTES]));
-    let fence = Command::Fence((&Fenced { matcher, soft: false }).into());
+    let fence = Command::Fence((&FenceRule { matcher, soft: false }).into());
     v1::CommandBatch { commands: vec![v1::Command { command: Some(fence) }] }
 }

@@ -43,26 +43,26 @@ const ENDED_FILE: &str = "ended";
 
 /// Why a super-node stopped permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ended {
+pub enum StopReason {
     /// It was removed from the tier.
     Removed,
     /// The tier was recovered without it after losing its majority.
     Superseded,
     /// It founded a second tier in the cluster.
-    Second,
+    SecondTier,
 }
 
-impl Ended {
+impl StopReason {
     fn name(self) -> &'static str {
         match self {
             Self::Removed => "removed",
             Self::Superseded => "superseded",
-            Self::Second => "second",
+            Self::SecondTier => "second",
         }
     }
 
     fn parse(name: &str) -> Option<Self> {
-        let all = [Self::Removed, Self::Superseded, Self::Second];
+        let all = [Self::Removed, Self::Superseded, Self::SecondTier];
         all.into_iter().find(|ended| ended.name() == name.trim())
     }
 
@@ -76,7 +76,7 @@ impl Ended {
                 "the tier was recovered without this super-node; empty the data directory to join \
                  it anew under a new id"
             }
-            Self::Second => {
+            Self::SecondTier => {
                 "founded a tier while the cluster had one that did not answer yet; empty the data \
                  directory to join that one"
             }
@@ -84,7 +84,7 @@ impl Ended {
     }
 }
 
-impl fmt::Display for Ended {
+impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.reason())
     }
@@ -92,14 +92,14 @@ impl fmt::Display for Ended {
 
 /// The tier to which the data belongs.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Origin {
+pub(super) struct TierLineage {
     generation: u64,
     /// `None` if the data is from before tiers had names.
     name: Option<TierId>,
 }
 
-/// The same, shared with everything that calls other super-nodes.
-pub(super) type Generation = Arc<Mutex<Origin>>;
+/// A [`TierLineage`], shared with everything that calls other super-nodes.
+pub(super) type SharedLineage = Arc<Mutex<TierLineage>>;
 
 /// Creates a unique name for a tier that is founded now.
 pub(super) fn new_name(replaces_lost: bool, lost_us: u64) -> std::io::Result<TierId> {
@@ -111,14 +111,14 @@ pub(super) fn new_name(replaces_lost: bool, lost_us: u64) -> std::io::Result<Tie
 /// enough: a super-node that lost its data returns at the same address with another id, and would
 /// answer for its former self with votes and entries that it never had.
 #[derive(Clone, Debug)]
-pub(super) struct Stamp {
-    pub(super) generation: Generation,
+pub(super) struct IdentityHeaders {
+    pub(super) generation: SharedLineage,
     pub(super) target: u64,
 }
 
-impl Interceptor for Stamp {
+impl Interceptor for IdentityHeaders {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let (headers, Origin { generation, name }) =
+        let (headers, TierLineage { generation, name }) =
             (request.metadata_mut(), *self.generation.lock());
         headers.insert(GENERATION_HEADER, generation.into());
         headers.insert(TARGET_HEADER, self.target.into());
@@ -134,53 +134,58 @@ fn read_header<T, V: std::str::FromStr>(request: &Request<T>, header: &'static s
     request.metadata().get(header)?.to_str().ok()?.parse().ok()
 }
 
-/// The state that is stored beside the log.
+/// The tier identity and stop reason that are stored beside the log.
 #[derive(Debug)]
-pub(super) struct Standing {
+pub(super) struct DataStatus {
     folder: PathBuf,
-    pub(super) data: Generation,
-    ended: watch::Sender<Option<Ended>>,
+    pub(super) data: SharedLineage,
+    ended: watch::Sender<Option<StopReason>>,
     /// Locked while a file is written: two writers would use the same temporary file.
     writing: tokio::sync::Mutex<()>,
     tasks: Tasks,
 }
 
-impl Standing {
+impl DataStatus {
     /// Reads the state from `folder`.
     ///
     /// # Errors
     /// When it cannot be read, or this data must not be used any more.
     pub(super) fn open(folder: &Path, tasks: Tasks) -> Result<Self, RaftError> {
-        if let Some(ended) = ended(folder)? {
+        if let Some(ended) = read_stop_reason(folder)? {
             return Err(RaftError::Ended { path: folder.to_owned(), ended });
         }
         if recovery::is_unfinished(folder)? {
             return Err(RaftError::Recovering { path: folder.to_owned() });
         }
-        let origin = Origin { generation: generation(folder)?, name: name(folder)? };
+        let origin =
+            TierLineage { generation: read_generation(folder)?, name: read_tier_name(folder)? };
         let (data, ended) = (Arc::new(Mutex::new(origin)), watch::Sender::default());
         Ok(Self { folder: folder.to_owned(), data, ended, writing: Default::default(), tasks })
     }
 }
 
-/// Notes a fact about the data in `folder`; durable on return.
-pub(super) fn note(folder: &Path, file: &str, fact: impl fmt::Display) -> Result<(), FileError> {
-    files::write_whole(&folder.join(file), format!("{fact}\n").as_bytes(), files::PLAIN_MODE)
+/// Writes `fact` to `file` in `folder`; durable on return.
+pub(super) fn write_marker(
+    folder: &Path,
+    file: &str,
+    fact: impl fmt::Display,
+) -> Result<(), FileError> {
+    files::write_atomically(&folder.join(file), format!("{fact}\n").as_bytes(), files::PLAIN_MODE)
 }
 
 /// The generation of the data in `folder`.
-pub(super) fn generation(folder: &Path) -> Result<u64, RaftError> {
+pub(super) fn read_generation(folder: &Path) -> Result<u64, RaftError> {
     let path = folder.join(GENERATION_FILE);
     let text = files::read_small(&path)?.unwrap_or_else(|| "0".to_owned());
-    let spoilt = |_| RaftError::Core(format!("{}: {text:?} is no number", path.display()));
-    text.trim().parse().map_err(spoilt)
+    let invalid = |_| RaftError::Core(format!("{}: {text:?} is not a number", path.display()));
+    text.trim().parse().map_err(invalid)
 }
 
 /// The name of the tier that the data in `folder` belongs to.
-fn name(folder: &Path) -> Result<Option<TierId>, RaftError> {
+fn read_tier_name(folder: &Path) -> Result<Option<TierId>, RaftError> {
     let path = folder.join(TIER_FILE);
-    let spoilt = |what| RaftError::Core(format!("{}: {what}", path.display()));
-    files::read_small(&path)?.map(|text| text.parse().map_err(spoilt)).transpose()
+    let invalid = |what| RaftError::Core(format!("{}: {what}", path.display()));
+    files::read_small(&path)?.map(|text| text.parse().map_err(invalid)).transpose()
 }
 
 /// Whether `folder` holds data of a lost tier that `followed` replaces. A node never returns from
@@ -189,27 +194,27 @@ fn name(folder: &Path) -> Result<Option<TierId>, RaftError> {
 /// # Errors
 /// When the name of the data's tier cannot be read.
 pub fn is_replaced(folder: &Path, followed: TierId) -> Result<bool, RaftError> {
-    let ours = name(folder)?.unwrap_or_default();
+    let ours = read_tier_name(folder)?.unwrap_or_default();
     Ok(folder.exists() && followed.replaces_lost && followed.founded_us > ours.founded_us)
 }
 
 /// Why the data in `folder` must not be used; `None` if it may.
-pub(super) fn ended(folder: &Path) -> Result<Option<Ended>, RaftError> {
+pub(super) fn read_stop_reason(folder: &Path) -> Result<Option<StopReason>, RaftError> {
     // An unknown reason of a later version also counts.
     let text = files::read_small(&folder.join(ENDED_FILE))?;
-    Ok(text.map(|text| Ended::parse(&text).unwrap_or(Ended::Removed)))
+    Ok(text.map(|text| StopReason::parse(&text).unwrap_or(StopReason::Removed)))
 }
 
 impl Raft {
     /// The generation of this super-node's data.
     pub fn generation(&self) -> u64 {
-        self.standing.data.lock().generation
+        self.data_status.data.lock().generation
     }
 
     /// The tier whose index this super-node has; `None` if it has none yet.
     pub fn tier(&self) -> Option<TierId> {
-        let Origin { generation, name } = *self.standing.data.lock();
-        (!self.is_blank()).then(|| TierId { generation, ..name.unwrap_or_default() })
+        let TierLineage { generation, name } = *self.data_status.data.lock();
+        (!self.has_no_data()).then(|| TierId { generation, ..name.unwrap_or_default() })
     }
 
     /// Checks that another super-node does not have the index of another tier.
@@ -227,8 +232,8 @@ impl Raft {
     }
 
     /// Why this super-node no longer takes part, if it does not.
-    pub fn ended(&self) -> watch::Receiver<Option<Ended>> {
-        self.standing.ended.subscribe()
+    pub fn ended(&self) -> watch::Receiver<Option<StopReason>> {
+        self.data_status.ended.subscribe()
     }
 
     /// Checks that this super-node still takes part. After its end, the consensus library logs an
@@ -237,14 +242,14 @@ impl Raft {
     /// # Errors
     /// `Closed` when it no longer takes part: no later call can succeed.
     pub fn expect_running(&self) -> Result<(), RpcError> {
-        let ended = self.standing.ended.borrow().map(|ended| ended.reason().to_owned());
+        let ended = self.data_status.ended.borrow().map(|ended| ended.reason().to_owned());
         let reason = ended.or_else(|| self.tier.borrow().failed.clone());
         reason.map_or(Ok(()), |reason| Err(closed(reason)))
     }
 
-    /// From now on, this super-node calls others and may become the leader.
-    pub fn stand(&self) {
-        self.network.stand();
+    /// Lets this super-node call others and become the leader.
+    pub fn activate(&self) {
+        self.network.activate();
     }
 
     /// Compares the generation of another super-node. Without data, this one adopts a newer
@@ -252,17 +257,17 @@ impl Raft {
     ///
     /// # Errors
     /// `Denied` when the two do not belong together.
-    pub async fn meet(self: &Arc<Self>, theirs: u64) -> Result<(), RpcError> {
+    pub async fn reconcile_generation(self: &Arc<Self>, theirs: u64) -> Result<(), RpcError> {
         if theirs <= self.generation() {
             return self.expect_generation(theirs);
         }
-        if !self.is_blank() {
+        if !self.has_no_data() {
             let why = self.expect_generation(theirs).map_err(|error| error.message);
-            self.end(Ended::Superseded);
+            self.stop_permanently(StopReason::Superseded);
             return why.map_err(RpcError::denied);
         }
-        self.note(GENERATION_FILE, theirs).await?;
-        let mut data = self.standing.data.lock();
+        self.store_marker(GENERATION_FILE, theirs).await?;
+        let mut data = self.data_status.data.lock();
         data.generation = data.generation.max(theirs);
         Ok(())
     }
@@ -276,9 +281,8 @@ impl Raft {
         match theirs.cmp(&ours) {
             Ordering::Equal => Ok(()),
             Ordering::Less => Err(RpcError::denied(format!(
-                "this tier was recovered {ours} times, the caller's data is from after {theirs}: its \
-                 data is of a tier that is no more; empty its data directory to join anew under a new \
-                 id"
+                "this tier was recovered {ours} times, the caller's only {theirs} times: the \
+                 caller's data is obsolete; empty its data directory to join anew under a new id"
             ))),
             Ordering::Greater => Err(RpcError::retry(format!(
                 "the caller's tier was recovered {theirs} times, this one's {ours}"
@@ -292,7 +296,10 @@ impl Raft {
     /// # Errors
     /// `Denied` when the call is for another super-node, or the caller's data is obsolete; `Retry`
     /// when this super-node's data is.
-    pub(super) fn check_stamp<T>(self: &Arc<Self>, request: &Request<T>) -> Result<(), RpcError> {
+    pub(super) fn check_identity_headers<T>(
+        self: &Arc<Self>,
+        request: &Request<T>,
+    ) -> Result<(), RpcError> {
         let target = NodeId(read_header(request, TARGET_HEADER).unwrap_or_default());
         if target != self.me {
             let me = self.me;
@@ -302,8 +309,8 @@ impl Raft {
         let theirs = read_header(request, GENERATION_HEADER).unwrap_or_default();
         if theirs > self.generation() {
             let raft = self.clone();
-            self.standing.tasks.spawn_until_stopped("raft-generation", async move {
-                let _ = raft.meet(theirs).await;
+            self.data_status.tasks.spawn_until_stopped("raft-generation", async move {
+                let _ = raft.reconcile_generation(theirs).await;
             });
         }
         self.expect_generation(theirs)?;
@@ -313,38 +320,40 @@ impl Raft {
     /// Checks that the caller names the same tier. A super-node that is joining, or whose data is
     /// from before tiers had names, adopts the name.
     fn expect_name(self: &Arc<Self>, theirs: Option<TierId>) -> Result<(), RpcError> {
-        let (Some(theirs), ours) = (theirs, self.standing.data.lock().name) else { return Ok(()) };
+        let (Some(theirs), ours) = (theirs, self.data_status.data.lock().name) else {
+            return Ok(());
+        };
         match ours {
             Some(ours) if ours.is_same(&theirs) => return Ok(()),
-            Some(_) if !self.is_blank() => return self.expect_tier(Some(theirs)),
+            Some(_) if !self.has_no_data() => return self.expect_tier(Some(theirs)),
             _ => {}
         }
-        self.take_name(theirs);
-        Err(RpcError::retry("the tier's name is being written down"))
+        self.store_name(theirs);
+        Err(RpcError::retry("the tier's name is being stored"))
     }
 
     /// Adopts the tier's name from a member of the own tier, if this super-node's data is from
     /// before tiers had names.
-    pub fn hear_name(self: &Arc<Self>, from: NodeId, theirs: TierId) {
-        let is_news = theirs.founded_us > 0 && self.standing.data.lock().name.is_none();
-        if is_news && !self.is_blank() && self.member(from).is_some() {
-            self.take_name(theirs);
+    pub fn adopt_name_if_unnamed(self: &Arc<Self>, from: NodeId, theirs: TierId) {
+        let is_unknown_name = theirs.founded_us > 0 && self.data_status.data.lock().name.is_none();
+        if is_unknown_name && !self.has_no_data() && self.member(from).is_some() {
+            self.store_name(theirs);
         }
     }
 
-    fn take_name(self: &Arc<Self>, theirs: TierId) {
+    fn store_name(self: &Arc<Self>, theirs: TierId) {
         let raft = self.clone();
-        self.standing.tasks.spawn_until_stopped("raft-tier", async move {
-            match raft.note(TIER_FILE, theirs).await {
-                Ok(()) => raft.standing.data.lock().name = Some(theirs),
-                Err(error) => tracing::error!(%error, "the tier's name could not be written down"),
+        self.data_status.tasks.spawn_until_stopped("raft-tier", async move {
+            match raft.store_marker(TIER_FILE, theirs).await {
+                Ok(()) => raft.data_status.data.lock().name = Some(theirs),
+                Err(error) => tracing::error!(%error, "cannot store the tier's name"),
             }
         });
     }
 
     /// Stops this super-node permanently.
-    pub fn end(self: &Arc<Self>, ended: Ended) {
-        let is_first = self.standing.ended.send_if_modified(|now| {
+    pub fn stop_permanently(self: &Arc<Self>, ended: StopReason) {
+        let is_first = self.data_status.ended.send_if_modified(|now| {
             let is_first = now.is_none();
             *now = now.or(Some(ended));
             is_first
@@ -352,31 +361,31 @@ impl Raft {
         if !is_first {
             return;
         }
-        tracing::error!(reason = ended.reason(), "this super-node takes part no longer");
+        tracing::error!(reason = ended.reason(), "this super-node has permanently left the tier");
         self.core.runtime_config().elect(false);
         let raft = self.clone();
-        self.standing.tasks.spawn_until_stopped("raft-end", async move {
-            if let Err(error) = raft.note(ENDED_FILE, ended.name()).await {
-                tracing::error!(%error, "that could not be written down");
+        self.data_status.tasks.spawn_until_stopped("raft-end", async move {
+            if let Err(error) = raft.store_marker(ENDED_FILE, ended.name()).await {
+                tracing::error!(%error, "cannot store the stop reason");
             }
             if let Err(error) = raft.core.shutdown().await {
-                tracing::error!(%error, "raft ended badly");
+                tracing::error!(%error, "Raft did not shut down cleanly");
             }
         });
     }
 
-    fn is_blank(&self) -> bool {
+    fn has_no_data(&self) -> bool {
         let metrics = self.core.metrics().borrow_watched().clone();
         metrics.last_log_index.is_none() && metrics.last_applied.is_none()
     }
 
-    async fn note<F>(&self, file: &'static str, fact: F) -> Result<(), RpcError>
+    async fn store_marker<F>(&self, file: &'static str, fact: F) -> Result<(), RpcError>
     where
         F: fmt::Display + Send + 'static,
     {
-        let _writing = self.standing.writing.lock().await;
-        let folder = self.standing.folder.clone();
-        let noted = tasks::blocking("raft note", move || note(&folder, file, fact)).await;
+        let _writing = self.data_status.writing.lock().await;
+        let folder = self.data_status.folder.clone();
+        let noted = tasks::blocking("raft note", move || write_marker(&folder, file, fact)).await;
         noted.map_err(RpcError::retry)?.map_err(RpcError::retry)
     }
 }
@@ -390,7 +399,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let tier =
             |founded_us, replaces_lost| TierId { founded_us, replaces_lost, ..TierId::default() };
-        note(folder.path(), TIER_FILE, tier(200, true)).unwrap();
+        write_marker(folder.path(), TIER_FILE, tier(200, true)).unwrap();
         let is_replaced_by = |followed| is_replaced(folder.path(), followed).unwrap();
         assert!(is_replaced_by(tier(300, true)));
         assert!(!is_replaced_by(tier(200, true)), "the same tier");

@@ -1,5 +1,5 @@
-//! On the leader: gives a super-node its place in the tier, by one planned change after the other.
-//! Who is placed: a super-node that asks for admission, and nodes that the tier selects.
+//! On the leader: adds a super-node to the tier or removes it, by one planned change after another.
+//! It adds super-nodes that request admission, and nodes that the tier selects.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use shoal_proto::{NodeId, RpcError};
 
 use super::Raft;
 use super::members::ChangeError;
-use super::plan::{self, Goal, Refusal};
+use super::plan::{self, MembershipGoal, RefusalReason};
 use crate::{clock, ms};
 
-/// Between two attempts to make a change, in milliseconds.
+/// Interval between attempts to make a change, in milliseconds.
 const RETRY_EVERY_MS: u64 = 50;
 
 impl Raft {
@@ -38,11 +38,11 @@ impl Raft {
         }
         let id = NodeId(info.node_id);
         if self.state.index.is_retired(id) {
-            return Err(RpcError::denied(Refusal::Retired(id)));
+            return Err(RpcError::denied(RefusalReason::Retired(id)));
         }
-        // Members of this name with another id are its former selves.
+        // Members with this name and another id are earlier incarnations of this super-node.
         let (state, now) = (self.state(), clock::monotonic());
-        let mut former = self.seen().nodes;
+        let mut former = self.observe_membership().nodes;
         former.retain(|other, node| node.name == info.name && *other != id);
         for other in former.keys() {
             let is_me = *other == self.me;
@@ -56,7 +56,7 @@ impl Raft {
                 )));
             }
         }
-        self.place(&info, former.into_keys().collect(), deadline).await
+        self.make_voter(&info, former.into_keys().collect(), deadline).await
     }
 
     /// Gives a super-node a vote as soon as it has caught up. The `others` leave the tier, and the
@@ -66,7 +66,7 @@ impl Raft {
     /// `Redirect` when another super-node leads, or had to become the leader first; `Denied` when
     /// the id belongs to another member; `Retry` when it is not done within `deadline`, or a rule
     /// forbids it.
-    pub async fn place(
+    pub async fn make_voter(
         &self,
         info: &v1::NodeInfo,
         others: Vec<NodeId>,
@@ -75,44 +75,44 @@ impl Raft {
         check_node_info(info)?;
         self.check_name(info)?;
         self.learn_address(info);
-        self.reach(Goal::Votes(NodeId(info.node_id), others), Some(info), deadline).await
+        self.reach_goal(MembershipGoal::Voter(NodeId(info.node_id), others), Some(info), deadline)
+            .await
     }
 
-    /// Takes a super-node out of the tier.
+    /// Removes a super-node from the tier.
     ///
-    /// # Errors
-    /// As [`Raft::place`].
+    /// # Errors As [`Raft::make_voter`].
     pub async fn dismiss(&self, id: NodeId, deadline: Duration) -> Result<u64, RpcError> {
-        self.reach(Goal::Gone(id), None, deadline).await
+        self.reach_goal(MembershipGoal::Removed(id), None, deadline).await
     }
 
     /// Makes one change after the other until `goal` is reached; returns the position of the
     /// membership.
-    async fn reach(
+    async fn reach_goal(
         &self,
-        goal: Goal,
+        goal: MembershipGoal,
         added: Option<&v1::NodeInfo>,
         deadline: Duration,
     ) -> Result<u64, RpcError> {
-        let mut last = String::from("the outcome is unknown");
+        let mut last_error = String::from("the outcome is unknown");
         let changes = async {
             loop {
-                let seen = self.seen();
-                let Some(change) = plan::next_change(&seen.now, &goal) else {
+                let seen = self.observe_membership();
+                let Some(change) = plan::next_change(&seen.configuration, &goal) else {
                     return Ok(seen.facts.position);
                 };
-                match self.change_here(change, added, None).await {
+                match self.apply_change(change, added, None).await {
                     Ok(_) => continue,
                     Err(ChangeError::Rpc(error)) => return Err(error),
-                    Err(ChangeError::Refused(refusal)) if refusal.is_for_now() => {
-                        last = refusal.to_string();
+                    Err(ChangeError::Refused(refusal)) if refusal.is_temporary() => {
+                        last_error = refusal.to_string();
                     }
                     Err(ChangeError::Refused(refusal)) => return Err(RpcError::retry(refusal)),
                 }
                 tokio::time::sleep(ms(RETRY_EVERY_MS)).await;
             }
         };
-        let done = tokio::time::timeout(deadline, changes).await;
-        done.unwrap_or_else(|_| Err(RpcError::retry(format!("not done in time: {last}"))))
+        let result = tokio::time::timeout(deadline, changes).await;
+        result.unwrap_or_else(|_| Err(RpcError::retry(format!("not done in time: {last_error}"))))
     }
 }

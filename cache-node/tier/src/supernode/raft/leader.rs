@@ -14,14 +14,14 @@ use shoal_proto::{ErrorKind, NodeId, RpcError};
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
-use super::wire::{Batch, Types};
+use super::wire::{EntryCommands, Types};
 use super::{Raft, RaftClient, TierState, closed};
 use crate::rpc::{MESSAGE_BYTES_MAX, with_deadline};
 use crate::{clock, ms};
 
 /// Largest batch that is proposed, in bytes.
 const BATCH_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
-/// Between two attempts at the same leader, in milliseconds.
+/// Pause between attempts at the same leader, in milliseconds.
 const RETRY_PAUSE_MS: u64 = 50;
 
 impl Raft {
@@ -40,7 +40,7 @@ impl Raft {
         check_size(&batch)?;
         self.metrics.batches.inc();
         let request = v1::ProposeRequest { node_id: self.me.0, batch: Some(batch) };
-        self.at_leader(deadline, request, Self::write, RaftClient::propose).await
+        self.run_at_leader(deadline, request, Self::write, RaftClient::propose).await
     }
 
     /// Returns once this super-node has applied everything that was committed before the call.
@@ -52,7 +52,7 @@ impl Raft {
         let started = clock::monotonic();
         let request = v1::ReadPositionRequest { node_id: self.me.0 };
         let read =
-            self.at_leader(deadline, request, Self::read_position, RaftClient::read_position);
+            self.run_at_leader(deadline, request, Self::read_position, RaftClient::read_position);
         let position = read.await?.position;
         self.wait_applied(position, deadline.saturating_sub(clock::since(started))).await?;
         Ok(position)
@@ -64,9 +64,9 @@ impl Raft {
         let batch = request.batch.ok_or_else(missing)?;
         check_size(&batch)?;
         self.expect_running()?;
-        let written = self.core.client_write(Batch(batch)).await;
-        let done = written.map_err(|error| self.write_error(error))?;
-        Ok(Proposed { position: done.log_id.index, replies: done.data })
+        let written = self.core.client_write(EntryCommands(batch)).await;
+        let response = written.map_err(|error| self.write_error(error))?;
+        Ok(Proposed { position: response.log_id.index, replies: response.data })
     }
 
     /// Returns the position that a linearizable read must have applied, if this super-node is the
@@ -102,18 +102,18 @@ impl Raft {
         RpcError::redirect("another super-node leads", address)
     }
 
-    /// Handles `request` by `here` if this super-node is the leader, otherwise sends it to the
-    /// leader by `there`. Repeats this until `deadline` if the leader changes or an attempt fails
-    /// temporarily. Fails at once with `Closed` if this super-node no longer takes part.
-    pub(super) async fn at_leader<R: Clone, T>(
+    /// Handles `request` with `local` if this super-node is the leader, otherwise sends it to the
+    /// leader with `remote`. Repeats this until `deadline` if the leader changes or an attempt
+    /// fails temporarily. Fails at once with `Closed` if this super-node no longer takes part.
+    pub(super) async fn run_at_leader<R: Clone, T>(
         &self,
         deadline: Duration,
         request: R,
-        here: impl AsyncFn(&Self, R) -> Result<T, RpcError>,
-        there: impl AsyncFn(&mut RaftClient, R) -> Result<Response<T>, Status>,
+        local: impl AsyncFn(&Self, R) -> Result<T, RpcError>,
+        remote: impl AsyncFn(&mut RaftClient, R) -> Result<Response<T>, Status>,
     ) -> Result<T, RpcError> {
         self.expect_running()?;
-        let mut last = String::from("no leader is known");
+        let mut last_error = String::from("no leader is known");
         let tries = async {
             let mut tier = self.watch();
             loop {
@@ -121,11 +121,11 @@ impl Raft {
                 let tried = async {
                     match leader {
                         None => Err(RpcError::retry("no leader is known")),
-                        Some(id) if id == self.me => here(self, request.clone()).await,
+                        Some(id) if id == self.me => local(self, request.clone()).await,
                         Some(id) => {
                             let mut client = self.client(id)?;
-                            let asked = there(&mut client, request.clone());
-                            with_deadline(ms(RPC_DEADLINE_MS), asked).await.map_err(for_now)
+                            let call = remote(&mut client, request.clone());
+                            with_deadline(ms(RPC_DEADLINE_MS), call).await.map_err(closed_as_retry)
                         }
                     }
                 };
@@ -134,25 +134,25 @@ impl Raft {
                 let tried = tokio::select! {
                     tried = tried => tried,
                     changed = changes.wait_for(changed) => {
-                        changed.map_or_else(gone, |_| Err(RpcError::retry("the leader changed")))
+                        changed.map_or_else(closed_error, |_| Err(RpcError::retry("the leader changed")))
                     }
                 };
                 match tried {
                     Err(e) if matches!(e.kind, ErrorKind::Retry | ErrorKind::Redirect) => {
-                        last = e.message;
+                        last_error = e.message;
                     }
                     done => return done,
                 }
                 let changed = tier.wait_for(|now| now.leader != leader);
                 let waited = tokio::time::timeout(ms(RETRY_PAUSE_MS), changed).await;
                 if let Ok(Err(ended)) = waited {
-                    return gone(ended);
+                    return closed_error(ended);
                 }
             }
         };
         tokio::time::timeout(deadline, tries).await.unwrap_or_else(|_| {
             Err(RpcError::retry(format!(
-                "not answered by the tier's leader within {} ms, the outcome is unknown: {last}",
+                "not answered by the tier's leader within {} ms, the outcome is unknown: {last_error}",
                 deadline.as_millis()
             )))
         })
@@ -171,13 +171,13 @@ fn check_size(batch: &v1::CommandBatch) -> Result<(), WireError> {
 }
 
 /// If the leader is stopping, the request is repeated at the next one.
-fn for_now(error: RpcError) -> RpcError {
+fn closed_as_retry(error: RpcError) -> RpcError {
     match error.kind {
         ErrorKind::Closed => RpcError { kind: ErrorKind::Retry, ..error },
         _ => error,
     }
 }
 
-fn gone<T>(error: watch::error::RecvError) -> Result<T, RpcError> {
+fn closed_error<T>(error: watch::error::RecvError) -> Result<T, RpcError> {
     Err(closed(error))
 }

@@ -4,9 +4,9 @@
 //! age, and purged by removing files.
 //!
 //! Invariants: a write is readable when its call returns, and durable when its callback runs or,
-//! for votes, when its call returns. Entries are contiguous; a record that does not decode or
-//! stands under a foreign index is an error, never skipped. A log that is damaged, or lacks what it
-//! once made durable, does not open: who has lost what others count on must not vote.
+//! for votes, when its call returns. Entries are contiguous; a record that does not decode or is
+//! stored under the wrong index is an error, never skipped. A log that is damaged, or lacks entries
+//! that were durable, does not open: a super-node that has lost acknowledged data must not vote.
 
 use std::cmp::Ordering;
 use std::fmt::Debug;
@@ -27,11 +27,13 @@ use shoal_proto::wire::v1;
 use tokio::sync::watch;
 
 use super::RaftError;
-use super::disk::{self, other};
-use super::durable::{self, Durable, Noted, Progress, Sync};
-use super::sizes::Sizes;
-use super::wire::{Entry, LogId, Types, Vote, entry_from, entry_to, log_id_from, log_id_to};
-use super::wire::{vote_from, vote_to};
+use super::disk::{self, to_io_error};
+use super::durable::{self, DurableEnd, LogSyncer, Noted, SyncFn};
+use super::sizes::LogSizes;
+use super::wire::{
+    LogId, RaftEntry, Types, Vote, entry_from_wire, entry_to_wire, log_id_from_wire, log_id_to_wire,
+};
+use super::wire::{vote_from_wire, vote_to_wire};
 use crate::metrics::IndexMetrics;
 use crate::tasks;
 
@@ -45,7 +47,7 @@ const READ_AHEAD_BYTES: usize = 2 * 1024 * 1024;
 const MEMTABLE_BYTES: usize = 16 * 1024 * 1024;
 /// The memtable of [`META`], in bytes. It has four keys, but keeps every value until it is flushed.
 const META_MEMTABLE_BYTES: usize = 1024 * 1024;
-/// The note beside the database that says what is durable.
+/// The extension of the note file beside the database, which records how far the log is durable.
 pub(super) const NOTE: &str = "note";
 
 /// Most bytes of write-ahead log.
@@ -60,7 +62,7 @@ const COMMITTED: &[u8] = b"committed";
 const PURGED: &[u8] = b"purged";
 const ENTRIES_END: &[u8] = b"f";
 
-fn key(index: u64) -> [u8; 9] {
+fn entry_key(index: u64) -> [u8; 9] {
     let mut key = [b'e'; 9];
     key[1..].copy_from_slice(&index.to_be_bytes());
     key
@@ -75,17 +77,16 @@ pub(super) struct LogReader {
 /// Writes the log. Clones share one sync thread.
 #[derive(Clone)]
 pub(super) struct LogStore {
-    durable: Arc<Durable>,
+    durable: Arc<LogSyncer>,
     /// The sizes of the entries.
-    pub(super) sizes: Arc<Sizes>,
+    pub(super) sizes: Arc<LogSizes>,
     reader: LogReader,
 }
 
 impl LogStore {
     /// Opens the log in `path`, and creates it if it is missing.
     ///
-    /// # Errors
-    /// When it cannot be read, belongs to somebody else, or is not what was written.
+    /// # Errors When it cannot be read, belongs to another super-node, or is damaged.
     pub(super) fn open(
         path: &Path,
         identity: &v1::RaftIdentity,
@@ -101,30 +102,31 @@ impl LogStore {
         path: &Path,
         identity: &v1::RaftIdentity,
         metrics: IndexMetrics,
-        sync: impl FnOnce(Arc<DB>) -> Sync,
+        sync: impl FnOnce(Arc<DB>) -> SyncFn,
     ) -> Result<Self, RaftError> {
         let damaged = |what: String| RaftError::Damaged { path: path.to_owned(), what };
         let note = path.with_extension(NOTE);
         let noted = durable::read(&note).map_err(|error| damaged(error.to_string()))?;
         // The note is created after the database. So a missing database with a note is an error.
         let db = Arc::new(open_db(path, noted.is_none()).map_err(|error| {
-            let gone = error.kind() == ErrorKind::InvalidArgument;
-            match gone || disk::is_damage(&error) {
+            let is_missing = error.kind() == ErrorKind::InvalidArgument;
+            match is_missing || disk::is_damage(&error) {
                 true => damaged(error.to_string()),
                 false => error.into(),
             }
         })?);
         let reader = LogReader { db: Arc::clone(&db) };
-        let (held, sizes) = reader.check(path, identity, noted).map_err(|error| match error {
-            RaftError::Io(error) => damaged(error.to_string()),
-            error => error,
-        })?;
-        let durable = Arc::new(Durable::start(&note, held, sync(db), metrics)?);
+        let (contents, sizes) =
+            reader.check(path, identity, noted).map_err(|error| match error {
+                RaftError::Io(error) => damaged(error.to_string()),
+                error => error,
+            })?;
+        let durable = Arc::new(LogSyncer::start(&note, contents, sync(db), metrics)?);
         Ok(Self { durable, sizes: Arc::new(sizes), reader })
     }
 
     /// Reports how far the log is durable.
-    pub(super) fn progress(&self) -> watch::Receiver<Progress> {
+    pub(super) fn progress(&self) -> watch::Receiver<DurableEnd> {
         self.durable.progress()
     }
 
@@ -168,13 +170,13 @@ impl LogStore {
                 }),
             };
         }
-        let there = self.reader.read(applied.index, applied.index + 1, 0)?;
-        if there.first().is_some_and(|entry| entry.log_id != applied) {
+        let stored_entries = self.reader.read(applied.index, applied.index + 1, 0)?;
+        if stored_entries.first().is_some_and(|entry| entry.log_id != applied) {
             // These entries were overtaken by a snapshot and never committed.
             self.durable.truncate(applied.index + 1)?;
             let mut batch = WriteBatch::default();
-            batch.put_cf(self.reader.family()?, PURGED, log_id_to(applied).encode_to_vec());
-            batch.delete_range(&key(0)[..], ENTRIES_END);
+            batch.put_cf(self.reader.family()?, PURGED, log_id_to_wire(applied).encode_to_vec());
+            batch.delete_range(&entry_key(0)[..], ENTRIES_END);
             self.reader.db.write_opt(batch, &disk::synced())?;
         }
         Ok(())
@@ -188,30 +190,30 @@ impl LogStore {
     pub(super) fn begin_after(&self, at: LogId, vote: v1::Vote) -> Result<(), RaftError> {
         let (mut batch, meta) = (WriteBatch::default(), self.reader.family()?);
         for name in [PURGED, COMMITTED] {
-            batch.put_cf(meta, name, log_id_to(at).encode_to_vec());
+            batch.put_cf(meta, name, log_id_to_wire(at).encode_to_vec());
         }
         batch.put_cf(meta, VOTE, vote.encode_to_vec());
-        batch.delete_range(&key(0)[..], ENTRIES_END);
+        batch.delete_range(&entry_key(0)[..], ENTRIES_END);
         Ok(self.reader.db.write_opt(batch, &disk::synced())?)
     }
 
     async fn write(&self, batch: WriteBatch) -> io::Result<()> {
         let db = Arc::clone(&self.reader.db);
         let written = tasks::blocking("raft log write", move || db.write(batch)).await;
-        written.map_err(other)?.map_err(other)
+        written.map_err(to_io_error)?.map_err(to_io_error)
     }
 
     /// This writes only a few bytes into a memtable, so it does not need the blocking pool.
     fn put<M: Message>(&self, name: &[u8], message: M) -> io::Result<()> {
         let family = self.reader.family()?;
-        self.reader.db.put_cf(family, name, message.encode_to_vec()).map_err(other)
+        self.reader.db.put_cf(family, name, message.encode_to_vec()).map_err(to_io_error)
     }
 
     /// Returns when everything that was written is durable.
     async fn sync(&self) -> io::Result<()> {
         let (durable, wait) = Types::oneshot();
         self.durable.sync(IOFlushed::signal(durable)).await?;
-        wait.await.map_err(other)?
+        wait.await.map_err(to_io_error)?
     }
 }
 
@@ -235,21 +237,21 @@ impl LogReader {
         path: &Path,
         identity: &v1::RaftIdentity,
         noted: Option<Noted>,
-    ) -> Result<(Noted, Sizes), RaftError> {
+    ) -> Result<(Noted, LogSizes), RaftError> {
         let damaged = |what: String| RaftError::Damaged { path: path.to_owned(), what };
         let is_new = self.claim(path, identity)?;
         let sizes = self.scan()?;
         let last = self.state()?.last_log_id.map(|id| id.index);
         let vote = self.meta::<v1::Vote>(VOTE)?;
-        let held = Noted { end: last.map_or(0, |last| last + 1), vote };
+        let contents = Noted { end: last.map_or(0, |last| last + 1), vote };
         let noted = match noted {
             Some(noted) => noted,
-            None if is_new || held == Noted::default() => Noted::default(),
-            None => return Err(damaged("the note of what it must hold is missing".into())),
+            None if is_new || contents == Noted::default() => Noted::default(),
+            None => return Err(damaged("the note that records its durable end is missing".into())),
         };
         let older =
             |vote: Option<Vote>, noted| vote.partial_cmp(&noted).is_none_or(Ordering::is_lt);
-        if older(vote.map(vote_from), noted.vote.map(vote_from)) {
+        if older(vote.map(vote_from_wire), noted.vote.map(vote_from_wire)) {
             return Err(damaged(format!("it lost the vote of {:?}", noted.vote)));
         }
         let committed = self.meta::<v1::LogId>(COMMITTED)?.map(|id| id.index);
@@ -258,10 +260,11 @@ impl LogReader {
             let path = path.to_owned();
             return Err(RaftError::Truncated { path, committed: needed, last });
         }
-        Ok((held, sizes))
+        Ok((contents, sizes))
     }
 
-    /// Whether the log had no owner yet.
+    /// Stores `identity` as the log's owner, or checks it against the stored one. Returns whether
+    /// the log had no owner yet.
     fn claim(&self, path: &Path, identity: &v1::RaftIdentity) -> Result<bool, RaftError> {
         match self.meta::<v1::RaftIdentity>(IDENTITY)? {
             Some(found) if found == *identity => Ok(false),
@@ -274,23 +277,23 @@ impl LogReader {
         }
     }
 
-    /// Reads every entry.
-    fn scan(&self) -> io::Result<Sizes> {
+    /// Reads every entry, checks that there are no gaps, and returns the sizes.
+    fn scan(&self) -> io::Result<LogSizes> {
         let purged = self.meta::<v1::LogId>(PURGED)?.map(|id| id.index);
         let mut options = ReadOptions::default();
         options.set_readahead_size(READ_AHEAD_BYTES);
         options.fill_cache(false);
         options.set_iterate_upper_bound(ENTRIES_END);
-        let mode = IteratorMode::From(&key(0), Direction::Forward);
-        let (sizes, mut before) = (Sizes::default(), purged);
+        let mode = IteratorMode::From(&entry_key(0), Direction::Forward);
+        let (sizes, mut previous_index) = (LogSizes::default(), purged);
         for item in self.db.iterator_opt(mode, options) {
-            let (key, value) = item.map_err(other)?;
+            let (key, value) = item.map_err(to_io_error)?;
             let index = decode(&key, &value)?.log_id.index;
-            if before.map_or(0, |before| before + 1) != index {
-                return Err(corrupt(format!("a hole before entry {index}")));
+            if previous_index.map_or(0, |before| before + 1) != index {
+                return Err(corrupt(format!("a gap before entry {index}")));
             }
             sizes.add(index, value.len() as u64);
-            before = Some(index);
+            previous_index = Some(index);
         }
         Ok(sizes)
     }
@@ -300,25 +303,25 @@ impl LogReader {
     }
 
     fn meta<M: Message + Default>(&self, name: &[u8]) -> io::Result<Option<M>> {
-        let found = self.db.get_pinned_cf(self.family()?, name).map_err(other)?;
-        found.map(|bytes| M::decode(&*bytes).map_err(other)).transpose()
+        let found = self.db.get_pinned_cf(self.family()?, name).map_err(to_io_error)?;
+        found.map(|bytes| M::decode(&*bytes).map_err(to_io_error)).transpose()
     }
 
     fn state(&self) -> io::Result<LogState<Types>> {
-        let last_purged_log_id = self.meta::<v1::LogId>(PURGED)?.map(log_id_from);
-        let mode = IteratorMode::From(&key(u64::MAX), Direction::Reverse);
-        let last = self.db.iterator(mode).next().transpose().map_err(other)?;
+        let last_purged_log_id = self.meta::<v1::LogId>(PURGED)?.map(log_id_from_wire);
+        let mode = IteratorMode::From(&entry_key(u64::MAX), Direction::Reverse);
+        let last = self.db.iterator(mode).next().transpose().map_err(to_io_error)?;
         let last = last.map(|(key, value)| decode(&key, &value)).transpose()?;
         let last_log_id = last.map(|entry| entry.log_id).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
     /// Reads entries from `start` to before `end`: as many as the limits allow, but at least one.
-    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let mut entries: Vec<Entry> = Vec::new();
+    fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
+        let mut entries: Vec<RaftEntry> = Vec::new();
         let mut bytes = 0;
-        for item in self.db.iterator(IteratorMode::From(&key(start), Direction::Forward)) {
-            let (key, value) = item.map_err(other)?;
+        for item in self.db.iterator(IteratorMode::From(&entry_key(start), Direction::Forward)) {
+            let (key, value) = item.map_err(to_io_error)?;
             bytes += value.len();
             if *key >= *ENTRIES_END || (!entries.is_empty() && bytes > bytes_max) {
                 break;
@@ -329,17 +332,22 @@ impl LogReader {
             }
             let expected = entries.last().map(|last| last.log_id.index + 1);
             if expected.is_some_and(|expected| expected != entry.log_id.index) {
-                return Err(corrupt(format!("a hole before entry {}", entry.log_id.index)));
+                return Err(corrupt(format!("a gap before entry {}", entry.log_id.index)));
             }
             entries.push(entry);
         }
         Ok(entries)
     }
 
-    async fn read_some(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
+    async fn read_some(
+        &self,
+        start: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> io::Result<Vec<RaftEntry>> {
         let reader = self.clone();
         let read = move || reader.read(start, end, bytes_max);
-        tasks::blocking("raft log read", read).await.map_err(other)?
+        tasks::blocking("raft log read", read).await.map_err(to_io_error)?
     }
 }
 
@@ -347,12 +355,14 @@ fn corrupt(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("raft log: {what}"))
 }
 
-fn decode(at: &[u8], value: &[u8]) -> io::Result<Entry> {
-    let wire = v1::LogEntry::decode(value).map_err(other)?;
-    let entry = entry_from(wire).map_err(other)?;
-    match key(entry.log_id.index) == at {
+fn decode(at: &[u8], value: &[u8]) -> io::Result<RaftEntry> {
+    let wire = v1::LogEntry::decode(value).map_err(to_io_error)?;
+    let entry = entry_from_wire(wire).map_err(to_io_error)?;
+    match entry_key(entry.log_id.index) == at {
         true => Ok(entry),
-        false => Err(corrupt(format!("entry {} under another's key", entry.log_id.index))),
+        false => {
+            Err(corrupt(format!("entry {} is stored under the wrong key", entry.log_id.index)))
+        }
     }
 }
 
@@ -371,7 +381,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
 }
 
 impl RaftLogReader<Types> for LogReader {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
@@ -379,7 +389,11 @@ impl RaftLogReader<Types> for LogReader {
         self.read_some(start, end, usize::MAX).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<RaftEntry>> {
         self.read_some(start, end.min(start.saturating_add(READ_ENTRIES_MAX)), READ_BYTES_MAX).await
     }
 
@@ -387,7 +401,7 @@ impl RaftLogReader<Types> for LogReader {
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
-    ) -> impl Stream<Item = io::Result<Entry>> + Send
+    ) -> impl Stream<Item = io::Result<RaftEntry>> + Send
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
@@ -402,7 +416,7 @@ impl RaftLogReader<Types> for LogReader {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(self.meta::<v1::Vote>(VOTE)?.map(vote_from))
+        Ok(self.meta::<v1::Vote>(VOTE)?.map(vote_from_wire))
     }
 }
 
@@ -418,31 +432,31 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.put(VOTE, vote_to(vote))?;
-        self.durable.wrote_vote(vote_to(vote));
+        self.put(VOTE, vote_to_wire(vote))?;
+        self.durable.wrote_vote(vote_to_wire(vote));
         self.sync().await
     }
 
     /// This is not synced. If it is lost, more entries are replayed. It can never be ahead of the
     /// entries, which are earlier in the same write-ahead log.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        committed.map_or(Ok(()), |id| self.put(COMMITTED, log_id_to(id)))
+        committed.map_or(Ok(()), |id| self.put(COMMITTED, log_id_to_wire(id)))
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.reader.meta::<v1::LogId>(COMMITTED)?.map(log_id_from))
+        Ok(self.reader.meta::<v1::LogId>(COMMITTED)?.map(log_id_from_wire))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
+        I: IntoIterator<Item = RaftEntry> + Send,
         I::IntoIter: Send,
     {
         let (mut batch, mut end) = (WriteBatch::default(), 0);
         for entry in entries {
             let index = entry.log_id.index;
-            let bytes = entry_to(entry).encode_to_vec();
-            batch.put(key(index), &bytes);
+            let bytes = entry_to_wire(entry).encode_to_vec();
+            batch.put(entry_key(index), &bytes);
             self.sizes.add(index, bytes.len() as u64);
             end = index + 1;
         }
@@ -455,10 +469,10 @@ impl RaftLogStorage<Types> for LogStore {
         let end = last.map_or(0, |id| id.index + 1);
         let durable = Arc::clone(&self.durable);
         let truncate = move || durable.truncate(end);
-        tasks::blocking("raft log cut", truncate).await.map_err(other)??;
+        tasks::blocking("raft log cut", truncate).await.map_err(to_io_error)??;
         let mut batch = WriteBatch::default();
-        batch.delete_range(&key(end)[..], ENTRIES_END);
-        self.sizes.cut(end);
+        batch.delete_range(&entry_key(end)[..], ENTRIES_END);
+        self.sizes.truncate(end);
         self.write(batch).await
     }
 
@@ -466,13 +480,16 @@ impl RaftLogStorage<Types> for LogStore {
     /// durable at once, and without the position the log would have an unexplained hole.
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.reader.family()?, PURGED, log_id_to(upto).encode_to_vec());
-        batch.delete_range(key(0), key(upto.index + 1));
+        batch.put_cf(self.reader.family()?, PURGED, log_id_to_wire(upto).encode_to_vec());
+        batch.delete_range(entry_key(0), entry_key(upto.index + 1));
         self.write(batch).await?;
         self.sync().await?;
         let db = Arc::clone(&self.reader.db);
-        let remove = move || db.delete_file_in_range(key(0), key(upto.index));
-        tasks::blocking("raft log purge", remove).await.map_err(other)?.map_err(other)?;
+        let remove = move || db.delete_file_in_range(entry_key(0), entry_key(upto.index));
+        tasks::blocking("raft log purge", remove)
+            .await
+            .map_err(to_io_error)?
+            .map_err(to_io_error)?;
         self.sizes.purge(upto.index);
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! Finds a lost leader by its closed port. If a leader is silent for longer than a heartbeat and
-//! its address refuses connections, its process has ended. Waiting until its lease expires would
-//! prove nothing more.
+//! Detects a crashed leader by its closed port. If a leader is silent for longer than a heartbeat
+//! and its address refuses connections, its process has ended, and there is no need to wait until
+//! its lease expires.
 //!
 //! Every super-node decides this for itself, and then only ignores the leader's lease. An election
-//! begins with a pre-vote, which others grant once they have found out the same. If a super-node is
-//! deceived, for example by a firewall, nothing changes. A paused or unreachable leader, or a lost
-//! machine, refuses no connections: then the lease expires as usual.
+//! begins with a pre-vote, which others grant once they have detected the crash too. A false
+//! positive on one super-node, for example from a firewall, therefore changes nothing. A paused or
+//! unreachable leader, or a lost machine, refuses no connections: then the lease expires as usual.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -20,33 +20,33 @@ use super::wire::Vote;
 use super::{HEARTBEAT_MS, Raft, closed};
 use crate::{clock, ms, rpc};
 
-/// Between two checks, in milliseconds.
-const LOOK_EVERY_MS: u64 = 25;
+/// Interval between checks, in milliseconds.
+const CHECK_INTERVAL_MS: u64 = 25;
 /// How long a leader may be silent before its port is probed, in milliseconds.
 const SILENCE_MS: u64 = HEARTBEAT_MS + HEARTBEAT_MS / 4;
 /// How long a probe may take, in milliseconds.
-const KNOCK_DEADLINE_MS: u64 = 100;
+const PROBE_DEADLINE_MS: u64 = 100;
 /// How many consecutive refusals prove a lost leader. A single one may come from a process that is
 /// just starting.
 const REFUSALS: u32 = 2;
 /// Checks between the turns of two super-nodes to begin an election. In this time, the first one
 /// completes its election, whenever it began: a heartbeat and an election fit in between. Two
 /// simultaneous candidates would split the votes.
-const LOOKS_PER_TURN: u32 = 12;
+const CHECKS_PER_TURN: u32 = 12;
 
-const _: () = assert!(LOOKS_PER_TURN as u64 * LOOK_EVERY_MS > HEARTBEAT_MS);
+const _: () = assert!(CHECKS_PER_TURN as u64 * CHECK_INTERVAL_MS > HEARTBEAT_MS);
 
-/// When the leader was last heard.
+/// When the last message from the leader arrived.
 #[derive(Debug, Default)]
-pub(super) struct Heard(Mutex<Option<Instant>>);
+pub(super) struct LeaderContact(Mutex<Option<Instant>>);
 
-impl Heard {
-    /// Notes that the leader was heard now.
-    pub(super) fn now(&self) {
+impl LeaderContact {
+    /// Records that a message from the leader has just arrived.
+    pub(super) fn record(&self) {
         *self.0.lock() = Some(clock::monotonic());
     }
 
-    /// Whether the leader is silent. It is not if it was never heard.
+    /// Whether the leader is silent; false until its first message.
     fn is_silent(&self) -> bool {
         let heard = *self.0.lock();
         heard.is_some_and(|at| clock::since(at) > ms(SILENCE_MS))
@@ -55,70 +55,77 @@ impl Heard {
 
 /// A leader that may be lost.
 #[derive(Clone, Debug, PartialEq)]
-struct Suspect {
+struct SuspectedLeader {
     vote: Vote,
     leader: NodeId,
-    /// This super-node's place among the remaining voters, and their number; none without a vote.
+    /// This super-node's rank among the remaining voters, and their number; `None` if it is not a
+    /// voter.
     turn: Option<(u32, u32)>,
 }
 
 /// What to do after a probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum LeaderProbeOutcome {
     /// The leader may be alive.
     Wait,
     /// The leader is lost, so its lease is ignored.
-    GiveUp { elect: bool },
+    LeaderLost { elect: bool },
 }
 
 /// PURE. The results of probing one leader.
 #[derive(Debug, Default)]
-struct Doubt {
+struct ProbeHistory {
     refusals: u32,
 }
 
-impl Doubt {
+impl ProbeHistory {
     /// Adds the result of a probe.
-    fn knocked(&mut self, refused: bool, turn: Option<(u32, u32)>) -> Step {
+    fn record_probe(&mut self, refused: bool, turn: Option<(u32, u32)>) -> LeaderProbeOutcome {
         if !refused {
             self.refusals = 0;
-            return Step::Wait;
+            return LeaderProbeOutcome::Wait;
         }
         self.refusals = self.refusals.saturating_add(1);
-        let Some(looks) = self.refusals.checked_sub(REFUSALS) else { return Step::Wait };
-        let mine = |(place, of): (u32, u32)| {
-            looks % (LOOKS_PER_TURN * of.max(1)) == place * LOOKS_PER_TURN
+        let Some(checks) = self.refusals.checked_sub(REFUSALS) else {
+            return LeaderProbeOutcome::Wait;
         };
-        Step::GiveUp { elect: turn.is_some_and(mine) }
+        let is_my_turn = |(rank, voters): (u32, u32)| {
+            checks % (CHECKS_PER_TURN * voters.max(1)) == rank * CHECKS_PER_TURN
+        };
+        LeaderProbeOutcome::LeaderLost { elect: turn.is_some_and(is_my_turn) }
     }
 }
 
 impl Raft {
     /// Watches the leader while this super-node takes part.
     pub(super) async fn watch_leader(self: Arc<Self>) {
-        let mut doubt = Doubt::default();
-        let mut given_up = None;
+        let mut history = ProbeHistory::default();
+        let mut lost_leader_vote = None;
         while self.expect_running().is_ok() {
-            tokio::time::sleep(ms(LOOK_EVERY_MS)).await;
+            tokio::time::sleep(ms(CHECK_INTERVAL_MS)).await;
             let Some(suspect) = self.suspect() else {
-                doubt = Doubt::default();
+                history = ProbeHistory::default();
                 continue;
             };
-            let refused = self.knock(suspect.leader).await;
-            let Step::GiveUp { elect } = doubt.knocked(refused, suspect.turn) else { continue };
-            if given_up != Some(suspect.vote) {
-                given_up = Some(suspect.vote);
+            let refused = self.refuses_connections(suspect.leader).await;
+            let LeaderProbeOutcome::LeaderLost { elect } =
+                history.record_probe(refused, suspect.turn)
+            else {
+                continue;
+            };
+            if lost_leader_vote != Some(suspect.vote) {
+                lost_leader_vote = Some(suspect.vote);
                 self.metrics.lost_leaders.inc();
                 tracing::warn!(leader = %suspect.leader, "the leader's process has ended");
             }
-            if let Err(error) = self.give_up(&suspect, elect).await {
-                tracing::debug!(%error, "no election could be asked for");
+            if let Err(error) = self.ignore_leader_lease(&suspect, elect).await {
+                tracing::debug!(%error, "cannot start an election");
             }
         }
     }
 
     /// Returns the leader if this super-node follows it and has not heard it for a while.
-    fn suspect(&self) -> Option<Suspect> {
+    fn suspect(&self) -> Option<SuspectedLeader> {
         if !self.heard.is_silent() {
             return None;
         }
@@ -126,21 +133,25 @@ impl Raft {
         let follows = matches!(metrics.state, ServerState::Follower | ServerState::Learner);
         let leader = metrics.current_leader.filter(|id| follows && *id != self.me.0)?;
         let voters = metrics.membership_config.voter_ids();
-        let mut left: Vec<u64> = voters.filter(|id| *id != leader).collect();
-        left.sort_unstable();
-        let place = left.iter().position(|id| *id == self.me.0);
-        let small = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
-        let turn = place.map(|place| (small(place), small(left.len())));
-        Some(Suspect { vote: metrics.vote, leader: NodeId(leader), turn })
+        let mut remaining_voters: Vec<u64> = voters.filter(|id| *id != leader).collect();
+        remaining_voters.sort_unstable();
+        let rank = remaining_voters.iter().position(|id| *id == self.me.0);
+        let to_u32 = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let turn = rank.map(|place| (to_u32(place), to_u32(remaining_voters.len())));
+        Some(SuspectedLeader { vote: metrics.vote, leader: NodeId(leader), turn })
     }
 
     /// Whether `leader`'s address refuses connections.
-    async fn knock(&self, leader: NodeId) -> bool {
+    async fn refuses_connections(&self, leader: NodeId) -> bool {
         let Some(address) = self.find_address(leader) else { return false };
-        rpc::refuses(&address, ms(KNOCK_DEADLINE_MS)).await
+        rpc::refuses_connections(&address, ms(PROBE_DEADLINE_MS)).await
     }
 
-    async fn give_up(&self, suspect: &Suspect, elect: bool) -> Result<(), RpcError> {
+    async fn ignore_leader_lease(
+        &self,
+        suspect: &SuspectedLeader,
+        elect: bool,
+    ) -> Result<(), RpcError> {
         let core = &self.core;
         // The library ignores a lease after a transfer of leadership to another super-node.
         let request = TransferLeaderRequest::new(suspect.vote, suspect.leader.0, None);
@@ -157,24 +168,24 @@ impl Raft {
 mod tests {
     use super::*;
 
-    const GIVE_UP: Step = Step::GiveUp { elect: false };
-    const ELECT: Step = Step::GiveUp { elect: true };
+    const IGNORE_LEASE: LeaderProbeOutcome = LeaderProbeOutcome::LeaderLost { elect: false };
+    const ELECT: LeaderProbeOutcome = LeaderProbeOutcome::LeaderLost { elect: true };
 
     #[test]
-    fn one_refusal_proves_nothing_and_an_answer_ends_all_doubt() {
-        let mut doubt = Doubt::default();
+    fn only_consecutive_refusals_start_an_election() {
+        let mut history = ProbeHistory::default();
         let turn = Some((0, 2));
-        assert_eq!(doubt.knocked(true, turn), Step::Wait);
-        assert_eq!(doubt.knocked(false, turn), Step::Wait);
-        assert_eq!(doubt.knocked(true, turn), Step::Wait);
-        assert_eq!(doubt.knocked(true, turn), ELECT);
+        assert_eq!(history.record_probe(true, turn), LeaderProbeOutcome::Wait);
+        assert_eq!(history.record_probe(false, turn), LeaderProbeOutcome::Wait);
+        assert_eq!(history.record_probe(true, turn), LeaderProbeOutcome::Wait);
+        assert_eq!(history.record_probe(true, turn), ELECT);
     }
 
     #[test]
-    fn each_has_its_turn_again_and_again() {
+    fn voters_take_turns_to_start_elections() {
         let elections = |turn| {
-            let mut doubt = Doubt::default();
-            (0..40).map(|_| doubt.knocked(true, turn) == ELECT).collect::<Vec<_>>()
+            let mut history = ProbeHistory::default();
+            (0..40).map(|_| history.record_probe(true, turn) == ELECT).collect::<Vec<_>>()
         };
         let (first, second) = (elections(Some((0, 2))), elections(Some((1, 2))));
         let at = |all: &[bool]| (0..40).filter(|at| all[*at]).collect::<Vec<_>>();
@@ -182,17 +193,17 @@ mod tests {
     }
 
     #[test]
-    fn without_a_vote_the_lease_is_given_up_and_nobody_is_disturbed() {
-        let mut doubt = Doubt::default();
-        assert_eq!(doubt.knocked(true, None), Step::Wait);
-        assert!((0..20).all(|_| doubt.knocked(true, None) == GIVE_UP));
+    fn a_learner_ignores_the_lease_but_starts_no_election() {
+        let mut history = ProbeHistory::default();
+        assert_eq!(history.record_probe(true, None), LeaderProbeOutcome::Wait);
+        assert!((0..20).all(|_| history.record_probe(true, None) == IGNORE_LEASE));
     }
 
     #[test]
-    fn silence_begins_with_the_first_word() {
-        let heard = Heard::default();
+    fn leader_is_not_silent_before_or_just_after_its_first_message() {
+        let heard = LeaderContact::default();
         assert!(!heard.is_silent());
-        heard.now();
+        heard.record();
         assert!(!heard.is_silent());
     }
 }

@@ -1,4 +1,4 @@
-//! The state machine for the consensus library: applies committed entries to the [`State`] in
+//! The state machine for the consensus library: applies committed entries to the [`StateStore`] in
 //! groups, and creates and installs snapshots.
 //!
 //! Invariant: an entry is applied only after it is durable in this super-node's own log. So the
@@ -13,11 +13,11 @@ use openraft::{EntryPayload, RaftSnapshotBuilder};
 use shoal_proto::wire::v1;
 use tokio::sync::watch;
 
-use super::disk::other;
-use super::durable::Progress;
+use super::disk::to_io_error;
+use super::durable::DurableEnd;
 use super::snapshot::{SnapshotDir, SnapshotOf};
-use super::state::State;
-use super::wire::{Entry, LogId, Members, Meta, StoredMembers, Types};
+use super::state::StateStore;
+use super::wire::{LogId, Meta, RaftEntry, RaftMembership, StoredMembers, Types};
 use crate::metrics::IndexMetrics;
 use crate::supernode::index;
 use crate::{clock, gauge, tasks};
@@ -28,9 +28,13 @@ const GROUP_ENTRIES_MAX: usize = 256;
 /// Creates the command that retires the super-nodes which `members` no longer contains. It is
 /// applied together with the entry of the membership. Nodes that the tier itself had selected are
 /// not retired: they become nodes again.
-pub(super) fn retired(before: &Members, members: &Members) -> Option<v1::CommandBatch> {
-    let gone = before.nodes().filter(|(id, node)| !node.auto && members.get_node(id).is_none());
-    let node_ids: Vec<u64> = gone.map(|(id, _)| *id).collect();
+pub(super) fn build_retire_command(
+    before: &RaftMembership,
+    members: &RaftMembership,
+) -> Option<v1::CommandBatch> {
+    let removed_nodes =
+        before.nodes().filter(|(id, node)| !node.auto && members.get_node(id).is_none());
+    let node_ids: Vec<u64> = removed_nodes.map(|(id, _)| *id).collect();
     let retire = |node_ids| {
         let retire = v1::command::Command::Retire(v1::RetireSuperNodes { node_ids });
         v1::CommandBatch { commands: vec![v1::Command { command: Some(retire) }] }
@@ -39,19 +43,19 @@ pub(super) fn retired(before: &Members, members: &Members) -> Option<v1::Command
 }
 
 /// Entries that are applied together.
-pub(super) struct Group<R> {
+pub(super) struct ApplyGroup<R> {
     /// The applied position and membership afterwards.
     pub(super) meta: Meta,
     pub(super) commands: Vec<(u64, v1::CommandBatch)>,
-    pub(super) waiting: Waiting<R>,
+    pub(super) responders: Responders<R>,
 }
 
 /// The entries' responders, and whether each entry has commands.
-pub(super) struct Waiting<R>(Vec<(bool, R)>);
+pub(super) struct Responders<R>(Vec<(bool, R)>);
 
-impl<R> Group<R> {
+impl<R> ApplyGroup<R> {
     /// Gathers entries that follow `meta`.
-    pub(super) fn new(mut meta: Meta, entries: Vec<(Entry, R)>) -> Self {
+    pub(super) fn new(mut meta: Meta, entries: Vec<(RaftEntry, R)>) -> Self {
         let (mut commands, mut waiting) = (Vec::new(), Vec::new());
         for (entry, responder) in entries {
             meta.last_log_id = Some(entry.log_id);
@@ -59,21 +63,22 @@ impl<R> Group<R> {
                 EntryPayload::Blank => None,
                 EntryPayload::Normal(batch) => Some(batch.0),
                 EntryPayload::Membership(members) => {
-                    let gone = retired(meta.last_membership.membership(), &members);
+                    let retire_command =
+                        build_retire_command(meta.last_membership.membership(), &members);
                     meta.last_membership = StoredMembers::new(Some(entry.log_id), members);
-                    gone
+                    retire_command
                 }
             };
             waiting.push((batch.is_some(), responder));
             commands.extend(batch.map(|batch| (entry.log_id.index, batch)));
         }
-        Self { meta, commands, waiting: Waiting(waiting) }
+        Self { meta, commands, responders: Responders(waiting) }
     }
 }
 
-impl<R> Waiting<R> {
+impl<R> Responders<R> {
     /// Assigns the results of the commands to the entries.
-    pub(super) fn with(
+    pub(super) fn zip_replies(
         self,
         replies: Vec<Vec<v1::CommandReply>>,
     ) -> impl Iterator<Item = (R, Vec<v1::CommandReply>)> {
@@ -91,29 +96,29 @@ type Item = io::Result<EntryResponder<Types>>;
 fn ends_group(item: &Item) -> bool {
     matches!(
         item,
-        Ok((Entry { payload: EntryPayload::Normal(batch), .. }, _)) if index::ends_group(&batch.0)
+        Ok((RaftEntry { payload: EntryPayload::Normal(batch), .. }, _)) if index::ends_group(&batch.0)
     )
 }
 
 /// The state machine.
-pub(super) struct Machine {
-    state: Arc<State>,
+pub(super) struct IndexStateMachine {
+    state: Arc<StateStore>,
     meta: Meta,
     applied: watch::Sender<u64>,
-    durable: watch::Receiver<Progress>,
+    durable: watch::Receiver<DurableEnd>,
     metrics: IndexMetrics,
 }
 
-impl Machine {
+impl IndexStateMachine {
     /// Creates the state machine. It reports the applied position to `applied`; `durable` says how
     /// far the log is durable.
     ///
     /// # Errors
     /// When what was applied cannot be read.
     pub(super) fn new(
-        state: Arc<State>,
+        state: Arc<StateStore>,
         applied: watch::Sender<u64>,
-        durable: watch::Receiver<Progress>,
+        durable: watch::Receiver<DurableEnd>,
         metrics: IndexMetrics,
     ) -> io::Result<Self> {
         let machine = Self { meta: state.applied()?, state, applied, durable, metrics };
@@ -130,23 +135,24 @@ impl Machine {
     /// Waits until the log is durable up to `upto`.
     async fn wait_durable(&mut self, upto: Option<LogId>) -> io::Result<()> {
         let Some(upto) = upto else { return Ok(()) };
-        let enough = |progress: &Progress| !matches!(progress, Ok(end) if *end <= upto.index);
-        let waited = self.durable.wait_for(enough).await.map_err(other)?;
+        let enough = |progress: &DurableEnd| !matches!(progress, Ok(end) if *end <= upto.index);
+        let waited = self.durable.wait_for(enough).await.map_err(to_io_error)?;
         waited.clone().map(drop).map_err(io::Error::other)
     }
 
     async fn apply_group(&mut self, group: Vec<Item>) -> io::Result<()> {
         let entries = group.into_iter().collect::<io::Result<Vec<_>>>()?;
-        let Group { meta, commands, waiting } = Group::new(self.meta.clone(), entries);
+        let ApplyGroup { meta, commands, responders: waiting } =
+            ApplyGroup::new(self.meta.clone(), entries);
         self.wait_durable(meta.last_log_id).await?;
         let started = clock::monotonic();
-        let (state, meta_then) = (Arc::clone(&self.state), meta.clone());
-        let work = move || state.apply(&commands, &meta_then);
-        let replies = tasks::blocking("raft apply", work).await.map_err(other)??;
-        self.metrics.note_apply(clock::since(started));
+        let (state, new_meta) = (Arc::clone(&self.state), meta.clone());
+        let work = move || state.apply(&commands, &new_meta);
+        let replies = tasks::blocking("raft apply", work).await.map_err(to_io_error)??;
+        self.metrics.record_apply_time(clock::since(started));
         self.meta = meta;
         self.report();
-        for (responder, reply) in waiting.with(replies) {
+        for (responder, reply) in waiting.zip_replies(replies) {
             self.metrics.commands.inc_by(reply.len() as u64);
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -156,21 +162,23 @@ impl Machine {
     }
 }
 
-/// Builds snapshots beside applying.
-pub(super) struct Builder(Arc<State>);
+/// Builds snapshots while entries continue to be applied.
+pub(super) struct IndexSnapshotBuilder(Arc<StateStore>);
 
-impl RaftSnapshotBuilder<Types> for Builder {
+impl RaftSnapshotBuilder<Types> for IndexSnapshotBuilder {
     type SnapshotData = SnapshotDir;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let state = Arc::clone(&self.0);
-        tasks::blocking("raft snapshot", move || state.build()).await.map_err(other)?
+        tasks::blocking("raft snapshot", move || state.build_snapshot())
+            .await
+            .map_err(to_io_error)?
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<Types> for IndexStateMachine {
     type SnapshotData = SnapshotDir;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = IndexSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembers)> {
         Ok((self.meta.last_log_id, self.meta.last_membership.clone()))
@@ -191,20 +199,20 @@ impl RaftStateMachine<Types> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder(Arc::clone(&self.state))
+    async fn get_snapshot_builder(&mut self) -> IndexSnapshotBuilder {
+        IndexSnapshotBuilder(Arc::clone(&self.state))
     }
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: SnapshotDir) -> io::Result<()> {
         let state = Arc::clone(&self.state);
         let install = move || state.install(&snapshot);
-        tasks::blocking("raft install", install).await.map_err(other)??;
+        tasks::blocking("raft install", install).await.map_err(to_io_error)??;
         self.meta = meta.clone();
         self.report();
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
-        self.state.snapshots.current().map(SnapshotDir::described).transpose()
+        self.state.snapshots.current().map(SnapshotDir::into_raft_snapshot).transpose()
     }
 }

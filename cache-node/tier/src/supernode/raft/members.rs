@@ -20,33 +20,36 @@ use shoal_proto::wire::{WireError, check_node_info, v1};
 use shoal_proto::{NodeId, RpcError};
 
 use super::network::to_raft_node;
-use super::plan::{self, Change, Configuration, Facts, Mark, Refusal, Step};
-use super::wire::{LogId, Members};
+use super::plan::{
+    self, Configuration, LeaderFacts, MembershipStep, MembershipVersion, RefusalReason,
+    RequestedChange,
+};
+use super::wire::{LogId, RaftMembership};
 use super::{Raft, RaftClient, TRANSFER_DEADLINE_MS, closed};
 use crate::{as_ms, clock, ms};
 
 /// How long after its last answer a super-node counts as up, in milliseconds: ten heartbeats.
-pub(super) const HEARD_MS: u64 = 2_000;
-/// Between two checks which super-nodes have answered, in milliseconds.
-const LOOK_EVERY_MS: u64 = 50;
-/// Between two checks for incomplete changes and moved super-nodes, in milliseconds.
-const KEEP_EVERY_MS: u64 = 1_000;
+pub(super) const UP_WINDOW_MS: u64 = 2_000;
+/// Interval between checks of which super-nodes have answered, in milliseconds.
+const POLL_INTERVAL_MS: u64 = 50;
+/// Interval between checks for incomplete changes and moved super-nodes, in milliseconds.
+const MAINTENANCE_INTERVAL_MS: u64 = 1_000;
 
 /// Why a change was not made.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ChangeError {
     /// A rule forbids it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] RefusalReason),
     /// The request failed, or its outcome is unknown.
     #[error(transparent)]
     Rpc(#[from] RpcError),
 }
 
 /// The leader's facts about the membership at one moment.
-pub(super) struct Seen {
-    pub(super) now: Configuration,
-    pub(super) facts: Facts,
+pub(super) struct ObservedMembership {
+    pub(super) configuration: Configuration,
+    pub(super) facts: LeaderFacts,
     pub(super) nodes: BTreeMap<NodeId, v1::RaftNode>,
     last_position: u64,
     matched: BTreeMap<NodeId, u64>,
@@ -55,7 +58,7 @@ pub(super) struct Seen {
 
 impl Raft {
     /// Returns the facts about the membership, if this super-node is the leader.
-    pub(super) fn seen(&self) -> Seen {
+    pub(super) fn observe_membership(&self) -> ObservedMembership {
         let metrics = self.core.metrics().borrow_watched().clone();
         let members = metrics.membership_config.membership();
         let since = *metrics.membership_config.log_id();
@@ -65,11 +68,11 @@ impl Raft {
         let mut matched: BTreeMap<NodeId, u64> =
             replicated.map(|(id, upto)| (NodeId(*id), index(*upto))).collect();
         matched.insert(self.me, last_position);
-        let lately = |at: &std::time::Instant| clock::since(*at) < ms(HEARD_MS);
+        let is_recent = |at: &std::time::Instant| clock::since(*at) < ms(UP_WINDOW_MS);
         let heartbeats = self.state().heartbeats;
-        let heard = heartbeats.iter().filter(|(_, at)| at.as_ref().is_some_and(lately));
+        let heard = heartbeats.iter().filter(|(_, at)| at.as_ref().is_some_and(is_recent));
         let lag = matched.iter().map(|(id, upto)| (*id, last_position.saturating_sub(*upto)));
-        let facts = Facts {
+        let facts = LeaderFacts {
             leader: self.me,
             up: heard.map(|(id, _)| *id).chain([self.me]).collect(),
             lag: lag.collect(),
@@ -78,7 +81,14 @@ impl Raft {
             in_flight: index(since) > index(metrics.last_applied),
         };
         let nodes = members.nodes().map(|(id, node)| (NodeId(*id), node.clone())).collect();
-        Seen { now: configuration(members), facts, nodes, last_position, matched, since }
+        ObservedMembership {
+            configuration: configuration(members),
+            facts,
+            nodes,
+            last_position,
+            matched,
+            since,
+        }
     }
 
     /// Asks the leader for the members of the tier. Waits during an election.
@@ -87,23 +97,23 @@ impl Raft {
     /// `Retry` when no leader with a quorum answered within `deadline`.
     pub async fn members(&self, deadline: Duration) -> Result<v1::MembersReply, RpcError> {
         let request = v1::MembersRequest { node_id: self.me.0 };
-        self.at_leader(deadline, request, Self::members_here, RaftClient::members).await
+        self.run_at_leader(deadline, request, Self::handle_members, RaftClient::members).await
     }
 
     /// Returns the members, if this super-node is the leader and a quorum confirms that.
-    pub(super) async fn members_here(
+    pub(super) async fn handle_members(
         &self,
         _: v1::MembersRequest,
     ) -> Result<v1::MembersReply, RpcError> {
         self.read_position(v1::ReadPositionRequest::default()).await?;
-        let (seen, state) = (self.seen(), self.state());
+        let (seen, state) = (self.observe_membership(), self.state());
         let member = |(id, node): (&NodeId, &v1::RaftNode)| {
             let heard = state.heartbeats.get(id).copied().flatten();
             let silent_ms = heard.map(|at| as_ms(clock::since(at)));
             v1::TierMember {
                 node_id: id.0,
                 node: Some(node.clone()),
-                voter: seen.now.voters.iter().any(|set| set.contains(id)),
+                voter: seen.configuration.voters.iter().any(|set| set.contains(id)),
                 up: seen.facts.up.contains(id),
                 matched_position: seen.matched.get(id).copied().unwrap_or_default(),
                 silent_ms: if *id == self.me { Some(0) } else { silent_ms },
@@ -113,11 +123,11 @@ impl Raft {
         retired.sort_by_key(|(id, position)| (Reverse(*position), *id));
         Ok(v1::MembersReply {
             position: seen.facts.position,
-            hash: seen.now.hash(),
+            hash: seen.configuration.hash(),
             leader_node_id: self.me.0,
             term: state.term,
             last_position: seen.last_position,
-            joint: seen.now.voters.len() > 1,
+            joint: seen.configuration.voters.len() > 1,
             members: seen.nodes.iter().map(member).collect(),
             retired_node_ids: retired.into_iter().map(|(id, _)| id.0).collect(),
         })
@@ -134,33 +144,33 @@ impl Raft {
     ) -> Result<v1::ChangeMembershipReply, RpcError> {
         request.node_id = self.me.0;
         let remote = RaftClient::change_membership;
-        self.at_leader(deadline, request, Self::change_asked, remote).await
+        self.run_at_leader(deadline, request, Self::handle_change, remote).await
     }
 
     /// Makes the requested change, if this super-node is the leader.
-    pub(super) async fn change_asked(
+    pub(super) async fn handle_change(
         &self,
         request: v1::ChangeMembershipRequest,
     ) -> Result<v1::ChangeMembershipReply, RpcError> {
         let v1::ChangeMembershipRequest { expected_position, expected_hash, change, .. } = request;
-        let expected = Mark { position: expected_position, hash: expected_hash };
+        let expected = MembershipVersion { position: expected_position, hash: expected_hash };
         let change = change.ok_or_else(|| WireError::field("change", "missing", "a change"))?;
         let mut added = None;
         let change = match change {
             Asked::Add(info) => {
                 check_node_info(&info)?;
                 self.check_name(&info)?;
-                Change::Add(NodeId(added.insert(info).node_id))
+                RequestedChange::Add(NodeId(added.insert(info).node_id))
             }
-            Asked::Promote(id) => Change::Promote(NodeId(id)),
-            Asked::Demote(id) => Change::Demote(NodeId(id)),
-            Asked::Remove(id) => Change::Remove(NodeId(id)),
+            Asked::Promote(id) => RequestedChange::Promote(NodeId(id)),
+            Asked::Demote(id) => RequestedChange::Demote(NodeId(id)),
+            Asked::Remove(id) => RequestedChange::Remove(NodeId(id)),
             Asked::Replace(v1::ReplaceVoter { old_node_id, new_node_id }) => {
-                Change::Replace { old: NodeId(old_node_id), new: NodeId(new_node_id) }
+                RequestedChange::Replace { old: NodeId(old_node_id), new: NodeId(new_node_id) }
             }
-            Asked::Transfer(to) => Change::Transfer(NodeId(to)),
+            Asked::Transfer(to) => RequestedChange::Transfer(NodeId(to)),
         };
-        let outcome = match self.change_here(change, added.as_ref(), Some(expected)).await {
+        let outcome = match self.apply_change(change, added.as_ref(), Some(expected)).await {
             Ok(position) => Outcome::Position(position),
             Err(ChangeError::Rpc(error)) => return Err(error),
             Err(ChangeError::Refused(refusal)) => {
@@ -168,7 +178,7 @@ impl Raft {
                 Outcome::Refused(v1::ChangeRefusal {
                     rule: refusal.rule().to_owned(),
                     message: refusal.to_string(),
-                    for_now: refusal.is_for_now(),
+                    for_now: refusal.is_temporary(),
                 })
             }
         };
@@ -177,53 +187,56 @@ impl Raft {
 
     /// Makes `change`, if this super-node is the leader. Returns the position of the membership
     /// then. `added` describes a new super-node.
-    pub(super) async fn change_here(
+    pub(super) async fn apply_change(
         &self,
-        change: Change,
+        change: RequestedChange,
         added: Option<&v1::NodeInfo>,
-        expected: Option<Mark>,
+        expected: Option<MembershipVersion>,
     ) -> Result<u64, ChangeError> {
-        let Ok(_turn) = self.changing.try_lock() else { return Err(Refusal::InFlight.into()) };
+        let Ok(_turn) = self.changing.try_lock() else {
+            return Err(RefusalReason::InFlight.into());
+        };
         if !self.is_leader() {
             return Err(self.redirect(self.state().leader.map(|id| id.0)).into());
         }
         self.wait_for_answers().await;
-        let seen = self.seen();
-        match plan::plan(&seen.now, &seen.facts, change, expected)? {
-            Step::Nothing => Ok(seen.facts.position),
-            Step::Transfer(to) => {
-                self.hand_lead(to).await?;
+        let seen = self.observe_membership();
+        match plan::plan(&seen.configuration, &seen.facts, change, expected)? {
+            MembershipStep::Nothing => Ok(seen.facts.position),
+            MembershipStep::Transfer(to) => {
+                self.transfer_leadership(to).await?;
                 match change {
-                    Change::Transfer(_) => Ok(seen.facts.position),
+                    RequestedChange::Transfer(_) => Ok(seen.facts.position),
                     _ => Err(self.redirect(Some(to.0)).into()),
                 }
             }
-            Step::Go(target) => {
+            MembershipStep::Reconfigure(target) => {
                 tracing::info!(?change, "the membership changes");
-                self.go(&seen, &target, added).await
+                self.write_configuration(&seen, &target, added).await
             }
         }
     }
 
-    /// Waits until all others have answered, or had time to. A new leader would otherwise take them
-    /// for dead.
+    /// Waits until all other super-nodes have answered, or had time to. A new leader would
+    /// otherwise consider them dead.
     async fn wait_for_answers(&self) {
-        for _ in 0..HEARD_MS / LOOK_EVERY_MS {
+        for _ in 0..UP_WINDOW_MS / POLL_INTERVAL_MS {
             let state = self.state();
             let is_heard = |id: &NodeId| state.heartbeats.get(id).copied().flatten().is_some();
             let mut others = state.voters.union(&state.learners).filter(|id| **id != self.me);
-            let is_new = state.led_since.is_some_and(|since| clock::since(since) < ms(HEARD_MS));
+            let is_new =
+                state.led_since.is_some_and(|since| clock::since(since) < ms(UP_WINDOW_MS));
             if !is_new || others.all(is_heard) {
                 return;
             }
-            tokio::time::sleep(ms(LOOK_EVERY_MS)).await;
+            tokio::time::sleep(ms(POLL_INTERVAL_MS)).await;
         }
     }
 
-    /// Writes the change from the `seen` membership to `target`.
-    async fn go(
+    /// Writes the change from the observed membership to `target`.
+    async fn write_configuration(
         &self,
-        seen: &Seen,
+        seen: &ObservedMembership,
         target: &Configuration,
         added: Option<&v1::NodeInfo>,
     ) -> Result<u64, ChangeError> {
@@ -240,10 +253,10 @@ impl Raft {
             }
         }
         let voters = |config: &Configuration| config.voters.last().cloned().unwrap_or_default();
-        let (old, new) = (voters(&seen.now), voters(target));
+        let (old, new) = (voters(&seen.configuration), voters(target));
         let stays = |id: &&NodeId| target.learners.contains_key(id) || new.contains(id);
-        let gone = seen.now.learners.keys().filter(|id| !stays(id));
-        let gone: BTreeSet<u64> = gone.map(|id| id.0).collect();
+        let removed_learners = seen.configuration.learners.keys().filter(|id| !stays(id));
+        let gone: BTreeSet<u64> = removed_learners.map(|id| id.0).collect();
         let mut steps = Vec::new();
         if !nodes.is_empty() {
             steps.push(ChangeMembers::SetNodes(nodes));
@@ -251,16 +264,16 @@ impl Raft {
         if !gone.is_empty() {
             steps.push(ChangeMembers::RemoveNodes(gone));
         }
-        if old != new || seen.now.voters.len() > 1 {
+        if old != new || seen.configuration.voters.len() > 1 {
             steps.push(ChangeMembers::ReplaceAllVoters(new.iter().map(|id| id.0).collect()));
         }
-        let retain = seen.now.voters.iter().flatten().all(|id| stays(&id));
+        let retain = seen.configuration.voters.iter().flatten().all(|id| stays(&id));
         self.write_membership(seen, ChangeMembers::Batch(steps), retain).await
     }
 
     async fn write_membership(
         &self,
-        seen: &Seen,
+        seen: &ObservedMembership,
         change: ChangeMembers<u64, v1::RaftNode>,
         retain: bool,
     ) -> Result<u64, ChangeError> {
@@ -272,9 +285,9 @@ impl Raft {
         }
         let guard = Precondition::LastMembershipLogId { last_membership_log_id: seen.since };
         match self.core.change_membership_if(change, retain, [guard]).await {
-            Ok(done) => Ok(done.log_id.index),
+            Ok(response) => Ok(response.log_id.index),
             Err(RaftError::APIError(PreconditionFailed(_) | ChangeMembershipError(_))) => {
-                Err(Refusal::InFlight.into())
+                Err(RefusalReason::InFlight.into())
             }
             Err(error) => Err(self.write_error(error).into()),
         }
@@ -290,57 +303,59 @@ impl Raft {
         })
     }
 
-    /// Hands leadership over to `heir`.
+    /// Transfers leadership to `successor`.
     ///
-    /// # Errors
-    /// `Retry` when it did not take over in time: an election may follow.
-    pub(super) async fn hand_lead(&self, heir: NodeId) -> Result<(), RpcError> {
-        self.core.trigger().transfer_leader(heir.0).await.map_err(closed)?;
+    /// # Errors `Retry` when it did not take over in time: an election may follow.
+    pub(super) async fn transfer_leadership(&self, successor: NodeId) -> Result<(), RpcError> {
+        self.core.trigger().transfer_leader(successor.0).await.map_err(closed)?;
         let mut tier = self.watch();
-        let handed = tier.wait_for(|now| now.leader.is_some_and(|leader| leader != self.me));
-        let late = |_| RpcError::retry("no voter took over the lead in time");
-        tokio::time::timeout(ms(TRANSFER_DEADLINE_MS), handed).await.map(drop).map_err(late)
+        let transferred = tier.wait_for(|now| now.leader.is_some_and(|leader| leader != self.me));
+        let timed_out = |_| RpcError::retry("no voter took over leadership in time");
+        tokio::time::timeout(ms(TRANSFER_DEADLINE_MS), transferred)
+            .await
+            .map(drop)
+            .map_err(timed_out)
     }
 
     /// On the leader: completes interrupted changes, and updates the addresses of moved
     /// super-nodes.
-    pub(super) async fn keep_members(self: Arc<Self>) {
+    pub(super) async fn maintain_membership(self: Arc<Self>) {
         let mut joint_since = None;
         loop {
-            tokio::time::sleep(ms(KEEP_EVERY_MS)).await;
+            tokio::time::sleep(ms(MAINTENANCE_INTERVAL_MS)).await;
             if !self.is_leader() {
                 joint_since = None;
                 continue;
             }
             let Ok(_turn) = self.changing.try_lock() else { continue };
-            let seen = self.seen();
-            if seen.facts.in_flight || !seen.now.has_quorum(&seen.facts.up) {
+            let seen = self.observe_membership();
+            if seen.facts.in_flight || !seen.configuration.has_quorum(&seen.facts.up) {
                 continue;
             }
-            let is_joint = seen.now.voters.len() > 1;
+            let is_joint = seen.configuration.voters.len() > 1;
             // Not at the first check: the change may still be between its two steps.
             if is_joint && joint_since != seen.since {
                 joint_since = seen.since;
                 continue;
             }
-            let kept = match is_joint {
-                true => self.finish(&seen).await,
-                false => self.note_addresses(&seen).await,
+            let result = match is_joint {
+                true => self.finish_joint_change(&seen).await,
+                false => self.update_addresses(&seen).await,
             };
-            if let Err(error) = kept {
-                tracing::debug!(%error, "the membership could not be tidied yet");
+            if let Err(error) = result {
+                tracing::debug!(%error, "cannot update the membership yet");
             }
         }
     }
 
-    async fn finish(&self, seen: &Seen) -> Result<(), ChangeError> {
+    async fn finish_joint_change(&self, seen: &ObservedMembership) -> Result<(), ChangeError> {
         let held = |id| seen.nodes.get(&id).is_some_and(|node| node.held_back);
-        let Some(target) = plan::finish(&seen.now, held) else { return Ok(()) };
-        tracing::info!("finishing a change of the membership that broke off");
-        self.go(seen, &target, None).await.map(drop)
+        let Some(target) = plan::finish_joint(&seen.configuration, held) else { return Ok(()) };
+        tracing::info!("completing an interrupted membership change");
+        self.write_configuration(seen, &target, None).await.map(drop)
     }
 
-    async fn note_addresses(&self, seen: &Seen) -> Result<(), ChangeError> {
+    async fn update_addresses(&self, seen: &ObservedMembership) -> Result<(), ChangeError> {
         let mut moved = BTreeMap::new();
         for (id, node) in &seen.nodes {
             if let Some(v1::RaftNode { name, cluster_address, .. }) = self.network.find(*id)
@@ -353,12 +368,15 @@ impl Raft {
         if moved.is_empty() {
             return Ok(());
         }
-        tracing::info!(count = moved.len(), "super-nodes moved; the membership follows");
+        tracing::info!(
+            count = moved.len(),
+            "super-nodes moved; updating their addresses in the membership"
+        );
         self.write_membership(seen, ChangeMembers::SetNodes(moved), true).await.map(drop)
     }
 }
 
-fn configuration(members: &Members) -> Configuration {
+fn configuration(members: &RaftMembership) -> Configuration {
     let ids = |set: &BTreeSet<u64>| set.iter().copied().map(NodeId).collect();
     let voters: Vec<BTreeSet<NodeId>> = members.get_joint_config().iter().map(ids).collect();
     let votes = |id: &NodeId| voters.iter().any(|set| set.contains(id));

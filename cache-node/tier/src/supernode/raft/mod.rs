@@ -7,24 +7,24 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `wire` | the library's types and our messages |
-//! | `log`, `durable`, `sizes` | the log, how far it is durable, how long it is |
-//! | `machine`, `state`, `snapshot`, `receive` | the state, its copies, and where they come from |
+//! | `wire` | converts between the library's types and our messages |
+//! | `log`, `durable`, `sizes` | the log, its durable end, and its size |
+//! | `machine`, `state`, `snapshot`, `receive` | the state machine, and creating and receiving snapshots |
 //! | `compact` | when to take a snapshot, what to purge |
-//! | `disk` | what they have in common |
+//! | `disk` | file helpers for the log and the state |
 //! | `peers` | compares indexes |
-//! | `network`, `service` | the two sides of calls between super-nodes |
+//! | `network`, `service` | client and server of calls between super-nodes |
 //! | `leader` | requests that only the leader can answer |
-//! | `plan` | PURE: one change of the membership, or why not |
+//! | `plan` | PURE: plans or refuses one membership change |
 //! | `members` | lists the members, and makes a planned change |
-//! | `goals` | makes changes until a super-node has its place |
+//! | `goals` | adds or removes a super-node, one change at a time |
 //! | `generation` | which tier the data belongs to, and whether it may take part |
-//! | `founding` | a tier in place of a lost one |
+//! | `founding` | founds a tier that replaces a lost one |
 //! | `recovery` | continues from one survivor, offline |
-//! | `lost` | finds out that the leader's process has ended before its lease expires |
-//! | `watch` | what this super-node knows of the tier |
+//! | `lost` | detects that the leader's process has ended before its lease expires |
+//! | `watch` | this super-node's view of the tier |
 //!
-//! Must not know who should be a member.
+//! Must not decide which super-nodes should be members.
 
 mod compact;
 mod disk;
@@ -68,11 +68,11 @@ use tokio::sync::watch as channel;
 use tonic::service::interceptor::InterceptedService;
 
 use self::compact::Compaction;
-use self::generation::{Stamp, Standing};
+use self::generation::{DataStatus, IdentityHeaders};
 use self::log::LogStore;
-use self::machine::Machine;
-use self::network::{Network, to_raft_node};
-use self::state::State;
+use self::machine::IndexStateMachine;
+use self::network::{RaftNetwork, to_raft_node};
+use self::state::StateStore;
 use self::wire::Types;
 use super::index::{Index, IndexError};
 use crate::files::FileError;
@@ -81,21 +81,21 @@ use crate::ms;
 use crate::rpc::{Channel, Channels};
 use crate::tasks::{self, Tasks};
 
-pub use self::generation::{Ended, is_replaced};
+pub use self::generation::{StopReason, is_replaced};
 pub use self::leader::Proposed;
-pub use self::plan::{CAUGHT_UP_ENTRIES, Mark};
+pub use self::plan::{CAUGHT_UP_ENTRIES, MembershipVersion};
 pub(super) use self::service::NOT_RUNNING;
 pub use self::service::RaftService;
 pub use self::watch::TierState;
 pub use self::wire::is_entry;
 
-/// Between a leader's heartbeats, in milliseconds.
+/// Interval between a leader's heartbeats, in milliseconds.
 const HEARTBEAT_MS: u64 = 200;
-/// A follower stands for election after a silence of the lease, which the library takes to be the
-/// maximum, plus a random time between the two: 950 to 1,200 milliseconds. This is almost five
-/// heartbeats, since busy processors delay heartbeats by hundreds of milliseconds, and a needless
-/// election costs more than it gains. If a leader's process has ended, `lost` finds out much
-/// sooner.
+/// A follower starts an election after a silence of the leader lease (the library uses the
+/// maximum), plus a random time between these two bounds: 950 to 1,200 milliseconds. This is almost
+/// five heartbeats, since busy processors delay heartbeats by hundreds of milliseconds, and a
+/// needless election costs more than it gains. If a leader's process has ended, `lost` detects it
+/// much sooner.
 const ELECTION_MIN_MS: u64 = 350;
 const ELECTION_MAX_MS: u64 = 600;
 /// Deadline of a whole snapshot's transfer and installation, in milliseconds.
@@ -104,7 +104,7 @@ const SNAPSHOT_DEADLINE_MS: u64 = 30 * 60 * 1_000;
 const PURGE_ENTRIES: u64 = 256;
 /// Most calls that wait for the consensus task.
 const CALLS_WAITING_MAX: u64 = 4_096;
-/// Between two checks whether the library has closed the databases, in milliseconds.
+/// Interval between checks whether the library has closed the databases, in milliseconds.
 const CLOSE_POLL_MS: u64 = 10;
 /// Longest wait for that, in milliseconds.
 const CLOSE_DEADLINE_MS: u64 = 5_000;
@@ -118,7 +118,7 @@ pub struct RaftConfig {
     pub cluster_id: ClusterId,
     /// This super-node.
     pub me: v1::NodeInfo,
-    /// The data directory; `raft/` in it is this module's.
+    /// The data directory; this module owns `raft/` in it.
     pub dir: PathBuf,
     /// Founds a new tier if there is no data; otherwise ignored.
     pub bootstrap: bool,
@@ -126,8 +126,8 @@ pub struct RaftConfig {
     pub replaces_lost: bool,
     /// The lost tier's time of founding, if it was itself a replacement; otherwise 0.
     pub lost_us: u64,
-    /// Calls others from the start, instead of from [`Raft::stand`] on.
-    pub stands: bool,
+    /// Whether to call other super-nodes from the start, instead of waiting for [`Raft::activate`].
+    pub starts_active: bool,
 }
 
 /// A super-node's consensus cannot start.
@@ -158,7 +158,7 @@ pub enum RaftError {
     Damaged {
         /// Which database.
         path: PathBuf,
-        /// What was found.
+        /// The damage that was found.
         what: String,
     },
     /// The state and its snapshot are damaged, and the log does not reach back far enough.
@@ -176,8 +176,8 @@ pub enum RaftError {
     Ended {
         /// The directory.
         path: PathBuf,
-        /// Why.
-        ended: Ended,
+        /// Why it stopped.
+        ended: StopReason,
     },
     /// A recovery has changed only a part of the data.
     #[error("{}: a recovery was interrupted; run `shoal recover` again to finish it", path.display())]
@@ -204,7 +204,7 @@ pub enum RaftError {
 
 impl RaftError {
     /// Whether a later attempt may succeed.
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Store(error) => !disk::is_damage(error),
             Self::Io(error) => error.kind() != io::ErrorKind::InvalidData,
@@ -220,22 +220,22 @@ impl RaftError {
     }
 }
 
-type Core = openraft::Raft<Types, Machine>;
-type RaftClient = v1::raft_client::RaftClient<InterceptedService<Channel, Stamp>>;
+type RaftCore = openraft::Raft<Types, IndexStateMachine>;
+type RaftClient = v1::raft_client::RaftClient<InterceptedService<Channel, IdentityHeaders>>;
 
 /// A super-node's consensus.
 pub struct Raft {
     me: NodeId,
-    core: Core,
-    network: Arc<Network>,
-    /// The log's database, which the library keeps open for a moment after its end.
+    core: RaftCore,
+    network: Arc<RaftNetwork>,
+    /// The log's database, which the library keeps open briefly after shutdown.
     log: Weak<DB>,
-    state: Arc<State>,
-    standing: Standing,
+    state: Arc<StateStore>,
+    data_status: DataStatus,
     tier: channel::Receiver<TierState>,
     applied: channel::Receiver<u64>,
     metrics: IndexMetrics,
-    heard: lost::Heard,
+    heard: lost::LeaderContact,
     /// Locked while the membership is changed.
     changing: tokio::sync::Mutex<()>,
     /// Locked while a snapshot is received.
@@ -262,44 +262,52 @@ impl Raft {
         channels: Channels,
         (tasks, metrics): (Tasks, IndexMetrics),
     ) -> Result<(Arc<Self>, Arc<Index>), RaftError> {
-        let RaftConfig { cluster_id, me: info, dir, bootstrap, replaces_lost, lost_us, stands } =
-            config;
+        let RaftConfig {
+            cluster_id,
+            me: info,
+            dir,
+            bootstrap,
+            replaces_lost,
+            lost_us,
+            starts_active: stands,
+        } = config;
         let me = info.node_id;
         let identity = v1::RaftIdentity { cluster_id: cluster_id.to_string(), node_id: me };
         let (founder, dir) = (info.clone(), dir.join("raft"));
         let (opening, standing_tasks) = (metrics.clone(), tasks.clone());
         let open = move || {
             if bootstrap && is_to_be_founded(&dir, replaces_lost) {
-                found(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
+                found_tier(&dir, (&founder, &identity), (replaces_lost, lost_us), &opening)?;
             }
-            let standing = Standing::open(&dir, standing_tasks)?;
+            let standing = DataStatus::open(&dir, standing_tasks)?;
             let (state, log) = open(&dir, &identity, opening)?;
             Ok::<_, RaftError>((state, log, standing))
         };
         let (state, log, standing) =
             tasks::blocking("raft open", open).await.map_err(core_error)??;
         let (applying, applied) = channel::channel(0);
-        let machine = Machine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
+        let machine =
+            IndexStateMachine::new(Arc::clone(&state), applying, log.progress(), metrics.clone())?;
         let index = Arc::clone(&state.index);
-        let network = Network::new(NodeId(me), channels, standing.data.clone(), stands);
+        let network = RaftNetwork::new(NodeId(me), channels, standing.data.clone(), stands);
         let network = Arc::new(network);
-        let settings = Arc::new(settings(&cluster_id, compaction)?);
+        let settings = Arc::new(build_config(&cluster_id, compaction)?);
         let (database, sizes) = (log.database(), Arc::clone(&log.sizes));
-        let core = Core::new(me, settings, network.clone(), log, machine).await;
+        let core = RaftCore::new(me, settings, network.clone(), log, machine).await;
         let core = core.map_err(core_error)?;
         if bootstrap && !core.is_initialized().await.map_err(core_error)? {
-            let alone = BTreeMap::from([(me, to_raft_node(&info))]);
-            core.initialize(alone).await.map_err(core_error)?;
+            let only_voter_nodes = BTreeMap::from([(me, to_raft_node(&info))]);
+            core.initialize(only_voter_nodes).await.map_err(core_error)?;
         }
-        let tier = watch::follow(&core, &tasks, metrics.clone());
-        compact::follow(&core, sizes, compaction, &tasks);
+        let tier = watch::spawn_watcher(&core, &tasks, metrics.clone());
+        compact::spawn_compaction(&core, sizes, compaction, &tasks);
         let raft = Arc::new(Self {
             me: NodeId(me),
             core,
             network,
             log: database,
             state,
-            standing,
+            data_status: standing,
             tier,
             applied,
             metrics,
@@ -307,7 +315,7 @@ impl Raft {
             changing: Default::default(),
             receiving: Default::default(),
         });
-        tasks.spawn_until_stopped("raft-members", raft.clone().keep_members());
+        tasks.spawn_until_stopped("raft-members", raft.clone().maintain_membership());
         tasks.spawn_until_stopped("raft-lost", raft.clone().watch_leader());
         Ok((raft, index))
     }
@@ -360,9 +368,9 @@ impl Raft {
     pub async fn wait_applied(&self, position: u64, deadline: Duration) -> Result<(), RpcError> {
         let mut applied = self.applied.clone();
         let waited = tokio::time::timeout(deadline, applied.wait_for(|at| *at >= position)).await;
-        let late = |_| RpcError::retry(format!("position {position} is not applied here yet"));
+        let timed_out = |_| RpcError::retry(format!("position {position} is not applied here yet"));
         let stopped = |_| RpcError::new(ErrorKind::Closed, "raft has stopped");
-        waited.map_err(late)?.map(drop).map_err(stopped)
+        waited.map_err(timed_out)?.map(drop).map_err(stopped)
     }
 
     /// Hands leadership over to the voter with the longest log, before a graceful stop. Does
@@ -376,7 +384,7 @@ impl Raft {
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let others = replicated.filter(|(id, _)| *id != self.me.0 && voters.contains(id));
         match others.max_by_key(|(_, upto)| *upto).filter(|_| self.is_leader()) {
-            Some((heir, _)) => self.hand_lead(NodeId(heir)).await,
+            Some((successor, _)) => self.transfer_leadership(NodeId(successor)).await,
             None => Ok(()),
         }
     }
@@ -384,7 +392,7 @@ impl Raft {
     /// Stops Raft and closes the log. The state stays open while an [`Index`] exists.
     pub async fn shutdown(&self) {
         if let Err(error) = self.core.shutdown().await {
-            tracing::error!(%error, "raft ended badly");
+            tracing::error!(%error, "Raft did not shut down cleanly");
         }
         // The library's tasks end a little later and keep the log open until then. A snapshot that
         // is being created keeps the state open. The remaining reference belongs to this handle.
@@ -402,12 +410,13 @@ impl Raft {
 pub fn has_history(dir: &Path) -> bool {
     match durable::read(&dir.join("log").with_extension(log::NOTE)) {
         Ok(noted) => noted.is_some_and(|noted| noted != Default::default()),
-        // What is wrong with it is told when it is opened.
+        // Opening the log reports the error.
         Err(_) => true,
     }
 }
 
-/// Whether a founder has yet to give its tier a name, also if it was about to join another one.
+/// Whether a bootstrapping super-node has yet to found and name its tier, even if it was about to
+/// join another one.
 fn is_to_be_founded(dir: &Path, replaces_lost: bool) -> bool {
     let is_nameless = || !replaces_lost && !dir.join(generation::TIER_FILE).exists();
     !dir.join("log").exists() || is_nameless() && !has_history(dir)
@@ -415,7 +424,7 @@ fn is_to_be_founded(dir: &Path, replaces_lost: bool) -> bool {
 
 /// Founds a tier in `dir`: gives it a name, and if it replaces a lost one, begins its log after
 /// every position of the lost log.
-fn found(
+fn found_tier(
     dir: &Path,
     me: (&v1::NodeInfo, &v1::RaftIdentity),
     (replaces_lost, lost_us): (bool, u64),
@@ -427,7 +436,7 @@ fn found(
         return founding::replace_lost(dir, me, name, metrics);
     }
     std::fs::create_dir_all(dir)?;
-    Ok(generation::note(dir, generation::TIER_FILE, name)?)
+    Ok(generation::write_marker(dir, generation::TIER_FILE, name)?)
 }
 
 /// Opens the log and the state, and checks that they are consistent.
@@ -435,10 +444,10 @@ fn open(
     dir: &Path,
     identity: &v1::RaftIdentity,
     metrics: IndexMetrics,
-) -> Result<(Arc<State>, LogStore), RaftError> {
+) -> Result<(Arc<StateStore>, LogStore), RaftError> {
     std::fs::create_dir_all(dir)?;
     let log = LogStore::open(&dir.join("log"), identity, metrics)?;
-    let state = State::open(dir, identity)?;
+    let state = StateStore::open(dir, identity)?;
     let applied = state.applied()?.last_log_id;
     log.reconcile(applied, state.installed())?;
     let snapshot = state.snapshots.current().and_then(|snapshot| snapshot.position());
@@ -458,7 +467,7 @@ fn closed(error: impl std::fmt::Display) -> RpcError {
     RpcError::new(ErrorKind::Closed, format!("raft: {error}"))
 }
 
-fn settings(cluster_id: &ClusterId, compaction: Compaction) -> Result<Config, RaftError> {
+fn build_config(cluster_id: &ClusterId, compaction: Compaction) -> Result<Config, RaftError> {
     let settings = Config {
         cluster_name: cluster_id.to_string(),
         heartbeat_interval: HEARTBEAT_MS,

@@ -1,5 +1,5 @@
-//! The calling side between super-nodes. Every call has a deadline. A member that cannot be reached
-//! is an error, never a granted vote.
+//! The client side of calls between super-nodes. Every call has a deadline. A member that cannot be
+//! reached is an error, never a granted vote.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,9 +24,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Response, Status};
 
 use super::RaftClient;
-use super::generation::{Generation, Stamp};
+use super::generation::{IdentityHeaders, SharedLineage};
 use super::snapshot::SnapshotDir;
-use super::wire::{self, Config, Types, Vote, log_id_to, some_vote, vote_to};
+use super::wire::{self, Types, Vote, WireConfig, log_id_to_wire, required_vote, vote_to_wire};
 use crate::reminder::Reminder;
 use crate::rpc::{Channels, MESSAGE_BYTES_MAX};
 use crate::{clock, ms};
@@ -38,28 +38,28 @@ use crate::{clock, ms};
 const APPEND_DEADLINE_MS: u64 = 1_000;
 
 /// The other super-nodes, and how they are called.
-pub(super) struct Network {
+pub(super) struct RaftNetwork {
     me: NodeId,
     pub(super) channels: Channels,
-    generation: Generation,
+    generation: SharedLineage,
     /// The last known addresses. They change with restarts, names and ids do not.
     known: Mutex<BTreeMap<NodeId, v1::RaftNode>>,
-    stands: AtomicBool,
+    is_active: AtomicBool,
     /// The super-nodes whose last call failed.
     failing: Mutex<BTreeMap<u64, Reminder>>,
 }
 
-impl Network {
-    /// Creates a network whose clients send `generation`. Unless it `stands`, nobody is called: this
-    /// super-node cannot win an election or continue as the leader of earlier.
+impl RaftNetwork {
+    /// Creates a network whose clients send `generation`. Until it `is_active`, it makes no calls,
+    /// so this super-node can neither win an election nor resume an earlier leadership.
     pub(super) fn new(
         me: NodeId,
         channels: Channels,
-        generation: Generation,
-        stands: bool,
+        generation: SharedLineage,
+        is_active: bool,
     ) -> Self {
         let (known, failing) = Default::default();
-        Self { me, channels, generation, known, stands: stands.into(), failing }
+        Self { me, channels, generation, known, is_active: is_active.into(), failing }
     }
 
     /// Logs when a super-node stops and resumes answering. `failure` is the cause if a call failed.
@@ -82,8 +82,8 @@ impl Network {
     }
 
     /// Allows calls from now on.
-    pub(super) fn stand(&self) {
-        self.stands.store(true, Ordering::Relaxed);
+    pub(super) fn activate(&self) {
+        self.is_active.store(true, Ordering::Relaxed);
     }
 
     /// Notes a member's name and address.
@@ -106,14 +106,16 @@ impl Network {
         id: NodeId,
         member: Option<&v1::RaftNode>,
     ) -> Result<RaftClient, RpcError> {
-        if !self.stands.load(Ordering::Relaxed) {
-            return Err(RpcError::retry("the others are asked first to which tier they belong"));
+        if !self.is_active.load(Ordering::Relaxed) {
+            return Err(RpcError::retry(
+                "still checking which tier the other super-nodes belong to",
+            ));
         }
         let learned = self.find(id);
         let unknown = || RpcError::redirect(format!("no address of super-node {id}"), "");
         let at = learned.as_ref().or(member).ok_or_else(unknown)?;
-        let channel = self.channels.to(&at.cluster_address, &member.unwrap_or(at).name)?;
-        let stamp = Stamp { generation: self.generation.clone(), target: id.0 };
+        let channel = self.channels.channel_to(&at.cluster_address, &member.unwrap_or(at).name)?;
+        let stamp = IdentityHeaders { generation: self.generation.clone(), target: id.0 };
         Ok(RaftClient::new(InterceptedService::new(channel, stamp))
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
@@ -131,11 +133,11 @@ pub(super) fn to_raft_node(info: &v1::NodeInfo) -> v1::RaftNode {
 }
 
 /// The answer to a message of the consensus library.
-pub(super) type Reply<T, C = Types> = Result<T, RPCError<C>>;
+pub(super) type LinkResult<T, C = Types> = Result<T, RPCError<C>>;
 
 /// Carries messages to one super-node, and their replies back. A message that gets no reply within
 /// its time `ttl` fails.
-pub(super) trait Link<C: Config>: Send + Sync + 'static {
+pub(super) trait Link<C: WireConfig>: Send + Sync + 'static {
     /// A snapshot as it is offered.
     type Snapshot: Send + Sync + 'static;
 
@@ -144,7 +146,7 @@ pub(super) trait Link<C: Config>: Send + Sync + 'static {
         &self,
         request: v1::AppendRequest,
         ttl: Duration,
-    ) -> impl Future<Output = Reply<v1::AppendReply, C>> + Send;
+    ) -> impl Future<Output = LinkResult<v1::AppendReply, C>> + Send;
 
     /// Asks for a vote, or with `is_pre_vote` whether it would be given.
     fn vote(
@@ -152,14 +154,14 @@ pub(super) trait Link<C: Config>: Send + Sync + 'static {
         request: v1::VoteRequest,
         is_pre_vote: bool,
         ttl: Duration,
-    ) -> impl Future<Output = Reply<v1::VoteReply, C>> + Send;
+    ) -> impl Future<Output = LinkResult<v1::VoteReply, C>> + Send;
 
     /// Hands leadership over.
     fn transfer(
         &self,
         request: v1::TransferLeaderRequest,
         ttl: Duration,
-    ) -> impl Future<Output = Reply<v1::TransferLeaderReply, C>> + Send;
+    ) -> impl Future<Output = LinkResult<v1::TransferLeaderReply, C>> + Send;
 
     /// Offers a snapshot, and waits until it is installed.
     fn offer(
@@ -167,48 +169,48 @@ pub(super) trait Link<C: Config>: Send + Sync + 'static {
         vote: v1::Vote,
         snapshot: &Self::Snapshot,
         ttl: Duration,
-    ) -> impl Future<Output = Reply<v1::SnapshotReply, C>> + Send;
+    ) -> impl Future<Output = LinkResult<v1::SnapshotReply, C>> + Send;
 }
 
 /// Calls one super-node for the consensus library.
-pub(super) struct Peer<L>(pub(super) L);
+pub(super) struct RaftPeer<L>(pub(super) L);
 
-fn malformed<C: Config>(error: impl std::fmt::Display) -> RPCError<C> {
+fn malformed<C: WireConfig>(error: impl std::fmt::Display) -> RPCError<C> {
     NetworkError::from_string(error).into()
 }
 
-impl<L> Peer<L> {
-    async fn ask_vote<C: Config>(
+impl<L> RaftPeer<L> {
+    async fn request_vote<C: WireConfig>(
         &self,
         request: VoteRequest<C>,
         is_pre_vote: bool,
         option: RPCOption,
-    ) -> Reply<VoteResponse<C>, C>
+    ) -> LinkResult<VoteResponse<C>, C>
     where
         L: Link<C>,
     {
-        let request = wire::vote_request_to(&request);
+        let request = wire::vote_request_to_wire(&request);
         let reply = self.0.vote(request, is_pre_vote, option.soft_ttl()).await?;
-        wire::vote_reply_from(reply).map_err(malformed)
+        wire::vote_reply_from_wire(reply).map_err(malformed)
     }
 }
 
-impl<C: Config, L: Link<C>> RaftNetworkV2<C> for Peer<L> {
+impl<C: WireConfig, L: Link<C>> RaftNetworkV2<C> for RaftPeer<L> {
     type SnapshotData = L::Snapshot;
 
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Reply<AppendEntriesResponse<C>, C> {
+    ) -> LinkResult<AppendEntriesResponse<C>, C> {
         let from_start = request.prev_log_id.is_none();
         let ttl = match request.entries.is_empty() {
             true => option.soft_ttl(),
             false => option.soft_ttl().max(ms(APPEND_DEADLINE_MS)),
         };
-        let reply = self.0.append(wire::append_to(request), ttl).await?;
-        match wire::appended_from(reply).map_err(malformed)? {
-            // Nothing comes before the start; the library takes that for granted.
+        let reply = self.0.append(wire::append_to_wire(request), ttl).await?;
+        match wire::append_reply_from_wire(reply).map_err(malformed)? {
+            // The library assumes that an append at the start of the log never conflicts.
             AppendEntriesResponse::Conflict if from_start => {
                 Err(malformed("a conflict before the log's start"))
             }
@@ -220,16 +222,16 @@ impl<C: Config, L: Link<C>> RaftNetworkV2<C> for Peer<L> {
         &mut self,
         request: VoteRequest<C>,
         option: RPCOption,
-    ) -> Reply<VoteResponse<C>, C> {
-        self.ask_vote(request, false, option).await
+    ) -> LinkResult<VoteResponse<C>, C> {
+        self.request_vote(request, false, option).await
     }
 
     async fn pre_vote(
         &mut self,
         request: VoteRequest<C>,
         option: RPCOption,
-    ) -> Reply<VoteResponse<C>, C> {
-        self.ask_vote(request, true, option).await
+    ) -> LinkResult<VoteResponse<C>, C> {
+        self.request_vote(request, true, option).await
     }
 
     async fn full_snapshot(
@@ -240,23 +242,23 @@ impl<C: Config, L: Link<C>> RaftNetworkV2<C> for Peer<L> {
         option: RPCOption,
     ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         // The snapshot is held meanwhile, so that its files stay.
-        let offer = self.0.offer(vote_to(&vote), &snapshot.snapshot, option.soft_ttl());
+        let offer = self.0.offer(vote_to_wire(&vote), &snapshot.snapshot, option.soft_ttl());
         let reply = match select(pin!(cancel), pin!(offer)).await {
             Either::Left((closed, _)) => return Err(closed.into()),
             Either::Right((reply, _)) => reply?,
         };
-        Ok(SnapshotResponse::new(some_vote(reply.vote).map_err(malformed::<C>)?))
+        Ok(SnapshotResponse::new(required_vote(reply.vote).map_err(malformed::<C>)?))
     }
 
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<C>,
         option: RPCOption,
-    ) -> Reply<TransferLeaderResponse<C>, C> {
+    ) -> LinkResult<TransferLeaderResponse<C>, C> {
         let message = v1::TransferLeaderRequest {
-            from_leader: Some(vote_to(request.from_leader())),
+            from_leader: Some(vote_to_wire(request.from_leader())),
             to_node_id: *request.to_node_id(),
-            last_log_id: request.last_log_id().copied().map(log_id_to),
+            last_log_id: request.last_log_id().copied().map(log_id_to_wire),
         };
         let reply = self.0.transfer(message, option.soft_ttl()).await?;
         let expected = request.last_log_id().copied();
@@ -267,17 +269,17 @@ impl<C: Config, L: Link<C>> RaftNetworkV2<C> for Peer<L> {
     }
 }
 
-impl RaftNetworkFactory<Types> for Arc<Network> {
-    type Network = Peer<RpcLink>;
+impl RaftNetworkFactory<Types> for Arc<RaftNetwork> {
+    type Network = RaftPeer<RpcLink>;
 
-    async fn new_client(&mut self, target: u64, node: &v1::RaftNode) -> Peer<RpcLink> {
-        Peer(RpcLink { network: self.clone(), target, node: node.clone() })
+    async fn new_client(&mut self, target: u64, node: &v1::RaftNode) -> RaftPeer<RpcLink> {
+        RaftPeer(RpcLink { network: self.clone(), target, node: node.clone() })
     }
 }
 
 /// A link over gRPC.
 pub(super) struct RpcLink {
-    network: Arc<Network>,
+    network: Arc<RaftNetwork>,
     target: u64,
     node: v1::RaftNode,
 }
@@ -316,7 +318,11 @@ impl RpcLink {
 impl Link<Types> for RpcLink {
     type Snapshot = SnapshotDir;
 
-    async fn append(&self, request: v1::AppendRequest, ttl: Duration) -> Reply<v1::AppendReply> {
+    async fn append(
+        &self,
+        request: v1::AppendRequest,
+        ttl: Duration,
+    ) -> LinkResult<v1::AppendReply> {
         self.call(RPCTypes::AppendEntries, ttl, request, RaftClient::append).await
     }
 
@@ -325,7 +331,7 @@ impl Link<Types> for RpcLink {
         request: v1::VoteRequest,
         is_pre_vote: bool,
         ttl: Duration,
-    ) -> Reply<v1::VoteReply> {
+    ) -> LinkResult<v1::VoteReply> {
         match is_pre_vote {
             true => self.call(RPCTypes::Vote, ttl, request, RaftClient::pre_vote).await,
             false => self.call(RPCTypes::Vote, ttl, request, RaftClient::vote).await,
@@ -336,7 +342,7 @@ impl Link<Types> for RpcLink {
         &self,
         request: v1::TransferLeaderRequest,
         ttl: Duration,
-    ) -> Reply<v1::TransferLeaderReply> {
+    ) -> LinkResult<v1::TransferLeaderReply> {
         self.call(RPCTypes::TransferLeader, ttl, request, RaftClient::transfer_leader).await
     }
 
@@ -346,7 +352,7 @@ impl Link<Types> for RpcLink {
         vote: v1::Vote,
         snapshot: &SnapshotDir,
         ttl: Duration,
-    ) -> Reply<v1::SnapshotReply> {
+    ) -> LinkResult<v1::SnapshotReply> {
         let manifest = Some(snapshot.manifest().clone());
         let offer = v1::SnapshotOffer { vote: Some(vote), manifest };
         self.call(RPCTypes::InstallSnapshot, ttl, offer, RaftClient::install_snapshot).await

@@ -6,16 +6,16 @@ use shoal_proto::limits::RPC_DEADLINE_MS;
 use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, NodeId, RpcError};
 
-use super::receive::Incoming;
+use super::receive::IncomingSnapshot;
 use super::{Raft, closed};
 use crate::rpc::with_deadline;
 use crate::supernode::index::{AuditResult, DIGEST_VERSION, DigestAt};
 use crate::{clock, ms, tasks};
 
-/// Between two requests for a snapshot that is being created, in milliseconds.
+/// Interval between requests for a snapshot that is being created, in milliseconds.
 const SNAPSHOT_POLL_MS: u64 = 250;
 /// How long its creation may take, in milliseconds.
-const SNAPSHOT_MADE_MS: u64 = 120_000;
+const SNAPSHOT_BUILD_DEADLINE_MS: u64 = 120_000;
 
 impl Raft {
     /// Fetches the running digests of super-node `id`, oldest first; none if it computes them
@@ -51,7 +51,7 @@ impl Raft {
         Ok(result.unwrap_or(AuditResult::Pending(v1::Blank {})))
     }
 
-    pub(super) fn digests_here(&self) -> v1::DigestsReply {
+    pub(super) fn local_digests(&self) -> v1::DigestsReply {
         let digest = |DigestAt { position, digest }| v1::PositionDigest {
             position,
             digest: bytes::Bytes::copy_from_slice(&digest),
@@ -86,15 +86,15 @@ impl Raft {
     pub async fn abandon_state(&self, from: NodeId) -> Result<(), RpcError> {
         // The new snapshot needs a later position than the useless snapshots here.
         self.propose(v1::CommandBatch::default(), ms(RPC_DEADLINE_MS)).await?;
-        let mine = self.state.snapshots.current().and_then(|found| found.position());
-        let manifest = self.fetch_manifest(from, mine.map_or(0, |id| id.index)).await?;
+        let local_position = self.state.snapshots.current().and_then(|found| found.position());
+        let manifest = self.fetch_manifest(from, local_position.map_or(0, |id| id.index)).await?;
         let _turn = self.receiving.lock().await;
-        let incoming = Incoming::new(self.state.incoming());
+        let incoming = IncomingSnapshot::new(self.state.incoming());
         let snapshot = self.receive(&incoming, from, manifest).await?;
         let state = Arc::clone(&self.state);
         let abandon = move || state.abandon(&snapshot).and_then(|()| incoming.clear());
-        let done = tasks::blocking("raft abandon", abandon).await.map_err(closed)?;
-        done.map_err(RpcError::retry)
+        let result = tasks::blocking("raft abandon", abandon).await.map_err(closed)?;
+        result.map_err(RpcError::retry)
     }
 
     /// Fetches the description of a snapshot from after a position, once there is one.
@@ -103,14 +103,14 @@ impl Raft {
         from: NodeId,
         after: u64,
     ) -> Result<v1::SnapshotManifest, RpcError> {
-        let (begun, mut client) = (clock::monotonic(), self.client(from)?);
+        let (started_at, mut client) = (clock::monotonic(), self.client(from)?);
         let request = v1::DescribeSnapshotRequest { node_id: self.me.0, after };
         loop {
             let described = client.describe_snapshot(request);
             match with_deadline(ms(RPC_DEADLINE_MS), described).await {
                 Err(error)
                     if error.kind == ErrorKind::Retry
-                        && clock::since(begun) < ms(SNAPSHOT_MADE_MS) =>
+                        && clock::since(started_at) < ms(SNAPSHOT_BUILD_DEADLINE_MS) =>
                 {
                     tokio::time::sleep(ms(SNAPSHOT_POLL_MS)).await;
                 }

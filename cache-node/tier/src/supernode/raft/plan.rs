@@ -27,31 +27,34 @@ pub const CAUGHT_UP_ENTRIES: u64 = 1_024;
 
 /// Identifies a membership by the position of its entry and a short hash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct MembershipVersion {
     /// The entry's position in the log.
     pub position: u64,
     /// The first bytes of a BLAKE3 hash over voters, learners and those held back.
     pub hash: u32,
 }
 
-impl From<&v1::MembersReply> for Mark {
+impl From<&v1::MembersReply> for MembershipVersion {
     fn from(members: &v1::MembersReply) -> Self {
         Self { position: members.position, hash: members.hash }
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for MembershipVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{:08x}", self.position, self.hash)
     }
 }
 
-impl FromStr for Mark {
+impl FromStr for MembershipVersion {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong =
-            || format!("{text:?} is no membership; expected POSITION/HASH as in 412/9f3a01bc");
+        let wrong = || {
+            format!(
+                "{text:?} is not a membership version; expected POSITION/HASH as in 412/9f3a01bc"
+            )
+        };
         let (position, hash) = text.split_once('/').ok_or_else(wrong)?;
         let position = position.parse().map_err(|_| wrong())?;
         let hash = u32::from_str_radix(hash, 16).ok().filter(|_| hash.len() == 8);
@@ -117,7 +120,7 @@ impl Configuration {
 
 /// What the leader knows at the moment of planning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct LeaderFacts {
     /// The leader, which plans.
     pub(crate) leader: NodeId,
     /// The super-nodes that answered lately, including the leader.
@@ -132,9 +135,9 @@ pub(crate) struct Facts {
     pub(crate) in_flight: bool,
 }
 
-/// What is asked for.
+/// A requested change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum RequestedChange {
     /// Adds a learner.
     Add(NodeId),
     /// Makes a learner a voter. It is no longer held back.
@@ -147,69 +150,77 @@ pub(crate) enum Change {
     Replace {
         /// This voter is removed permanently.
         old: NodeId,
-        /// Gets its vote.
+        /// This super-node takes over the vote.
         new: NodeId,
     },
     /// Makes this voter the leader.
     Transfer(NodeId),
 }
 
-/// The place of a super-node that is reached by one change after the other.
+/// The state that a super-node should reach, by one change after another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Goal {
-    /// It has a vote, and these others are no longer in the tier. The first of them that is a voter
-    /// gives it its vote.
-    Votes(NodeId, Vec<NodeId>),
-    /// It is not in the tier.
-    Gone(NodeId),
+pub(crate) enum MembershipGoal {
+    /// The super-node is a voter, and the listed others are no longer in the tier. It replaces the
+    /// first of them that is a voter.
+    Voter(NodeId, Vec<NodeId>),
+    /// The super-node is not in the tier.
+    Removed(NodeId),
 }
 
 /// Returns the next change towards `goal`; `None` when it is reached. A learner that is held back
 /// gets no vote by itself: then only an administrator can promote it.
-pub(crate) fn next_change(now: &Configuration, goal: &Goal) -> Option<Change> {
-    let votes = |id: &NodeId| now.voters.last().is_some_and(|voters| voters.contains(id));
+pub(crate) fn next_change(
+    current: &Configuration,
+    goal: &MembershipGoal,
+) -> Option<RequestedChange> {
+    let votes = |id: &NodeId| current.voters.last().is_some_and(|voters| voters.contains(id));
     let is_member = |id: &NodeId| {
-        now.voters.iter().any(|set| set.contains(id)) || now.learners.contains_key(id)
+        current.voters.iter().any(|set| set.contains(id)) || current.learners.contains_key(id)
     };
     match goal {
-        Goal::Votes(id, _) if !is_member(id) => Some(Change::Add(*id)),
-        Goal::Votes(id, _) if now.learners.get(id) == Some(&true) => None,
-        Goal::Votes(id, others) if !votes(id) => {
+        MembershipGoal::Voter(id, _) if !is_member(id) => Some(RequestedChange::Add(*id)),
+        MembershipGoal::Voter(id, _) if current.learners.get(id) == Some(&true) => None,
+        MembershipGoal::Voter(id, others) if !votes(id) => {
             let old = others.iter().copied().find(votes);
-            Some(old.map_or(Change::Promote(*id), |old| Change::Replace { old, new: *id }))
+            Some(old.map_or(RequestedChange::Promote(*id), |old| RequestedChange::Replace {
+                old,
+                new: *id,
+            }))
         }
-        Goal::Votes(_, others) => others.iter().copied().find(is_member).map(Change::Remove),
-        Goal::Gone(id) => is_member(id).then_some(Change::Remove(*id)),
+        MembershipGoal::Voter(_, others) => {
+            others.iter().copied().find(is_member).map(RequestedChange::Remove)
+        }
+        MembershipGoal::Removed(id) => is_member(id).then_some(RequestedChange::Remove(*id)),
     }
 }
 
 /// What to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum MembershipStep {
     /// Nothing is left to do.
     Nothing,
     /// Make this voter the leader first. For other changes, the new leader plans again.
     Transfer(NodeId),
     /// Change to this configuration, by one joint change if the voters differ.
-    Go(Configuration),
+    Reconfigure(Configuration),
 }
 
 /// Why a change is refused: the rule and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
-    /// One at a time.
+pub(crate) enum RefusalReason {
+    /// Only one change may run at a time.
     #[error("another change of the membership is under way; try again when it is done")]
     InFlight,
-    /// The guard.
-    #[error("the membership is {now}, not {expected} as expected; look at it and ask again")]
+    /// The membership differs from the one that the caller expected.
+    #[error("the membership is {now}, not {expected} as expected; check it and try again")]
     Stale {
         /// The caller's expected membership.
-        expected: Mark,
-        /// What is.
-        now: Mark,
+        expected: MembershipVersion,
+        /// The current membership.
+        now: MembershipVersion,
     },
-    /// Nobody of that id.
-    #[error("super-node {0} is not in the tier; `shoal members` lists who is")]
+    /// No member has this id.
+    #[error("super-node {0} is not in the tier; `shoal members` lists the members")]
     Unknown(NodeId),
     /// A removed id never returns.
     #[error(
@@ -217,19 +228,19 @@ pub(crate) enum Refusal {
              directory and it joins under a new id"
     )]
     Retired(NodeId),
-    /// A voter needs the log.
+    /// A new voter must have caught up with the log.
     #[error(
         "super-node {id} is {entries} entries behind, at most 1024 are allowed; try again when \
              it has caught up"
     )]
     Behind {
-        /// Who.
+        /// The super-node.
         id: NodeId,
-        /// By how much.
+        /// How many entries it lacks.
         entries: u64,
     },
     /// An unreachable member cannot become a voter or the leader.
-    #[error("super-node {0} was not heard of lately; start it, then try again")]
+    #[error("super-node {0} has not answered recently; start it, then try again")]
     Down(NodeId),
     /// Neither this change nor a later one could be committed.
     #[error(
@@ -251,12 +262,12 @@ pub(crate) enum Refusal {
     /// A voter was named as its own replacement.
     #[error("super-node {0} cannot replace itself; name another super-node")]
     Voter(NodeId),
-    /// A bound.
-    #[error("the tier has {0} already, which is the most; remove one first")]
+    /// The tier has the maximum number of voters or learners.
+    #[error("the tier has {0} already, which is the maximum; remove one first")]
     Full(&'static str),
 }
 
-impl Refusal {
+impl RefusalReason {
     /// The rule's stable name for JSON and metrics.
     pub(crate) fn rule(&self) -> &'static str {
         match self {
@@ -275,136 +286,144 @@ impl Refusal {
     }
 
     /// Whether the same request may succeed a little later.
-    pub(crate) fn is_for_now(&self) -> bool {
+    pub(crate) fn is_temporary(&self) -> bool {
         matches!(self, Self::InFlight | Self::Behind { .. } | Self::Down(_))
     }
 }
 
-/// Returns the mark of a membership.
-pub(crate) fn mark(now: &Configuration, facts: &Facts) -> Mark {
-    Mark { position: facts.position, hash: now.hash() }
+/// Returns the version of a membership.
+pub(crate) fn membership_version(
+    current: &Configuration,
+    facts: &LeaderFacts,
+) -> MembershipVersion {
+    MembershipVersion { position: facts.position, hash: current.hash() }
 }
 
-/// Plans a change of the membership `now`. If `expected` is given, it must match.
+/// Plans a change of the membership `current`. If `expected` is given, it must match.
 ///
-/// # Errors
-/// When a rule stands against it.
+/// # Errors When a rule forbids the change.
 pub(crate) fn plan(
-    now: &Configuration,
-    facts: &Facts,
-    change: Change,
-    expected: Option<Mark>,
-) -> Result<Step, Refusal> {
-    let Some(voters) = now.settled().filter(|_| !facts.in_flight) else {
-        return Err(Refusal::InFlight);
+    current: &Configuration,
+    facts: &LeaderFacts,
+    change: RequestedChange,
+    expected: Option<MembershipVersion>,
+) -> Result<MembershipStep, RefusalReason> {
+    let Some(voters) = current.settled().filter(|_| !facts.in_flight) else {
+        return Err(RefusalReason::InFlight);
     };
-    let asked = Asked { now, voters, facts };
+    let planner = ChangePlanner { now: current, voters, facts };
     // A repeated request after an unknown outcome is not stale.
-    if asked.is_done(change) {
-        return Ok(Step::Nothing);
+    if planner.is_done(change) {
+        return Ok(MembershipStep::Nothing);
     }
-    let mark = mark(now, facts);
+    let mark = membership_version(current, facts);
     if let Some(expected) = expected.filter(|expected| *expected != mark) {
-        return Err(Refusal::Stale { expected, now: mark });
+        return Err(RefusalReason::Stale { expected, now: mark });
     }
     let step = match change {
-        Change::Add(id) => asked.add(id)?,
-        Change::Promote(id) => asked.promote(id)?,
-        Change::Demote(id) => asked.leave(id, true)?,
-        Change::Remove(id) => asked.leave(id, false)?,
-        Change::Replace { old, new } => asked.replace(old, new)?,
-        Change::Transfer(to) => asked.transfer(to)?,
+        RequestedChange::Add(id) => planner.add(id)?,
+        RequestedChange::Promote(id) => planner.promote(id)?,
+        RequestedChange::Demote(id) => planner.leave(id, true)?,
+        RequestedChange::Remove(id) => planner.leave(id, false)?,
+        RequestedChange::Replace { old, new } => planner.replace(old, new)?,
+        RequestedChange::Transfer(to) => planner.transfer(to)?,
     };
-    if let Step::Go(target) = &step {
-        asked.keeps_quorum(target)?;
+    if let MembershipStep::Reconfigure(target) = &step {
+        planner.check_quorum(target)?;
     }
     Ok(step)
 }
 
 /// Returns the configuration that completes an interrupted joint change. Former voters leave unless
 /// they are held back.
-pub(crate) fn finish(now: &Configuration, held: impl Fn(NodeId) -> bool) -> Option<Configuration> {
-    let target = now.voters.last().filter(|_| now.voters.len() > 1)?;
-    let gone = now.voters.iter().flatten().filter(|id| !target.contains(id) && held(**id));
-    let mut learners = now.learners.clone();
-    learners.extend(gone.map(|id| (*id, true)));
+pub(crate) fn finish_joint(
+    current: &Configuration,
+    held: impl Fn(NodeId) -> bool,
+) -> Option<Configuration> {
+    let target = current.voters.last().filter(|_| current.voters.len() > 1)?;
+    let demoted = current.voters.iter().flatten().filter(|id| !target.contains(id) && held(**id));
+    let mut learners = current.learners.clone();
+    learners.extend(demoted.map(|id| (*id, true)));
     Some(Configuration { voters: vec![target.clone()], learners })
 }
 
-struct Asked<'a> {
+struct ChangePlanner<'a> {
     now: &'a Configuration,
     voters: &'a BTreeSet<NodeId>,
-    facts: &'a Facts,
+    facts: &'a LeaderFacts,
 }
 
-impl Asked<'_> {
-    fn is_done(&self, change: Change) -> bool {
+impl ChangePlanner<'_> {
+    fn is_done(&self, change: RequestedChange) -> bool {
         let votes = |id| self.voters.contains(&id);
-        let gone = |id| self.facts.retired.contains(&id) && !self.is_member(id);
+        let is_removed = |id| self.facts.retired.contains(&id) && !self.is_member(id);
         match change {
-            Change::Add(id) => self.is_member(id),
-            Change::Promote(id) => votes(id),
-            Change::Demote(id) => self.now.learners.get(&id) == Some(&true),
-            Change::Remove(id) => gone(id),
-            Change::Replace { old, new } => gone(old) && votes(new),
-            Change::Transfer(to) => to == self.facts.leader,
+            RequestedChange::Add(id) => self.is_member(id),
+            RequestedChange::Promote(id) => votes(id),
+            RequestedChange::Demote(id) => self.now.learners.get(&id) == Some(&true),
+            RequestedChange::Remove(id) => is_removed(id),
+            RequestedChange::Replace { old, new } => is_removed(old) && votes(new),
+            RequestedChange::Transfer(to) => to == self.facts.leader,
         }
     }
 
-    fn add(&self, id: NodeId) -> Result<Step, Refusal> {
+    fn add(&self, id: NodeId) -> Result<MembershipStep, RefusalReason> {
         if self.facts.retired.contains(&id) {
-            return Err(Refusal::Retired(id));
+            return Err(RefusalReason::Retired(id));
         }
         if self.now.learners.len() >= LEARNERS_MAX {
-            return Err(Refusal::Full("64 learners"));
+            return Err(RefusalReason::Full("64 learners"));
         }
         let mut target = self.now.clone();
         target.learners.insert(id, false);
-        Ok(Step::Go(target))
+        Ok(MembershipStep::Reconfigure(target))
     }
 
-    fn promote(&self, id: NodeId) -> Result<Step, Refusal> {
+    fn promote(&self, id: NodeId) -> Result<MembershipStep, RefusalReason> {
         if self.voters.len() >= VOTERS_MAX {
-            return Err(Refusal::Full("9 voters"));
+            return Err(RefusalReason::Full("9 voters"));
         }
         self.can_vote(id)?;
         let mut target = self.now.clone();
         target.learners.remove(&id);
         target.voters = vec![self.voters.iter().copied().chain([id]).collect()];
-        Ok(Step::Go(target))
+        Ok(MembershipStep::Reconfigure(target))
     }
 
     /// Removes the vote of `id`, which stays as a learner or leaves.
-    fn leave(&self, id: NodeId, stays: bool) -> Result<Step, Refusal> {
+    fn leave(&self, id: NodeId, stays: bool) -> Result<MembershipStep, RefusalReason> {
         let mut target = self.now.clone();
         if let Some(held) = target.learners.get_mut(&id) {
             match stays {
                 true => *held = true,
                 false => drop(target.learners.remove(&id)),
             }
-            return Ok(Step::Go(target));
+            return Ok(MembershipStep::Reconfigure(target));
         }
-        self.check_voter(id, Refusal::Unknown(id))?;
+        self.check_voter(id, RefusalReason::Unknown(id))?;
         if self.voters.len() == 1 {
-            return Err(Refusal::LastVoter(id));
+            return Err(RefusalReason::LastVoter(id));
         }
         target.voters = vec![self.voters.iter().copied().filter(|other| *other != id).collect()];
         if stays {
             target.learners.insert(id, true);
         }
-        self.after_handing_on(id, target)
+        self.reconfigure_or_transfer(id, target)
     }
 
-    fn replace(&self, old: NodeId, new: NodeId) -> Result<Step, Refusal> {
-        let without =
-            if self.is_member(old) { Refusal::NoVoter(old) } else { Refusal::Unknown(old) };
-        self.check_voter(old, without)?;
+    fn replace(&self, old: NodeId, new: NodeId) -> Result<MembershipStep, RefusalReason> {
+        let refusal = if self.is_member(old) {
+            RefusalReason::NoVoter(old)
+        } else {
+            RefusalReason::Unknown(old)
+        };
+        self.check_voter(old, refusal)?;
         if new == old {
-            return Err(Refusal::Voter(new));
+            return Err(RefusalReason::Voter(new));
         }
         // A new super-node requests its vote by itself, usually before anybody can name it here.
         if self.voters.contains(&new) {
-            self.is_fit(new)?;
+            self.check_up_to_date(new)?;
             return self.leave(old, false);
         }
         self.can_vote(new)?;
@@ -412,68 +431,77 @@ impl Asked<'_> {
         target.learners.remove(&new);
         let others = self.voters.iter().copied().filter(|id| *id != old);
         target.voters = vec![others.chain([new]).collect()];
-        self.after_handing_on(old, target)
+        self.reconfigure_or_transfer(old, target)
     }
 
-    fn transfer(&self, to: NodeId) -> Result<Step, Refusal> {
-        let without = if self.is_member(to) { Refusal::NoVoter(to) } else { Refusal::Unknown(to) };
-        self.check_voter(to, without)?;
-        self.is_fit(to)?;
-        Ok(Step::Transfer(to))
+    fn transfer(&self, to: NodeId) -> Result<MembershipStep, RefusalReason> {
+        let refusal = if self.is_member(to) {
+            RefusalReason::NoVoter(to)
+        } else {
+            RefusalReason::Unknown(to)
+        };
+        self.check_voter(to, refusal)?;
+        self.check_up_to_date(to)?;
+        Ok(MembershipStep::Transfer(to))
     }
 
-    /// Goes to `target`, unless `leaver` is the leader, which must be replaced first.
-    fn after_handing_on(&self, leaver: NodeId, target: Configuration) -> Result<Step, Refusal> {
-        if leaver != self.facts.leader {
-            return Ok(Step::Go(target));
+    /// Plans the change to `target`, or first a transfer of leadership if `leaving_voter` is the
+    /// leader.
+    fn reconfigure_or_transfer(
+        &self,
+        leaving_voter: NodeId,
+        target: Configuration,
+    ) -> Result<MembershipStep, RefusalReason> {
+        if leaving_voter != self.facts.leader {
+            return Ok(MembershipStep::Reconfigure(target));
         }
-        self.keeps_quorum(&target)?;
-        let heirs = self.voters.iter().copied().filter(|id| *id != leaver);
-        let fit = heirs.filter(|id| self.is_fit(*id).is_ok());
-        let nearest = fit.min_by_key(|id| (self.facts.lag.get(id).copied(), *id));
+        self.check_quorum(&target)?;
+        let successors = self.voters.iter().copied().filter(|id| *id != leaving_voter);
+        let eligible = successors.filter(|id| self.check_up_to_date(*id).is_ok());
+        let nearest = eligible.min_by_key(|id| (self.facts.lag.get(id).copied(), *id));
         let alive = self.voters.intersection(&self.facts.up).count().saturating_sub(1);
-        let nobody = Refusal::NoQuorum { alive, voters: self.voters.len() };
-        nearest.map(Step::Transfer).ok_or(nobody)
+        let no_quorum = RefusalReason::NoQuorum { alive, voters: self.voters.len() };
+        nearest.map(MembershipStep::Transfer).ok_or(no_quorum)
     }
 
     fn is_member(&self, id: NodeId) -> bool {
         self.voters.contains(&id) || self.now.learners.contains_key(&id)
     }
 
-    fn check_voter(&self, id: NodeId, refusal: Refusal) -> Result<(), Refusal> {
+    fn check_voter(&self, id: NodeId, refusal: RefusalReason) -> Result<(), RefusalReason> {
         match self.voters.contains(&id) {
             true => Ok(()),
-            false if self.facts.retired.contains(&id) => Err(Refusal::Retired(id)),
+            false if self.facts.retired.contains(&id) => Err(RefusalReason::Retired(id)),
             false => Err(refusal),
         }
     }
 
-    fn can_vote(&self, id: NodeId) -> Result<(), Refusal> {
+    fn can_vote(&self, id: NodeId) -> Result<(), RefusalReason> {
         if self.facts.retired.contains(&id) {
-            return Err(Refusal::Retired(id));
+            return Err(RefusalReason::Retired(id));
         }
         if !self.now.learners.contains_key(&id) {
-            return Err(Refusal::Unknown(id));
+            return Err(RefusalReason::Unknown(id));
         }
-        self.is_fit(id)
+        self.check_up_to_date(id)
     }
 
-    fn is_fit(&self, id: NodeId) -> Result<(), Refusal> {
+    fn check_up_to_date(&self, id: NodeId) -> Result<(), RefusalReason> {
         if !self.facts.up.contains(&id) {
-            return Err(Refusal::Down(id));
+            return Err(RefusalReason::Down(id));
         }
         match self.facts.lag.get(&id).copied().unwrap_or(u64::MAX) {
-            entries if entries > CAUGHT_UP_ENTRIES => Err(Refusal::Behind { id, entries }),
+            entries if entries > CAUGHT_UP_ENTRIES => Err(RefusalReason::Behind { id, entries }),
             _ => Ok(()),
         }
     }
 
     /// The joint change needs a majority of both voter sets.
-    fn keeps_quorum(&self, target: &Configuration) -> Result<(), Refusal> {
+    fn check_quorum(&self, target: &Configuration) -> Result<(), RefusalReason> {
         for voters in [self.now, target].into_iter().flat_map(|config| &config.voters) {
             let alive = voters.intersection(&self.facts.up).count();
             if alive <= voters.len() / 2 {
-                return Err(Refusal::NoQuorum { alive, voters: voters.len() });
+                return Err(RefusalReason::NoQuorum { alive, voters: voters.len() });
             }
         }
         Ok(())

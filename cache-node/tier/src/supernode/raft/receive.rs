@@ -28,11 +28,11 @@ const PART: &str = "part";
 
 /// The received files of a snapshot.
 #[derive(Clone, Debug)]
-pub(super) struct Incoming {
+pub(super) struct IncomingSnapshot {
     directory: PathBuf,
 }
 
-impl Incoming {
+impl IncomingSnapshot {
     /// Opens the received files in `directory`.
     pub(super) fn new(directory: PathBuf) -> Self {
         Self { directory }
@@ -43,40 +43,40 @@ impl Incoming {
         disk::remove(&self.directory)
     }
 
-    /// Receives the files that `manifest` names. They come from `mine` if it has them, otherwise in
-    /// pieces from `fetch(hash, offset)`. Returns the snapshot, which is not installed yet.
+    /// Receives the files that `manifest` names. They come from `local_snapshot` if it has them,
+    /// otherwise in pieces from `fetch(hash, offset)`. Returns the snapshot, which is not installed
+    /// yet.
     ///
-    /// # Errors
-    /// `Retry` when the disk is full or fails, or `fetch` does; what has arrived stays. `Corrupt`
-    /// when a file is not what the manifest says; it is removed.
+    /// # Errors `Retry` when the disk is full or fails, or `fetch` does; the received data is kept.
+    /// `Corrupt` when a file does not match the manifest; it is removed.
     pub(super) async fn receive<P: Future<Output = Result<Bytes, RpcError>>>(
         &self,
         manifest: v1::SnapshotManifest,
-        mine: Option<SnapshotDir>,
+        local_snapshot: Option<SnapshotDir>,
         fetch: impl Fn(Bytes, u64) -> P,
     ) -> Result<SnapshotDir, RpcError> {
         let (this, wanted) = (self.clone(), manifest.clone());
-        self.work(move || this.prepare(&wanted, mine.as_ref())).await?;
+        self.run_blocking(move || this.prepare(&wanted, local_snapshot.as_ref())).await?;
         for file in &manifest.files {
             let path = self.path(file);
             if !path.exists() {
                 let part = path.with_extension(PART);
                 self.fetch_file(&part, file, &fetch).await?;
                 let file = file.clone();
-                self.work(move || accept(&part, &path, &file)).await?;
+                self.run_blocking(move || accept(&part, &path, &file)).await?;
             }
         }
         let this = self.clone();
-        self.work(move || this.assemble(&manifest)).await
+        self.run_blocking(move || this.assemble(&manifest)).await
     }
 
-    async fn work<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Result<T, RpcError> {
-        let done = tasks::blocking("raft snapshot receive", work).await;
+        let result = tasks::blocking("raft snapshot receive", work).await;
         let lost = |lost: tasks::LostWork| RpcError::new(ErrorKind::Closed, lost.to_string());
-        done.map_err(lost)?.map_err(|error| {
+        result.map_err(lost)?.map_err(|error| {
             let is_corrupt = error.kind() == io::ErrorKind::InvalidData;
             let kind = if is_corrupt { ErrorKind::Corrupt } else { ErrorKind::Retry };
             let directory = self.directory.display();
@@ -102,7 +102,7 @@ impl Incoming {
             }
             at += piece.len() as u64;
             let path = part.to_owned();
-            self.work(move || open_part(&path)?.write_all(&piece)).await?;
+            self.run_blocking(move || open_part(&path)?.write_all(&piece)).await?;
         }
         Ok(())
     }
@@ -121,9 +121,9 @@ impl Incoming {
     fn prepare(
         &self,
         manifest: &v1::SnapshotManifest,
-        mine: Option<&SnapshotDir>,
+        local_snapshot: Option<&SnapshotDir>,
     ) -> io::Result<()> {
-        let total = check_manifest(manifest).map_err(disk::other)?;
+        let total = check_manifest(manifest).map_err(disk::to_io_error)?;
         std::fs::create_dir_all(&self.directory)?;
         let wanted: BTreeSet<_> = manifest.files.iter().map(|file| self.path(file)).collect();
         for entry in std::fs::read_dir(&self.directory)? {
@@ -132,12 +132,13 @@ impl Incoming {
                 disk::remove(&path)?;
             }
         }
-        let mut here = 0;
+        let mut present_bytes = 0;
         for file in &manifest.files {
             let (path, part) = (self.path(file), self.path(file).with_extension(PART));
             let length = |path: &Path| path.metadata().map_or(0, |found| found.len());
             if !path.exists()
-                && let Some(same) = mine.and_then(|dir| dir.find(&file.hash, Some(file.length)))
+                && let Some(same) =
+                    local_snapshot.and_then(|dir| dir.find(&file.hash, Some(file.length)))
                 && snapshot::verify(&same, file).is_ok()
             {
                 std::fs::hard_link(same, &path)?;
@@ -148,9 +149,9 @@ impl Incoming {
             if length(&part) > file.length {
                 disk::remove(&part)?;
             }
-            here += length(&path).max(length(&part));
+            present_bytes += length(&path).max(length(&part));
         }
-        self.check_space(total.saturating_sub(here))
+        self.check_space(total.saturating_sub(present_bytes))
     }
 
     fn check_space(&self, needed: u64) -> io::Result<()> {
@@ -185,12 +186,12 @@ fn open_part(path: &Path) -> io::Result<File> {
 }
 
 /// Checks a received file: marks it as complete, or removes it.
-fn accept(part: &Path, whole: &Path, file: &v1::SnapshotFile) -> io::Result<()> {
+fn accept(part: &Path, final_path: &Path, file: &v1::SnapshotFile) -> io::Result<()> {
     open_part(part)?.sync_all()?;
     if let Err(error) = snapshot::verify(part, file) {
         disk::remove(part)?;
         return Err(error);
     }
-    std::fs::rename(part, whole)?;
-    disk::sync_directory(whole.parent().unwrap_or(whole))
+    std::fs::rename(part, final_path)?;
+    disk::sync_directory(final_path.parent().unwrap_or(final_path))
 }

@@ -20,18 +20,19 @@ use shoal_proto::{ClusterId, NodeId};
 
 use super::RaftError;
 use super::founding::{begin_log, only_voter};
-use super::generation::{GENERATION_FILE, generation, note};
+use super::generation::{GENERATION_FILE, read_generation, write_marker};
 use super::log::LogStore;
-use super::machine::{Machine, retired};
-use super::state::State;
-use super::wire::{LogId, Members, Meta, StoredMembers, log_id_from};
+use super::machine::{IndexStateMachine, build_retire_command};
+use super::state::StateStore;
+use super::wire::{LogId, Meta, RaftMembership, StoredMembers, log_id_from_wire};
 use crate::metrics::{IndexMetrics, Metrics};
 use crate::{clock, files, tasks};
 
 /// How many positions lie between the survivor's last entry and the recovered log: more than the
 /// lost super-nodes can have written alone.
 const POSITIONS_BEYOND: u64 = 1_000_000_000;
-/// The minimum of this distance if the clock limits it: no tier writes so many entries in a second.
+/// The minimum of this distance if the clock limits it: no tier writes this many entries in a
+/// second.
 const LEAST_BEYOND: u64 = 1_000_000;
 /// The distance of the terms, for the same reason.
 const TERMS_BEYOND: u64 = 1_000;
@@ -68,7 +69,7 @@ pub struct Dropped {
 
 /// What a recovery would do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Prospect {
+pub struct RecoveryPreview {
     /// The survivor's cluster, id and name.
     pub survivor: (ClusterId, NodeId, String),
     /// Term and position of its last entry.
@@ -87,7 +88,7 @@ pub struct Prospect {
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryResult {
     /// Where the recovered log begins.
     pub position: u64,
     /// How often the tier was recovered by now.
@@ -102,7 +103,7 @@ pub enum RecoveryError {
     Data(#[from] RaftError),
     /// There is no log.
     #[error("{}: holds no super-node's log; name the data directory of a super-node", .0.display())]
-    Nothing(PathBuf),
+    NoLog(PathBuf),
     /// Only voters have all committed entries.
     #[error(
         "{name:?} has no vote in its tier, so that it may lack what was acknowledged; recover from \
@@ -111,7 +112,7 @@ pub enum RecoveryError {
     NoVoter {
         /// Its name.
         name: String,
-        /// Who has one.
+        /// The names of the voters.
         voters: String,
     },
     /// There is no majority that could be lost.
@@ -134,7 +135,7 @@ pub enum RecoveryError {
          says, and use the token that it prints"
     )]
     Token {
-        /// What was given.
+        /// The token that was given.
         given: String,
     },
     /// An earlier recovery was interrupted.
@@ -150,65 +151,66 @@ impl From<std::io::Error> for RecoveryError {
 
 /// The plan, which is stored before anything is changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Plan {
+struct RecoveryPlan {
     term: u64,
     position: u64,
     generation: u64,
     token: String,
 }
 
-impl Plan {
+impl RecoveryPlan {
     fn write(&self, folder: &Path) -> Result<(), RaftError> {
         let Self { term, position, generation, token } = self;
         let text = format!("{term} {position} {generation} {token}");
-        Ok(note(folder, RECOVERING_FILE, text)?)
+        Ok(write_marker(folder, RECOVERING_FILE, text)?)
     }
 
     fn read(folder: &Path) -> Result<Option<Self>, RaftError> {
         let path = folder.join(RECOVERING_FILE);
         let Some(text) = files::read_small(&path)? else { return Ok(None) };
-        let spoilt = || RaftError::Core(format!("{}: cannot be read", path.display()));
+        let invalid = || RaftError::Core(format!("{}: cannot be read", path.display()));
         let mut words = text.split_whitespace();
-        let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(spoilt);
+        let mut number = || words.next().and_then(|word| word.parse().ok()).ok_or_else(invalid);
         let (term, position, generation) = (number()?, number()?, number()?);
-        let token = words.next().ok_or_else(spoilt)?.to_owned();
+        let token = words.next().ok_or_else(invalid)?.to_owned();
         Ok(Some(Self { term, position, generation, token }))
     }
 }
 
 /// Whether a recovery of the data in `folder` was interrupted.
 pub(super) fn is_unfinished(folder: &Path) -> Result<bool, RaftError> {
-    Ok(Plan::read(folder)?.is_some())
+    Ok(RecoveryPlan::read(folder)?.is_some())
 }
 
 /// Returns what a recovery would do; changes nothing.
 ///
 /// # Errors
 /// When the data cannot be read, or must not be recovered.
-pub async fn inspect(survivor: &Survivor) -> Result<Prospect, RecoveryError> {
+pub async fn inspect(survivor: &Survivor) -> Result<RecoveryPreview, RecoveryError> {
     let folder = survivor.dir.join("raft");
-    if let Some(plan) = Plan::read(&folder)? {
+    if let Some(plan) = RecoveryPlan::read(&folder)? {
         return Err(RecoveryError::Interrupted(plan.token));
     }
-    let mut data = Data::open(survivor, true)?;
-    data.prospect(survivor).await
+    let mut data = SurvivorData::open(survivor, true)?;
+    data.preview(survivor).await
 }
 
 /// Recovers the tier as [`inspect`] has described, if `token` matches.
 ///
-/// When the facts have changed, or the data cannot be written. Running it again completes it.
-pub async fn recover(survivor: &Survivor, token: &str) -> Result<Recovered, RecoveryError> {
+/// # Errors When the facts have changed, or the data cannot be written. Running it again completes
+/// it.
+pub async fn recover(survivor: &Survivor, token: &str) -> Result<RecoveryResult, RecoveryError> {
     let folder = survivor.dir.join("raft");
     let refused = || RecoveryError::Token { given: token.to_owned() };
-    let plan = match Plan::read(&folder)? {
+    let plan = match RecoveryPlan::read(&folder)? {
         Some(plan) => plan,
         None => {
-            let mut data = Data::open(survivor, true)?;
-            let prospect = data.prospect(survivor).await?;
+            let mut data = SurvivorData::open(survivor, true)?;
+            let prospect = data.preview(survivor).await?;
             let (term, position) = prospect.last;
-            let plan = Plan {
-                term: term.max(data.voted().await?) + TERMS_BEYOND,
-                position: beyond(position, clock::unix_ms() * 1_000),
+            let plan = RecoveryPlan {
+                term: term.max(data.voted_term().await?) + TERMS_BEYOND,
+                position: first_recovered_position(position, clock::unix_ms() * 1_000),
                 generation: prospect.generation + 1,
                 token: prospect.token,
             };
@@ -221,38 +223,38 @@ pub async fn recover(survivor: &Survivor, token: &str) -> Result<Recovered, Reco
     if plan.token != token {
         return Err(refused());
     }
-    let mut data = Data::open(survivor, false)?;
-    data.bring_to(&plan, survivor.node_id).await?;
+    let mut data = SurvivorData::open(survivor, false)?;
+    data.apply_plan(&plan, survivor.node_id).await?;
     drop(data);
-    note(&folder, GENERATION_FILE, plan.generation).map_err(RaftError::from)?;
+    write_marker(&folder, GENERATION_FILE, plan.generation).map_err(RaftError::from)?;
     std::fs::remove_file(folder.join(RECOVERING_FILE))?;
     super::disk::sync_directory(&folder)?;
-    Ok(Recovered { position: plan.position, generation: plan.generation })
+    Ok(RecoveryResult { position: plan.position, generation: plan.generation })
 }
 
 /// PURE. Returns the first position of the recovered log. If the log began at the time of its
 /// founding, the position stays behind the clock, so that a tier that replaces this one can begin
 /// after it at any time.
-fn beyond(last: u64, now_us: u64) -> u64 {
+fn first_recovered_position(last: u64, now_us: u64) -> u64 {
     let far = last + POSITIONS_BEYOND;
     if last + LEAST_BEYOND < now_us { far.min(now_us) } else { far }
 }
 
-/// The log and the state, opened by nobody else.
-struct Data {
+/// The survivor's log and state, opened exclusively.
+struct SurvivorData {
     folder: PathBuf,
     log: LogStore,
-    state: Arc<State>,
+    state: Arc<StateStore>,
     metrics: IndexMetrics,
 }
 
-impl Data {
-    fn open(survivor: &Survivor, whole: bool) -> Result<Self, RecoveryError> {
+impl SurvivorData {
+    fn open(survivor: &Survivor, reconcile: bool) -> Result<Self, RecoveryError> {
         let folder = survivor.dir.join("raft");
         if !folder.join("log").exists() {
-            return Err(RecoveryError::Nothing(survivor.dir.clone()));
+            return Err(RecoveryError::NoLog(survivor.dir.clone()));
         }
-        if let Some(ended) = super::generation::ended(&folder)? {
+        if let Some(ended) = super::generation::read_stop_reason(&folder)? {
             return Err(RaftError::Ended { path: folder, ended }.into());
         }
         let registry = Metrics::new().map_err(super::core_error)?;
@@ -260,19 +262,19 @@ impl Data {
         let cluster_id = survivor.cluster_id.to_string();
         let identity = v1::RaftIdentity { cluster_id, node_id: survivor.node_id.0 };
         let log = LogStore::open(&folder.join("log"), &identity, metrics.clone())?;
-        let state = Arc::new(State::open(&folder, &identity)?);
-        if whole {
+        let state = Arc::new(StateStore::open(&folder, &identity)?);
+        if reconcile {
             log.reconcile(state.applied()?.last_log_id, state.installed())?;
         }
         Ok(Self { folder, log, state, metrics })
     }
 
-    async fn voted(&mut self) -> Result<u64, RaftError> {
+    async fn voted_term(&mut self) -> Result<u64, RaftError> {
         let vote = self.log.get_log_reader().await.read_vote().await?;
         Ok(vote.map_or(0, |vote| vote.leader_id.term))
     }
 
-    async fn prospect(&mut self, survivor: &Survivor) -> Result<Prospect, RecoveryError> {
+    async fn preview(&mut self, survivor: &Survivor) -> Result<RecoveryPreview, RecoveryError> {
         let (meta, log) = (self.state.applied()?, self.log.get_log_state().await?);
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         let (applied, purged) = (index(meta.last_log_id), index(log.last_purged_log_id));
@@ -300,21 +302,21 @@ impl Data {
             return Err(RecoveryError::Alone(survivor.name.clone()));
         }
         let committed = index(self.log.read_committed().await?);
-        let mut prospect = Prospect {
+        let mut prospect = RecoveryPreview {
             survivor: (survivor.cluster_id.clone(), me, survivor.name.clone()),
             last: (last.map_or(0, |id| id.leader_id.term), index(last)),
             committed: committed.max(applied),
             applied,
-            generation: generation(&self.folder)?,
+            generation: read_generation(&self.folder)?,
             dropped,
             token: String::new(),
         };
-        prospect.token = token(&prospect, self.voted().await?);
+        prospect.token = confirmation_token(&prospect, self.voted_term().await?);
         Ok(prospect)
     }
 
     /// Returns the newest membership in the state and the log.
-    async fn last_members(&mut self, meta: &Meta, last: u64) -> Result<Members, RaftError> {
+    async fn last_members(&mut self, meta: &Meta, last: u64) -> Result<RaftMembership, RaftError> {
         let mut members = meta.last_membership.membership().clone();
         let after = meta.last_log_id.map_or(0, |id| id.index + 1);
         let mut log = self.log.get_log_reader().await;
@@ -328,11 +330,11 @@ impl Data {
     }
 
     /// Changes the state and the log to those of `me` alone at the plan's position.
-    async fn bring_to(&mut self, plan: &Plan, me: NodeId) -> Result<(), RaftError> {
-        let at = log_id_from(v1::LogId { term: plan.term, index: plan.position });
+    async fn apply_plan(&mut self, plan: &RecoveryPlan, me: NodeId) -> Result<(), RaftError> {
+        let at = log_id_from_wire(v1::LogId { term: plan.term, index: plan.position });
         if self.state.applied()?.last_log_id < Some(at) {
             self.apply_rest().await?;
-            self.stay_alone(at, me)?;
+            self.make_only_voter(at, me)?;
         }
         let (state, log) = (Arc::clone(&self.state), self.log.clone());
         let begin = move || begin_log(&state, &log, at, me.0);
@@ -345,28 +347,29 @@ impl Data {
         let (position, _) = tokio::sync::watch::channel(0);
         let state = Arc::clone(&self.state);
         let progress = self.log.progress();
-        let mut machine = Machine::new(state, position, progress, self.metrics.clone())?;
+        let mut machine = IndexStateMachine::new(state, position, progress, self.metrics.clone())?;
         let mut log = self.log.get_log_reader().await;
         let entries = log.entries_stream(after..u64::MAX).await;
         machine.apply(entries.map(|entry| entry.map(|entry| (entry, None))).boxed()).await?;
         Ok(())
     }
 
-    fn stay_alone(&self, at: LogId, me: NodeId) -> Result<(), RaftError> {
+    fn make_only_voter(&self, at: LogId, me: NodeId) -> Result<(), RaftError> {
         let before = self.state.applied()?.last_membership;
         let node = before.membership().get_node(&me.0).cloned().unwrap_or_default();
-        let alone = only_voter(me.0, node)?;
-        let gone = retired(before.membership(), &alone);
-        let commands: Vec<_> = gone.map(|gone| (at.index, gone)).into_iter().collect();
-        let last_membership = StoredMembers::new(Some(at), alone);
+        let membership = only_voter(me.0, node)?;
+        let retire_command = build_retire_command(before.membership(), &membership);
+        let commands: Vec<_> = retire_command.map(|gone| (at.index, gone)).into_iter().collect();
+        let last_membership = StoredMembers::new(Some(at), membership);
         self.state.apply(&commands, &Meta { last_log_id: Some(at), last_membership })?;
         Ok(())
     }
 }
 
-/// Returns `recover-NAME-` and a hash of the whole prospect.
-fn token(prospect: &Prospect, voted: u64) -> String {
-    let Prospect { survivor, last, committed, applied, generation, dropped, token: _ } = prospect;
+/// Returns `recover-NAME-` followed by a hash of the whole preview.
+fn confirmation_token(prospect: &RecoveryPreview, voted: u64) -> String {
+    let RecoveryPreview { survivor, last, committed, applied, generation, dropped, token: _ } =
+        prospect;
     let (cluster_id, node_id, name) = survivor;
     let facts = format!(
         "{cluster_id} {node_id} {name:?} {last:?} {committed} {applied} {generation} {voted} \
@@ -383,9 +386,13 @@ mod tests {
     #[test]
     fn a_recovered_log_begins_beyond_the_lost_ones_and_behind_the_clock() {
         let now_us = 1_800_000_000_000_000;
-        assert_eq!(beyond(5_000, now_us), 5_000 + POSITIONS_BEYOND);
+        assert_eq!(first_recovered_position(5_000, now_us), 5_000 + POSITIONS_BEYOND);
         let founded_us = now_us - 60_000_000;
-        assert_eq!(beyond(founded_us + 700, now_us), now_us);
-        assert_eq!(beyond(now_us, now_us), now_us + POSITIONS_BEYOND, "the clock was set back");
+        assert_eq!(first_recovered_position(founded_us + 700, now_us), now_us);
+        assert_eq!(
+            first_recovered_position(now_us, now_us),
+            now_us + POSITIONS_BEYOND,
+            "the clock was set back"
+        );
     }
 }

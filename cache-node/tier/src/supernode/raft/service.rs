@@ -1,5 +1,5 @@
-//! The called side between super-nodes. The caller's certificate must belong to the member for
-//! which it speaks, according to the membership or the address book.
+//! The server side of calls between super-nodes. The caller's certificate must belong to the member
+//! that it claims to be, according to the membership or the address book.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use shoal_proto::wire::v1::raft_server::RaftServer;
 use shoal_proto::{NodeId, RpcError};
 use tonic::{Request, Response, Status};
 
-use super::plan::Refusal;
-use super::receive::Incoming;
+use super::plan::RefusalReason;
+use super::receive::IncomingSnapshot;
 use super::snapshot::{self, SnapshotDir, check_manifest};
-use super::wire::{self, log_id_from, some_vote, vote_to};
+use super::wire::{self, log_id_from_wire, required_vote, vote_to_wire};
 use super::{Raft, closed};
 use crate::rpc::{self, MESSAGE_BYTES_MAX};
 use crate::{ms, tasks};
@@ -28,7 +28,7 @@ pub(in crate::supernode) const NOT_RUNNING: &str = "this node is no super-node n
 /// Answers other super-nodes, while one runs here.
 pub struct RaftService(Box<dyn Fn() -> Option<Arc<Raft>> + Send + Sync>);
 
-type Answer<T> = Result<Response<T>, Status>;
+type RaftRpcResult<T> = Result<Response<T>, Status>;
 
 impl RaftService {
     /// Creates the service of the consensus that `running` returns; to be added to the cluster
@@ -42,26 +42,27 @@ impl RaftService {
     }
 
     /// Returns the consensus, if the caller is the super-node `id`.
-    fn called_by<T>(&self, request: &Request<T>, id: u64) -> Result<Arc<Raft>, RpcError> {
+    fn authenticate<T>(&self, request: &Request<T>, id: u64) -> Result<Arc<Raft>, RpcError> {
         let raft = (self.0)().ok_or_else(|| RpcError::retry(NOT_RUNNING))?;
         let id = NodeId(id);
         if raft.state.index.is_retired(id) {
-            return Err(RpcError::denied(Refusal::Retired(id)));
+            return Err(RpcError::denied(RefusalReason::Retired(id)));
         }
         let unknown = || RpcError::denied(format!("super-node {id} is not known here"));
         let node = raft.member(id).or_else(|| raft.network.find(id)).ok_or_else(unknown)?;
         rpc::check_caller(raft.network.channels.security(), request, &node.name)?;
-        raft.check_stamp(request)?;
+        raft.check_identity_headers(request)?;
         Ok(raft)
     }
 
-    /// The same for a caller that sends its own vote. This super-node must still take part.
-    fn called_with<T>(
+    /// Authenticates a caller by the vote that it sends, and checks that this super-node still
+    /// takes part.
+    fn authenticate_by_vote<T>(
         &self,
         request: &Request<T>,
         vote: Option<v1::Vote>,
     ) -> Result<Arc<Raft>, RpcError> {
-        let raft = self.called_by(request, vote.map_or(0, |vote| vote.node_id))?;
+        let raft = self.authenticate(request, vote.map_or(0, |vote| vote.node_id))?;
         raft.expect_running()?;
         Ok(raft)
     }
@@ -69,75 +70,78 @@ impl RaftService {
 
 #[tonic::async_trait]
 impl v1::raft_server::Raft for RaftService {
-    async fn append(&self, request: Request<v1::AppendRequest>) -> Answer<v1::AppendReply> {
-        let raft = self.called_with(&request, request.get_ref().vote)?;
-        let request = wire::append_from(request.into_inner())?;
+    async fn append(&self, request: Request<v1::AppendRequest>) -> RaftRpcResult<v1::AppendReply> {
+        let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
+        let request = wire::append_from_wire(request.into_inner())?;
         let reply = raft.core.append_entries(request).await.map_err(closed)?;
         if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-            raft.heard.now();
+            raft.heard.record();
         }
-        Ok(Response::new(wire::appended_to(reply)))
+        Ok(Response::new(wire::append_reply_to_wire(reply)))
     }
 
-    async fn vote(&self, request: Request<v1::VoteRequest>) -> Answer<v1::VoteReply> {
-        let raft = self.called_with(&request, request.get_ref().vote)?;
-        let request = wire::vote_request_from(request.into_inner())?;
+    async fn vote(&self, request: Request<v1::VoteRequest>) -> RaftRpcResult<v1::VoteReply> {
+        let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
+        let request = wire::vote_request_from_wire(request.into_inner())?;
         let reply = raft.core.vote(request).await.map_err(closed)?;
-        Ok(Response::new(wire::vote_reply_to(&reply)))
+        Ok(Response::new(wire::vote_reply_to_wire(&reply)))
     }
 
-    async fn pre_vote(&self, request: Request<v1::VoteRequest>) -> Answer<v1::VoteReply> {
-        let raft = self.called_with(&request, request.get_ref().vote)?;
-        let request = wire::vote_request_from(request.into_inner())?;
+    async fn pre_vote(&self, request: Request<v1::VoteRequest>) -> RaftRpcResult<v1::VoteReply> {
+        let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
+        let request = wire::vote_request_from_wire(request.into_inner())?;
         let reply = raft.core.pre_vote(request).await.map_err(closed)?;
-        Ok(Response::new(wire::vote_reply_to(&reply)))
+        Ok(Response::new(wire::vote_reply_to_wire(&reply)))
     }
 
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
-    ) -> Answer<v1::TransferLeaderReply> {
-        let raft = self.called_with(&request, request.get_ref().from_leader)?;
+    ) -> RaftRpcResult<v1::TransferLeaderReply> {
+        let raft = self.authenticate_by_vote(&request, request.get_ref().from_leader)?;
         let v1::TransferLeaderRequest { from_leader, to_node_id, last_log_id } =
             request.into_inner();
-        let last = last_log_id.map(log_id_from);
-        let request = TransferLeaderRequest::new(some_vote(from_leader)?, to_node_id, last);
-        let done = raft.core.handle_transfer_leader(request).await.map_err(closed)?;
-        Ok(Response::new(v1::TransferLeaderReply { accepted: done.is_ok() }))
+        let last = last_log_id.map(log_id_from_wire);
+        let request = TransferLeaderRequest::new(required_vote(from_leader)?, to_node_id, last);
+        let result = raft.core.handle_transfer_leader(request).await.map_err(closed)?;
+        Ok(Response::new(v1::TransferLeaderReply { accepted: result.is_ok() }))
     }
 
     async fn install_snapshot(
         &self,
         request: Request<v1::SnapshotOffer>,
-    ) -> Answer<v1::SnapshotReply> {
-        let raft = self.called_with(&request, request.get_ref().vote)?;
+    ) -> RaftRpcResult<v1::SnapshotReply> {
+        let raft = self.authenticate_by_vote(&request, request.get_ref().vote)?;
         let offer = request.into_inner();
-        let vote = some_vote(offer.vote)?;
-        let mine = raft.core.metrics().borrow_watched().vote;
-        if mine > vote {
-            return Ok(Response::new(v1::SnapshotReply { vote: Some(vote_to(&mine)) }));
+        let vote = required_vote(offer.vote)?;
+        let local_vote = raft.core.metrics().borrow_watched().vote;
+        if local_vote > vote {
+            return Ok(Response::new(v1::SnapshotReply { vote: Some(vote_to_wire(&local_vote)) }));
         }
         let manifest = offer.manifest.unwrap_or_default();
         check_manifest(&manifest)?;
         let Ok(_turn) = raft.receiving.try_lock() else {
             return Err(RpcError::retry("another snapshot is being received").into());
         };
-        let incoming = Incoming::new(raft.state.incoming());
+        let incoming = IncomingSnapshot::new(raft.state.incoming());
         let leader = NodeId(vote.leader_id.voted_for);
         let received = raft.receive(&incoming, leader, manifest).await.inspect_err(|error| {
-            tracing::warn!(%error, "a snapshot was not received whole; what has arrived stays");
+            tracing::warn!(%error, "a snapshot transfer was interrupted; keeping the received files");
         })?;
-        let snapshot = received.described().map_err(closed)?;
+        let snapshot = received.into_raft_snapshot().map_err(closed)?;
         let vote = raft.core.install_full_snapshot(vote, snapshot).await.map_err(closed)?.vote;
         let cleared = tasks::blocking("raft snapshot clear", move || incoming.clear()).await;
         if let Ok(Err(error)) = cleared {
             tracing::warn!(%error, "cannot remove what is left of an installed snapshot");
         }
-        Ok(Response::new(v1::SnapshotReply { vote: Some(vote_to(&vote)) }))
+        Ok(Response::new(v1::SnapshotReply { vote: Some(vote_to_wire(&vote)) }))
     }
 
-    async fn read_snapshot(&self, request: Request<v1::SnapshotRead>) -> Answer<v1::SnapshotPiece> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
+    async fn read_snapshot(
+        &self,
+        request: Request<v1::SnapshotRead>,
+    ) -> RaftRpcResult<v1::SnapshotPiece> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
         let v1::SnapshotRead { hash, offset, .. } = request.into_inner();
         let state = Arc::clone(&raft.state);
         let read = move || {
@@ -151,39 +155,51 @@ impl v1::raft_server::Raft for RaftService {
         Ok(Response::new(v1::SnapshotPiece { data }))
     }
 
-    async fn propose(&self, request: Request<v1::ProposeRequest>) -> Answer<v1::ProposeReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
-        within_write(raft.write(request.into_inner())).await
+    async fn propose(
+        &self,
+        request: Request<v1::ProposeRequest>,
+    ) -> RaftRpcResult<v1::ProposeReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
+        with_write_deadline(raft.write(request.into_inner())).await
     }
 
     async fn read_position(
         &self,
         request: Request<v1::ReadPositionRequest>,
-    ) -> Answer<v1::ReadPositionReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
-        within_write(raft.read_position(request.into_inner())).await
+    ) -> RaftRpcResult<v1::ReadPositionReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
+        with_write_deadline(raft.read_position(request.into_inner())).await
     }
 
-    async fn members(&self, request: Request<v1::MembersRequest>) -> Answer<v1::MembersReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
-        within_write(raft.members_here(request.into_inner())).await
+    async fn members(
+        &self,
+        request: Request<v1::MembersRequest>,
+    ) -> RaftRpcResult<v1::MembersReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
+        with_write_deadline(raft.handle_members(request.into_inner())).await
     }
 
     async fn change_membership(
         &self,
         request: Request<v1::ChangeMembershipRequest>,
-    ) -> Answer<v1::ChangeMembershipReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
-        within_write(raft.change_asked(request.into_inner())).await
+    ) -> RaftRpcResult<v1::ChangeMembershipReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
+        with_write_deadline(raft.handle_change(request.into_inner())).await
     }
 
-    async fn digests(&self, request: Request<v1::DigestsRequest>) -> Answer<v1::DigestsReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
-        Ok(Response::new(raft.digests_here()))
+    async fn digests(
+        &self,
+        request: Request<v1::DigestsRequest>,
+    ) -> RaftRpcResult<v1::DigestsReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
+        Ok(Response::new(raft.local_digests()))
     }
 
-    async fn audited(&self, request: Request<v1::AuditedRequest>) -> Answer<v1::AuditedReply> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
+    async fn audited(
+        &self,
+        request: Request<v1::AuditedRequest>,
+    ) -> RaftRpcResult<v1::AuditedReply> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
         let result = raft.state.index.audit(request.get_ref().audit_id);
         Ok(Response::new(v1::AuditedReply { result }))
     }
@@ -191,8 +207,8 @@ impl v1::raft_server::Raft for RaftService {
     async fn describe_snapshot(
         &self,
         request: Request<v1::DescribeSnapshotRequest>,
-    ) -> Answer<v1::SnapshotManifest> {
-        let raft = self.called_by(&request, request.get_ref().node_id)?;
+    ) -> RaftRpcResult<v1::SnapshotManifest> {
+        let raft = self.authenticate(&request, request.get_ref().node_id)?;
         Ok(Response::new(raft.snapshot_after(request.get_ref().after).await?))
     }
 }
@@ -201,7 +217,7 @@ impl Raft {
     /// Receives a snapshot that super-node `from` offers.
     pub(super) async fn receive(
         &self,
-        incoming: &Incoming,
+        incoming: &IncomingSnapshot,
         from: NodeId,
         manifest: v1::SnapshotManifest,
     ) -> Result<SnapshotDir, RpcError> {
@@ -219,8 +235,10 @@ impl Raft {
     }
 }
 
-async fn within_write<T>(work: impl Future<Output = Result<T, RpcError>>) -> Answer<T> {
-    let late = |_| RpcError::retry("not committed in time; the outcome is unknown");
-    let done = tokio::time::timeout(ms(WRITE_DEADLINE_MS), work).await.map_err(late)??;
-    Ok(Response::new(done))
+async fn with_write_deadline<T>(
+    work: impl Future<Output = Result<T, RpcError>>,
+) -> RaftRpcResult<T> {
+    let timed_out = |_| RpcError::retry("not committed in time; the outcome is unknown");
+    let reply = tokio::time::timeout(ms(WRITE_DEADLINE_MS), work).await.map_err(timed_out)??;
+    Ok(Response::new(reply))
 }

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 const SPAN_BYTES: u64 = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug)]
-struct Span {
+struct EntrySpan {
     first: u64,
     last: u64,
     bytes: u64,
@@ -17,10 +17,10 @@ struct Span {
 
 /// The sizes of the log's entries. The log and the compaction share them.
 #[derive(Debug, Default)]
-pub(super) struct Sizes(Mutex<VecDeque<Span>>);
+pub(super) struct LogSizes(Mutex<VecDeque<EntrySpan>>);
 
-impl Sizes {
-    /// An entry was written.
+impl LogSizes {
+    /// Records the size of a written entry.
     pub(super) fn add(&self, index: u64, bytes: u64) {
         let mut spans = self.0.lock();
         match spans.back_mut() {
@@ -28,12 +28,12 @@ impl Sizes {
                 span.last = index;
                 span.bytes += bytes;
             }
-            _ => spans.push_back(Span { first: index, last: index, bytes }),
+            _ => spans.push_back(EntrySpan { first: index, last: index, bytes }),
         }
     }
 
-    /// Entries from `end` on are gone.
-    pub(super) fn cut(&self, end: u64) {
+    /// Forgets the entries from `end` on.
+    pub(super) fn truncate(&self, end: u64) {
         let mut spans = self.0.lock();
         while spans.back().is_some_and(|span| span.first >= end) {
             spans.pop_back();
@@ -43,7 +43,7 @@ impl Sizes {
         }
     }
 
-    /// Entries up to `upto` are gone.
+    /// Forgets the entries up to `upto`.
     pub(super) fn purge(&self, upto: u64) {
         let mut spans = self.0.lock();
         while spans.front().is_some_and(|span| span.last <= upto) {
@@ -52,22 +52,22 @@ impl Sizes {
     }
 
     /// The approximate size of the entries after `position`, or of all for `None`.
-    pub(super) fn after(&self, position: Option<u64>) -> u64 {
+    pub(super) fn bytes_after(&self, position: Option<u64>) -> u64 {
         let spans = self.0.lock();
         let newer = spans.iter().rev().take_while(|span| Some(span.last) > position);
         newer.map(|span| span.bytes).sum()
     }
 
     /// The position up to which entries can be purged so that about `bytes` remain.
-    pub(super) fn to_keep(&self, bytes: u64) -> Option<u64> {
+    pub(super) fn purge_position(&self, bytes: u64) -> Option<u64> {
         let spans = self.0.lock();
         let mut kept = 0;
         let mut newest = spans.iter().rev();
-        let gone = newest.find(|span| {
+        let newest_purged = newest.find(|span| {
             kept += span.bytes;
             kept > bytes
         });
-        gone.map(|span| span.last)
+        newest_purged.map(|span| span.last)
     }
 }
 
@@ -76,22 +76,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_bounded_in_bytes() {
-        let sizes = Sizes::default();
+    fn purge_position_bounds_the_log_in_bytes() {
+        let sizes = LogSizes::default();
         for index in 0..100 {
             sizes.add(index, SPAN_BYTES / 2);
         }
-        assert_eq!(sizes.after(None), 50 * SPAN_BYTES);
-        assert_eq!(sizes.after(Some(89)), 5 * SPAN_BYTES);
-        assert_eq!(sizes.to_keep(100 * SPAN_BYTES), None);
-        assert_eq!(sizes.to_keep(5 * SPAN_BYTES), Some(89));
+        assert_eq!(sizes.bytes_after(None), 50 * SPAN_BYTES);
+        assert_eq!(sizes.bytes_after(Some(89)), 5 * SPAN_BYTES);
+        assert_eq!(sizes.purge_position(100 * SPAN_BYTES), None);
+        assert_eq!(sizes.purge_position(5 * SPAN_BYTES), Some(89));
         sizes.purge(89);
-        assert_eq!(sizes.after(None), 5 * SPAN_BYTES);
-        sizes.cut(95);
-        assert_eq!(sizes.after(None), 3 * SPAN_BYTES);
+        assert_eq!(sizes.bytes_after(None), 5 * SPAN_BYTES);
+        sizes.truncate(95);
+        assert_eq!(sizes.bytes_after(None), 3 * SPAN_BYTES);
         sizes.add(95, 2 * SPAN_BYTES);
-        assert_eq!(sizes.to_keep(SPAN_BYTES), Some(95));
-        sizes.cut(0);
-        assert_eq!(sizes.after(None), 0);
+        assert_eq!(sizes.purge_position(SPAN_BYTES), Some(95));
+        sizes.truncate(0);
+        assert_eq!(sizes.bytes_after(None), 0);
     }
 }

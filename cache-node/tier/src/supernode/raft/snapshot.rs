@@ -20,8 +20,8 @@ use prost::Message;
 use shoal_proto::id::HASH_BYTES;
 use shoal_proto::wire::{WireError, v1};
 
-use super::disk::{self, corrupt, other};
-use super::wire::{LogId, Types, log_id_from, meta_from};
+use super::disk::{self, corrupt, to_io_error};
+use super::wire::{LogId, Types, log_id_from_wire, meta_from_wire};
 
 /// Most bytes of a file in one message.
 pub(super) const PIECE_BYTES: usize = 1024 * 1024;
@@ -67,13 +67,12 @@ impl Drop for Dir {
 impl SnapshotDir {
     /// Opens the snapshot in `path`. Its files must exist; their content is not read.
     ///
-    /// # Errors
-    /// When it is not whole.
+    /// # Errors When it is incomplete.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = path.join(MANIFEST);
         let bytes = disk::read_checked(&file)?.ok_or_else(|| corrupt(&file, "missing"))?;
-        let manifest = v1::SnapshotManifest::decode(&bytes[..]).map_err(other)?;
-        check_manifest(&manifest).map_err(other)?;
+        let manifest = v1::SnapshotManifest::decode(&bytes[..]).map_err(to_io_error)?;
+        check_manifest(&manifest).map_err(to_io_error)?;
         for file in &manifest.files {
             let path = path.join(&file.name);
             let length = std::fs::metadata(&path).map_err(|error| corrupt(&path, error))?.len();
@@ -88,24 +87,25 @@ impl SnapshotDir {
         Self(Arc::new(Dir { path, manifest, retired: AtomicBool::new(false) }))
     }
 
-    /// Where it is.
+    /// The snapshot's directory.
     pub(super) fn path(&self) -> &Path {
         &self.0.path
     }
 
-    /// What is in it.
+    /// The list of the snapshot's files.
     pub(super) fn manifest(&self) -> &v1::SnapshotManifest {
         &self.0.manifest
     }
 
     /// The position of the state.
     pub(super) fn position(&self) -> Option<LogId> {
-        self.0.manifest.applied.as_ref()?.last_log_id.map(log_id_from)
+        self.0.manifest.applied.as_ref()?.last_log_id.map(log_id_from_wire)
     }
 
     /// Describes the snapshot for the consensus library.
-    pub(super) fn described(self) -> io::Result<SnapshotOf> {
-        let meta = meta_from(self.0.manifest.applied.clone().unwrap_or_default()).map_err(other)?;
+    pub(super) fn into_raft_snapshot(self) -> io::Result<SnapshotOf> {
+        let meta = meta_from_wire(self.0.manifest.applied.clone().unwrap_or_default())
+            .map_err(to_io_error)?;
         Ok(Snapshot { meta, snapshot: self })
     }
 
@@ -115,8 +115,7 @@ impl SnapshotDir {
 
     /// Reads every file and checks its hash.
     ///
-    /// # Errors
-    /// `InvalidData` naming the file that is not what it was.
+    /// # Errors `InvalidData` naming the file whose hash does not match.
     pub(super) fn verify(&self) -> io::Result<()> {
         self.files().try_for_each(|(path, file)| verify(&path, file))
     }
@@ -131,7 +130,7 @@ impl SnapshotDir {
 
     /// Creates a database in `directory` from the snapshot's files; durable once the parent
     /// directory is.
-    pub(super) fn lay_out(&self, directory: &Path) -> io::Result<()> {
+    pub(super) fn restore_to(&self, directory: &Path) -> io::Result<()> {
         std::fs::create_dir(directory)?;
         for (from, file) in self.files() {
             let to = directory.join(&file.name);
@@ -143,11 +142,12 @@ impl SnapshotDir {
         disk::sync_directory(directory)
     }
 
-    /// Returns the hash of a table that is the same file here.
+    /// Returns the hash of the table `name` if `found` is a hard link to this snapshot's copy.
     fn same_file(&self, name: &str, found: &std::fs::Metadata) -> Option<Bytes> {
         let (path, file) = self.files().find(|(_, file)| file.name == name)?;
-        let mine = std::fs::metadata(path).ok()?;
-        let same = is_table(name) && (mine.dev(), mine.ino()) == (found.dev(), found.ino());
+        let own_metadata = std::fs::metadata(path).ok()?;
+        let same = is_table(name)
+            && (own_metadata.dev(), own_metadata.ino()) == (found.dev(), found.ino());
         (same && file.length == found.len()).then(|| file.hash.clone())
     }
 }
@@ -158,7 +158,7 @@ fn is_table(name: &str) -> bool {
 
 /// Checks that a manifest is within the limits and names no file outside its directory.
 pub(super) fn check_manifest(manifest: &v1::SnapshotManifest) -> Result<u64, WireError> {
-    meta_from(manifest.applied.clone().unwrap_or_default())?;
+    meta_from_wire(manifest.applied.clone().unwrap_or_default())?;
     if manifest.files.len() > FILES_MAX {
         return Err(WireError::field("files", manifest.files.len(), "at most 16384"));
     }
@@ -231,7 +231,7 @@ pub(super) fn describe(
     }
     files.sort_by(|one, other| one.name.cmp(&other.name));
     let manifest = v1::SnapshotManifest { applied: Some(applied), files };
-    check_manifest(&manifest).map_err(other)?;
+    check_manifest(&manifest).map_err(to_io_error)?;
     Ok(manifest)
 }
 
@@ -285,7 +285,7 @@ impl Snapshots {
         self.directory.join("building").with_extension(UNFINISHED)
     }
 
-    /// The current one.
+    /// The current snapshot.
     pub(super) fn current(&self) -> Option<SnapshotDir> {
         self.current.lock().clone()
     }

@@ -25,9 +25,9 @@ use rocksdb::{ColumnFamily, ColumnFamilyDescriptor, DB, Options, WriteBatch};
 use shoal_proto::wire::v1;
 
 use super::RaftError;
-use super::disk::{self, corrupt, other};
+use super::disk::{self, corrupt, to_io_error};
 use super::snapshot::{self, SnapshotDir, SnapshotOf, Snapshots, UNFINISHED};
-use super::wire::{LogId, Meta, log_id_from, log_id_to, meta_from, meta_to};
+use super::wire::{LogId, Meta, log_id_from_wire, log_id_to_wire, meta_from_wire, meta_to_wire};
 use crate::supernode::index::{self, Index, IndexError};
 
 /// A column family's memtable, in bytes.
@@ -45,28 +45,28 @@ const PREFIX: &str = "state-";
 const DAMAGED: &str = "state.damaged";
 
 /// The state and its snapshots. Applying, building and receiving share it.
-pub(super) struct State {
+pub(super) struct StateStore {
     pub(super) index: Arc<Index>,
     pub(super) snapshots: Snapshots,
     directory: PathBuf,
     identity: v1::RaftIdentity,
     /// The directory of the state; locked while it is replaced.
-    holder: Mutex<Holder>,
+    dirs: Mutex<StateDirs>,
     /// Locked while a snapshot is created. True if the state will be discarded: then no more
     /// snapshots are created.
     abandoned: Mutex<bool>,
     #[cfg(test)]
-    pub(super) crash: disk::Crash,
+    pub(super) crash: disk::CrashPoint,
 }
 
-struct Holder {
+struct StateDirs {
     number: u64,
     installed: Option<LogId>,
     /// The directories of old states, with the databases that may still be read.
     old: Vec<(Weak<DB>, PathBuf)>,
 }
 
-impl State {
+impl StateStore {
     /// Opens the state under `directory`, or creates it. A damaged one is replaced by an empty
     /// state, which the snapshot and the log must fill.
     ///
@@ -92,10 +92,10 @@ impl State {
             snapshots,
             directory: directory.to_owned(),
             identity: identity.clone(),
-            holder: Mutex::new(holder),
+            dirs: Mutex::new(holder),
             abandoned: Mutex::default(),
             #[cfg(test)]
-            crash: disk::Crash::default(),
+            crash: disk::CrashPoint::default(),
         })
     }
 
@@ -106,13 +106,14 @@ impl State {
 
     /// The applied position and membership.
     pub(super) fn applied(&self) -> io::Result<Meta> {
-        read_applied(&self.index.db()).and_then(|applied| meta_from(applied).map_err(other))
+        read_applied(&self.index.db())
+            .and_then(|applied| meta_from_wire(applied).map_err(to_io_error))
     }
 
     /// The position of the snapshot with which the state began. Entries up to it need not be in the
     /// log.
     pub(super) fn installed(&self) -> Option<LogId> {
-        self.holder.lock().installed
+        self.dirs.lock().installed
     }
 
     /// Whether a value in the index contains `text`.
@@ -143,7 +144,7 @@ impl State {
         if replies.len() != group.len() {
             return Err(io::Error::other("the index did not answer every batch"));
         }
-        batch.put_cf(family(&db, FAMILY)?, APPLIED, meta_to(meta).encode_to_vec());
+        batch.put_cf(family(&db, FAMILY)?, APPLIED, meta_to_wire(meta).encode_to_vec());
         #[cfg(test)]
         self.crash.after("prepare")?;
         db.write_without_wal(batch).map_err(|error| self.index_failed(error.into()))?;
@@ -172,38 +173,38 @@ impl State {
                 tracing::error!(%error, "cannot note that the state is damaged");
             }
         }
-        other(error)
+        to_io_error(error)
     }
 
     /// Creates a snapshot of the current state. Meanwhile, entries are applied: tables are linked
     /// instead of copied, and their hashes are computed in parallel.
-    pub(super) fn build(&self) -> io::Result<SnapshotOf> {
+    pub(super) fn build_snapshot(&self) -> io::Result<SnapshotOf> {
         let abandoned = self.abandoned.lock();
         if *abandoned {
-            return Err(io::Error::other("this state is to be thrown away"));
+            return Err(io::Error::other("this state will be discarded"));
         }
         let path = self.snapshots.building();
         disk::remove(&path)?;
         let checkpoint = |db: &DB| Checkpoint::new(db)?.create_checkpoint(&path);
-        checkpoint(&self.index.db()).map_err(other)?;
+        checkpoint(&self.index.db()).map_err(to_io_error)?;
         #[cfg(test)]
         self.crash.after("checkpoint")?;
         let options = options();
         let copy = DB::open_cf_descriptors_read_only(&options, &path, families(&options), false);
-        let applied = read_applied(&copy.map_err(other)?)?;
+        let applied = read_applied(&copy.map_err(to_io_error)?)?;
         let known = self.snapshots.current();
         let manifest = snapshot::describe(&path, applied, known.as_ref())?;
         snapshot::seal(&path, &manifest)?;
         #[cfg(test)]
         self.crash.after("seal")?;
         let published = self.snapshots.publish(&SnapshotDir::open(&path)?)?;
-        remove_old(&mut self.holder.lock());
-        published.described()
+        remove_old(&mut self.dirs.lock());
+        published.into_raft_snapshot()
     }
 
     /// Installs `snapshot` as the state and the current snapshot.
     pub(super) fn install(&self, snapshot: &SnapshotDir) -> io::Result<()> {
-        let mut holder = self.holder.lock();
+        let mut holder = self.dirs.lock();
         let position = snapshot.position();
         let snapshot = self.snapshots.publish(snapshot)?;
         if snapshot.position() != position {
@@ -216,12 +217,12 @@ impl State {
         let unfinished = path.with_extension(UNFINISHED);
         disk::remove(&unfinished)?;
         disk::remove(&path)?;
-        snapshot.lay_out(&unfinished)?;
+        snapshot.restore_to(&unfinished)?;
         std::fs::rename(&unfinished, &path)?;
         disk::sync_directory(&self.directory)?;
         #[cfg(test)]
         self.crash.after("lay out")?;
-        let db = Arc::new(open_db(&path, false).map_err(other)?);
+        let db = Arc::new(open_db(&path, false).map_err(to_io_error)?);
         if Some(read_applied(&db)?) != snapshot.manifest().applied {
             return Err(corrupt(&path, "holds another position than its snapshot says"));
         }
@@ -229,7 +230,7 @@ impl State {
         #[cfg(test)]
         self.crash.after("point")?;
         let old = Arc::downgrade(&self.index.db());
-        self.index.replace(db).map_err(other)?;
+        self.index.replace(db).map_err(to_io_error)?;
         let old_path = state_path(&self.directory, holder.number);
         holder.old.push((old, old_path));
         (holder.number, holder.installed) = (number, position);
@@ -239,7 +240,7 @@ impl State {
 }
 
 /// Removes the directories of old states without readers.
-fn remove_old(holder: &mut Holder) {
+fn remove_old(holder: &mut StateDirs) {
     holder.old.retain(|(readers, path)| {
         let is_read = readers.strong_count() > 0;
         if !is_read && let Err(error) = disk::remove(path) {
@@ -273,8 +274,11 @@ fn family<'a>(db: &'a DB, name: &str) -> io::Result<&'a ColumnFamily> {
 fn read_applied(db: &DB) -> io::Result<v1::AppliedState> {
     let none =
         || v1::AppliedState { membership: Some(v1::Membership::default()), ..Default::default() };
-    let bytes = db.get_cf(family(db, FAMILY)?, APPLIED).map_err(other)?;
-    bytes.map_or_else(|| Ok(none()), |bytes| v1::AppliedState::decode(&bytes[..]).map_err(other))
+    let bytes = db.get_cf(family(db, FAMILY)?, APPLIED).map_err(to_io_error)?;
+    bytes.map_or_else(
+        || Ok(none()),
+        |bytes| v1::AppliedState::decode(&bytes[..]).map_err(to_io_error),
+    )
 }
 
 fn options() -> Options {
@@ -315,7 +319,7 @@ fn write_pointer(
     let pointer = v1::StatePointer {
         directory: format!("{PREFIX}{number}"),
         identity: Some(identity.clone()),
-        installed: installed.map(log_id_to),
+        installed: installed.map(log_id_to_wire),
     };
     disk::write_checked(&directory.join(POINTER), &pointer.encode_to_vec())
 }
@@ -324,7 +328,7 @@ fn write_pointer(
 fn open_current(
     directory: &Path,
     identity: &v1::RaftIdentity,
-) -> Result<Option<(Index, Holder)>, RaftError> {
+) -> Result<Option<(Index, StateDirs)>, RaftError> {
     let open = || {
         let Some((number, installed)) = read_pointer(directory, identity)? else { return Ok(None) };
         let path = state_path(directory, number);
@@ -333,8 +337,8 @@ fn open_current(
         }
         let db = Arc::new(open_db(&path, false)?);
         let index = Index::open(Arc::clone(&db))?;
-        meta_from(read_applied(&db)?).map_err(|error| corrupt(&path, error))?;
-        Ok(Some((index, Holder { number, installed, old: Vec::new() })))
+        meta_from_wire(read_applied(&db)?).map_err(|error| corrupt(&path, error))?;
+        Ok(Some((index, StateDirs { number, installed, old: Vec::new() })))
     };
     open().or_else(|error| {
         let is_damaged = match &error {
@@ -371,14 +375,14 @@ fn read_pointer(
     }
     let number = pointer.directory.strip_prefix(PREFIX).and_then(|number| number.parse().ok());
     let number = number.ok_or_else(|| corrupt(&path, "names no state"))?;
-    Ok(Some((number, pointer.installed.map(log_id_from))))
+    Ok(Some((number, pointer.installed.map(log_id_from_wire))))
 }
 
 /// Creates an empty state with a new number.
 fn start_empty(
     directory: &Path,
     identity: &v1::RaftIdentity,
-) -> Result<(Index, Holder), RaftError> {
+) -> Result<(Index, StateDirs), RaftError> {
     let last = list_states(directory)?.into_iter().filter_map(|(_, number)| number).max();
     let number = last.unwrap_or_default() + 1;
     let db = open_db(&state_path(directory, number), true)?;
@@ -386,5 +390,5 @@ fn start_empty(
     let index = Index::open(Arc::new(db))?;
     write_pointer(directory, identity, number, None)?;
     disk::remove(&directory.join(DAMAGED))?;
-    Ok((index, Holder { number, installed: None, old: Vec::new() }))
+    Ok((index, StateDirs { number, installed: None, old: Vec::new() }))
 }

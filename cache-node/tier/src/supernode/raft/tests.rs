@@ -14,23 +14,23 @@ use std::time::Duration;
 use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, NodeId};
 
-use self::cluster::{Cluster, SuperNode};
+use self::cluster::{RaftTestCluster, RaftTestNode};
 use super::Compaction;
 
-const PATIENCE: Duration = Duration::from_secs(30);
-/// A super-node that was silent for so long may be replaced by its namesake.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// A super-node that was silent for this long may be replaced by a new one with the same name.
 const ABSENCE: Duration = Duration::from_secs(2);
 
-/// The name by which the effect of [`commands`] is found in the state, whatever the index makes of
-/// it.
-fn mark(tag: u64) -> String {
+/// The member name that [`commands`] writes. Tests search the state for it, whatever the index's
+/// encoding.
+fn member_name(tag: u64) -> String {
     format!("member-{tag:04}")
 }
 
 fn commands(tag: u64) -> v1::CommandBatch {
     let node = v1::NodeInfo {
         node_id: 1_000 + tag,
-        name: mark(tag),
+        name: member_name(tag),
         role: v1::Role::Node.into(),
         ..Default::default()
     };
@@ -40,34 +40,35 @@ fn commands(tag: u64) -> v1::CommandBatch {
 }
 
 /// Proposes at `at` and returns the position.
-async fn propose(at: &SuperNode, tag: u64) -> u64 {
-    let proposed = at.raft.propose(commands(tag), PATIENCE).await.unwrap();
+async fn propose(at: &RaftTestNode, tag: u64) -> u64 {
+    let proposed = at.raft.propose(commands(tag), TEST_TIMEOUT).await.unwrap();
     assert_eq!(proposed.replies.len(), 1);
     proposed.position
 }
 
-/// Waits until `at` has applied `position`, and checks what stands there.
-async fn holds(at: &SuperNode, position: u64, tag: u64) {
-    at.raft.wait_applied(position, PATIENCE).await.unwrap();
-    assert!(at.raft.state.contains(&mark(tag)), "{} at {position}", at.info.name);
+/// Waits until `at` has applied `position`, and asserts that its state contains the effect of
+/// `tag`.
+async fn assert_applied(at: &RaftTestNode, position: u64, tag: u64) {
+    at.raft.wait_applied(position, TEST_TIMEOUT).await.unwrap();
+    assert!(at.raft.state.contains(&member_name(tag)), "{} at {position}", at.info.name);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tier_outlives_its_leader() {
-    let cluster = Cluster::new(Compaction::default());
-    let [one, mut two, mut three] = cluster.three().await;
+    let cluster = RaftTestCluster::new(Compaction::default());
+    let [one, mut two, mut three] = cluster.start_three().await;
     assert!(one.raft.is_leader());
 
     // Any super-node takes proposals; all apply them.
     for (tag, at) in [&one, &two, &three].into_iter().enumerate() {
         let position = propose(at, tag as u64).await;
         for each in [&one, &two, &three] {
-            holds(each, position, tag as u64).await;
+            assert_applied(each, position, tag as u64).await;
         }
     }
-    // Joining again changes nothing; joining elsewhere names the leader.
-    one.raft.join(two.info.clone(), ABSENCE, PATIENCE).await.unwrap();
-    let redirect = two.raft.join(three.info.clone(), ABSENCE, PATIENCE).await.unwrap_err();
+    // Joining again changes nothing; joining at a follower redirects to the leader.
+    one.raft.join(two.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap();
+    let redirect = two.raft.join(three.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap_err();
     assert_eq!(redirect.kind, ErrorKind::Redirect);
     assert_eq!(redirect.address, one.info.cluster_address);
 
@@ -82,26 +83,26 @@ async fn a_tier_outlives_its_leader() {
     };
     let (data, position) = tokio::join!(one.kill(), proposals);
     for tag in 10..40 {
-        holds(&two, position, tag).await;
-        holds(&three, position, tag).await;
+        assert_applied(&two, position, tag).await;
+        assert_applied(&three, position, tag).await;
     }
     assert_ne!(two.raft.state().leader, Some(NodeId(id)));
-    // They found its door closed, and did not wait for its lease to run out.
-    let found = |at: &SuperNode| at.raft.metrics.lost_leaders.get();
-    assert!(found(&two) + found(&three) > 0);
+    // They detected its closed port, and did not wait for its lease to expire.
+    let lost_leaders = |at: &RaftTestNode| at.raft.metrics.lost_leaders.get();
+    assert!(lost_leaders(&two) + lost_leaders(&three) > 0);
 
-    // It comes back elsewhere and catches up; what it reads is what the others wrote.
+    // The old leader restarts at another address, catches up, and reads what the others wrote.
     let one = cluster.start(&name, id, data, false).await;
     for other in [&mut two, &mut three] {
         other.raft.learn_address(&one.info);
         one.raft.learn_address(&other.info);
     }
-    holds(&one, position, 39).await;
+    assert_applied(&one, position, 39).await;
     let position = propose(&one, 40).await;
-    assert!(two.raft.read_barrier(PATIENCE).await.unwrap() >= position);
-    holds(&two, position, 40).await;
+    assert!(two.raft.read_barrier(TEST_TIMEOUT).await.unwrap() >= position);
+    assert_applied(&two, position, 40).await;
 
-    // A graceful stop hands the lead over.
+    // A graceful stop transfers leadership.
     let nodes = [one, two, three];
     let leader = nodes.iter().find(|node| node.raft.is_leader()).unwrap();
     leader.raft.transfer_leader_away().await.unwrap();
@@ -113,7 +114,8 @@ async fn a_tier_outlives_its_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_member_starts_from_a_snapshot() {
-    let cluster = Cluster::new(Compaction { every: 20, keep: 0, lag: 40, ..Default::default() });
+    let cluster =
+        RaftTestCluster::new(Compaction { every: 20, keep: 0, lag: 40, ..Default::default() });
     let one = cluster.start("one", 1, cluster.directory(), true).await;
     let mut first = None;
     for tag in 0..64 {
@@ -122,15 +124,15 @@ async fn a_late_member_starts_from_a_snapshot() {
     }
     let first = first.unwrap();
     // Its log no longer reaches back to the first batch.
-    let wait = one.raft.core.wait(Some(PATIENCE));
+    let wait = one.raft.core.wait(Some(TEST_TIMEOUT));
     wait.metrics(|m| m.purged.is_some_and(|id| id.index >= first), "purge").await.unwrap();
 
     let two = cluster.start("two", 2, cluster.directory(), false).await;
     two.raft.learn_address(&one.info);
-    one.raft.join(two.info.clone(), ABSENCE, PATIENCE).await.unwrap();
-    holds(&two, first, 0).await;
+    one.raft.join(two.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap();
+    assert_applied(&two, first, 0).await;
     let position = propose(&two, 100).await;
-    holds(&two, position, 100).await;
+    assert_applied(&two, position, 100).await;
     assert_eq!(two.raft.state().voters.len(), 2);
 
     // The installed state is there after a restart.
@@ -138,26 +140,28 @@ async fn a_late_member_starts_from_a_snapshot() {
     let two = cluster.start("two", 2, data, false).await;
     two.raft.learn_address(&one.info);
     one.raft.learn_address(&two.info);
-    holds(&two, first, 0).await;
-    holds(&two, propose(&two, 101).await, 101).await;
+    assert_applied(&two, first, 0).await;
+    assert_applied(&two, propose(&two, 101).await, 101).await;
     two.kill().await;
     one.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stranger_is_refused() {
-    let cluster = Cluster::new(Compaction::default());
+async fn callers_with_the_wrong_identity_are_refused() {
+    let cluster = RaftTestCluster::new(Compaction::default());
     let one = cluster.start("one", 1, cluster.directory(), true).await;
     let position = propose(&one, 1).await;
-    let ask = v1::ReadPositionRequest { node_id: 1 };
+    let request = v1::ReadPositionRequest { node_id: 1 };
 
-    // The member itself is answered.
-    let mut own = cluster.client(&one, "one");
-    assert_eq!(own.read_position(ask).await.unwrap().into_inner().position, position);
-    // It does not answer for anybody else, not for who was at this address before it either.
-    let meant = cluster.client_of(&one, "one", 7).read_position(ask).await.unwrap_err();
-    assert_eq!(meant.code(), tonic::Code::PermissionDenied, "{meant:?}");
-    // Another member of the same cluster cannot speak for it, nor one that is not in the tier.
+    // A call with the member's own certificate succeeds.
+    let mut member_client = cluster.client(&one, "one");
+    assert_eq!(member_client.read_position(request).await.unwrap().into_inner().position, position);
+    // A call for another super-node is refused, even if that one had this address before.
+    let misdirected =
+        cluster.client_for_target(&one, "one", 7).read_position(request).await.unwrap_err();
+    assert_eq!(misdirected.code(), tonic::Code::PermissionDenied, "{misdirected:?}");
+    // Another certificate of the same cluster cannot act as this member, or as an id outside the
+    // tier.
     let mut other = cluster.client(&one, "other");
     for node_id in [1, 2] {
         let refused = other.read_position(v1::ReadPositionRequest { node_id }).await.unwrap_err();
@@ -168,8 +172,8 @@ async fn a_stranger_is_refused() {
         assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused:?}");
     }
     assert!(one.raft.state().term < 99);
-    // Nobody under another authority gets as far as asking.
-    let foreign = Cluster::new(Compaction::default());
-    assert!(foreign.client(&one, "one").read_position(ask).await.is_err());
+    // A certificate from another CA fails the handshake.
+    let foreign = RaftTestCluster::new(Compaction::default());
+    assert!(foreign.client(&one, "one").read_position(request).await.is_err());
     one.kill().await;
 }

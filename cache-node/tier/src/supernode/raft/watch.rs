@@ -10,7 +10,7 @@ use openraft::metrics::RaftMetrics;
 use shoal_proto::NodeId;
 use tokio::sync::watch;
 
-use super::Core;
+use super::RaftCore;
 use super::wire::Types;
 use crate::metrics::IndexMetrics;
 use crate::tasks::Tasks;
@@ -91,8 +91,8 @@ fn describe(metrics: &RaftMetrics<Types>) -> TierState {
 
 /// Follows the metrics of `core`. If its disk fails, all of `tasks` is stopped: a partly working
 /// super-node is worse than none.
-pub(super) fn follow(
-    core: &Core,
+pub(super) fn spawn_watcher(
+    core: &RaftCore,
     tasks: &Tasks,
     gauges: IndexMetrics,
 ) -> watch::Receiver<TierState> {
@@ -101,7 +101,7 @@ pub(super) fn follow(
     let first = source.borrow_watched().clone();
     let (sender, receiver) = watch::channel(describe(&first));
     let me = NodeId(first.id);
-    let ending = tasks.clone();
+    let tasks_to_stop = tasks.clone();
     tasks.spawn_until_stopped("raft-watch", async move {
         let mut leader = None;
         let mut led_since = None;
@@ -121,14 +121,14 @@ pub(super) fn follow(
             // This is sent before the stop, so that others can find the reason then.
             sender.send_replace(state);
             match failed {
-                Some(why) if stopped => tracing::info!(why, "raft takes part no longer"),
+                Some(why) if stopped => tracing::info!(why, "Raft has stopped"),
                 Some(why) => {
                     tracing::error!(
                         why,
                         "raft failed: this super-node stops, and reports at its next start what can \
                          be done"
                     );
-                    ending.stop();
+                    tasks_to_stop.stop();
                 }
                 None => {}
             }
@@ -145,21 +145,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sole_voter_is_its_own_quorum_for_as_long_as_it_leads() {
+    fn a_sole_voter_has_a_quorum_while_it_is_the_leader() {
         let (me, other) = (NodeId(1), NodeId(2));
         let (then, within) = (clock::monotonic(), Duration::from_secs(2));
-        let late = then + within;
+        let later = then + within;
         let sole = TierState {
             leader: Some(me),
             voters: BTreeSet::from([me]),
             quorum_acked: Some(then),
             ..TierState::default()
         };
-        assert!(sole.has_quorum(me, late, within), "nobody else is to confirm it");
+        assert!(sole.has_quorum(me, later, within), "it needs no confirmation");
         let two = TierState { voters: BTreeSet::from([me, other]), ..sole.clone() };
         assert!(two.has_quorum(me, then, within));
-        assert!(!two.has_quorum(me, late, within), "the other is silent");
-        let led = TierState { leader: Some(other), ..sole };
-        assert!(!led.has_quorum(me, late, within), "another leads");
+        assert!(!two.has_quorum(me, later, within), "the other is silent");
+        let follower = TierState { leader: Some(other), ..sole };
+        assert!(!follower.has_quorum(me, later, within), "another super-node is the leader");
     }
 }

@@ -12,7 +12,7 @@ use shoal_proto::wire::{WireError, v1};
 
 openraft::declare_raft_types!(
     pub(super) Types:
-        D = Batch,
+        D = EntryCommands,
         R = Vec<v1::CommandReply>,
         Node = v1::RaftNode,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
@@ -21,42 +21,42 @@ openraft::declare_raft_types!(
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 
 /// [`Types`], or the simulation's, which only have another runtime.
-pub(super) trait Config:
-    RaftTypeConfig<NodeId = u64, LeaderId = LeaderId, Vote = Vote, Entry = Entry>
+pub(super) trait WireConfig:
+    RaftTypeConfig<NodeId = u64, LeaderId = LeaderId, Vote = Vote, Entry = RaftEntry>
 {
 }
 
-impl<C> Config for C where
-    C: RaftTypeConfig<NodeId = u64, LeaderId = LeaderId, Vote = Vote, Entry = Entry>
+impl<C> WireConfig for C where
+    C: RaftTypeConfig<NodeId = u64, LeaderId = LeaderId, Vote = Vote, Entry = RaftEntry>
 {
 }
 
 pub(super) type LogId = LogIdOf<Types>;
 pub(super) type Vote = VoteOf<Types>;
-pub(super) type Entry = EntryOf<Types>;
-pub(super) type Members = Membership<u64, v1::RaftNode>;
+pub(super) type RaftEntry = EntryOf<Types>;
+pub(super) type RaftMembership = Membership<u64, v1::RaftNode>;
 pub(super) type StoredMembers = StoredMembershipOf<Types>;
 pub(super) type Meta = SnapshotMetaOf<Types>;
 
 /// One entry's commands.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Batch(pub(super) v1::CommandBatch);
+pub(super) struct EntryCommands(pub(super) v1::CommandBatch);
 
-impl fmt::Display for Batch {
+impl fmt::Display for EntryCommands {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} commands", self.0.commands.len())
     }
 }
 
-pub(super) fn log_id_to(id: LogId) -> v1::LogId {
+pub(super) fn log_id_to_wire(id: LogId) -> v1::LogId {
     v1::LogId { term: id.leader_id.term, index: id.index }
 }
 
-pub(super) fn log_id_from(id: v1::LogId) -> LogId {
+pub(super) fn log_id_from_wire(id: v1::LogId) -> LogId {
     LogId { leader_id: CommittedLeaderId::new(id.term), index: id.index }
 }
 
-pub(super) fn vote_to(vote: &Vote) -> v1::Vote {
+pub(super) fn vote_to_wire(vote: &Vote) -> v1::Vote {
     v1::Vote {
         term: vote.leader_id.term,
         node_id: vote.leader_id.voted_for,
@@ -64,7 +64,7 @@ pub(super) fn vote_to(vote: &Vote) -> v1::Vote {
     }
 }
 
-pub(super) fn vote_from(vote: v1::Vote) -> Vote {
+pub(super) fn vote_from_wire(vote: v1::Vote) -> Vote {
     match vote.committed {
         true => Vote::new_committed(vote.term, vote.node_id),
         false => Vote::new(vote.term, vote.node_id),
@@ -72,15 +72,15 @@ pub(super) fn vote_from(vote: v1::Vote) -> Vote {
 }
 
 /// Returns a message's vote, which is required.
-pub(super) fn some_vote(vote: Option<v1::Vote>) -> Result<Vote, WireError> {
-    vote.map(vote_from).ok_or_else(|| missing("vote"))
+pub(super) fn required_vote(vote: Option<v1::Vote>) -> Result<Vote, WireError> {
+    vote.map(vote_from_wire).ok_or_else(|| missing("vote"))
 }
 
 fn missing(field: &'static str) -> WireError {
     WireError::field(field, "missing", "a value")
 }
 
-pub(super) fn members_to(members: &Members) -> v1::Membership {
+pub(super) fn members_to_wire(members: &RaftMembership) -> v1::Membership {
     let ids = |set: &BTreeSet<u64>| v1::NodeIds { node_ids: set.iter().copied().collect() };
     v1::Membership {
         configs: members.get_joint_config().iter().map(ids).collect(),
@@ -88,130 +88,136 @@ pub(super) fn members_to(members: &Members) -> v1::Membership {
     }
 }
 
-pub(super) fn members_from(wire: v1::Membership) -> Result<Members, WireError> {
+pub(super) fn members_from_wire(wire: v1::Membership) -> Result<RaftMembership, WireError> {
     let configs = wire.configs.into_iter().map(|set| set.node_ids.into_iter().collect()).collect();
     let nodes: BTreeMap<u64, v1::RaftNode> = wire.nodes;
-    Members::new(configs, nodes)
+    RaftMembership::new(configs, nodes)
         .map_err(|error| WireError::field("membership", error, "non-empty sets of known nodes"))
 }
 
-pub(super) fn entry_to(entry: Entry) -> v1::LogEntry {
+pub(super) fn entry_to_wire(entry: RaftEntry) -> v1::LogEntry {
     use v1::log_entry::Payload;
     let payload = match entry.payload {
         EntryPayload::Blank => Payload::Blank(v1::Blank {}),
         EntryPayload::Normal(batch) => Payload::Commands(batch.0),
-        EntryPayload::Membership(members) => Payload::Membership(members_to(&members)),
+        EntryPayload::Membership(members) => Payload::Membership(members_to_wire(&members)),
     };
-    v1::LogEntry { log_id: Some(log_id_to(entry.log_id)), payload: Some(payload) }
+    v1::LogEntry { log_id: Some(log_id_to_wire(entry.log_id)), payload: Some(payload) }
 }
 
 /// Whether `bytes` are a valid entry of the log; for fuzzing.
 pub fn is_entry(bytes: &[u8]) -> bool {
     let wire = <v1::LogEntry as prost::Message>::decode(bytes).ok();
-    wire.and_then(|wire| entry_from(wire).ok()).is_some()
+    wire.and_then(|wire| entry_from_wire(wire).ok()).is_some()
 }
 
-pub(super) fn entry_from(wire: v1::LogEntry) -> Result<Entry, WireError> {
+pub(super) fn entry_from_wire(wire: v1::LogEntry) -> Result<RaftEntry, WireError> {
     use v1::log_entry::Payload;
-    let log_id = wire.log_id.map(log_id_from).ok_or_else(|| missing("log_id"))?;
+    let log_id = wire.log_id.map(log_id_from_wire).ok_or_else(|| missing("log_id"))?;
     let payload = match wire.payload.ok_or_else(|| missing("payload"))? {
         Payload::Blank(_) => EntryPayload::Blank,
-        Payload::Commands(batch) => EntryPayload::Normal(Batch(batch)),
-        Payload::Membership(members) => EntryPayload::Membership(members_from(members)?),
+        Payload::Commands(batch) => EntryPayload::Normal(EntryCommands(batch)),
+        Payload::Membership(members) => EntryPayload::Membership(members_from_wire(members)?),
     };
-    Ok(Entry { log_id, payload })
+    Ok(RaftEntry { log_id, payload })
 }
 
-pub(super) fn append_to<C: Config>(request: AppendEntriesRequest<C>) -> v1::AppendRequest {
+pub(super) fn append_to_wire<C: WireConfig>(request: AppendEntriesRequest<C>) -> v1::AppendRequest {
     v1::AppendRequest {
-        vote: Some(vote_to(&request.vote)),
-        previous: request.prev_log_id.map(log_id_to),
-        entries: request.entries.into_iter().map(entry_to).collect(),
-        committed: request.leader_commit.map(log_id_to),
+        vote: Some(vote_to_wire(&request.vote)),
+        previous: request.prev_log_id.map(log_id_to_wire),
+        entries: request.entries.into_iter().map(entry_to_wire).collect(),
+        committed: request.leader_commit.map(log_id_to_wire),
     }
 }
 
-pub(super) fn append_from<C: Config>(
+pub(super) fn append_from_wire<C: WireConfig>(
     wire: v1::AppendRequest,
 ) -> Result<AppendEntriesRequest<C>, WireError> {
     Ok(AppendEntriesRequest {
-        vote: some_vote(wire.vote)?,
-        prev_log_id: wire.previous.map(log_id_from),
-        entries: wire.entries.into_iter().map(entry_from).collect::<Result<_, _>>()?,
-        leader_commit: wire.committed.map(log_id_from),
+        vote: required_vote(wire.vote)?,
+        prev_log_id: wire.previous.map(log_id_from_wire),
+        entries: wire.entries.into_iter().map(entry_from_wire).collect::<Result<_, _>>()?,
+        leader_commit: wire.committed.map(log_id_from_wire),
     })
 }
 
-pub(super) fn appended_to<C: Config>(reply: AppendEntriesResponse<C>) -> v1::AppendReply {
+pub(super) fn append_reply_to_wire<C: WireConfig>(
+    reply: AppendEntriesResponse<C>,
+) -> v1::AppendReply {
     use v1::append_reply::Result;
     let result = match reply {
         AppendEntriesResponse::Success => Result::Success(v1::Blank {}),
         AppendEntriesResponse::PartialSuccess(None) => Result::PartialEmpty(v1::Blank {}),
-        AppendEntriesResponse::PartialSuccess(Some(id)) => Result::PartialSuccess(log_id_to(id)),
+        AppendEntriesResponse::PartialSuccess(Some(id)) => {
+            Result::PartialSuccess(log_id_to_wire(id))
+        }
         AppendEntriesResponse::Conflict => Result::Conflict(v1::Blank {}),
-        AppendEntriesResponse::HigherVote(vote) => Result::HigherVote(vote_to(&vote)),
+        AppendEntriesResponse::HigherVote(vote) => Result::HigherVote(vote_to_wire(&vote)),
     };
     v1::AppendReply { result: Some(result) }
 }
 
-pub(super) fn appended_from<C: Config>(
+pub(super) fn append_reply_from_wire<C: WireConfig>(
     wire: v1::AppendReply,
 ) -> Result<AppendEntriesResponse<C>, WireError> {
     use v1::append_reply::Result;
     Ok(match wire.result.ok_or_else(|| missing("result"))? {
         Result::Success(_) => AppendEntriesResponse::Success,
         Result::PartialEmpty(_) => AppendEntriesResponse::PartialSuccess(None),
-        Result::PartialSuccess(id) => AppendEntriesResponse::PartialSuccess(Some(log_id_from(id))),
+        Result::PartialSuccess(id) => {
+            AppendEntriesResponse::PartialSuccess(Some(log_id_from_wire(id)))
+        }
         Result::Conflict(_) => AppendEntriesResponse::Conflict,
-        Result::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from(vote)),
+        Result::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote_from_wire(vote)),
     })
 }
 
-pub(super) fn vote_request_to<C: Config>(request: &VoteRequest<C>) -> v1::VoteRequest {
+pub(super) fn vote_request_to_wire<C: WireConfig>(request: &VoteRequest<C>) -> v1::VoteRequest {
     v1::VoteRequest {
-        vote: Some(vote_to(&request.vote)),
-        last_log_id: request.last_log_id.map(log_id_to),
+        vote: Some(vote_to_wire(&request.vote)),
+        last_log_id: request.last_log_id.map(log_id_to_wire),
         leader_transfer: request.leadership_transfer,
     }
 }
 
-pub(super) fn vote_request_from<C: Config>(
+pub(super) fn vote_request_from_wire<C: WireConfig>(
     wire: v1::VoteRequest,
 ) -> Result<VoteRequest<C>, WireError> {
-    let last_log_id = wire.last_log_id.map(log_id_from);
-    let mut request = VoteRequest::new(some_vote(wire.vote)?, last_log_id);
+    let last_log_id = wire.last_log_id.map(log_id_from_wire);
+    let mut request = VoteRequest::new(required_vote(wire.vote)?, last_log_id);
     request.leadership_transfer = wire.leader_transfer;
     Ok(request)
 }
 
-pub(super) fn vote_reply_to<C: Config>(reply: &VoteResponse<C>) -> v1::VoteReply {
+pub(super) fn vote_reply_to_wire<C: WireConfig>(reply: &VoteResponse<C>) -> v1::VoteReply {
     v1::VoteReply {
-        vote: Some(vote_to(&reply.vote)),
+        vote: Some(vote_to_wire(&reply.vote)),
         granted: reply.vote_granted,
-        last_log_id: reply.last_log_id.map(log_id_to),
+        last_log_id: reply.last_log_id.map(log_id_to_wire),
     }
 }
 
-pub(super) fn vote_reply_from<C: Config>(
+pub(super) fn vote_reply_from_wire<C: WireConfig>(
     wire: v1::VoteReply,
 ) -> Result<VoteResponse<C>, WireError> {
-    let last_log_id = wire.last_log_id.map(log_id_from);
-    Ok(VoteResponse::new(some_vote(wire.vote)?, last_log_id, wire.granted))
+    let last_log_id = wire.last_log_id.map(log_id_from_wire);
+    Ok(VoteResponse::new(required_vote(wire.vote)?, last_log_id, wire.granted))
 }
 
-pub(super) fn meta_to(meta: &Meta) -> v1::AppliedState {
+pub(super) fn meta_to_wire(meta: &Meta) -> v1::AppliedState {
     v1::AppliedState {
-        last_log_id: meta.last_log_id.map(log_id_to),
-        membership_log_id: meta.last_membership.log_id().map(log_id_to),
-        membership: Some(members_to(meta.last_membership.membership())),
+        last_log_id: meta.last_log_id.map(log_id_to_wire),
+        membership_log_id: meta.last_membership.log_id().map(log_id_to_wire),
+        membership: Some(members_to_wire(meta.last_membership.membership())),
     }
 }
 
-pub(super) fn meta_from(wire: v1::AppliedState) -> Result<Meta, WireError> {
-    let members = members_from(wire.membership.ok_or_else(|| missing("membership"))?)?;
-    let since = wire.membership_log_id.map(log_id_from);
+pub(super) fn meta_from_wire(wire: v1::AppliedState) -> Result<Meta, WireError> {
+    let members = members_from_wire(wire.membership.ok_or_else(|| missing("membership"))?)?;
+    let since = wire.membership_log_id.map(log_id_from_wire);
     Ok(Meta {
-        last_log_id: wire.last_log_id.map(log_id_from),
+        last_log_id: wire.last_log_id.map(log_id_from_wire),
         last_membership: StoredMembers::new(since, members),
     })
 }

@@ -1,4 +1,4 @@
-//! PURE. Counts how often each member was lost lately: it was declared down, or its process
+//! PURE. Counts how often each member was lost recently: it was declared down, or its process
 //! restarted.
 //!
 //! Every super-node counts by itself from the same log, so that a new leader has about the same
@@ -14,7 +14,7 @@ const MEMORY_MS: u64 = 3_600_000;
 const LOSSES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-struct Track {
+struct LossHistory {
     up: bool,
     losses: VecDeque<u64>,
 }
@@ -22,7 +22,7 @@ struct Track {
 /// The losses of all members.
 #[derive(Debug, Default)]
 pub struct Flaps {
-    tracks: BTreeMap<NodeId, Track>,
+    tracks: BTreeMap<NodeId, LossHistory>,
 }
 
 impl Flaps {
@@ -30,13 +30,14 @@ impl Flaps {
     pub fn update(&mut self, now_ms: u64, members: impl Iterator<Item = (NodeId, bool)>) {
         let mut before = std::mem::take(&mut self.tracks);
         for (id, up) in members {
-            let mut track = before.remove(&id).unwrap_or(Track { up, losses: VecDeque::new() });
+            let mut track =
+                before.remove(&id).unwrap_or(LossHistory { up, losses: VecDeque::new() });
             if track.up && !up {
-                track.lost(now_ms);
+                track.record_loss(now_ms);
             }
             track.up = up;
-            let over = |at: &u64| now_ms.saturating_sub(*at) >= MEMORY_MS;
-            while track.losses.front().is_some_and(over) {
+            let is_expired = |at: &u64| now_ms.saturating_sub(*at) >= MEMORY_MS;
+            while track.losses.front().is_some_and(is_expired) {
                 track.losses.pop_front();
             }
             self.tracks.insert(id, track);
@@ -44,9 +45,9 @@ impl Flaps {
     }
 
     /// Notes that a member's process restarted without being declared down.
-    pub fn restarted(&mut self, now_ms: u64, id: NodeId) {
+    pub fn record_restart(&mut self, now_ms: u64, id: NodeId) {
         if let Some(track) = self.tracks.get_mut(&id).filter(|track| track.up) {
-            track.lost(now_ms);
+            track.record_loss(now_ms);
         }
     }
 
@@ -56,8 +57,8 @@ impl Flaps {
     }
 }
 
-impl Track {
-    fn lost(&mut self, now_ms: u64) {
+impl LossHistory {
+    fn record_loss(&mut self, now_ms: u64) {
         if self.losses.len() >= LOSSES_MAX {
             self.losses.pop_front();
         }
@@ -91,17 +92,17 @@ mod tests {
     fn a_restart_counts_once() {
         let mut flaps = Flaps::default();
         flaps.update(0, [(A, true)].into_iter());
-        flaps.restarted(1, A);
+        flaps.record_restart(1, A);
         assert_eq!(flaps.count(A), 1);
         flaps.update(2, [(A, false)].into_iter());
-        flaps.restarted(3, A);
+        flaps.record_restart(3, A);
         assert_eq!(flaps.count(A), 2, "declared down, so it is counted already");
         flaps.update(4, std::iter::empty());
-        assert_eq!(flaps.count(A), 0, "no member any more");
+        assert_eq!(flaps.count(A), 0, "no longer a member");
     }
 
     #[test]
-    fn what_is_kept_is_bounded() {
+    fn recorded_losses_are_bounded() {
         let mut flaps = Flaps::default();
         for at in 0..200 {
             flaps.update(at, [(A, at % 2 == 0)].into_iter());

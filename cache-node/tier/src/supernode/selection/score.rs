@@ -1,14 +1,14 @@
-//! PURE. Rates how fit a node is to be a super-node, by its capability and stability.
+//! PURE. Rates how well a node is suited to be a super-node, by its capability and stability.
 //!
-//! Stability dominates: a voter that comes and goes costs the tier an election or a membership
-//! change each time, a small one only costs it speed. Everything but flaps and missed heartbeats is
-//! on a logarithmic scale, since the difference between 2 and 4 cores matters and the one between
-//! 62 and 64 does not; and everything is capped, so that no single fact drowns the others.
+//! Stability dominates: an unstable voter costs the tier an election or a membership change each
+//! time it fails, while a small one only slows it down. Everything except flaps and missed
+//! heartbeats is on a logarithmic scale, since the difference between 2 and 4 cores matters and the
+//! one between 62 and 64 does not. Every input is capped, so that none outweighs all others.
 //!
-//! | fact | points | why |
+//! | input | points | why |
 //! |---|---|---|
-//! | uptime | 0 to 30, full after an hour | a new process has proven nothing; one restart is soon forgotten |
-//! | flaps in the last hour | -12 each, to -60 | what costs the tier most; leaves the count one by one, so recovery is slow |
+//! | uptime | 0 to 30, full after an hour | a new process is unproven; one restart is soon forgotten |
+//! | flaps in the last hour | -12 each, to -60 | most costly for the tier; they expire one by one, so recovery is slow |
 //! | missed heartbeats | -2 each, to -10 | an overloaded machine or a bad network |
 //! | cores | 0 to 12, full at 32 | applying, hashing, answering |
 //! | memory | 0 to 12, full at 64 GiB | caches and memtables |
@@ -17,7 +17,7 @@
 
 /// The resources of a node. Zero means unknown and gives no points, except for the bandwidth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Capability {
+pub struct NodeResources {
     /// The number of processors that it may use.
     pub cores: u32,
     /// Memory that it may use.
@@ -58,8 +58,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 const GIB: f64 = 1024.0 * MIB;
 
 /// Returns a node's fitness in thousandths of a point: -70,000 to 70,000.
-pub fn score(capability: &Capability, stability: &Stability) -> i64 {
-    let Capability { cores, memory_bytes, disk_free_bytes, bandwidth_bytes_s } = *capability;
+pub fn score(capability: &NodeResources, stability: &Stability) -> i64 {
+    let NodeResources { cores, memory_bytes, disk_free_bytes, bandwidth_bytes_s } = *capability;
     let Stability { uptime_ms, flaps, missed_heartbeats } = *stability;
     let bandwidth = bandwidth_bytes_s.map_or(BANDWIDTH_POINTS / 2.0, |bytes| {
         BANDWIDTH_POINTS * share(bytes as f64 / MIB, BANDWIDTH_FULL_MIB_S)
@@ -74,7 +74,7 @@ pub fn score(capability: &Capability, stability: &Stability) -> i64 {
     (points * 1_000.0).round() as i64
 }
 
-/// Returns 0 for nothing, 1 for `full` and more, and logarithmic values between.
+/// Maps 0 to 0, and `full` or more to 1, on a logarithmic scale.
 fn share(amount: f64, full: f64) -> f64 {
     (amount.max(0.0).ln_1p() / full.ln_1p()).min(1.0)
 }
@@ -86,9 +86,14 @@ mod tests {
     const GIB: u64 = 1024 * 1024 * 1024;
     const HOUR_MS: u64 = 3_600_000;
 
-    fn machine(cores: u32) -> Capability {
+    fn machine(cores: u32) -> NodeResources {
         let gib = u64::from(cores) * 4 * GIB;
-        Capability { cores, memory_bytes: gib, disk_free_bytes: 10 * gib, bandwidth_bytes_s: None }
+        NodeResources {
+            cores,
+            memory_bytes: gib,
+            disk_free_bytes: 10 * gib,
+            bandwidth_bytes_s: None,
+        }
     }
 
     fn steady(uptime_ms: u64) -> Stability {
@@ -109,24 +114,24 @@ mod tests {
         let flaps = |flaps| score(&machine(4), &Stability { flaps, ..steady(HOUR_MS) });
         assert!(grows((0..10).rev().map(flaps).collect()));
         let fast =
-            |mib: u64| Capability { bandwidth_bytes_s: Some(mib * 1024 * 1024), ..machine(4) };
+            |mib: u64| NodeResources { bandwidth_bytes_s: Some(mib * 1024 * 1024), ..machine(4) };
         assert!(grows((0..2_000).map(|mib| score(&fast(mib), &steady(0))).collect()));
     }
 
     #[test]
     fn an_unknown_bandwidth_is_neutral() {
-        let of = |bandwidth_bytes_s| {
-            score(&Capability { bandwidth_bytes_s, ..machine(4) }, &steady(HOUR_MS))
+        let score_with = |bandwidth_bytes_s| {
+            score(&NodeResources { bandwidth_bytes_s, ..machine(4) }, &steady(HOUR_MS))
         };
-        assert!(of(Some(0)) < of(None) && of(None) < of(Some(GIB)));
+        assert!(score_with(Some(0)) < score_with(None) && score_with(None) < score_with(Some(GIB)));
     }
 
     #[test]
-    fn the_range_is_what_the_page_says() {
+    fn score_stays_within_the_documented_range() {
         let worst = Stability { uptime_ms: 0, flaps: u32::MAX, missed_heartbeats: u32::MAX };
-        let none = Capability { bandwidth_bytes_s: Some(0), ..Capability::default() };
+        let none = NodeResources { bandwidth_bytes_s: Some(0), ..NodeResources::default() };
         assert_eq!(score(&none, &worst), -70_000);
-        let all = Capability {
+        let all = NodeResources {
             cores: u32::MAX,
             memory_bytes: u64::MAX,
             disk_free_bytes: u64::MAX,

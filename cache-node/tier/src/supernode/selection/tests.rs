@@ -1,5 +1,4 @@
-//! Selection as scripts, and as properties of a small model of a tier that carries out what is
-//! decided.
+//! Scripted and property tests of selection, on a small model of a tier that applies each decision.
 
 use proptest::prelude::*;
 
@@ -7,32 +6,33 @@ use super::*;
 
 const GIB: u64 = 1024 * 1024 * 1024;
 const STEP_MS: u64 = 1_000;
-const WANTED: Wanted = Wanted { voters: 3, replace_after_ms: 15_000, upgrade_after_ms: 600_000 };
+const WANTED: SelectionConfig =
+    SelectionConfig { voters: 3, replace_after_ms: 15_000, upgrade_after_ms: 600_000 };
 const HOUR_MS: u64 = 3_600_000;
 
-/// A tier that does what it is told.
-struct Tier {
+/// A model tier that applies every decision.
+struct ModelTier {
     now_ms: u64,
     step_ms: u64,
     me: NodeId,
-    selection: Selection,
+    selection: VoterSelection,
     nodes: Vec<Candidate>,
-    changes: Vec<Action>,
-    waits: Why,
+    changes: Vec<VoterChange>,
+    wait_reason: SelectionReason,
 }
 
-impl Tier {
+impl ModelTier {
     /// Nodes 1 to `count`, the first of which founded the tier.
-    fn new(count: u64, wanted: Wanted) -> Self {
+    fn new(count: u64, wanted: SelectionConfig) -> Self {
         let nodes = (1..=count).map(|id| Candidate { voter: id == 1, ..node(id) }).collect();
-        let selection = Selection::new(wanted);
+        let selection = VoterSelection::new(wanted);
         let me = NodeId(1);
-        let (changes, waits) = (Vec::new(), Why::SETTLED);
-        Self { now_ms: 0, step_ms: STEP_MS, me, selection, nodes, changes, waits }
+        let (changes, waits) = (Vec::new(), SelectionReason::SETTLED);
+        Self { now_ms: 0, step_ms: STEP_MS, me, selection, nodes, changes, wait_reason: waits }
     }
 
-    /// One whose selection has come to rest.
-    fn settled(count: u64, wanted: Wanted) -> Self {
+    /// A tier whose selection has settled.
+    fn settled(count: u64, wanted: SelectionConfig) -> Self {
         let mut tier = Self::new(count, wanted);
         tier.run(60_000);
         tier.changes.clear();
@@ -62,8 +62,8 @@ impl Tier {
     fn step(&mut self) {
         let quorum = self.quorum();
         let (now_ms, me) = (self.now_ms, self.me);
-        let seen = Situation { now_ms, me, quorum, candidates: &self.nodes };
-        let action = self.selection.decide(&seen);
+        let input = SelectionInput { now_ms, me, quorum, candidates: &self.nodes };
+        let action = self.selection.decide(&input);
         if let Some(out) = action.out {
             self.at(out.0).voter = false;
         }
@@ -71,10 +71,10 @@ impl Tier {
             self.at(into.0).voter = true;
         }
         if action.is_wait() {
-            self.waits = action.why;
+            self.wait_reason = action.why;
         } else {
             self.changes.push(action);
-            self.selection.changed(self.now_ms);
+            self.selection.record_change(self.now_ms);
             assert!(self.quorum(), "{action:?} left no quorum at {}", self.now_ms);
         }
         self.now_ms += self.step_ms;
@@ -84,12 +84,12 @@ impl Tier {
     }
 }
 
-fn promotion(id: NodeId, why: Why) -> Action {
-    Action { into: Some(id), out: None, why }
+fn promotion(id: NodeId, why: SelectionReason) -> VoterChange {
+    VoterChange { into: Some(id), out: None, why }
 }
 
 fn node(id: u64) -> Candidate {
-    let capability = Capability {
+    let capability = NodeResources {
         cores: 4,
         memory_bytes: 8 * GIB,
         disk_free_bytes: 100 * GIB,
@@ -110,28 +110,28 @@ fn node(id: u64) -> Candidate {
 
 #[test]
 fn a_tier_of_one_grows_to_the_fittest_three() {
-    let mut tier = Tier::new(5, WANTED);
+    let mut tier = ModelTier::new(5, WANTED);
     tier.at(2).stability.flaps = 2;
     tier.at(4).capability.cores = 16;
     tier.run(5_000);
     assert_eq!(tier.voters(), [1, 3, 4]);
     assert_eq!(tier.changes.len(), 2);
-    assert_eq!(tier.waits, Why::SETTLED);
+    assert_eq!(tier.wait_reason, SelectionReason::SETTLED);
 }
 
 #[test]
 fn two_nodes_stay_with_one_voter() {
-    let mut tier = Tier::new(2, WANTED);
+    let mut tier = ModelTier::new(2, WANTED);
     tier.run(120_000);
-    assert_eq!((tier.voters(), tier.waits), (vec![1], Why::NO_STANDBY));
+    assert_eq!((tier.voters(), tier.wait_reason), (vec![1], SelectionReason::NO_STANDBY));
 }
 
 #[test]
-fn a_voter_that_is_back_in_time_costs_nothing() {
-    let mut tier = Tier::settled(5, WANTED);
+fn voter_that_returns_within_the_grace_time_is_kept() {
+    let mut tier = ModelTier::settled(5, WANTED);
     tier.at(3).up = false;
     tier.run(14_000);
-    assert_eq!(tier.waits, Why::GRACE);
+    assert_eq!(tier.wait_reason, SelectionReason::GRACE);
     tier.at(3).up = true;
     tier.at(3).stability = Stability { uptime_ms: 0, flaps: 1, missed_heartbeats: 0 };
     tier.run(2 * HOUR_MS);
@@ -139,47 +139,52 @@ fn a_voter_that_is_back_in_time_costs_nothing() {
 }
 
 #[test]
-fn a_lost_voter_gives_way_to_the_best_standby_in_one_change() {
-    let mut tier = Tier::settled(5, WANTED);
+fn lost_voter_is_replaced_by_the_best_standby_in_one_change() {
+    let mut tier = ModelTier::settled(5, WANTED);
     tier.at(4).stability.missed_heartbeats = 3;
     tier.at(2).up = false;
     tier.run(17_000);
-    let replaced = Action { out: Some(NodeId(2)), into: Some(NodeId(5)), why: Why::LOST };
+    let replaced =
+        VoterChange { out: Some(NodeId(2)), into: Some(NodeId(5)), why: SelectionReason::LOST };
     assert_eq!(tier.changes, [replaced]);
     tier.at(2).up = true;
     tier.run(2 * HOUR_MS);
-    assert_eq!(tier.voters(), [1, 3, 5], "who comes back stands by");
+    assert_eq!(tier.voters(), [1, 3, 5], "the returning node becomes a standby");
 }
 
 #[test]
-fn a_node_that_cannot_be_taken_in_is_passed_over() {
-    let mut tier = Tier::new(4, WANTED);
-    let decide = |tier: &mut Tier| {
+fn node_whose_promotion_failed_is_skipped_for_a_while() {
+    let mut tier = ModelTier::new(4, WANTED);
+    let decide = |tier: &mut ModelTier| {
         let (now_ms, me) = (tier.now_ms, tier.me);
-        tier.selection.decide(&Situation { now_ms, me, quorum: true, candidates: &tier.nodes })
+        tier.selection.decide(&SelectionInput { now_ms, me, quorum: true, candidates: &tier.nodes })
     };
-    assert_eq!(decide(&mut tier), promotion(NodeId(2), Why::TOO_FEW));
-    tier.selection.failed(0, NodeId(2));
-    assert_eq!(decide(&mut tier), promotion(NodeId(3), Why::TOO_FEW));
+    assert_eq!(decide(&mut tier), promotion(NodeId(2), SelectionReason::TOO_FEW));
+    tier.selection.record_failure(0, NodeId(2));
+    assert_eq!(decide(&mut tier), promotion(NodeId(3), SelectionReason::TOO_FEW));
     tier.now_ms = HOLD_MS;
-    assert_eq!(decide(&mut tier), promotion(NodeId(2), Why::TOO_FEW));
+    assert_eq!(decide(&mut tier), promotion(NodeId(2), SelectionReason::TOO_FEW));
 }
 
 #[test]
 fn nothing_is_done_without_a_quorum() {
-    let mut tier = Tier::settled(5, WANTED);
+    let mut tier = ModelTier::settled(5, WANTED);
     tier.at(2).up = false;
     tier.at(3).up = false;
     tier.run(HOUR_MS);
-    assert_eq!((tier.changes.len(), tier.waits), (0, Why::NO_QUORUM));
+    assert_eq!((tier.changes.len(), tier.wait_reason), (0, SelectionReason::NO_QUORUM));
 }
 
 #[test]
-fn of_five_with_two_lost_and_nobody_to_take_in_three_remain() {
-    let mut tier = Tier::settled(5, Wanted { voters: 5, ..WANTED });
+fn five_voters_shrink_to_three_after_two_losses_without_standbys() {
+    let mut tier = ModelTier::settled(5, SelectionConfig { voters: 5, ..WANTED });
     tier.at(5).up = false;
     tier.run(60_000);
-    assert_eq!((tier.changes.len(), tier.waits), (0, Why::NO_STANDBY), "one lost: nothing gained");
+    assert_eq!(
+        (tier.changes.len(), tier.wait_reason),
+        (0, SelectionReason::NO_STANDBY),
+        "removing a single lost voter gains nothing"
+    );
     tier.at(4).up = false;
     tier.run(60_000);
     assert_eq!(tier.voters(), [1, 2, 3]);
@@ -194,8 +199,8 @@ fn of_five_with_two_lost_and_nobody_to_take_in_three_remain() {
 }
 
 #[test]
-fn a_much_better_node_must_be_so_for_long() {
-    let mut tier = Tier::settled(5, WANTED);
+fn upgrade_needs_a_candidate_that_stays_much_better() {
+    let mut tier = ModelTier::settled(5, WANTED);
     tier.run(2 * WANTED.upgrade_after_ms);
     tier.at(2).stability.flaps = 3;
     tier.run(500_000);
@@ -205,13 +210,14 @@ fn a_much_better_node_must_be_so_for_long() {
     tier.run(WANTED.upgrade_after_ms - STEP_MS);
     assert_eq!(tier.changes, [], "it was interrupted");
     tier.run(3_000);
-    let replaced = Action { out: Some(NodeId(2)), into: Some(NodeId(4)), why: Why::BETTER };
+    let replaced =
+        VoterChange { out: Some(NodeId(2)), into: Some(NodeId(4)), why: SelectionReason::BETTER };
     assert_eq!(tier.changes, [replaced]);
 }
 
 #[test]
-fn after_a_change_all_patience_begins_anew() {
-    let mut tier = Tier::settled(6, WANTED);
+fn upgrade_delay_restarts_after_a_change() {
+    let mut tier = ModelTier::settled(6, WANTED);
     tier.run(2 * WANTED.upgrade_after_ms);
     tier.at(2).stability.flaps = 3;
     tier.at(3).stability.flaps = 3;
@@ -225,7 +231,7 @@ fn after_a_change_all_patience_begins_anew() {
 
 #[test]
 fn no_zone_gets_a_majority_when_there_are_others() {
-    let mut tier = Tier::new(6, WANTED);
+    let mut tier = ModelTier::new(6, WANTED);
     for (id, zone) in [(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "b"), (6, "c")] {
         tier.at(id).zone = zone.to_owned();
     }
@@ -234,17 +240,17 @@ fn no_zone_gets_a_majority_when_there_are_others() {
     assert_eq!(tier.voters(), [1, 4, 6]);
     tier.at(6).up = false;
     tier.run(20_000);
-    // All that are left are of a zone that has one already.
+    // All remaining candidates are in zones that already have a voter.
     assert_eq!(tier.voters(), [1, 2, 4]);
     tier.at(6).up = true;
     tier.run(2 * WANTED.upgrade_after_ms);
-    assert_eq!(tier.voters(), [1, 4, 6], "spread again, in its own time");
+    assert_eq!(tier.voters(), [1, 4, 6], "spread over zones again after the delay");
     assert_eq!(tier.changes.len(), 4);
 }
 
 #[test]
 fn pinned_super_nodes_come_first_and_stay() {
-    let mut tier = Tier::settled(5, WANTED);
+    let mut tier = ModelTier::settled(5, WANTED);
     for id in [4, 5] {
         *tier.at(id) = Candidate { pinned: true, voter: true, ..node(id) };
         tier.at(id).stability.flaps = 5;
@@ -255,38 +261,39 @@ fn pinned_super_nodes_come_first_and_stay() {
         *tier.at(id) = Candidate { pinned: true, voter: true, ..node(id) };
     }
     tier.run(60_000);
-    assert_eq!((tier.voters().len(), tier.waits), (5, Why::PINNED));
+    assert_eq!((tier.voters().len(), tier.wait_reason), (5, SelectionReason::PINNED));
 }
 
 #[test]
 fn fewer_are_kept_when_fewer_are_wanted() {
-    let mut tier = Tier::settled(7, Wanted { voters: 7, ..WANTED });
+    let mut tier = ModelTier::settled(7, SelectionConfig { voters: 7, ..WANTED });
     assert_eq!(tier.voters().len(), 7);
-    tier.selection = Selection::new(Wanted { voters: 3, ..WANTED });
+    tier.selection = VoterSelection::new(SelectionConfig { voters: 3, ..WANTED });
     tier.at(1).stability.flaps = 4;
     tier.run(14_000);
-    assert_eq!(tier.voters().len(), 7, "a new leader looks around first");
+    assert_eq!(tier.voters().len(), 7, "a new leader waits for the grace time first");
     tier.run(10_000);
     assert_eq!(tier.voters(), [1, 6, 7]);
 }
 
 #[test]
 fn a_standby_that_is_lost_half_way_leaves_an_odd_number() {
-    let mut tier = Tier::new(3, WANTED);
+    let mut tier = ModelTier::new(3, WANTED);
     tier.step();
     assert_eq!(tier.voters(), [1, 2]);
     tier.at(3).up = false;
     tier.run(10_000);
-    assert_eq!(tier.voters(), [1, 2], "it may be back");
+    assert_eq!(tier.voters(), [1, 2], "the standby may still return");
     tier.run(10_000);
     assert_eq!(tier.voters(), [1]);
 }
 
-fn wanted() -> impl Strategy<Value = Wanted> {
-    prop::sample::select(vec![1usize, 3, 5, 7]).prop_map(|voters| Wanted { voters, ..WANTED })
+fn wanted() -> impl Strategy<Value = SelectionConfig> {
+    prop::sample::select(vec![1usize, 3, 5, 7])
+        .prop_map(|voters| SelectionConfig { voters, ..WANTED })
 }
 
-fn crowd(count: usize) -> impl Strategy<Value = Vec<Candidate>> {
+fn candidates(count: usize) -> impl Strategy<Value = Vec<Candidate>> {
     let one = (1u32..64, 1u64..256, 1u64..2_000, 0u32..5, 0u64..7_200_000, 0usize..4);
     prop::collection::vec(one, count).prop_map(|all| {
         let candidate = |(at, facts): (usize, (u32, u64, u64, u32, u64, usize))| {
@@ -307,11 +314,11 @@ fn crowd(count: usize) -> impl Strategy<Value = Vec<Candidate>> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// With enough candidates the wanted number is reached, each step adding one voter, and then
-    /// nothing happens before somebody has been much better for the whole patience.
+    /// With enough candidates the wanted number is reached, one voter per step. Then nothing
+    /// changes until a candidate has been much better for the whole upgrade delay.
     #[test]
-    fn the_wanted_number_is_reached_and_kept(wanted in wanted(), nodes in crowd(9)) {
-        let mut tier = Tier::new(0, wanted);
+    fn the_wanted_number_is_reached_and_kept(wanted in wanted(), nodes in candidates(9)) {
+        let mut tier = ModelTier::new(0, wanted);
         tier.nodes = nodes;
         tier.run(30_000);
         prop_assert_eq!(tier.voters().len(), wanted.voters);
@@ -320,11 +327,11 @@ proptest! {
         prop_assert_eq!(tier.changes.len(), wanted.voters - 1);
     }
 
-    /// Left to itself, a tier comes to rest: every voter is exchanged at most a few times, and then
-    /// never again.
+    /// Without faults a tier settles: every voter is replaced at most a few times, and then never
+    /// again.
     #[test]
-    fn it_comes_to_rest(wanted in wanted(), nodes in crowd(9)) {
-        let mut tier = Tier::new(0, wanted);
+    fn selection_settles_without_faults(wanted in wanted(), nodes in candidates(9)) {
+        let mut tier = ModelTier::new(0, wanted);
         tier.nodes = nodes;
         tier.step_ms = 60 * STEP_MS;
         tier.run(6 * HOUR_MS);
@@ -335,9 +342,9 @@ proptest! {
 
     /// Same inputs, same decisions, whatever the order in which the candidates are named.
     #[test]
-    fn order_does_not_matter(wanted in wanted(), nodes in crowd(9), seed in any::<u64>()) {
-        let mut one = Tier::new(0, wanted);
-        let mut other = Tier::new(0, wanted);
+    fn order_does_not_matter(wanted in wanted(), nodes in candidates(9), seed in any::<u64>()) {
+        let mut one = ModelTier::new(0, wanted);
+        let mut other = ModelTier::new(0, wanted);
         one.nodes.clone_from(&nodes);
         other.nodes = nodes;
         other.nodes.rotate_left(seed as usize % 9);
@@ -349,14 +356,14 @@ proptest! {
         prop_assert_eq!(one.changes, other.changes);
     }
 
-    /// Nodes that come and go, each away for longer than the grace time: a change a loss at most,
-    /// none of them into a node known to flap while steady ones stand by, an odd number at the end,
-    /// and never a change that leaves no quorum (the model asserts that).
+    /// With flapping nodes there is at most one change per loss, no flapping node is promoted while
+    /// steady ones are available, the final number of voters is odd, and no change loses the quorum
+    /// (the model asserts that).
     #[test]
     fn flapping_candidates_cost_a_bounded_number_of_changes(
         steps in prop::collection::vec((1u64..=4, 1u64..120), 1..60),
     ) {
-        let mut tier = Tier::settled(9, WANTED);
+        let mut tier = ModelTier::settled(9, WANTED);
         let mut losses = 0;
         for (id, seconds) in steps {
             let node = tier.at(id);
@@ -368,9 +375,9 @@ proptest! {
             }
             tier.run(seconds * STEP_MS);
         }
-        let replaced = |why: Why| tier.changes.iter().filter(|c| c.why == why).count();
-        prop_assert!(replaced(Why::LOST) <= losses);
-        prop_assert!(replaced(Why::LOST) <= 3 + 1, "steady ones took over: {:?}", tier.changes);
+        let replaced = |why: SelectionReason| tier.changes.iter().filter(|c| c.why == why).count();
+        prop_assert!(replaced(SelectionReason::LOST) <= losses);
+        prop_assert!(replaced(SelectionReason::LOST) <= 3 + 1, "steady ones took over: {:?}", tier.changes);
         for id in 1..=4 {
             tier.at(id).up = true;
         }

@@ -18,14 +18,14 @@ use shoal_proto::wire::v1::{session_down::Event as Down, session_up::Event as Up
 use shoal_proto::{LeaseId, ManifestId, NodeId, ObjectId, ObjectKey};
 use tokio::sync::oneshot;
 
-use super::super::raft::simulated::{Life, within_ms};
-use super::net::End;
+use super::super::raft::simulated::{SimProcess, within_ms};
+use super::net::StreamEnd;
 use super::node::info;
-use super::planted::Planted;
-use super::world::{Clock, World, with_subject};
+use super::planted::PlantedBug;
+use super::world::{SimClock, SimWorld, with_subject};
 use crate::clock::SteadyClock;
 use crate::fences::table::FenceTable;
-use crate::fences::{Subject, Verdict};
+use crate::fences::{FenceSubject, FenceVerdict};
 use crate::membership::changes::ViewChanges;
 use crate::membership::tier::TierId;
 use crate::membership::{ClusterView, Role};
@@ -34,12 +34,12 @@ use crate::membership::{ClusterView, Role};
 const UNANSWERED_MAX: usize = 4;
 /// Pause after every known super-node has failed, in milliseconds.
 const ROUND_PAUSE_MS: u64 = 200;
-/// Between two passes of fences over the store, in milliseconds.
+/// Interval between passes of the fences over the store, in milliseconds.
 const PASS_EVERY_MS: u64 = 1_000;
 
 /// A stored object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Object {
+pub(super) struct SimObject {
     pub(super) key: u8,
     pub(super) version: u64,
     pub(super) fence_position: u64,
@@ -51,14 +51,14 @@ pub(super) struct Object {
     pub(super) asked_us: u64,
 }
 
-impl Object {
-    /// Named by its content.
+impl SimObject {
+    /// The object's id, derived from its content.
     pub(super) fn id(&self) -> ObjectId {
         let name = [u64::from(self.key).to_le_bytes(), self.version.to_le_bytes()].concat();
         ObjectId::new(*blake3::hash(&name).as_bytes())
     }
 
-    /// Its manifest's name, which says how fresh it is as well.
+    /// The manifest's id, which also depends on the freshness and the fence position.
     pub(super) fn manifest(&self) -> ManifestId {
         let facts = [self.fence_position, self.freshness.fresh_until_ms()];
         let facts = facts.map(u64::to_le_bytes).concat();
@@ -66,16 +66,16 @@ impl Object {
         ManifestId::new(*blake3::hash(&name).as_bytes())
     }
 
-    /// What fences say of it.
-    pub(super) fn held_against<T>(&self, with: impl FnOnce(&Subject<'_>) -> T) -> T {
+    /// Runs `with` on the properties of this object that fences match.
+    pub(super) fn with_fence_subject<T>(&self, with: impl FnOnce(&FenceSubject<'_>) -> T) -> T {
         with_subject(self.key, self.fence_position, with)
     }
 }
 
 /// What is on a node's disk.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Disk {
-    pub(super) objects: BTreeMap<u8, Object>,
+pub(super) struct NodeDisk {
+    pub(super) objects: BTreeMap<u8, SimObject>,
     /// No fence up to this position covers a stored object.
     mark: u64,
     /// The revision of its sites.
@@ -84,15 +84,15 @@ pub(super) struct Disk {
     tier: Option<TierId>,
 }
 
-impl Disk {
+impl NodeDisk {
     /// Limits the position with which the next process starts.
-    pub(super) fn hold_mark(&mut self, upto: u64) {
+    pub(super) fn lower_mark(&mut self, upto: u64) {
         self.mark = self.mark.min(upto);
     }
 }
 
 /// The memory of a node's process.
-pub(super) struct Soft {
+pub(super) struct NodeMemory {
     pub(super) fences: FenceTable,
     pub(super) steady: SteadyClock,
     /// When its lease expires, by its own clock.
@@ -106,15 +106,15 @@ pub(super) struct Soft {
     /// Keys for which a lease was requested and not yet received.
     pub(super) expected: BTreeSet<u8>,
     /// Running fetches, with the requests that wait for each.
-    pub(super) flights: BTreeMap<u8, Vec<oneshot::Sender<Option<Object>>>>,
+    pub(super) flights: BTreeMap<u8, Vec<oneshot::Sender<Option<SimObject>>>>,
 }
 
-impl Soft {
+impl NodeMemory {
     fn after(mark: u64, tier: Option<TierId>) -> Self {
         let (steady, lease_until_ms, view, held, expected, flights) = Default::default();
         let changes = ViewChanges::default();
         let mut fences = FenceTable::after_pass(mark);
-        fences.begin_tier(tier.map_or(0, |tier| tier.begins_at()));
+        fences.begin_tier(tier.map_or(0, |tier| tier.first_position()));
         Self {
             fences,
             steady,
@@ -129,104 +129,104 @@ impl Soft {
     }
 }
 
-/// A node over all its processes.
-pub(super) struct Cache {
-    pub(super) world: Arc<World>,
+/// A simulated node, across restarts.
+pub(super) struct SimNode {
+    pub(super) world: Arc<SimWorld>,
     /// The host, which is also its instance.
     pub(super) id: u64,
     /// The member that its disk names. Only a clone's differs from `id`.
     pub(super) member: u64,
-    pub(super) clock: Clock,
-    life: Mutex<Life>,
-    soft: Mutex<Soft>,
-    disk: Mutex<Disk>,
+    pub(super) clock: SimClock,
+    process: Mutex<SimProcess>,
+    memory: Mutex<NodeMemory>,
+    disk: Mutex<NodeDisk>,
 }
 
-impl Cache {
-    pub(super) fn new(world: &Arc<World>, id: u64, clock: Clock) -> Arc<Self> {
+impl SimNode {
+    pub(super) fn new(world: &Arc<SimWorld>, id: u64, clock: SimClock) -> Arc<Self> {
         let world = Arc::clone(world);
         let (life, disk) = Default::default();
-        let soft = Mutex::new(Soft::after(0, None));
-        Arc::new(Self { world, id, member: id, clock, life, soft, disk })
+        let soft = Mutex::new(NodeMemory::after(0, None));
+        Arc::new(Self { world, id, member: id, clock, process: life, memory: soft, disk })
     }
 
     /// Copies this node with its disk to the host `id`.
-    pub(super) fn clone_to(&self, id: u64, clock: Clock) -> Arc<Self> {
+    pub(super) fn clone_to(&self, id: u64, clock: SimClock) -> Arc<Self> {
         let (world, member) = (Arc::clone(&self.world), self.member);
         let (soft, disk) =
-            (Mutex::new(Soft::after(0, None)), self.disk(|disk| disk.clone()).into());
-        Arc::new(Self { world, id, member, clock, life: Mutex::default(), soft, disk })
+            (Mutex::new(NodeMemory::after(0, None)), self.disk(|disk| disk.clone()).into());
+        Arc::new(Self { world, id, member, clock, process: Mutex::default(), memory: soft, disk })
     }
 
     /// This node as it introduces itself.
-    pub(super) fn introduce(&self) -> v1::NodeInfo {
+    pub(super) fn node_info(&self) -> v1::NodeInfo {
         let cluster_address = info(self.id, v1::Role::Node).cluster_address;
         v1::NodeInfo { cluster_address, ..info(self.member, v1::Role::Node) }
     }
 
     /// Starts a process with the content of the disk.
     pub(super) fn start(self: &Arc<Self>) {
-        let life = Life::default();
-        *self.life.lock() = life.clone();
-        *self.soft.lock() = self.disk(|disk| Soft::after(disk.mark, disk.tier));
-        life.spawn(Arc::clone(self).agent());
-        life.spawn(Arc::clone(self).users());
-        life.spawn(Arc::clone(self).hold_fences());
+        let life = SimProcess::default();
+        *self.process.lock() = life.clone();
+        *self.memory.lock() = self.disk(|disk| NodeMemory::after(disk.mark, disk.tier));
+        life.spawn(Arc::clone(self).keep_session());
+        life.spawn(Arc::clone(self).generate_requests());
+        life.spawn(Arc::clone(self).run_purge_passes());
     }
 
-    pub(super) fn life(&self) -> Life {
-        self.life.lock().clone()
+    pub(super) fn process(&self) -> SimProcess {
+        self.process.lock().clone()
     }
 
     pub(super) fn me(&self) -> NodeId {
         NodeId(self.id)
     }
 
-    pub(super) fn soft<T>(&self, with: impl FnOnce(&mut Soft) -> T) -> T {
-        with(&mut self.soft.lock())
+    pub(super) fn memory<T>(&self, with: impl FnOnce(&mut NodeMemory) -> T) -> T {
+        with(&mut self.memory.lock())
     }
 
-    pub(super) fn disk<T>(&self, with: impl FnOnce(&mut Disk) -> T) -> T {
+    pub(super) fn disk<T>(&self, with: impl FnOnce(&mut NodeDisk) -> T) -> T {
         with(&mut self.disk.lock())
     }
 
-    pub(super) fn stored(&self, key: u8) -> Option<Object> {
+    pub(super) fn stored(&self, key: u8) -> Option<SimObject> {
         self.disk(|disk| disk.objects.get(&key).cloned())
     }
 
-    /// What the known fences leave of an object.
-    pub(super) fn verdict(&self, object: &Object) -> Verdict {
-        object.held_against(|subject| self.soft(|soft| soft.fences.verdict(subject)))
+    /// Returns the effect of the known fences on an object.
+    pub(super) fn verdict(&self, object: &SimObject) -> FenceVerdict {
+        object.with_fence_subject(|subject| self.memory(|soft| soft.fences.verdict(subject)))
     }
 
     /// Whether an object may be served now: it is fresh and no fence covers it.
-    pub(super) fn is_current(&self, object: &Object) -> bool {
-        object.freshness.is_fresh(self.unix_ms()) && self.verdict(object) == Verdict::Clear
+    pub(super) fn is_current(&self, object: &SimObject) -> bool {
+        object.freshness.is_fresh(self.unix_ms()) && self.verdict(object) == FenceVerdict::Clear
     }
 
     /// Whether the session lease holds.
     pub(super) fn lease_holds(&self) -> bool {
         let now_ms = self.clock.mono_ms();
-        self.soft(|soft| now_ms < soft.lease_until_ms)
-            || (self.world.is(Planted::TrustWithoutLease)
-                && self.soft(|soft| soft.lease_until_ms > 0))
+        self.memory(|soft| now_ms < soft.lease_until_ms)
+            || (self.world.is_planted(PlantedBug::TrustWithoutLease)
+                && self.memory(|soft| soft.lease_until_ms > 0))
     }
 
     /// Whether it holds that fill lease.
     pub(super) fn holds(&self, key: &ObjectKey, id: LeaseId) -> bool {
-        self.soft(|soft| soft.held.get(key).is_some_and(|held| held.0 == id))
+        self.memory(|soft| soft.held.get(key).is_some_and(|held| held.0 == id))
     }
 
     /// Returns an object that may be served without a call.
-    pub(super) fn local(&self, key: u8) -> Option<Object> {
+    pub(super) fn local(&self, key: u8) -> Option<SimObject> {
         let found = self.stored(key).filter(|found| self.is_current(found));
         found.filter(|_| self.lease_holds())
     }
 
-    /// Keeps a session with one super-node after the other.
-    async fn agent(self: Arc<Self>) {
+    /// Keeps a session open, trying one super-node after another.
+    async fn keep_session(self: Arc<Self>) {
         loop {
-            let known = self.soft(|soft| soft.view.clone());
+            let known = self.memory(|soft| soft.view.clone());
             let up = known.members.iter().filter(|m| m.role == Role::Super && m.up);
             let mut all: Vec<u64> = up.map(|member| member.id.0).collect();
             // The configured addresses reach all running super-nodes.
@@ -243,48 +243,48 @@ impl Cache {
 
     async fn session(&self, to: u64) {
         let sent_ms = self.clock.mono_ms();
-        let (mut end, there) = self.world.net.stream::<Up, Down>(self.id, to);
-        let there = Arc::new(Mutex::new(Some(there)));
-        let open = move |node: Arc<super::node::SuperNode>| {
+        let (mut end, remote_end) = self.world.net.stream::<Up, Down>(self.id, to);
+        let there = Arc::new(Mutex::new(Some(remote_end)));
+        let open = move |node: Arc<super::node::SimSuperNode>| {
             let end = there.lock().take();
             async move {
-                node.life.spawn(Arc::clone(&node).session(end?));
+                node.process.spawn(Arc::clone(&node).session(end?));
                 Some(())
             }
         };
         let hello = v1::Hello {
             cluster_id: "sim".to_owned(),
-            node: Some(self.introduce()),
+            node: Some(self.node_info()),
             instance: self.id,
-            last_session_id: self.soft(|soft| soft.last_session_id),
+            last_session_id: self.memory(|soft| soft.last_session_id),
             fence_position: self.fence_position(),
             sites_revision: self.sites_revision(),
             tier: self.disk(|disk| disk.tier).map(Into::into),
-            members_position: Some(self.soft(|soft| soft.changes.position())),
+            members_position: Some(self.memory(|soft| soft.changes.position())),
             ..Default::default()
         };
         if !end.send(Up::Hello(hello)).await {
             return;
         }
-        if self.world.ask((self.id, to), RPC_DEADLINE_MS, open).await.is_none() {
+        if self.world.call_super_node((self.id, to), RPC_DEADLINE_MS, open).await.is_none() {
             return;
         }
         let welcome = within_ms(RPC_DEADLINE_MS, end.down.recv()).await;
         let Some(Some(Down::Welcome(welcome))) = welcome else { return };
         self.follow(welcome.tier.unwrap_or_default().into());
-        while self.soft(|soft| soft.changes.position()) < welcome.members_position {
+        while self.memory(|soft| soft.changes.position()) < welcome.members_position {
             let change = within_ms(RPC_DEADLINE_MS, end.down.recv()).await;
             let Some(Some(Down::ViewChange(part))) = change else { return };
-            self.take_change(part);
+            self.apply_view_change(part);
         }
-        self.take_fences(&welcome.fences.unwrap_or_default());
-        self.extend(sent_ms, welcome.lease_ms);
-        self.soft(|soft| soft.last_session_id = welcome.session_id);
-        self.world.note(format_args!("{} has a session with {to}", self.id));
-        self.keep(&mut end, welcome.lease_ms).await;
+        self.apply_fences(&welcome.fences.unwrap_or_default());
+        self.extend_lease(sent_ms, welcome.lease_ms);
+        self.memory(|soft| soft.last_session_id = welcome.session_id);
+        self.world.trace_event(format_args!("{} has a session with {to}", self.id));
+        self.exchange_messages(&mut end, welcome.lease_ms).await;
     }
 
-    async fn keep(&self, end: &mut End<Up, Down>, lease_ms: u32) {
+    async fn exchange_messages(&self, end: &mut StreamEnd<Up, Down>, lease_ms: u32) {
         let beat_ms = u64::from(super::world::TIMING.heartbeat_ms);
         let mut unanswered: VecDeque<(u64, u64)> = VecDeque::new();
         let mut sequence = 0;
@@ -311,20 +311,20 @@ impl Cache {
                             break;
                         }
                         unanswered.pop_front();
-                        self.extend(sent_ms, lease_ms);
+                        self.extend_lease(sent_ms, lease_ms);
                     }
                 }
                 // Only nodes that need whole views receive them.
                 Some(Some(Down::View(_))) => return,
-                Some(Some(Down::ViewChange(part))) => self.take_change(part),
+                Some(Some(Down::ViewChange(part))) => self.apply_view_change(part),
                 Some(Some(Down::Sites(table))) => {
-                    let revision = self.take_sites(&table);
+                    let revision = self.apply_sites(&table);
                     if !end.send(Up::SitesAck(v1::SitesAck { revision })).await {
                         return;
                     }
                 }
                 Some(Some(Down::Fences(batch))) => {
-                    let position = self.take_fences(&batch);
+                    let position = self.apply_fences(&batch);
                     if !end.send(Up::FenceAck(v1::FenceAck { position })).await {
                         return;
                     }
@@ -333,32 +333,32 @@ impl Cache {
         }
     }
 
-    fn extend(&self, sent_ms: u64, lease_ms: u32) {
+    fn extend_lease(&self, sent_ms: u64, lease_ms: u32) {
         let until_ms = sent_ms + u64::from(lease_ms);
-        self.soft(|soft| soft.lease_until_ms = soft.lease_until_ms.max(until_ms));
+        self.memory(|soft| soft.lease_until_ms = soft.lease_until_ms.max(until_ms));
     }
 
     fn follow(&self, tier: TierId) {
         if self.disk(|disk| disk.tier.replace(tier)) != Some(tier) {
-            self.soft(|soft| {
-                soft.fences.begin_tier(tier.begins_at());
-                soft.changes.forget();
+            self.memory(|soft| {
+                soft.fences.begin_tier(tier.first_position());
+                soft.changes.reset();
             });
         }
     }
 
-    fn take_change(&self, part: Bytes) {
+    fn apply_view_change(&self, part: Bytes) {
         let Ok(part) = v1::ViewChange::decode(part) else { return };
-        self.soft(|soft| match soft.changes.take(&soft.view, part) {
+        self.memory(|soft| match soft.changes.add_part(&soft.view, part) {
             Ok(next) => soft.view = next.unwrap_or_else(|| soft.view.clone()),
             Err(error) => panic!("a change of the view leaves a gap: {error}"),
         });
     }
 
-    fn take_fences(&self, batch: &v1::FenceBatch) -> u64 {
-        self.world.fills.fenced(batch);
-        self.soft(|soft| {
-            if !self.world.is(Planted::AckWithoutFences) {
+    fn apply_fences(&self, batch: &v1::FenceBatch) -> u64 {
+        self.world.fills.record_fences(batch);
+        self.memory(|soft| {
+            if !self.world.is_planted(PlantedBug::AckWithoutFences) {
                 batch.fences.iter().for_each(|fence| soft.fences.add(fence));
             }
             soft.fences.advance(batch.position);
@@ -366,9 +366,9 @@ impl Cache {
         })
     }
 
-    fn take_sites(&self, table: &v1::SiteTable) -> u64 {
+    fn apply_sites(&self, table: &v1::SiteTable) -> u64 {
         let before = self.disk(|disk| std::mem::replace(&mut disk.sites_revision, table.revision));
-        self.world.sites.taken(&self.world, self.id, before, table);
+        self.world.sites.check_received(&self.world, self.id, before, table);
         table.revision
     }
 
@@ -379,25 +379,26 @@ impl Cache {
 
     /// The position up to which it knows every fence.
     pub(super) fn fence_position(&self) -> u64 {
-        self.soft(|soft| soft.fences.position())
+        self.memory(|soft| soft.fences.position())
     }
 
     /// Applies fences to the store regularly, and notes their position.
-    async fn hold_fences(self: Arc<Self>) {
+    async fn run_purge_passes(self: Arc<Self>) {
         let mut passed_upto = 0;
         loop {
             self.clock.sleep(PASS_EVERY_MS).await;
-            if !self.soft(|soft| soft.fences.wants_pass(passed_upto)) {
+            if !self.memory(|soft| soft.fences.wants_pass(passed_upto)) {
                 continue;
             }
-            let Some(pass) = self.soft(|soft| soft.fences.begin_pass()) else { continue };
+            let Some(pass) = self.memory(|soft| soft.fences.begin_pass()) else { continue };
             passed_upto = pass.upto;
             self.disk(|disk| {
-                let doomed = |object: &Object| {
-                    object.held_against(|of| self.soft(|soft| soft.fences.doomed(of)))
+                let doomed = |object: &SimObject| {
+                    object
+                        .with_fence_subject(|of| self.memory(|soft| soft.fences.should_remove(of)))
                 };
                 disk.objects.retain(|_, object| !doomed(object));
-                disk.mark = self.soft(|soft| soft.fences.end_pass(pass));
+                disk.mark = self.memory(|soft| soft.fences.end_pass(pass));
             });
         }
     }

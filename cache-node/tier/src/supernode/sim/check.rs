@@ -1,4 +1,4 @@
-//! Judges Raft's safety at every step: it observes every log write, vote and applied entry. It
+//! Checks Raft's safety at every step: it observes every log write, vote and applied entry. It
 //! checks election safety, log matching, leader completeness and state machine safety (Ongaro,
 //! 2014, section 3.2), and that committed entries stay durable on a quorum.
 
@@ -30,11 +30,11 @@ pub(super) struct Disks {
 }
 
 #[derive(Default)]
-struct State {
+struct SafetyState {
     disks: BTreeMap<u64, Disks>,
     leaders: BTreeMap<u64, u64>,
     granted: BTreeMap<(u64, u64), u64>,
-    /// Who gave a vote, in order.
+    /// The super-nodes that granted a vote, in order.
     voters: Vec<u64>,
     votes: BTreeMap<u64, (u64, bool)>,
     /// The hash of every entry by position and term, and the previous entry's term.
@@ -51,12 +51,12 @@ struct State {
     violations: Vec<Violation>,
 }
 
-/// The judge of one world.
+/// The safety checker of one world.
 #[derive(Default)]
-pub(super) struct Check(Mutex<State>);
+pub(super) struct SafetyChecker(Mutex<SafetyState>);
 
-impl State {
-    fn violated(&mut self, invariant: &'static str, what: String) {
+impl SafetyState {
+    fn report_violation(&mut self, invariant: &'static str, what: String) {
         if self.violations.len() < VIOLATIONS_MAX {
             self.violations.push(Violation { invariant, what, at_us: now_us() });
         }
@@ -82,57 +82,57 @@ impl State {
     }
 
     /// Checks that the super-nodes that were not lost are a quorum.
-    fn has_quorum(&mut self, configs: &[BTreeSet<u64>]) {
+    fn check_quorum(&mut self, configs: &[BTreeSet<u64>]) {
         let lost = |voters: &&BTreeSet<u64>| {
             voters.iter().filter(|id| self.lost.contains(id)).count() * 2 >= voters.len()
         };
         if let Some(voters) = configs.iter().find(lost) {
             let what = format!("of voters {voters:?} {:?} are lost", self.lost);
-            self.violated("a change of members leaves a quorum", what);
+            self.report_violation("a change of members leaves a quorum", what);
         }
     }
 
-    fn leads(&mut self, host: u64, term: u64) {
+    fn record_leader(&mut self, host: u64, term: u64) {
         let leader = *self.leaders.entry(term).or_insert(host);
         if leader != host {
             let what = format!("{leader} and {host} both lead in term {term}");
-            self.violated("election safety", what);
+            self.report_violation("election safety", what);
         }
     }
 
     /// Checks that a new leader has all committed entries.
-    fn is_complete(&mut self, host: u64, term: u64) {
+    fn check_leader_completeness(&mut self, host: u64, term: u64) {
         let Some(disks) = self.disks.get(&host).cloned() else { return };
         let last = self.committed.iter().rev().find(|(_, (entry, _))| entry.term < term);
         let Some((index, entry)) = last.map(|(index, (entry, _))| (*index, entry.clone())) else {
             return;
         };
-        let there = match disks.log.term(index) {
+        let has_entry = match disks.log.term(index) {
             Ok(found) => found == Some(entry.term) || disks.state.snapshot() >= index,
             Err(()) => true,
         };
-        if !there {
+        if !has_entry {
             let what = format!("{host} leads in term {term} without entry {index}");
-            self.violated("leader completeness", what);
+            self.report_violation("leader completeness", what);
         }
     }
 }
 
-impl Check {
+impl SafetyChecker {
     /// Adds a violation that others have found.
-    pub(super) fn violated(&self, invariant: &'static str, what: String) {
-        self.0.lock().violated(invariant, what);
+    pub(super) fn report_violation(&self, invariant: &'static str, what: String) {
+        self.0.lock().report_violation(invariant, what);
     }
 
     /// Adds a violation that was found after the end of virtual time.
-    pub(super) fn violated_outside(&self, invariant: &'static str, what: String) {
+    pub(super) fn report_final_violation(&self, invariant: &'static str, what: String) {
         let mut state = self.0.lock();
         if state.violations.len() < VIOLATIONS_MAX {
             state.violations.push(Violation { invariant, what, at_us: 0 });
         }
     }
 
-    /// What was found.
+    /// The violations found so far.
     pub(super) fn violations(&self) -> Vec<Violation> {
         self.0.lock().violations.clone()
     }
@@ -148,7 +148,7 @@ impl Check {
     }
 
     /// Notes that a process began, whose positions start again.
-    pub(super) fn began(&self, host: u64) {
+    pub(super) fn record_start(&self, host: u64) {
         let mut state = self.0.lock();
         state.applied.remove(&host);
         state.floors.remove(&host);
@@ -159,7 +159,7 @@ impl Check {
         let mut state = self.0.lock();
         state.lost.insert(host);
         let configs = state.configs.clone();
-        state.has_quorum(&configs);
+        state.check_quorum(&configs);
     }
 
     /// Notes that a super-node has left the tier.
@@ -183,7 +183,7 @@ impl Check {
         let (disks, lost) = (std::mem::take(&mut state.disks), std::mem::take(&mut state.lost));
         let violations = std::mem::take(&mut state.violations);
         let configs = vec![BTreeSet::from([voter])];
-        *state = State { disks, lost, violations, configs, ..State::default() };
+        *state = SafetyState { disks, lost, violations, configs, ..SafetyState::default() };
     }
 
     /// The number of given votes.
@@ -212,32 +212,32 @@ impl Check {
     }
 
     /// Checks the facts of a super-node.
-    pub(super) fn look(&self, host: u64, now: &RaftFacts) {
+    pub(super) fn check_facts(&self, host: u64, now: &RaftFacts) {
         let mut state = self.0.lock();
         if now.leader == Some(host) && now.silent_ms.contains_key(&host) {
-            state.leads(host, now.term);
+            state.record_leader(host, now.term);
         }
         let order = [now.purged, now.snapshot, now.applied, now.committed, now.last];
         if !order.is_sorted() {
             let what = format!("{host}: purged, snapshot, applied, committed, last: {order:?}");
-            state.violated("order of positions", what);
+            state.report_violation("order of positions", what);
         }
         if let Some(before) = state.floors.get(&host) {
-            let fell = now.term < before.term
+            let decreased = now.term < before.term
                 || now.applied < before.applied
                 || now.committed < before.committed
                 || now.purged < before.purged
                 || now.snapshot < before.snapshot;
-            if fell {
+            if decreased {
                 let what = format!("{host}: was {before:?}, is {now:?}");
-                state.violated("positions only grow", what);
+                state.report_violation("positions only grow", what);
             }
         }
         state.floors.insert(host, now.clone());
     }
 
     /// Checks that committed entries are still safe.
-    pub(super) fn look_at_commits(&self, offset: u64) {
+    pub(super) fn check_commits(&self, offset: u64) {
         let mut state = self.0.lock();
         let Some((last, _)) = state.committed.last_key_value() else { return };
         let index = last.saturating_sub(offset);
@@ -246,24 +246,24 @@ impl Check {
         if !possible.iter().any(|configs| state.is_safe(configs, index, entry.term)) {
             let what =
                 format!("entry {index} of term {} is on no quorum of {possible:?}", entry.term);
-            state.violated("committed is durable on a quorum", what);
+            state.report_violation("committed is durable on a quorum", what);
         }
     }
 
     /// Checks that all replicas have the same content at a position.
-    pub(super) fn content(&self, host: u64, (applied, digest): (Option<u64>, u64)) {
+    pub(super) fn check_content(&self, host: u64, (applied, digest): (Option<u64>, u64)) {
         // Nothing applied yet, nothing to compare: the first entry has position 0.
         let Some(applied) = applied else { return };
         let mut state = self.0.lock();
         let (first, expected) = *state.digests.entry(applied).or_insert((host, digest));
         if expected != digest {
             let what = format!("{first} and {host} differ at position {applied}");
-            state.violated("state machine safety", what);
+            state.report_violation("state machine safety", what);
         }
     }
 }
 
-impl Observer for Check {
+impl Observer for SafetyChecker {
     fn appended(&self, host: u64, entry: &EntryFacts, before: Option<u64>) {
         let mut state = self.0.lock();
         let at = (entry.index, entry.term);
@@ -272,7 +272,7 @@ impl Observer for Check {
         if digest != entry.digest || !matches {
             let what =
                 format!("{host} writes another entry {} of term {}", entry.index, entry.term);
-            state.violated("log matching", what);
+            state.report_violation("log matching", what);
         }
         if let Some((known, _)) = state.committed.get(&entry.index)
             && known.digest != entry.digest
@@ -280,13 +280,13 @@ impl Observer for Check {
             let what = format!("{host} overwrites committed entry {}", entry.index);
             let applied = state.applied.get(&host).copied().unwrap_or(0);
             if applied >= entry.index {
-                state.violated("committed is immutable", what);
+                state.report_violation("committed is immutable", what);
             }
         }
         if let Some(configs) = &entry.configs {
             // A super-node that catches up writes old configurations again.
             if state.proposed.insert(at, configs.clone()).is_none() {
-                state.has_quorum(configs);
+                state.check_quorum(configs);
             }
         }
     }
@@ -296,13 +296,13 @@ impl Observer for Check {
         let (term, _) = state.votes.get(&host).copied().unwrap_or_default();
         if vote.term < term {
             let what = format!("{host} votes in term {} after term {term}", vote.term);
-            state.violated("terms only grow", what);
+            state.report_violation("terms only grow", what);
         }
         state.votes.insert(host, (vote.term, vote.committed));
         if vote.committed {
-            state.leads(vote.node_id, vote.term);
+            state.record_leader(vote.node_id, vote.term);
             if vote.node_id == host {
-                state.is_complete(host, vote.term);
+                state.check_leader_completeness(host, vote.term);
             }
         }
     }
@@ -313,12 +313,12 @@ impl Observer for Check {
         let durable = state.disks.get(&host).and_then(|disks| disks.log.durable_vote_term());
         if durable < Some(vote.term) {
             let what = format!("{host} gives a vote of term {}, durable is {durable:?}", vote.term);
-            state.violated("a vote is durable before it is given", what);
+            state.report_violation("a vote is durable before it is given", what);
         }
         let to = *state.granted.entry((host, vote.term)).or_insert(vote.node_id);
         if to != vote.node_id {
             let what = format!("{host} votes for {to} and {} in term {}", vote.node_id, vote.term);
-            state.violated("one vote a term", what);
+            state.report_violation("one vote per term", what);
         }
     }
 
@@ -329,7 +329,7 @@ impl Observer for Check {
             && before + 1 != index
         {
             let what = format!("{host} applies {index} after {before}");
-            state.violated("entries are applied in order", what);
+            state.report_violation("entries are applied in order", what);
         }
         let mut hasher = blake3::Hasher::new();
         for reply in replies {
@@ -339,8 +339,9 @@ impl Observer for Check {
         let outcome = u64::from_le_bytes(first);
         if let Some((known, expected)) = state.committed.get(&index).cloned() {
             if known != *entry || expected != outcome {
-                let what = format!("{host} applies another entry {index}, or otherwise");
-                state.violated("state machine safety", what);
+                let what =
+                    format!("{host} applies a different entry {index}, or gets a different result");
+                state.report_violation("state machine safety", what);
             }
             return;
         }
@@ -351,7 +352,7 @@ impl Observer for Check {
         }
         if !possible.iter().any(|configs| state.is_safe(configs, index, entry.term)) {
             let what = format!("{host} applies entry {index}, which is on no quorum's disks");
-            state.violated("committed is durable on a quorum", what);
+            state.report_violation("committed is durable on a quorum", what);
         }
     }
 

@@ -11,10 +11,10 @@ use shoal_proto::{NodeId, ObjectId};
 use super::super::index::Holding;
 use super::super::raft::simulated::{now_us, sleep_ms};
 use super::history::{HoldingOp, KeyOp};
-use super::linear::Called;
-use super::node::{SuperNode, info};
-use super::rng::Rng;
-use super::world::{World, object_key, path, site, tag};
+use super::linear::TimedOp;
+use super::node::{SimSuperNode, info};
+use super::rng::SimRng;
+use super::world::{SimWorld, object_key, path, site, tag};
 
 /// The first id of a writer.
 const WRITERS: u64 = 200;
@@ -22,27 +22,27 @@ const WRITERS: u64 = 200;
 pub(super) const WRITERS_COUNT: u64 = 2;
 const OBJECTS: u64 = 2;
 pub(super) const READERS_COUNT: u64 = 2;
-/// Between two operations of one client, at most, in milliseconds.
+/// Longest pause between two operations of one client, in milliseconds.
 const OP_EVERY_MS: u64 = 300;
 /// Longer than a super-node repeats a command: a late attempt must not be applied after the next
 /// operation.
-const PATIENCE_MS: u64 = WRITE_DEADLINE_MS + 500;
+const CALL_TIMEOUT_MS: u64 = WRITE_DEADLINE_MS + 500;
 /// How long a purge may take, in milliseconds.
-const PURGE_PATIENCE_MS: u64 = 20_000;
+const PURGE_TIMEOUT_MS: u64 = 20_000;
 
 fn object(writer: u64, number: u64) -> ObjectId {
     let name = [writer.to_le_bytes(), number.to_le_bytes()].concat();
     ObjectId::new(*blake3::hash(&name).as_bytes())
 }
 
-/// Selects a random super-node.
-pub(super) fn any(world: &World, me: u64, rng: &mut Rng) -> Option<(u64, u64)> {
+/// Selects a random super-node. Returns the route from `me` to it.
+pub(super) fn random_route(world: &SimWorld, me: u64, rng: &mut SimRng) -> Option<(u64, u64)> {
     let all: Vec<u64> = world.super_nodes().iter().map(|node| node.id).collect();
     (!all.is_empty()).then(|| (me, rng.pick(&all)))
 }
 
 /// Writes, one operation after the other.
-pub(super) async fn write(world: Arc<World>, number: u64) {
+pub(super) async fn write(world: Arc<SimWorld>, number: u64) {
     let me = WRITERS + number;
     let mut rng = world.rng.fork("writer", number);
     let put =
@@ -68,32 +68,32 @@ pub(super) async fn write(world: Arc<World>, number: u64) {
             }),
         }
         let command = Command::Holders(holders);
-        // On the record before it is called: the world may end meanwhile.
-        let called = Called { op: HoldingOp::Say(value), called: now_us(), returned: None };
-        world.histories.holding((me, of), called);
+        // Record the operation before the call, because the world may end during it.
+        let called = TimedOp { op: HoldingOp::Write(value), called: now_us(), returned: None };
+        world.histories.record_holding_op((me, of), called);
         let done = submit(&world, me, &mut rng, command).await;
-        world.note(format_args!("{me} says {value} of {of}: {done:?}"));
+        world.trace_event(format_args!("{me} writes {value} to {of}: {done:?}"));
         if done.is_some() {
-            world.histories.returned((me, of), now_us());
+            world.histories.record_write_returned((me, of), now_us());
         }
     }
 }
 
-async fn submit(world: &Arc<World>, me: u64, rng: &mut Rng, command: Command) -> Option<()> {
-    let way = any(world, me, rng)?;
-    let ask = move |node: Arc<SuperNode>| {
+async fn submit(world: &Arc<SimWorld>, me: u64, rng: &mut SimRng, command: Command) -> Option<()> {
+    let route = random_route(world, me, rng)?;
+    let call = move |node: Arc<SimSuperNode>| {
         let command = command.clone();
         async move { node.submit(command).await }
     };
-    let (_, reply) = world.ask(way, PATIENCE_MS, ask).await?;
+    let (_, reply) = world.call_super_node(route, CALL_TIMEOUT_MS, call).await?;
     if reply.refused {
-        world.check.violated("a member may announce", format!("{me} is refused"));
+        world.check.report_violation("a member may announce", format!("{me} is refused"));
     }
     Some(())
 }
 
 /// Reads linearizably, one operation after the other.
-pub(super) async fn read(world: Arc<World>, number: u64) {
+pub(super) async fn read(world: Arc<SimWorld>, number: u64) {
     let me = WRITERS + 50 + number;
     let mut rng = world.rng.fork("reader", number);
     while !world.histories.is_over() {
@@ -103,12 +103,14 @@ pub(super) async fn read(world: Arc<World>, number: u64) {
     }
 }
 
-async fn read_once(world: &Arc<World>, me: u64, of: (u64, u64), rng: &mut Rng) -> bool {
-    let Some(way) = any(world, me, rng) else { return false };
-    let id = object(of.0, of.1);
+async fn read_once(world: &Arc<SimWorld>, me: u64, register: (u64, u64), rng: &mut SimRng) -> bool {
+    let Some(route) = random_route(world, me, rng) else { return false };
+    let id = object(register.0, register.1);
     let called = now_us();
-    let ask = move |node: Arc<SuperNode>| node.read_holding(id, NodeId(of.0));
-    let Some(found) = world.ask(way, PATIENCE_MS, ask).await else { return false };
+    let call = move |node: Arc<SimSuperNode>| node.read_holding(id, NodeId(register.0));
+    let Some(found) = world.call_super_node(route, CALL_TIMEOUT_MS, call).await else {
+        return false;
+    };
     let value = match found {
         None => 0,
         Some(Holding::Complete) => u64::MAX,
@@ -116,14 +118,14 @@ async fn read_once(world: &Arc<World>, me: u64, of: (u64, u64), rng: &mut Rng) -
             bytes.iter().rev().fold(0, |value, byte| value << 8 | u64::from(*byte))
         }
     };
-    world.note(format_args!("{me} reads {value} of {of:?}"));
+    world.trace_event(format_args!("{me} reads {value} of {register:?}"));
     let op = HoldingOp::Read(value);
-    world.histories.holding(of, Called { op, called, returned: Some(now_us()) });
+    world.histories.record_holding_op(register, TimedOp { op, called, returned: Some(now_us()) });
     true
 }
 
 /// Reads everything that was ever written once more.
-pub(super) async fn read_all(world: &Arc<World>) -> bool {
+pub(super) async fn read_all(world: &Arc<SimWorld>) -> bool {
     let mut rng = world.rng.fork("last reads", 0);
     for writer in 0..WRITERS_COUNT {
         for number in 0..OBJECTS {
@@ -141,7 +143,7 @@ pub(super) async fn read_all(world: &Arc<World>) -> bool {
 }
 
 /// Changes the origin and purges, one after the other.
-pub(super) async fn purge(world: Arc<World>, number: u64) {
+pub(super) async fn purge(world: Arc<SimWorld>, number: u64) {
     let mut rng = world.rng.fork("purger", number);
     while !world.histories.is_over() {
         sleep_ms(rng.below(world.plan.purge_every_ms) + 1).await;
@@ -150,45 +152,45 @@ pub(super) async fn purge(world: Arc<World>, number: u64) {
 }
 
 /// Makes one change and one purge; returns whether the purge returned.
-pub(super) async fn purge_once(world: &Arc<World>, number: u64, rng: &mut Rng) -> bool {
+pub(super) async fn purge_once(world: &Arc<SimWorld>, number: u64, rng: &mut SimRng) -> bool {
     let key = rng.below(u64::from(world.plan.keys)) as u8;
     if !rng.one_in(4) {
         let version = world.publish_at_origin(key);
         let (op, now) = (KeyOp::Update(version), now_us());
-        world.note(format_args!("the origin has {key} version {version}"));
-        world.histories.key(key, Called { op, called: now, returned: Some(now) });
+        world.trace_event(format_args!("the origin has {key} version {version}"));
+        world.histories.record_key_op(key, TimedOp { op, called: now, returned: Some(now) });
     }
     let (matcher, matches) = matcher(key, rng);
     let soft = rng.one_in(4);
     let called = now_us();
-    let Some(way) = any(world, WRITERS + 80 + number, rng) else { return false };
-    let said = format!("{matcher:?}, soft {soft}");
-    let ask = move |node: Arc<SuperNode>| {
+    let Some(route) = random_route(world, WRITERS + 80 + number, rng) else { return false };
+    let description = format!("{matcher:?}, soft {soft}");
+    let call = move |node: Arc<SimSuperNode>| {
         node.purge(v1::FenceMatcher { matcher: Some(matcher.clone()), soft })
     };
-    let done = world.ask(way, PURGE_PATIENCE_MS, ask).await;
-    let returned = done.map(|_| now_us());
-    world.note(format_args!("{key} purged by {said}: {done:?}"));
+    let result = world.call_super_node(route, PURGE_TIMEOUT_MS, call).await;
+    let returned = result.map(|_| now_us());
+    world.trace_event(format_args!("{key} purged by {description}: {result:?}"));
     for key in (0..world.plan.keys).filter(|key| matches(*key)) {
-        world.histories.key(key, Called { op: KeyOp::Purge, called, returned });
+        world.histories.record_key_op(key, TimedOp { op: KeyOp::Purge, called, returned });
     }
     returned.is_some()
 }
 
 /// Creates a matcher for this key, and a function that tells which keys it matches.
-fn matcher(of: u8, rng: &mut Rng) -> (Matcher, Box<dyn Fn(u8) -> bool + Send>) {
-    let labelled = |label| v1::LabelMatcher { site: site(of).to_owned(), label };
-    let same_site = move |key: u8| site(key) == site(of);
+fn matcher(target: u8, rng: &mut SimRng) -> (Matcher, Box<dyn Fn(u8) -> bool + Send>) {
+    let labelled = |label| v1::LabelMatcher { site: site(target).to_owned(), label };
+    let same_site = move |key: u8| site(key) == site(target);
     match rng.below(6) {
-        0 => (Matcher::Site(site(of).to_owned()), Box::new(same_site)),
+        0 => (Matcher::Site(site(target).to_owned()), Box::new(same_site)),
         1 => (
-            Matcher::Prefix(labelled(path(of))),
-            Box::new(move |key| same_site(key) && path(key) == path(of)),
+            Matcher::Prefix(labelled(path(target))),
+            Box::new(move |key| same_site(key) && path(key) == path(target)),
         ),
         2 => (
-            Matcher::Tag(labelled(tag(of))),
-            Box::new(move |key| same_site(key) && tag(key) == tag(of)),
+            Matcher::Tag(labelled(tag(target))),
+            Box::new(move |key| same_site(key) && tag(key) == tag(target)),
         ),
-        _ => (Matcher::Key(object_key(of).to_wire()), Box::new(move |key| key == of)),
+        _ => (Matcher::Key(object_key(target).to_wire()), Box::new(move |key| key == target)),
     }
 }

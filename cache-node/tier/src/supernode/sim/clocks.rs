@@ -4,11 +4,11 @@
 
 use shoal_proto::manifest::Freshness;
 
-use super::cache::{Cache, Object};
-use super::plan::{FAULTS_UNTIL_MS, Fault, Plan};
-use super::planted::Planted;
-use super::rng::Rng;
-use super::world::CACHES;
+use super::cache::{SimNode, SimObject};
+use super::plan::{FAULTS_UNTIL_MS, SimFault, SimPlan};
+use super::planted::PlantedBug;
+use super::rng::SimRng;
+use super::world::FIRST_NODE_ID;
 use crate::clock;
 
 /// The invariant.
@@ -25,7 +25,7 @@ const JUMPS: (u64, u64) = (3, 8);
 
 /// A node's reply to a peer.
 pub(super) struct DatedObject {
-    pub(super) object: Object,
+    pub(super) object: SimObject,
     /// The sender's clock when the call arrived, in Unix milliseconds.
     pub(super) time_ms: u64,
     /// When the call arrived and when the reply left, in virtual microseconds. A real node sends its
@@ -33,29 +33,30 @@ pub(super) struct DatedObject {
     pub(super) held_us: (u64, u64),
 }
 
-impl Plan {
+impl SimPlan {
     /// Shortens lifetimes, and lets the clocks of nodes and super-nodes jump in both directions.
     pub(super) fn add_wrong_clocks(&mut self) {
-        let mut rng = Rng::new(self.seed).fork("wrong clocks", 0);
-        let hosts: Vec<u64> = (1..=self.supers).chain(CACHES..CACHES + self.caches).collect();
+        let mut rng = SimRng::new(self.seed).fork("wrong clocks", 0);
+        let hosts: Vec<u64> =
+            (1..=self.supers).chain(FIRST_NODE_ID..FIRST_NODE_ID + self.caches).collect();
         (self.lifetime_ms, self.purge_every_ms) = (SHORT_LIFETIME_MS, 12_000);
         for _ in 0..rng.between(JUMPS) {
             let by_ms = rng.pick(&JUMPS_MS) * rng.pick(&[-1, 1]);
-            let jump = Fault::Jump { host: rng.pick(&hosts), by_ms };
+            let jump = SimFault::Jump { host: rng.pick(&hosts), by_ms };
             self.faults.push((rng.below(FAULTS_UNTIL_MS), jump));
         }
         self.faults.sort_by_key(|(at_ms, _)| *at_ms);
     }
 }
 
-impl Cache {
+impl SimNode {
     /// This node's clock for lifetimes, in Unix milliseconds.
     pub(super) fn unix_ms(&self) -> u64 {
         let (wall_ms, running_ms) = (self.clock.wall_ms(), self.clock.mono_ms());
-        if self.world.is(Planted::LifetimesFollowWallClock) {
+        if self.world.is_planted(PlantedBug::LifetimesFollowWallClock) {
             return wall_ms;
         }
-        self.soft(|soft| soft.steady.read_ms(wall_ms * 1_000, running_ms * 1_000))
+        self.memory(|soft| soft.steady.read_ms(wall_ms * 1_000, running_ms * 1_000))
     }
 
     /// The freshness of a response that arrives now.
@@ -65,9 +66,9 @@ impl Cache {
     }
 
     /// Converts the reply to a call that began at `asked_ms` to this node's clock.
-    pub(super) fn convert_times(&self, reply: DatedObject, asked_ms: u64) -> Object {
+    pub(super) fn convert_times(&self, reply: DatedObject, asked_ms: u64) -> SimObject {
         let DatedObject { mut object, time_ms, held_us: (from_us, until_us) } = reply;
-        if !self.world.is(Planted::PeerTimesUnconverted) {
+        if !self.world.is_planted(PlantedBug::PeerTimesUnconverted) {
             let answered_ms = self.unix_ms().saturating_sub((until_us - from_us) / 1_000);
             let offset_ms = clock::estimate_offset_ms(asked_ms, answered_ms, time_ms);
             let dated_ms = &mut object.freshness.response_time_ms;
@@ -77,12 +78,12 @@ impl Cache {
     }
 
     /// Checks by virtual time that an object was fresh when its request arrived.
-    pub(super) fn check_age(&self, object: &Object, called_us: u64) {
+    pub(super) fn check_age(&self, object: &SimObject, called_us: u64) {
         let age_ms = called_us.saturating_sub(object.created_us) / 1_000;
         if age_ms > object.freshness.lifetime_ms + TOLERANCE_MS {
             let (node, key) = (self.id, object.key);
             let what = format!("{node} serves key {key} at the age of {age_ms} ms");
-            self.world.check.violated(LIFETIME_HOLDS, what);
+            self.world.check.report_violation(LIFETIME_HOLDS, what);
         }
     }
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::super::raft::simulated::{
-    LogDisk, Refused, SimRaft, StateDisk, now_us, sleep_ms, sleep_us, spawn_outside, within_ms,
+    LogDisk, SimRaft, SimRaftError, StateDisk, now_us, sleep_ms, sleep_us, spawn_outside, within_ms,
 };
 use super::check::Disks;
-use super::node::{Host, SuperNode};
-use super::plan::Fault;
-use super::planted::Planted;
-use super::world::{CACHES, Clock, World};
+use super::node::{SimHost, SimSuperNode};
+use super::plan::SimFault;
+use super::planted::PlantedBug;
+use super::world::{FIRST_NODE_ID, SimClock, SimWorld};
 use crate::membership::tier::TierId;
 
 /// The largest deviation of a clock, in parts per million. It is less than the slack of a session
@@ -23,17 +23,17 @@ const SKEW_PPM: u64 = 20_000;
 const CHANGE_MS: u64 = 15_000;
 const CHANGE_TRY_MS: u64 = 4_000;
 const CHANGE_PAUSE_MS: u64 = 200;
-/// Between two checks for new votes, in microseconds.
-const VOTERS_LOOK_US: u64 = 300;
+/// Interval between checks for new votes, in microseconds.
+const VOTE_POLL_US: u64 = 300;
 
 #[derive(Default)]
-pub(super) struct State {
-    hosts: BTreeMap<u64, Host>,
+pub(super) struct FaultState {
+    hosts: BTreeMap<u64, SimHost>,
     /// The tier of new super-nodes.
     pub(super) tier: TierId,
-    /// Not back yet.
+    /// Super-nodes that are stopped and will restart.
     down: BTreeSet<u64>,
-    /// Never to be back.
+    /// Super-nodes that are lost permanently.
     pub(super) gone: BTreeSet<u64>,
     counts: BTreeMap<&'static str, u64>,
     /// A change of members is under way.
@@ -42,13 +42,13 @@ pub(super) struct State {
 
 /// Executes faults.
 #[derive(Clone)]
-pub(super) struct Faults {
-    pub(super) world: Arc<World>,
-    pub(super) state: Arc<Mutex<State>>,
+pub(super) struct SimFaultInjector {
+    pub(super) world: Arc<SimWorld>,
+    pub(super) state: Arc<Mutex<FaultState>>,
 }
 
-impl Faults {
-    pub(super) fn new(world: &Arc<World>) -> Self {
+impl SimFaultInjector {
+    pub(super) fn new(world: &Arc<SimWorld>) -> Self {
         Self { world: Arc::clone(world), state: Arc::default() }
     }
 
@@ -58,18 +58,18 @@ impl Faults {
     }
 
     /// Clocks for a process.
-    pub(super) fn clock(&self, id: u64) -> Clock {
+    pub(super) fn clock(&self, id: u64) -> SimClock {
         let mut rng = self.world.rng.fork("clock", id);
-        Clock::new(rng.below(2 * SKEW_PPM + 1) as i64 - SKEW_PPM as i64)
+        SimClock::new(rng.below(2 * SKEW_PPM + 1) as i64 - SKEW_PPM as i64)
     }
 
-    pub(super) fn host(&self, id: u64) -> Host {
+    pub(super) fn host(&self, id: u64) -> SimHost {
         let disks = Disks {
             log: LogDisk::new(self.world.rng.fork("log disk", id)),
             state: StateDisk::new(self.world.rng.fork("state disk", id)),
         };
         let (clock, tier) = (Arc::new(self.clock(id)), self.state.lock().tier);
-        Host { id, disks, clock, tier, replaces_lost: false }
+        SimHost { id, disks, clock, tier, replaces_lost: false }
     }
 
     /// Starts a super-node with empty disks.
@@ -77,17 +77,17 @@ impl Faults {
         self.add_with(self.host(id)).await;
     }
 
-    pub(super) async fn add_with(&self, host: Host) {
+    pub(super) async fn add_with(&self, host: SimHost) {
         let id = host.id;
         self.world.check.attach(id, host.disks.clone());
         self.state.lock().hosts.insert(id, host.clone());
         self.start(&host, false).await;
     }
 
-    async fn start(&self, host: &Host, lived: bool) {
-        if let Err(error) = SuperNode::start(&self.world, host, lived).await {
+    async fn start(&self, host: &SimHost, is_restart: bool) {
+        if let Err(error) = SimSuperNode::start(&self.world, host, is_restart).await {
             let what = format!("{} does not start: {error}", host.id);
-            self.world.check.violated("a super-node starts again", what);
+            self.world.check.report_violation("a super-node starts again", what);
         }
     }
 
@@ -100,7 +100,7 @@ impl Faults {
             state.hosts.get(&id).cloned()
         };
         if let Some(host) = host {
-            self.world.fills.disturbed();
+            self.world.fills.record_disturbance();
             self.start(&host, true).await;
         }
     }
@@ -108,18 +108,18 @@ impl Faults {
     /// Stops a super-node; returns whether it was running.
     pub(super) fn stop(&self, id: u64, power: bool) -> bool {
         let Some(node) = self.world.super_node(id) else { return false };
-        node.life.kill();
+        node.process.kill();
         self.world.set_super(id, None);
-        self.world.fills.disturbed();
+        self.world.fills.record_disturbance();
         let mut state = self.state.lock();
         state.down.insert(id);
         if power && let Some(host) = state.hosts.get(&id) {
             let lost = host.disks.log.crash();
-            host.disks.state.crash(self.world.is(Planted::ApplyTorn));
+            host.disks.state.crash(self.world.is_planted(PlantedBug::ApplyTorn));
             self.world.check.lost_power(id);
-            self.world.note(format_args!("{id} loses its power, and {lost} writes"));
+            self.world.trace_event(format_args!("{id} loses its power, and {lost} writes"));
         } else {
-            self.world.note(format_args!("{id} is killed"));
+            self.world.trace_event(format_args!("{id} is killed"));
         }
         true
     }
@@ -131,26 +131,26 @@ impl Faults {
     }
 
     /// Begins a fault, which ends by itself.
-    pub(super) fn begin(&self, fault: Fault) {
-        self.world.note(format_args!("fault: {fault:?}"));
+    pub(super) fn begin(&self, fault: SimFault) {
+        self.world.trace_event(format_args!("fault: {fault:?}"));
         let me = self.clone();
         let name = fault.name();
         spawn_outside(async move {
-            if me.happen(fault).await {
+            if me.execute(fault).await {
                 *me.state.lock().counts.entry(name).or_default() += 1;
-                me.world.fills.disturbed();
+                me.world.fills.record_disturbance();
             }
         });
     }
 
     /// Executes a fault; returns whether it had an effect.
-    async fn happen(&self, fault: Fault) -> bool {
-        let Some(fault) = self.aim(fault) else { return false };
-        self.world.fills.disturbed();
+    async fn execute(&self, fault: SimFault) -> bool {
+        let Some(fault) = self.resolve_leader(fault) else { return false };
+        self.world.fills.record_disturbance();
         match fault {
-            Fault::PowerCut { host, for_ms } => self.down(host, true, for_ms).await,
-            Fault::Kill { host, for_ms } => self.down(host, false, for_ms).await,
-            Fault::Blackout { for_ms } => {
+            SimFault::PowerCut { host, for_ms } => self.stop_for(host, true, for_ms).await,
+            SimFault::Kill { host, for_ms } => self.stop_for(host, false, for_ms).await,
+            SimFault::Blackout { for_ms } => {
                 let all: Vec<u64> = self.world.super_nodes().iter().map(|node| node.id).collect();
                 let stopped: Vec<_> = all.into_iter().filter(|id| self.stop(*id, true)).collect();
                 sleep_ms(for_ms).await;
@@ -159,32 +159,32 @@ impl Faults {
                 }
                 true
             }
-            Fault::Pause { host, for_ms } => self.pause(host, for_ms).await,
-            Fault::OneWay { from, to, for_ms } => self.cut(vec![(from, to)], for_ms).await,
-            Fault::Isolate { host, for_ms } => {
-                let others = self.everybody().into_iter().filter(|id| *id != host);
-                let ways = others.flat_map(|id| [(host, id), (id, host)]).collect();
-                self.cut(ways, for_ms).await
+            SimFault::Pause { host, for_ms } => self.pause(host, for_ms).await,
+            SimFault::OneWay { from, to, for_ms } => self.cut(vec![(from, to)], for_ms).await,
+            SimFault::Isolate { host, for_ms } => {
+                let others = self.all_hosts().into_iter().filter(|id| *id != host);
+                let links = others.flat_map(|id| [(host, id), (id, host)]).collect();
+                self.cut(links, for_ms).await
             }
-            Fault::Split { group, for_ms } => {
+            SimFault::Split { group, for_ms } => {
                 let others: Vec<u64> = self.state.lock().hosts.keys().copied().collect();
                 let others = others.iter().filter(|id| !group.contains(id));
                 let ways = others.flat_map(|a| group.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
                 self.cut(ways.collect(), for_ms).await
             }
-            Fault::Lossy { host, for_ms } => {
-                self.world.net.bad(host, true);
+            SimFault::Lossy { host, for_ms } => {
+                self.world.net.set_lossy(host, true);
                 sleep_ms(for_ms).await;
-                self.world.net.bad(host, false);
+                self.world.net.set_lossy(host, false);
                 true
             }
-            Fault::Slow { host, by_us, for_ms } => {
+            SimFault::Slow { host, by_us, for_ms } => {
                 self.world.net.slow(host, by_us);
                 sleep_ms(for_ms).await;
                 self.world.net.slow(host, 0);
                 true
             }
-            Fault::Jump { host, by_ms } => {
+            SimFault::Jump { host, by_ms } => {
                 if let Some(cache) = self.world.cache(host) {
                     cache.clock.jump(by_ms);
                 } else if let Some(host) = self.state.lock().hosts.get(&host) {
@@ -192,49 +192,51 @@ impl Faults {
                 }
                 true
             }
-            Fault::Transfer => self.transfer().await,
-            Fault::Join { id } => self.join(id).await,
-            Fault::Leave { id } => self.leave(id).await,
-            Fault::Replace { lost, by } => self.replace(lost, by).await,
-            Fault::CutVoters { for_ms } => self.cut_voters(for_ms).await,
-            Fault::Lose { host } => self.lose(host),
-            Fault::LoseTier { by, for_ms } => self.lose_tier(by, for_ms).await,
-            Fault::EmptyFounder { by, late_ms } => self.empty_founder(by, late_ms).await,
-            Fault::Clone { host, isolated_ms, for_ms } => {
+            SimFault::Transfer => self.transfer().await,
+            SimFault::Join { id } => self.join(id).await,
+            SimFault::Leave { id } => self.leave(id).await,
+            SimFault::Replace { lost, by } => self.replace(lost, by).await,
+            SimFault::CutVoters { for_ms } => self.cut_voters(for_ms).await,
+            SimFault::Lose { host } => self.lose(host),
+            SimFault::LoseTier { by, for_ms } => self.lose_tier(by, for_ms).await,
+            SimFault::EmptyFounder { by, late_ms } => self.empty_founder(by, late_ms).await,
+            SimFault::Clone { host, isolated_ms, for_ms } => {
                 self.clone_node(host, isolated_ms, for_ms).await
             }
-            Fault::CutLeader { .. } | Fault::PauseLeader { .. } | Fault::CutOffLeader { .. } => {
-                false
-            }
+            SimFault::CutLeader { .. }
+            | SimFault::PauseLeader { .. }
+            | SimFault::CutOffLeader { .. } => false,
         }
     }
 
-    /// Directs a fault of the leader at the current leader.
-    fn aim(&self, fault: Fault) -> Option<Fault> {
+    /// Resolves a fault that targets the leader to the current leader.
+    fn resolve_leader(&self, fault: SimFault) -> Option<SimFault> {
         Some(match fault {
-            Fault::CutLeader { for_ms } => Fault::PowerCut { host: self.leader()?, for_ms },
-            Fault::PauseLeader { for_ms } => Fault::Pause { host: self.leader()?, for_ms },
-            Fault::CutOffLeader { for_ms } => Fault::Split { group: vec![self.leader()?], for_ms },
+            SimFault::CutLeader { for_ms } => SimFault::PowerCut { host: self.leader()?, for_ms },
+            SimFault::PauseLeader { for_ms } => SimFault::Pause { host: self.leader()?, for_ms },
+            SimFault::CutOffLeader { for_ms } => {
+                SimFault::Split { group: vec![self.leader()?], for_ms }
+            }
             fault => fault,
         })
     }
 
-    fn everybody(&self) -> Vec<u64> {
+    fn all_hosts(&self) -> Vec<u64> {
         let caches = self.world.caches();
         self.state.lock().hosts.keys().copied().chain(caches.iter().map(|cache| cache.id)).collect()
     }
 
-    async fn down(&self, id: u64, power: bool, for_ms: u64) -> bool {
-        if id >= CACHES {
+    async fn stop_for(&self, id: u64, power: bool, for_ms: u64) -> bool {
+        if id >= FIRST_NODE_ID {
             let Some(cache) = self.world.cache(id) else { return false };
-            if cache.life().is_dead() {
+            if cache.process().is_dead() {
                 return false;
             }
-            cache.life().kill();
-            self.world.fills.lost(id);
+            cache.process().kill();
+            self.world.fills.record_node_loss(id);
             sleep_ms(for_ms).await;
             // It runs already if all faults were ended meanwhile.
-            if cache.life().is_dead() {
+            if cache.process().is_dead() {
                 cache.start();
             }
             return true;
@@ -248,8 +250,8 @@ impl Faults {
     }
 
     async fn pause(&self, id: u64, for_ms: u64) -> bool {
-        let cache = self.world.cache(id).map(|cache| cache.life());
-        let node = self.world.super_node(id).map(|node| node.life.clone());
+        let cache = self.world.cache(id).map(|cache| cache.process());
+        let node = self.world.super_node(id).map(|node| node.process.clone());
         let Some(life) = cache.or(node).filter(|life| !life.is_paused()) else { return false };
         life.pause(true);
         sleep_ms(for_ms).await;
@@ -257,11 +259,11 @@ impl Faults {
         true
     }
 
-    async fn cut(&self, ways: Vec<(u64, u64)>, for_ms: u64) -> bool {
-        ways.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, true));
+    async fn cut(&self, links: Vec<(u64, u64)>, for_ms: u64) -> bool {
+        links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, true));
         sleep_ms(for_ms).await;
-        ways.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, false));
-        !ways.is_empty()
+        links.iter().for_each(|(from, to)| self.world.net.cut(*from, *to, false));
+        !links.is_empty()
     }
 
     async fn transfer(&self) -> bool {
@@ -298,29 +300,29 @@ impl Faults {
         let until_us = now_us() + for_ms * 1_000;
         let me = self.clone();
         spawn_outside(async move {
-            me.down(leader, true, for_ms).await;
+            me.stop_for(leader, true, for_ms).await;
         });
-        let mut seen = self.world.check.granted_count();
+        let mut granted_count = self.world.check.granted_count();
         while now_us() < until_us {
-            sleep_us(VOTERS_LOOK_US).await;
-            let granted = self.world.check.granted_after(seen);
-            seen += granted.len();
+            sleep_us(VOTE_POLL_US).await;
+            let granted = self.world.check.granted_after(granted_count);
+            granted_count += granted.len();
             for voter in granted {
-                let (me, back_ms) = (self.clone(), rng.between((5, 120)));
+                let (me, down_ms) = (self.clone(), rng.between((5, 120)));
                 spawn_outside(async move {
-                    me.down(voter, true, back_ms).await;
+                    me.stop_for(voter, true, down_ms).await;
                 });
             }
         }
         true
     }
 
-    fn turn(&self) -> bool {
+    fn try_begin_change(&self) -> bool {
         !std::mem::replace(&mut self.state.lock().changing, true)
     }
 
     async fn join(&self, id: u64) -> bool {
-        if !self.turn() {
+        if !self.try_begin_change() {
             return false;
         }
         self.add(id).await;
@@ -331,7 +333,9 @@ impl Faults {
     }
 
     async fn leave(&self, id: u64) -> bool {
-        if !(self.may_lose(id) || self.world.is(Planted::LeaveUnguarded)) || !self.turn() {
+        if !(self.may_lose(id) || self.world.is_planted(PlantedBug::LeaveUnguarded))
+            || !self.try_begin_change()
+        {
             return false;
         }
         let done = self.change(move |voters| voters.remove(&id)).await;
@@ -345,11 +349,11 @@ impl Faults {
     }
 
     pub(super) async fn replace(&self, lost: u64, by: u64) -> bool {
-        if !self.may_lose(lost) || !self.turn() {
+        if !self.may_lose(lost) || !self.try_begin_change() {
             return false;
         }
         self.stop(lost, true);
-        if self.world.is(Planted::ReusedNodeId) {
+        if self.world.is_planted(PlantedBug::ReusedNodeId) {
             self.add(lost).await;
             self.state.lock().changing = false;
             return true;
@@ -379,13 +383,14 @@ impl Faults {
                 let mut voters = facts.configs.last().cloned().unwrap_or_default();
                 change(&mut voters);
                 let silence = |id: &u64| facts.silent_ms.get(id).copied().flatten();
-                let heir = voters.iter().copied().min_by_key(|id| silence(id).unwrap_or(u64::MAX));
-                match heir {
-                    None => Err(Refused::Other("nobody would be left".to_owned())),
+                let successor =
+                    voters.iter().copied().min_by_key(|id| silence(id).unwrap_or(u64::MAX));
+                match successor {
+                    None => Err(SimRaftError::Other("no voter would be left".to_owned())),
                     // As in production, a leader does not remove itself.
                     Some(heir) if facts.leader.is_some_and(|leader| !voters.contains(&leader)) => {
                         raft.transfer(heir).await;
-                        Err(Refused::Leader(Some(heir)))
+                        Err(SimRaftError::NotLeader(Some(heir)))
                     }
                     Some(_) => raft.change_voters(voters).await,
                 }
@@ -397,13 +402,13 @@ impl Faults {
     async fn at_leader<F, Fut>(&self, work: F) -> bool
     where
         F: Fn(SimRaft) -> Fut,
-        Fut: Future<Output = Result<(), Refused>> + Send,
+        Fut: Future<Output = Result<(), SimRaftError>> + Send,
     {
         let until_us = now_us() + CHANGE_MS * 1_000;
         while now_us() < until_us {
             if let Some(node) = self.leader().and_then(|id| self.world.super_node(id)) {
                 let done = within_ms(CHANGE_TRY_MS, work(node.raft.clone())).await;
-                self.world.note(format_args!("members, at {}: {done:?}", node.id));
+                self.world.trace_event(format_args!("members, at {}: {done:?}", node.id));
                 if done == Some(Ok(())) {
                     return true;
                 }
@@ -414,18 +419,18 @@ impl Faults {
     }
 
     /// Ends all faults.
-    pub(super) async fn mend(&self) {
-        self.world.note(format_args!("mended"));
+    pub(super) async fn repair_all(&self) {
+        self.world.trace_event(format_args!("faults repaired"));
         self.world.net.heal();
-        self.world.fills.disturbed();
+        self.world.fills.record_disturbance();
         for cache in self.world.caches() {
-            cache.life().pause(false);
-            if cache.life().is_dead() {
+            cache.process().pause(false);
+            if cache.process().is_dead() {
                 cache.start();
             }
         }
         for node in self.world.super_nodes() {
-            node.life.pause(false);
+            node.process.pause(false);
         }
         let down: Vec<u64> = self.state.lock().down.iter().copied().collect();
         for id in down {

@@ -10,13 +10,13 @@ use shoal_proto::{LeaseId, NodeId};
 use tokio::sync::oneshot;
 
 use super::super::raft::simulated::{now_us, sleep_ms, within_ms};
-use super::cache::{Cache, Object};
+use super::cache::{SimNode, SimObject};
 use super::clocks::DatedObject;
-use super::rng::Rng;
+use super::rng::SimRng;
 use super::world::{TIMING, labels, number_of, object_key, site};
-use crate::directory::{Acquired, Giver, Lease, read_answer};
-use crate::fences::Verdict;
-use crate::home::{Ask, Claim};
+use crate::directory::{AcquireOutcome, GrantedLease, Grantor, parse_acquire_reply};
+use crate::fences::FenceVerdict;
+use crate::home::{KeyQuery, LeaseClaim};
 use crate::membership::placement;
 
 /// Attempts per request.
@@ -27,21 +27,21 @@ const ALONE_AFTER_MS: u64 = 500;
 const SHADOW_DEADLINE_MS: u64 = 250;
 /// Longest wait for another node's fill, in milliseconds.
 const FOLLOW_MS: u64 = 6_000;
-/// Between two checks for a requested lease, in milliseconds.
-const EXPECTED_LOOK_MS: u64 = 10;
-/// Between two checks whether the tier answers again, in milliseconds.
-const OWED_LOOK_MS: u64 = 500;
+/// Interval between checks for a requested lease, in milliseconds.
+const LEASE_POLL_MS: u64 = 10;
+/// Interval between checks whether the tier answers again, in milliseconds.
+const TIER_POLL_MS: u64 = 500;
 /// Attempts to publish an object.
 const PUBLISH_TRIES: u32 = 3;
-/// The duration of a fill. One in some takes long.
+/// The duration of a fill. One in `LONG_ONE_IN` takes `LONG_MS` instead.
 const FILL_MS: (u64, u64) = (20, 400);
 const LONG_ONE_IN: u64 = 8;
 const LONG_MS: (u64, u64) = (1_000, 5_000);
 
-impl Cache {
+impl SimNode {
     /// Sends requests while the process runs.
-    pub(super) async fn users(self: Arc<Self>) {
-        let mut rng = self.world.rng.fork("users", self.id * 1_000 + self.world.number());
+    pub(super) async fn generate_requests(self: Arc<Self>) {
+        let mut rng = self.world.rng.fork("users", self.id * 1_000 + self.world.next_number());
         loop {
             self.clock.sleep(rng.below(self.world.plan.get_every_ms) + 1).await;
             if self.world.histories.is_over() {
@@ -52,20 +52,20 @@ impl Cache {
             for _ in 0..rng.pick(&[1, 1, 1, 3]) {
                 let number = rng.next();
                 let request = Arc::clone(&self).request(key, rng.fork("get", number));
-                self.life().spawn(request);
+                self.process().spawn(request);
             }
         }
     }
 
-    async fn request(self: Arc<Self>, key: u8, mut rng: Rng) {
+    async fn request(self: Arc<Self>, key: u8, mut rng: SimRng) {
         let called = now_us();
         let Some(object) = self.get(key, &mut rng).await else { return };
-        self.world.note(format_args!("{} serves {key} version {}", self.id, object.version));
+        self.world.trace_event(format_args!("{} serves {key} version {}", self.id, object.version));
         self.check_age(&object, called);
-        self.world.histories.served(key, (called, now_us()), (self.id, object.version));
+        self.world.histories.record_served(key, (called, now_us()), (self.id, object.version));
     }
 
-    async fn get(self: &Arc<Self>, key: u8, rng: &mut Rng) -> Option<Object> {
+    async fn get(self: &Arc<Self>, key: u8, rng: &mut SimRng) -> Option<SimObject> {
         if let Some(found) = self.local(key) {
             return Some(found);
         }
@@ -78,24 +78,25 @@ impl Cache {
         for attempt in 0..ATTEMPTS_MAX {
             let pause_ms = if attempt == 0 { 0 } else { (20 << (attempt - 1).min(5)).min(1_000) };
             self.clock.sleep(pause_ms).await;
-            let joined = self.soft(|soft| {
+            let joined = self.memory(|soft| {
                 let waiting = soft.flights.get_mut(&key)?;
                 let (sender, receiver) = oneshot::channel();
                 waiting.push(sender);
                 Some(receiver)
             });
-            let got = match joined {
+            let fetched = match joined {
                 Some(flight) => flight.await.ok().flatten(),
                 None => {
-                    self.soft(|soft| soft.flights.insert(key, Vec::new()));
-                    let got = self.fly(key, rng).await;
-                    let waiting = self.soft(|soft| soft.flights.remove(&key)).unwrap_or_default();
+                    self.memory(|soft| soft.flights.insert(key, Vec::new()));
+                    let got = self.try_fetch(key, rng).await;
+                    let waiting = self.memory(|soft| soft.flights.remove(&key)).unwrap_or_default();
                     waiting.into_iter().for_each(|one| drop(one.send(got.clone())));
                     got
                 }
             };
-            let new = |object: &Object| trusts || object.asked_us >= called;
-            if let Some(object) = got.filter(|got| self.verdict(got) == Verdict::Clear && new(got))
+            let new = |object: &SimObject| trusts || object.asked_us >= called;
+            if let Some(object) =
+                fetched.filter(|got| self.verdict(got) == FenceVerdict::Clear && new(got))
             {
                 return Some(object);
             }
@@ -104,9 +105,9 @@ impl Cache {
     }
 
     /// Makes one attempt to fetch a key as the tier directs.
-    async fn fly(self: &Arc<Self>, key: u8, rng: &mut Rng) -> Option<Object> {
-        let stale = self.stored(key).filter(|found| self.verdict(found) != Verdict::Gone);
-        let mut ask = Ask {
+    async fn try_fetch(self: &Arc<Self>, key: u8, rng: &mut SimRng) -> Option<SimObject> {
+        let stale = self.stored(key).filter(|found| self.verdict(found) != FenceVerdict::Gone);
+        let mut ask = KeyQuery {
             key: object_key(key),
             node: self.me(),
             stale: stale.map(|object| object.manifest()),
@@ -117,22 +118,22 @@ impl Cache {
         for _ in 0..4 {
             let (asked_us, known) = (now_us(), self.fence_position());
             // A follower may learn of the lease before its holder does.
-            self.soft(|soft| soft.expected.insert(key));
-            let given = self.acquire(&ask, known).await;
-            if let Some(Acquired::Fill(lease)) = &given {
+            self.memory(|soft| soft.expected.insert(key));
+            let outcome = self.acquire(&ask, known).await;
+            if let Some(AcquireOutcome::Fill(lease)) = &outcome {
                 let held = (lease.id, lease.fence_position);
-                self.soft(|soft| soft.held.insert(object_key(key), held));
+                self.memory(|soft| soft.held.insert(object_key(key), held));
             }
-            self.soft(|soft| soft.expected.remove(&key));
-            match given {
-                Some(Acquired::Fill(Lease { id, fence_position, .. })) => {
+            self.memory(|soft| soft.expected.remove(&key));
+            match outcome {
+                Some(AcquireOutcome::Fill(GrantedLease { id, fence_position, .. })) => {
                     return self.fill(key, Some((id, fence_position)), rng).await;
                 }
                 // The super-node may be isolated, so its answer counts only with a session lease.
                 None => return self.fill(key, None, rng).await,
                 Some(_) if !self.lease_holds() => return self.fill(key, None, rng).await,
-                Some(Acquired::Pass) => return None,
-                Some(Acquired::Follow { lease, filler }) => {
+                Some(AcquireOutcome::Pass) => return None,
+                Some(AcquireOutcome::Follow { lease, filler }) => {
                     let Some(object) = self.pull(key, filler.id, Some(lease)).await else {
                         ask.suspect = Some((filler.id, lease));
                         continue;
@@ -143,7 +144,7 @@ impl Cache {
                         None => return self.keep_copy(object, 0),
                     }
                 }
-                Some(Acquired::Have { head, holders, .. }) => {
+                Some(AcquireOutcome::Have { head, holders, .. }) => {
                     let holders: Vec<_> = holders.into_iter().map(|holder| holder.id).collect();
                     let got = self.pull_any(&head, (key, &holders), (asked_us, known)).await;
                     if let Some(object) = got {
@@ -162,50 +163,51 @@ impl Cache {
         head: &v1::IndexHead,
         (key, holders): (u8, &[NodeId]),
         (asked_us, known): (u64, u64),
-    ) -> Option<Object> {
+    ) -> Option<SimObject> {
         for holder in holders {
-            let got = self.pull(key, *holder, None).await;
-            let of_use = |object: &Object| {
+            let pulled = self.pull(key, *holder, None).await;
+            let is_usable = |object: &SimObject| {
                 object.id().to_wire() == head.object_id
                     && self.is_current(object)
                     && self.admits(object, known)
             };
-            if let Some(object) = got.filter(of_use) {
-                return Some(Object { asked_us, ..object });
+            if let Some(object) = pulled.filter(is_usable) {
+                return Some(SimObject { asked_us, ..object });
             }
         }
         None
     }
 
     /// The newest known fence that covers an object.
-    fn covering(&self, object: &Object) -> Option<u64> {
-        object.held_against(|of| self.soft(|soft| soft.fences.covering(of)))
+    fn covering(&self, object: &SimObject) -> Option<u64> {
+        object.with_fence_subject(|of| self.memory(|soft| soft.fences.covering(of)))
     }
 
-    fn admits(&self, object: &Object, vouched: u64) -> bool {
-        object.held_against(|of| self.soft(|soft| soft.fences.admits(of, vouched)))
+    fn admits(&self, object: &SimObject, vouched: u64) -> bool {
+        object.with_fence_subject(|of| self.memory(|soft| soft.fences.admits(of, vouched)))
     }
 
     /// Whether an object may enter the store. A covered one may, and is removed later.
-    fn may_come_in(&self, object: &Object, vouched: u64) -> bool {
-        if self.verdict(object) != Verdict::Gone {
+    fn try_admit(&self, object: &SimObject, vouched: u64) -> bool {
+        if self.verdict(object) != FenceVerdict::Gone {
             return self.admits(object, vouched);
         }
-        let upto = object.held_against(|of| self.soft(|soft| soft.fences.let_in(of)));
-        self.disk(|disk| disk.hold_mark(upto));
+        let upto =
+            object.with_fence_subject(|of| self.memory(|soft| soft.fences.record_admitted(of)));
+        self.disk(|disk| disk.lower_mark(upto));
         true
     }
 
     fn homes(&self, key: u8) -> Vec<u64> {
-        let view = self.soft(|soft| soft.view.clone());
+        let view = self.memory(|soft| soft.view.clone());
         let ranked = placement::rank(&object_key(key), view.voters().map(|member| member.id));
         ranked.into_iter().map(|id| id.0).collect()
     }
 
     /// Asks the key's home, then the next.
-    async fn acquire(&self, ask: &Ask, known: u64) -> Option<Acquired> {
-        let patience_ms = if self.lease_holds() { WRITE_DEADLINE_MS } else { ALONE_AFTER_MS };
-        let until_ms = self.clock.mono_ms() + patience_ms;
+    async fn acquire(&self, ask: &KeyQuery, known: u64) -> Option<AcquireOutcome> {
+        let timeout_ms = if self.lease_holds() { WRITE_DEADLINE_MS } else { ALONE_AFTER_MS };
+        let until_ms = self.clock.mono_ms() + timeout_ms;
         let key = number_of(&ask.key);
         loop {
             for home in self.homes(key) {
@@ -215,13 +217,14 @@ impl Cache {
                 }
                 let ask = ask.clone();
                 let acquire =
-                    move |node: Arc<super::node::SuperNode>| node.acquire(ask.clone(), known);
-                let way = (self.id, home);
-                let given = self.world.ask(way, left_ms.min(RPC_DEADLINE_MS), acquire).await;
-                if let Some(reply) = given {
-                    return read_answer(reply, (Giver::Tier, known)).ok();
+                    move |node: Arc<super::node::SimSuperNode>| node.acquire(ask.clone(), known);
+                let route = (self.id, home);
+                let response =
+                    self.world.call_super_node(route, left_ms.min(RPC_DEADLINE_MS), acquire).await;
+                if let Some(reply) = response {
+                    return parse_acquire_reply(reply, (Grantor::Tier, known)).ok();
                 }
-                self.world.fills.unanswered(key, home);
+                self.world.fills.record_unanswered(key, home);
             }
             if self.clock.mono_ms() >= until_ms {
                 return None;
@@ -231,52 +234,57 @@ impl Cache {
     }
 
     /// Fetches an object that another node holds or is fetching.
-    async fn pull(&self, key: u8, from: NodeId, lease: Option<LeaseId>) -> Option<Object> {
+    async fn pull(&self, key: u8, from: NodeId, lease: Option<LeaseId>) -> Option<SimObject> {
         let give = move |cache: Arc<Self>| async move {
             let (time_ms, from_us) = (cache.unix_ms(), now_us());
-            let object = cache.give(key, lease).await?;
+            let object = cache.serve_peer(key, lease).await?;
             Some(DatedObject { object, time_ms, held_us: (from_us, now_us()) })
         };
         let asked_ms = self.unix_ms();
-        let reply = self.world.ask_cache((self.id, from.0), FOLLOW_MS, give).await?;
+        let reply = self.world.call_node((self.id, from.0), FOLLOW_MS, give).await?;
         Some(self.convert_times(reply, asked_ms))
     }
 
-    async fn give(self: Arc<Self>, key: u8, lease: Option<LeaseId>) -> Option<Object> {
+    async fn serve_peer(self: Arc<Self>, key: u8, lease: Option<LeaseId>) -> Option<SimObject> {
         let Some(lease) = lease else { return self.stored(key) };
-        while self.soft(|soft| soft.expected.contains(&key)) {
-            sleep_ms(EXPECTED_LOOK_MS).await;
+        while self.memory(|soft| soft.expected.contains(&key)) {
+            sleep_ms(LEASE_POLL_MS).await;
         }
         if !self.holds(&object_key(key), lease) {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        self.soft(|soft| soft.flights.get_mut(&key).map(|waiting| waiting.push(sender)))?;
+        self.memory(|soft| soft.flights.get_mut(&key).map(|waiting| waiting.push(sender)))?;
         within_ms(FOLLOW_MS, receiver).await?.ok().flatten()
     }
 
     /// Stores an object for which the index vouched at position `vouched`.
-    fn keep_copy(self: &Arc<Self>, object: Object, vouched: u64) -> Option<Object> {
-        if !self.may_come_in(&object, vouched) {
+    fn keep_copy(self: &Arc<Self>, object: SimObject, vouched: u64) -> Option<SimObject> {
+        if !self.try_admit(&object, vouched) {
             return None;
         }
         self.disk(|disk| disk.objects.insert(object.key, object.clone()));
         let (cache, copy) = (Arc::clone(self), object.clone());
-        self.life().spawn(async move { cache.announce(&copy).await });
+        self.process().spawn(async move { cache.announce(&copy).await });
         Some(object)
     }
 
-    async fn announce(&self, object: &Object) {
-        let named = object.id().as_bytes()[..OBJECT_REF_BYTES].to_vec();
-        let complete = named.into();
+    async fn announce(&self, object: &SimObject) {
+        let object_ref = object.id().as_bytes()[..OBJECT_REF_BYTES].to_vec();
+        let complete = object_ref.into();
         let holders = v1::NodeHolders { node_id: self.id, complete, ..Default::default() };
         for home in self.homes(object.key) {
             let command = v1::command::Command::Holders(holders.clone());
-            let submit = move |node: Arc<super::node::SuperNode>| {
+            let submit = move |node: Arc<super::node::SimSuperNode>| {
                 let command = command.clone();
                 async move { node.submit(command).await }
             };
-            if self.world.ask((self.id, home), WRITE_DEADLINE_MS, submit).await.is_some() {
+            if self
+                .world
+                .call_super_node((self.id, home), WRITE_DEADLINE_MS, submit)
+                .await
+                .is_some()
+            {
                 return;
             }
         }
@@ -286,13 +294,13 @@ impl Cache {
         self: &Arc<Self>,
         key: u8,
         lease: Option<(LeaseId, u64)>,
-        rng: &mut Rng,
-    ) -> Option<Object> {
+        rng: &mut SimRng,
+    ) -> Option<SimObject> {
         if let Some((id, position)) = lease {
-            self.world.fills.began(&self.world, (key, self.id), id, position);
+            self.world.fills.record_fill_start(&self.world, (key, self.id), id, position);
             let homes = self.homes(key);
-            self.tell(homes.get(1).copied(), (key, id), SHADOW_DEADLINE_MS).await;
-            self.life().spawn(Arc::clone(self).renew(key, id));
+            self.send_shadow(homes.get(1).copied(), (key, id), SHADOW_DEADLINE_MS).await;
+            self.process().spawn(Arc::clone(self).renew(key, id));
         }
         let ms = if rng.one_in(LONG_ONE_IN) { rng.between(LONG_MS) } else { rng.between(FILL_MS) };
         // The origin's response is newer than everything that was known here and to the lease's
@@ -301,37 +309,37 @@ impl Cache {
         let fence_position = lease.map_or(known, |(_, position)| position.max(known));
         let asked_us = now_us();
         self.clock.sleep(ms / 2).await;
-        // The origin reads its own version when it hears the request.
+        // The origin responds with the version that it has when the request arrives.
         let version = self.world.version(key);
         let (freshness, created_us) = (self.date_response(), now_us());
         self.clock.sleep(ms - ms / 2).await;
         let failed = rng.one_in(20);
-        let object = Object { key, version, fence_position, freshness, created_us, asked_us };
-        if !failed && self.may_come_in(&object, 0) {
+        let object = SimObject { key, version, fence_position, freshness, created_us, asked_us };
+        if !failed && self.try_admit(&object, 0) {
             self.disk(|disk| disk.objects.insert(key, object.clone()));
             match self.lease_holds() {
                 true => self.publish(&object, lease.map(|(id, _)| id)).await,
-                false => drop(self.life().spawn(Arc::clone(self).owe(object.clone()))),
+                false => drop(self.process().spawn(Arc::clone(self).publish_later(object.clone()))),
             }
         }
         if let Some((id, _)) = lease {
-            self.world.fills.over((key, self.id), id);
+            self.world.fills.record_fill_end((key, self.id), id);
             self.end_lease(key, id).await;
         }
         (!failed).then_some(object)
     }
 
     /// Publishes an object once the tier answers again, if it is still stored.
-    async fn owe(self: Arc<Self>, object: Object) {
+    async fn publish_later(self: Arc<Self>, object: SimObject) {
         while !self.lease_holds() {
-            self.clock.sleep(OWED_LOOK_MS).await;
+            self.clock.sleep(TIER_POLL_MS).await;
         }
         if self.stored(object.key).is_some_and(|stored| stored == object) {
             self.publish(&object, None).await;
         }
     }
 
-    async fn publish(&self, object: &Object, lease: Option<LeaseId>) {
+    async fn publish(&self, object: &SimObject, lease: Option<LeaseId>) {
         let head = v1::IndexHead {
             key: object_key(object.key).to_wire(),
             object_id: object.id().to_wire(),
@@ -349,12 +357,13 @@ impl Cache {
             for home in self.homes(object.key) {
                 let head = head.clone();
                 let publish =
-                    move |node: Arc<super::node::SuperNode>| node.publish(lease, head.clone());
-                let done = self.world.ask((self.id, home), WRITE_DEADLINE_MS, publish).await;
-                if done == Some(false) {
+                    move |node: Arc<super::node::SimSuperNode>| node.publish(lease, head.clone());
+                let result =
+                    self.world.call_super_node((self.id, home), WRITE_DEADLINE_MS, publish).await;
+                if result == Some(false) {
                     self.disk(|disk| disk.objects.retain(|_, stored| stored != object));
                 }
-                if done.is_some() {
+                if result.is_some() {
                     return;
                 }
             }
@@ -365,14 +374,14 @@ impl Cache {
         if !self.holds(&object_key(key), id) {
             return;
         }
-        self.soft(|soft| soft.held.remove(&object_key(key)));
+        self.memory(|soft| soft.held.remove(&object_key(key)));
         let lease = self.claim(key, id);
         for home in self.homes(key).into_iter().take(2) {
-            let release = move |node: Arc<super::node::SuperNode>| async move {
+            let release = move |node: Arc<super::node::SimSuperNode>| async move {
                 node.release(lease);
                 Some(())
             };
-            self.world.ask((self.id, home), RPC_DEADLINE_MS, release).await;
+            self.world.call_super_node((self.id, home), RPC_DEADLINE_MS, release).await;
         }
     }
 
@@ -382,24 +391,24 @@ impl Cache {
             let homes = self.homes(key);
             if self.holds(&object_key(key), id) {
                 let both = [homes.first().copied(), homes.get(1).copied()];
-                let told = both.map(|home| self.tell(home, (key, id), RPC_DEADLINE_MS));
-                futures::future::join_all(told).await;
+                let renewals = both.map(|home| self.send_shadow(home, (key, id), RPC_DEADLINE_MS));
+                futures::future::join_all(renewals).await;
             }
         }
     }
 
-    async fn tell(&self, home: Option<u64>, (key, id): (u8, LeaseId), ms: u64) {
+    async fn send_shadow(&self, home: Option<u64>, (key, id): (u8, LeaseId), ms: u64) {
         let Some(home) = home else { return };
         let lease = self.claim(key, id);
-        let began = self.soft(|soft| soft.held.get(&lease.key).map(|held| held.1));
-        let shadow = move |node: Arc<super::node::SuperNode>| async move {
+        let began = self.memory(|soft| soft.held.get(&lease.key).map(|held| held.1));
+        let shadow = move |node: Arc<super::node::SimSuperNode>| async move {
             node.shadow(lease, began);
             Some(())
         };
-        self.world.ask((self.id, home), ms, shadow).await;
+        self.world.call_super_node((self.id, home), ms, shadow).await;
     }
 
-    fn claim(&self, key: u8, id: LeaseId) -> Claim {
-        Claim { key: object_key(key), id, node: self.me() }
+    fn claim(&self, key: u8, id: LeaseId) -> LeaseClaim {
+        LeaseClaim { key: object_key(key), id, node: self.me() }
     }
 }

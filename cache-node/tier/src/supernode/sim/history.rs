@@ -1,14 +1,14 @@
-//! What clients saw, and the models that say whether they may have seen it: holdings are registers
-//! with one writer each; a purge moves the oldest version that a key may be served in.
+//! The histories that clients observed, and the models that they are checked against. Holdings are
+//! registers with one writer each. A purge raises the oldest version of a key that may be served.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::linear::{self, Called, Model, Verdict};
+use super::linear::{self, Linearizability, Model, TimedOp};
 
-/// What happens to a key.
+/// An operation on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum KeyOp {
     /// The origin has a new version from now on.
@@ -21,10 +21,11 @@ pub(super) enum KeyOp {
     },
 }
 
-/// A key as clients may see it: after a purge nothing older than what the origin had then.
-pub(super) struct Key;
+/// The model of a key: after a purge, no version is served that is older than the origin's at that
+/// time.
+pub(super) struct KeyModel;
 
-impl Model for Key {
+impl Model for KeyModel {
     type Op = KeyOp;
     /// The origin's version, and the oldest that may be served.
     type State = (u64, u64);
@@ -37,28 +38,28 @@ impl Model for Key {
         matches!(op, KeyOp::Served { .. })
     }
 
-    fn step(&self, (now, oldest): &(u64, u64), op: &KeyOp) -> Option<(u64, u64)> {
+    fn step(&self, (current, oldest): &(u64, u64), op: &KeyOp) -> Option<(u64, u64)> {
         match op {
-            KeyOp::Update(version) => (*version == now + 1).then_some((*version, *oldest)),
-            KeyOp::Purge => Some((*now, *now)),
+            KeyOp::Update(version) => (*version == current + 1).then_some((*version, *oldest)),
+            KeyOp::Purge => Some((*current, *current)),
             KeyOp::Served { version, .. } => {
-                (oldest <= version && version <= now).then_some((*now, *oldest))
+                (oldest <= version && version <= current).then_some((*current, *oldest))
             }
         }
     }
 }
 
-/// What happens to what a node says that it holds. Numbers stand for bitmaps, 0 for nothing.
+/// An operation on a node's holding of an object. Numbers stand for bitmaps, 0 for nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HoldingOp {
-    Say(u64),
+    Write(u64),
     Read(u64),
 }
 
-/// A holding: a register.
-pub(super) struct Holding;
+/// The model of a holding: a register.
+pub(super) struct HoldingModel;
 
-impl Model for Holding {
+impl Model for HoldingModel {
     type Op = HoldingOp;
     type State = u64;
 
@@ -72,16 +73,16 @@ impl Model for Holding {
 
     fn step(&self, state: &u64, op: &HoldingOp) -> Option<u64> {
         match op {
-            HoldingOp::Say(value) => Some(*value),
+            HoldingOp::Write(value) => Some(*value),
             HoldingOp::Read(value) => (value == state).then_some(*state),
         }
     }
 }
 
-/// What happens to the table of sites. Numbers stand for tables, 0 for the first.
+/// An operation on the table of sites. Numbers stand for tables, 0 for the first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum SitesOp {
-    /// It was changed, for the table that was read before.
+    /// Replaces the table `from`, which was read before, with `to`.
     Change {
         from: u64,
         to: u64,
@@ -89,10 +90,10 @@ pub(super) enum SitesOp {
     Read(u64),
 }
 
-/// The table of sites: a register that is changed only by who knows what is in it.
-pub(super) struct Sites;
+/// The model of the table of sites: a compare-and-swap register.
+pub(super) struct SitesModel;
 
-impl Model for Sites {
+impl Model for SitesModel {
     type Op = SitesOp;
     type State = u64;
 
@@ -112,116 +113,119 @@ impl Model for Sites {
     }
 }
 
-type Keys = BTreeMap<u8, Vec<Called<KeyOp>>>;
-type Holdings = BTreeMap<(u64, u64), Vec<Called<HoldingOp>>>;
+type Keys = BTreeMap<u8, Vec<TimedOp<KeyOp>>>;
+type Holdings = BTreeMap<(u64, u64), Vec<TimedOp<HoldingOp>>>;
 
 /// The histories of one world.
 #[derive(Default)]
 pub(super) struct Histories {
     keys: Mutex<Keys>,
     holdings: Mutex<Holdings>,
-    sites: Mutex<Vec<Called<SitesOp>>>,
+    sites: Mutex<Vec<TimedOp<SitesOp>>>,
     over: AtomicBool,
 }
 
 impl Histories {
-    /// Clients are to stop.
+    /// Signals the clients to stop.
     pub(super) fn end(&self) {
         self.over.store(true, Ordering::Relaxed);
     }
 
-    /// Whether clients are to stop.
+    /// Whether the clients should stop.
     pub(super) fn is_over(&self) -> bool {
         self.over.load(Ordering::Relaxed)
     }
 
-    /// A node served a key.
-    pub(super) fn served(&self, key: u8, (called, returned): (u64, u64), by: (u64, u64)) {
+    /// Records that a node served a key.
+    pub(super) fn record_served(&self, key: u8, (called, returned): (u64, u64), by: (u64, u64)) {
         let (node, version) = by;
         let op = KeyOp::Served { node, version };
-        self.key(key, Called { op, called, returned: Some(returned) });
+        self.record_key_op(key, TimedOp { op, called, returned: Some(returned) });
     }
 
-    /// Something happened to a key.
-    pub(super) fn key(&self, key: u8, called: Called<KeyOp>) {
+    /// Records an operation on a key.
+    pub(super) fn record_key_op(&self, key: u8, called: TimedOp<KeyOp>) {
         self.keys.lock().entry(key).or_default().push(called);
     }
 
-    /// Something was said or read of what a node holds of an object.
-    pub(super) fn holding(&self, of: (u64, u64), called: Called<HoldingOp>) {
-        self.holdings.lock().entry(of).or_default().push(called);
+    /// Records a write or read of a node's holding of an object.
+    pub(super) fn record_holding_op(&self, register: (u64, u64), called: TimedOp<HoldingOp>) {
+        self.holdings.lock().entry(register).or_default().push(called);
     }
 
-    /// What was last said of it is known to have been done.
-    pub(super) fn returned(&self, of: (u64, u64), at: u64) {
+    /// Records that the last write to a holding returned at `at`.
+    pub(super) fn record_write_returned(&self, register: (u64, u64), at: u64) {
         let mut holdings = self.holdings.lock();
-        let said = |called: &&mut Called<HoldingOp>| matches!(called.op, HoldingOp::Say(_));
-        let history = holdings.entry(of).or_default();
-        if let Some(last) = history.iter_mut().rev().find(said) {
+        let is_write = |called: &&mut TimedOp<HoldingOp>| matches!(called.op, HoldingOp::Write(_));
+        let history = holdings.entry(register).or_default();
+        if let Some(last) = history.iter_mut().rev().find(is_write) {
             last.returned = Some(at);
         }
     }
 
-    /// Sites were changed or read; the number of the operation.
-    pub(super) fn sites(&self, called: Called<SitesOp>) -> usize {
+    /// Records a change or read of the sites. Returns the operation's number.
+    pub(super) fn record_sites_op(&self, called: TimedOp<SitesOp>) -> usize {
         let mut sites = self.sites.lock();
         sites.push(called);
         sites.len() - 1
     }
 
-    /// That operation is known to have been done.
+    /// Records that the operation `number` returned at `at`.
     pub(super) fn sites_returned(&self, number: usize, at: u64) {
         if let Some(called) = self.sites.lock().get_mut(number) {
             called.returned = Some(at);
         }
     }
 
-    /// Operations with a known outcome: served, purged, said or read.
+    /// Counts the operations with a known outcome: served requests, purges, and index operations.
     pub(super) fn counts(&self) -> (u64, u64, u64) {
         let keys = self.keys.lock();
-        let of = |wanted: fn(&KeyOp) -> bool| {
+        let count = |wanted: fn(&KeyOp) -> bool| {
             let all = keys.values().flatten().filter(|called| called.returned.is_some());
             all.filter(|called| wanted(&called.op)).count() as u64
         };
-        let served = of(|op| matches!(op, KeyOp::Served { .. }));
-        let purged = of(|op| *op == KeyOp::Purge);
+        let served = count(|op| matches!(op, KeyOp::Served { .. }));
+        let purged = count(|op| *op == KeyOp::Purge);
         let holdings = self.holdings.lock();
         let known = holdings.values().flatten().filter(|called| called.returned.is_some());
         (served, purged, known.count() as u64)
     }
 
-    /// What is not linearizable.
-    pub(super) fn judge(&self) -> Vec<(&'static str, String)> {
+    /// Returns a violation for each history that is not linearizable.
+    pub(super) fn find_violations(&self) -> Vec<(&'static str, String)> {
         let mut found = Vec::new();
         for (key, history) in self.keys.lock().iter() {
             // A purge that may not have happened forbids nothing.
             let known = history.iter().filter(|called| called.returned.is_some());
-            if let Some(what) = broken(&Key, &known.cloned().collect::<Vec<_>>()) {
+            if let Some(what) = describe_violation(&KeyModel, &known.cloned().collect::<Vec<_>>()) {
                 found.push(("purge is linearizable", format!("key {key}: {what}")));
             }
         }
         for ((node, object), history) in self.holdings.lock().iter() {
-            if let Some(what) = broken(&Holding, history) {
+            if let Some(what) = describe_violation(&HoldingModel, history) {
                 let what = format!("node {node}, object {object}: {what}");
                 found.push(("index is linearizable", what));
             }
         }
-        if let Some(what) = broken(&Sites, &self.sites.lock()) {
+        if let Some(what) = describe_violation(&SitesModel, &self.sites.lock()) {
             found.push(("sites are linearizable", what));
         }
         found
     }
 }
 
-fn broken<M: Model<Op: std::fmt::Debug>>(model: &M, history: &[Called<M::Op>]) -> Option<String> {
+fn describe_violation<M: Model<Op: std::fmt::Debug>>(
+    model: &M,
+    history: &[TimedOp<M::Op>],
+) -> Option<String> {
     match linear::check(model, history) {
-        Verdict::Linearizable => None,
-        Verdict::Undecided => Some(format!("undecided after {} operations", history.len())),
-        Verdict::Broken(most) => {
+        Linearizability::Linearizable => None,
+        Linearizability::Undecided => Some(format!("undecided after {} operations", history.len())),
+        Linearizability::Broken(ordered) => {
             let mut sorted: Vec<_> = history.iter().collect();
             sorted.sort_by_key(|called| called.called);
-            let near = most.saturating_sub(6)..(most + 6).min(sorted.len());
-            Some(format!("of {} operations {most} fit; near {:?}", history.len(), &sorted[near]))
+            let near = ordered.saturating_sub(6)..(ordered + 6).min(sorted.len());
+            Some(format!("of {} operations {ordered} fit; near {:?}", history.len(), &sorted[near]))
         }
     }
 }
@@ -230,47 +234,50 @@ fn broken<M: Model<Op: std::fmt::Debug>>(model: &M, history: &[Called<M::Op>]) -
 mod tests {
     use super::*;
 
-    fn called(op: KeyOp, called: u64, returned: Option<u64>) -> Called<KeyOp> {
-        Called { op, called, returned }
+    fn called(op: KeyOp, called: u64, returned: Option<u64>) -> TimedOp<KeyOp> {
+        TimedOp { op, called, returned }
     }
 
-    fn served(version: u64, at: u64, until: u64) -> Called<KeyOp> {
+    fn served(version: u64, at: u64, until: u64) -> TimedOp<KeyOp> {
         called(KeyOp::Served { node: 1, version }, at, Some(until))
     }
 
     #[test]
-    fn what_was_purged_may_be_served_only_to_who_asked_before() {
+    fn a_purged_version_is_served_only_to_requests_that_began_before_the_purge_returned() {
         let update = called(KeyOp::Update(2), 5, Some(5));
         let purge = called(KeyOp::Purge, 10, Some(20));
-        let judge = |more: Called<KeyOp>| {
-            linear::check(&Key, &[served(1, 1, 2), update.clone(), purge.clone(), more])
+        let judge = |more: TimedOp<KeyOp>| {
+            linear::check(&KeyModel, &[served(1, 1, 2), update.clone(), purge.clone(), more])
         };
-        assert_eq!(judge(served(1, 19, 40)), Verdict::Linearizable);
-        assert_eq!(judge(served(2, 21, 22)), Verdict::Linearizable);
-        assert_eq!(judge(served(1, 21, 22)), Verdict::Broken(3));
-        assert!(matches!(judge(served(3, 21, 22)), Verdict::Broken(_)), "nobody has it yet");
+        assert_eq!(judge(served(1, 19, 40)), Linearizability::Linearizable);
+        assert_eq!(judge(served(2, 21, 22)), Linearizability::Linearizable);
+        assert_eq!(judge(served(1, 21, 22)), Linearizability::Broken(3));
+        assert!(
+            matches!(judge(served(3, 21, 22)), Linearizability::Broken(_)),
+            "this version does not exist yet"
+        );
     }
 
     #[test]
-    fn sites_are_changed_by_who_knows_them() {
-        let op = |op, called, returned| Called { op, called, returned };
+    fn a_change_of_sites_must_be_based_on_the_current_table() {
+        let op = |op, called, returned| TimedOp { op, called, returned };
         let change = |from, to, at, returned| op(SitesOp::Change { from, to }, at, returned);
         let judge = |last| {
             let one = change(0, 7, 1, Some(5));
-            // Of two for one table, the second came to nothing.
-            linear::check(&Sites, &[one, change(0, 8, 2, None), last])
+            // Two changes are based on the same table, so the second has no effect.
+            linear::check(&SitesModel, &[one, change(0, 8, 2, None), last])
         };
-        assert_eq!(judge(op(SitesOp::Read(7), 6, Some(7))), Verdict::Linearizable);
-        assert_eq!(judge(change(7, 9, 6, Some(7))), Verdict::Linearizable);
-        assert!(matches!(judge(op(SitesOp::Read(8), 6, Some(7))), Verdict::Broken(_)));
-        assert!(matches!(judge(change(0, 9, 6, Some(7))), Verdict::Broken(_)));
+        assert_eq!(judge(op(SitesOp::Read(7), 6, Some(7))), Linearizability::Linearizable);
+        assert_eq!(judge(change(7, 9, 6, Some(7))), Linearizability::Linearizable);
+        assert!(matches!(judge(op(SitesOp::Read(8), 6, Some(7))), Linearizability::Broken(_)));
+        assert!(matches!(judge(change(0, 9, 6, Some(7))), Linearizability::Broken(_)));
     }
 
     #[test]
-    fn a_purge_of_unknown_outcome_binds_nobody_but_counts_once_seen() {
+    fn a_purge_with_an_unknown_outcome_allows_old_and_new_versions() {
         let update = called(KeyOp::Update(2), 5, Some(5));
         let purge = called(KeyOp::Purge, 10, None);
         let all = [update, purge, served(1, 30, 31), served(2, 32, 33)];
-        assert_eq!(linear::check(&Key, &all), Verdict::Linearizable);
+        assert_eq!(linear::check(&KeyModel, &all), Linearizability::Linearizable);
     }
 }

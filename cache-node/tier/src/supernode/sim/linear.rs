@@ -1,25 +1,26 @@
-//! PURE. Whether a history of overlapping operations is linearizable: whether each can be given a
-//! point between its call and its return so that, one after the other, they do what the model says.
+//! PURE. Checks whether a history of overlapping operations is linearizable: whether each operation
+//! can be given a point between its call and its return so that the resulting sequence satisfies
+//! the model.
 //!
-//! Wing and Gong's search (1993) with Lowe's memory of what was tried (2017). An operation whose
-//! outcome is unknown never returns, and may never have happened.
+//! This is Wing and Gong's search (1993) with Lowe's memoization (2017). An operation whose outcome
+//! is unknown never returns, and may never have happened.
 
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// Steps of a search before it is given up.
+/// Most steps of a search; after that, it is undecided.
 const STEPS_MAX: usize = 300_000;
 
-/// An operation that somebody called.
+/// An operation, with the times of its call and its return.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Called<O> {
+pub(super) struct TimedOp<O> {
     pub(super) op: O,
     pub(super) called: u64,
     /// `None`: the outcome is unknown.
     pub(super) returned: Option<u64>,
 }
 
-/// What an object does, one operation at a time.
+/// The sequential specification of an object.
 pub(super) trait Model {
     type Op;
     type State: Clone + Eq + Hash;
@@ -33,21 +34,21 @@ pub(super) trait Model {
     fn step(&self, state: &Self::State, op: &Self::Op) -> Option<Self::State>;
 }
 
-/// What a search came to.
+/// The result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Linearizability {
     Linearizable,
-    /// It is not; so many operations could be put in order at most.
+    /// The history is not linearizable; at most this many operations could be ordered.
     Broken(usize),
     Undecided,
 }
 
-/// Judges a history.
-pub(super) fn check<M: Model>(model: &M, history: &[Called<M::Op>]) -> Verdict {
-    let mut order: Vec<&Called<M::Op>> = history.iter().collect();
+/// Checks a history against a model.
+pub(super) fn check<M: Model>(model: &M, history: &[TimedOp<M::Op>]) -> Linearizability {
+    let mut order: Vec<&TimedOp<M::Op>> = history.iter().collect();
     order.sort_by_key(|called| called.called);
     let required = order.iter().filter(|called| called.returned.is_some()).count();
-    let mut search = Search {
+    let mut search = OrderSearch {
         model,
         order: &order,
         tried: HashSet::new(),
@@ -55,31 +56,32 @@ pub(super) fn check<M: Model>(model: &M, history: &[Called<M::Op>]) -> Verdict {
         steps: 0,
         best: 0,
     };
-    match search.go(model.start(), required, 0) {
-        Some(true) => Verdict::Linearizable,
-        Some(false) => Verdict::Broken(search.best),
-        None => Verdict::Undecided,
+    match search.search_from(model.start(), required, 0) {
+        Some(true) => Linearizability::Linearizable,
+        Some(false) => Linearizability::Broken(search.best),
+        None => Linearizability::Undecided,
     }
 }
 
-struct Search<'a, M: Model> {
+struct OrderSearch<'a, M: Model> {
     model: &'a M,
-    order: &'a [&'a Called<M::Op>],
+    order: &'a [&'a TimedOp<M::Op>],
     tried: HashSet<(Vec<u64>, M::State)>,
     done: Vec<u64>,
     steps: usize,
     best: usize,
 }
 
-impl<M: Model> Search<'_, M> {
+impl<M: Model> OrderSearch<'_, M> {
     fn is_done(&self, at: usize) -> bool {
         self.done[at / 64] & (1 << (at % 64)) != 0
     }
 
-    /// Operations that may come next: with a known outcome, without; and the first that is left.
+    /// Returns the operations that may come next, with a known and with an unknown outcome, and the
+    /// first remaining one.
     fn candidates(&self, from: usize) -> (Vec<usize>, Vec<usize>, usize) {
         let (mut known, mut unknown, mut first) = (Vec::new(), Vec::new(), None);
-        // Nothing may come before an operation that returned before it was called.
+        // An operation cannot come before one that returned before it was called.
         let mut limit = u64::MAX;
         for at in (from..self.order.len()).filter(|at| !self.is_done(*at)) {
             let called = self.order[at];
@@ -103,8 +105,8 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    /// Takes every read that may come next and fits: an order that is right without it here is
-    /// right with it. Those that were taken.
+    /// Marks as done every read that may come next and matches the state, and returns them. This is
+    /// safe, because taking such a read early keeps any valid order valid.
     fn take_reads(&mut self, state: &M::State, from: usize) -> Vec<usize> {
         let mut taken = Vec::new();
         loop {
@@ -124,7 +126,7 @@ impl<M: Model> Search<'_, M> {
 
     /// Whether the `left` operations that returned can be put in order from here; all before `from`
     /// are done. `None` when that takes too long.
-    fn go(&mut self, state: M::State, left: usize, from: usize) -> Option<bool> {
+    fn search_from(&mut self, state: M::State, left: usize, from: usize) -> Option<bool> {
         let reads = self.take_reads(&state, from);
         let left = left - reads.len();
         let found = self.branch(&state, left, from);
@@ -144,14 +146,14 @@ impl<M: Model> Search<'_, M> {
             return None;
         }
         let (known, unknown, first) = self.candidates(from);
-        // What is known to have happened goes first: what may not have is rarely needed.
+        // Try operations with a known outcome first: the others are rarely needed.
         for at in known.into_iter().chain(unknown) {
             let called = self.order[at];
             let Some(next) = self.model.step(state, &called.op) else { continue };
             self.mark(at, true);
             if self.tried.insert((self.done.clone(), next.clone())) {
                 let left = left - usize::from(called.returned.is_some());
-                match self.go(next, left, first) {
+                match self.search_from(next, left, first) {
                     Some(false) => {}
                     decided => return decided,
                 }
@@ -195,8 +197,8 @@ mod tests {
         }
     }
 
-    fn of(history: &[(Op, u64, Option<u64>)]) -> Verdict {
-        let called = |(op, called, returned): &(Op, u64, Option<u64>)| Called {
+    fn check_register(history: &[(Op, u64, Option<u64>)]) -> Linearizability {
+        let called = |(op, called, returned): &(Op, u64, Option<u64>)| TimedOp {
             op: *op,
             called: *called,
             returned: *returned,
@@ -207,46 +209,64 @@ mod tests {
     #[test]
     fn overlapping_operations_may_take_either_order() {
         let (w, r) = (Op::Write, Op::Read);
-        assert_eq!(of(&[]), Verdict::Linearizable);
-        assert_eq!(of(&[(w(1), 0, Some(9)), (r(0), 1, Some(2))]), Verdict::Linearizable);
-        assert_eq!(of(&[(w(1), 0, Some(9)), (r(1), 1, Some(2))]), Verdict::Linearizable);
+        assert_eq!(check_register(&[]), Linearizability::Linearizable);
+        assert_eq!(
+            check_register(&[(w(1), 0, Some(9)), (r(0), 1, Some(2))]),
+            Linearizability::Linearizable
+        );
+        assert_eq!(
+            check_register(&[(w(1), 0, Some(9)), (r(1), 1, Some(2))]),
+            Linearizability::Linearizable
+        );
         let both = [(w(1), 0, Some(9)), (w(2), 0, Some(9)), (r(2), 10, Some(11))];
-        assert_eq!(of(&both), Verdict::Linearizable);
-        assert_eq!(of(&[both[0], both[1], (r(1), 10, Some(11))]), Verdict::Linearizable);
+        assert_eq!(check_register(&both), Linearizability::Linearizable);
+        assert_eq!(
+            check_register(&[both[0], both[1], (r(1), 10, Some(11))]),
+            Linearizability::Linearizable
+        );
     }
 
     #[test]
     fn stale_and_lost_values_are_found() {
         let (w, r) = (Op::Write, Op::Read);
-        assert_eq!(of(&[(w(1), 0, Some(1)), (r(0), 2, Some(3))]), Verdict::Broken(1));
+        assert_eq!(
+            check_register(&[(w(1), 0, Some(1)), (r(0), 2, Some(3))]),
+            Linearizability::Broken(1)
+        );
         // Two reads, one after the other, cannot see a value come and go back.
         let back =
             [(w(1), 0, Some(9)), (r(1), 1, Some(2)), (r(0), 3, Some(4)), (w(2), 20, Some(21))];
-        assert!(matches!(of(&back), Verdict::Broken(_)));
+        assert!(matches!(check_register(&back), Linearizability::Broken(_)));
         let lost = [(w(1), 0, Some(1)), (w(2), 2, Some(3)), (r(1), 4, Some(5))];
-        assert!(matches!(of(&lost), Verdict::Broken(_)));
+        assert!(matches!(check_register(&lost), Linearizability::Broken(_)));
     }
 
     #[test]
     fn an_unknown_outcome_may_happen_late_or_never() {
         let (w, r) = (Op::Write, Op::Read);
         let unknown = (w(1), 0, None);
-        assert_eq!(of(&[unknown, (r(0), 2, Some(3))]), Verdict::Linearizable);
-        assert_eq!(of(&[unknown, (r(0), 2, Some(3)), (r(1), 4, Some(5))]), Verdict::Linearizable);
+        assert_eq!(check_register(&[unknown, (r(0), 2, Some(3))]), Linearizability::Linearizable);
+        assert_eq!(
+            check_register(&[unknown, (r(0), 2, Some(3)), (r(1), 4, Some(5))]),
+            Linearizability::Linearizable
+        );
         let twice = [unknown, (r(1), 2, Some(3)), (w(2), 4, Some(5)), (r(1), 6, Some(7))];
-        assert!(matches!(of(&twice), Verdict::Broken(_)), "it happens once");
-        assert!(matches!(of(&[(w(1), 5, None), (r(1), 2, Some(3))]), Verdict::Broken(_)));
+        assert!(matches!(check_register(&twice), Linearizability::Broken(_)), "it happens once");
+        assert!(matches!(
+            check_register(&[(w(1), 5, None), (r(1), 2, Some(3))]),
+            Linearizability::Broken(_)
+        ));
     }
 
     #[test]
-    fn long_histories_are_judged() {
+    fn long_histories_are_decided() {
         let mut history = Vec::new();
         for n in 1..=400u64 {
             history.push((Op::Write(n), n * 10, Some(n * 10 + 12)));
             history.push((Op::Read(n), n * 10 + 11, Some(n * 10 + 15)));
         }
-        assert_eq!(of(&history), Verdict::Linearizable);
+        assert_eq!(check_register(&history), Linearizability::Linearizable);
         history.push((Op::Read(7), 9_000, Some(9_001)));
-        assert!(matches!(of(&history), Verdict::Broken(_)));
+        assert!(matches!(check_register(&history), Linearizability::Broken(_)));
     }
 }

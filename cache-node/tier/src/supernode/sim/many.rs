@@ -10,14 +10,14 @@ use parking_lot::Mutex;
 
 use std::time::Duration;
 
-use super::plan::Plan;
-use super::planted::Planted;
-use super::run::{Outcome, run};
+use super::plan::SimPlan;
+use super::planted::PlantedBug;
+use super::run::{SeedOutcome, run};
 use crate::clock;
 
 /// Most failing seeds. After this number, the run ends.
 const FAILURES_MAX: usize = 20;
-/// Between two progress reports on a terminal, and elsewhere, in milliseconds.
+/// Interval between progress reports on a terminal, and elsewhere, in milliseconds.
 const TERMINAL_EVERY_MS: u64 = 200;
 const LINE_EVERY_MS: u64 = 15_000;
 /// Width of the bar.
@@ -27,15 +27,15 @@ const BAR_CHARS: u64 = 30;
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) seeds: u64,
-    pub(super) failures: Vec<Outcome>,
+    pub(super) failures: Vec<SeedOutcome>,
     pub(super) faults: BTreeMap<&'static str, u64>,
     pub(super) planned: u64,
-    totals: Outcome,
+    totals: SeedOutcome,
     took: Duration,
 }
 
 impl Summary {
-    fn take(&mut self, outcome: Outcome) {
+    fn add(&mut self, outcome: SeedOutcome) {
         self.seeds += 1;
         self.planned += outcome.planned;
         for (name, count) in &outcome.faults {
@@ -56,7 +56,7 @@ impl Summary {
         }
     }
 
-    /// The summary in words.
+    /// Formats the summary.
     pub(super) fn text(&self) -> String {
         let t = &self.totals;
         let mut text = String::new();
@@ -87,7 +87,7 @@ impl Summary {
 }
 
 /// Describes a failing seed, and how to replay it.
-pub(super) fn describe(outcome: &Outcome) -> String {
+pub(super) fn describe(outcome: &SeedOutcome) -> String {
     let mut text = format!("\nseed {}: replay with `make sim SEED={0}`\n", outcome.seed);
     for violation in &outcome.violations {
         let at = violation.at_us;
@@ -104,7 +104,7 @@ pub(super) fn describe(outcome: &Outcome) -> String {
 pub(super) fn run_many(
     (first, count): (u64, u64),
     threads: usize,
-    planted: Option<Planted>,
+    planted: Option<PlantedBug>,
     progress: bool,
 ) -> Summary {
     let started = clock::monotonic();
@@ -121,11 +121,11 @@ pub(super) fn run_many(
                         if seed >= first + count {
                             return;
                         }
-                        let outcome = run(Plan::of(seed), planted, false);
+                        let outcome = run(SimPlan::from_seed(seed), planted, false);
                         let mut summary = lock();
-                        summary.take(outcome);
-                        let most = if planted.is_some() { 1 } else { FAILURES_MAX };
-                        if summary.failures.len() >= most {
+                        summary.add(outcome);
+                        let failures_max = if planted.is_some() { 1 } else { FAILURES_MAX };
+                        if summary.failures.len() >= failures_max {
                             over.store(true, Ordering::Relaxed);
                         }
                     }
@@ -139,7 +139,7 @@ pub(super) fn run_many(
             let every = if terminal { TERMINAL_EVERY_MS } else { LINE_EVERY_MS };
             if progress && clock::since(shown) >= Duration::from_millis(every) {
                 shown = clock::monotonic();
-                show(lock().seeds, count, clock::since(started), terminal);
+                show_progress(lock().seeds, count, clock::since(started), terminal);
             }
         }
     });
@@ -150,12 +150,12 @@ pub(super) fn run_many(
 }
 
 /// Writes a line to standard error.
-pub(super) fn say(text: &str) {
+pub(super) fn print_line(text: &str) {
     // The output may be closed.
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 
-fn show(done: u64, all: u64, took: Duration, terminal: bool) {
+fn show_progress(done: u64, all: u64, took: Duration, terminal: bool) {
     let rate = done as f64 / took.as_secs_f64().max(0.001);
     let left = (all.saturating_sub(done)) as f64 / rate.max(0.001);
     let filled = (done * BAR_CHARS / all.max(1)) as usize;
@@ -163,12 +163,12 @@ fn show(done: u64, all: u64, took: Duration, terminal: bool) {
     let (start, end) = if terminal { ("\r", "") } else { ("", "\n") };
     let line = format!("{start}[{bar}] {done}/{all} seeds, {rate:.1}/s, {left:.0} s left {end}");
     let mut out = std::io::stderr();
-    // Whoever does not look misses nothing.
+    // Progress output is best effort.
     let _ = out.write_all(line.as_bytes()).and_then(|()| out.flush());
 }
 
-/// The same plan with as few faults as still break something: tries to leave out each.
-pub(super) fn shrink(plan: &Plan, planted: Option<Planted>) -> Plan {
+/// Reduces a failing plan: removes each fault without which the plan still fails.
+pub(super) fn shrink(plan: &SimPlan, planted: Option<PlantedBug>) -> SimPlan {
     let mut smallest = plan.clone();
     let mut at = smallest.faults.len();
     while at > 0 {

@@ -10,28 +10,28 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use super::super::raft::simulated::{Life, now_us, sleep_us, spawn_outside, within_ms};
-use super::rng::Rng;
+use super::super::raft::simulated::{SimProcess, now_us, sleep_us, spawn_outside, within_ms};
+use super::rng::SimRng;
 
 /// The delay of a message on a normal link, in microseconds.
 const TRAVEL_US: (u64, u64) = (150, 3_000);
-/// How many messages there are per late one, and its additional delay in microseconds.
+/// One in this many messages is late; `LATE_US` is its additional delay, in microseconds.
 const LATE_ONE_IN: u64 = 40;
 const LATE_US: (u64, u64) = (5_000, 150_000);
-/// How many calls between super-nodes there are per duplicate.
+/// One in this many calls between super-nodes is duplicated.
 const TWICE_ONE_IN: u64 = 60;
-/// How many messages there are per lost one on a bad link.
+/// One in this many messages on a lossy link is lost.
 const LOST_ONE_IN: u64 = 4;
-/// Between two attempts on a stalled stream, in microseconds, and the number of attempts.
+/// Interval between attempts on a stalled stream, in microseconds, and the number of attempts.
 const RETRY_US: u64 = 100_000;
 const TRIES_MAX: u32 = 80;
 /// Most messages in one direction of a stream.
 const STREAM_MAX: usize = 256;
 
-struct State {
-    rng: Rng,
+struct NetState {
+    rng: SimRng,
     cut: BTreeMap<(u64, u64), u32>,
-    bad: BTreeSet<u64>,
+    lossy: BTreeSet<u64>,
     slow: BTreeMap<u64, u64>,
     messages: u64,
     lost: u64,
@@ -39,18 +39,18 @@ struct State {
 
 /// The network of one world.
 #[derive(Clone)]
-pub(super) struct Net(Arc<Mutex<State>>);
+pub(super) struct Net(Arc<Mutex<NetState>>);
 
 /// The receiving process and its work; `None` if there is no receiver.
-pub(super) type Arrival<A> = Option<(Life, BoxFuture<'static, Option<A>>)>;
+pub(super) type SimDelivery<A> = Option<(SimProcess, BoxFuture<'static, Option<A>>)>;
 
 /// One side of a stream.
-pub(super) struct End<S, R> {
+pub(super) struct StreamEnd<S, R> {
     pub(super) up: mpsc::Sender<(u64, S)>,
     pub(super) down: mpsc::Receiver<R>,
 }
 
-impl<S, R> End<S, R> {
+impl<S, R> StreamEnd<S, R> {
     /// Sends a message; returns whether the other side exists.
     pub(super) async fn send(&self, message: S) -> bool {
         self.up.send((now_us(), message)).await.is_ok()
@@ -58,9 +58,9 @@ impl<S, R> End<S, R> {
 }
 
 impl Net {
-    pub(super) fn new(rng: Rng) -> Self {
+    pub(super) fn new(rng: SimRng) -> Self {
         let (cut, bad, slow) = Default::default();
-        Self(Arc::new(Mutex::new(State { rng, cut, bad, slow, messages: 0, lost: 0 })))
+        Self(Arc::new(Mutex::new(NetState { rng, cut, lossy: bad, slow, messages: 0, lost: 0 })))
     }
 
     /// The numbers of sent and of lost messages.
@@ -77,11 +77,11 @@ impl Net {
     }
 
     /// Sets whether many messages from and to a process are lost.
-    pub(super) fn bad(&self, host: u64, bad: bool) {
+    pub(super) fn set_lossy(&self, host: u64, bad: bool) {
         let mut state = self.0.lock();
         match bad {
-            true => state.bad.insert(host),
-            false => state.bad.remove(&host),
+            true => state.lossy.insert(host),
+            false => state.lossy.remove(&host),
         };
     }
 
@@ -90,11 +90,11 @@ impl Net {
         self.0.lock().slow.insert(host, us);
     }
 
-    /// No faults from here on.
+    /// Ends all network faults.
     pub(super) fn heal(&self) {
         let mut state = self.0.lock();
         state.cut.clear();
-        state.bad.clear();
+        state.lossy.clear();
         state.slow.clear();
     }
 
@@ -107,7 +107,7 @@ impl Net {
         let mut state = self.0.lock();
         state.messages += 1;
         let cut = state.cut.get(&(from, to)).is_some_and(|times| *times > 0);
-        let bad = state.bad.contains(&from) || state.bad.contains(&to);
+        let bad = state.lossy.contains(&from) || state.lossy.contains(&to);
         if may_lose && (cut || (bad && state.rng.one_in(LOST_ONE_IN))) {
             state.lost += 1;
             return None;
@@ -131,7 +131,7 @@ impl Net {
     ) -> Option<A>
     where
         A: Send + 'static,
-        F: Fn() -> Arrival<A> + Clone + Send + 'static,
+        F: Fn() -> SimDelivery<A> + Clone + Send + 'static,
     {
         let (sender, receiver) = oneshot::channel();
         let sender = Arc::new(Mutex::new(Some(sender)));
@@ -149,26 +149,36 @@ impl Net {
         answer.and_then(Result::ok).flatten()
     }
 
-    async fn deliver<A, F>(&self, (from, to): (u64, u64), doubles: bool, arrive: F, done: Done<A>)
-    where
+    async fn deliver<A, F>(
+        &self,
+        (from, to): (u64, u64),
+        doubles: bool,
+        arrive: F,
+        done: ReplySlot<A>,
+    ) where
         A: Send + 'static,
-        F: Fn() -> Arrival<A> + Send + 'static,
+        F: Fn() -> SimDelivery<A> + Send + 'static,
     {
         if self.is_cut(from, to) || (!doubles && is_given_up(&done)) {
             return;
         }
         let Some((life, work)) = arrive() else {
-            self.back((to, from), None, done);
+            self.send_reply((to, from), None, done);
             return;
         };
         let net = self.clone();
         life.spawn(async move {
             let answer = work.await;
-            net.back((to, from), answer, done);
+            net.send_reply((to, from), answer, done);
         });
     }
 
-    fn back<A: Send + 'static>(&self, (from, to): (u64, u64), answer: Option<A>, done: Done<A>) {
+    fn send_reply<A: Send + 'static>(
+        &self,
+        (from, to): (u64, u64),
+        answer: Option<A>,
+        done: ReplySlot<A>,
+    ) {
         let Some(us) = self.travel(from, to, true) else { return };
         let net = self.clone();
         spawn_outside(async move {
@@ -182,13 +192,16 @@ impl Net {
     }
 
     /// A stream between two processes.
-    pub(super) fn stream<S, R>(&self, from: u64, to: u64) -> (End<S, R>, End<R, S>)
+    pub(super) fn stream<S, R>(&self, from: u64, to: u64) -> (StreamEnd<S, R>, StreamEnd<R, S>)
     where
         S: Send + 'static,
         R: Send + 'static,
     {
-        let (here, there) = (self.direction(from, to), self.direction(to, from));
-        (End { up: here.0, down: there.1 }, End { up: there.0, down: here.1 })
+        let (outgoing, incoming) = (self.direction(from, to), self.direction(to, from));
+        (
+            StreamEnd { up: outgoing.0, down: incoming.1 },
+            StreamEnd { up: incoming.0, down: outgoing.1 },
+        )
     }
 
     fn direction<M: Send + 'static>(
@@ -224,17 +237,17 @@ impl Net {
     }
 }
 
-type Done<A> = Arc<Mutex<Option<oneshot::Sender<Option<A>>>>>;
+type ReplySlot<A> = Arc<Mutex<Option<oneshot::Sender<Option<A>>>>>;
 
-fn is_given_up<A>(done: &Done<A>) -> bool {
+fn is_given_up<A>(done: &ReplySlot<A>) -> bool {
     let done = done.lock();
     done.as_ref().is_none_or(oneshot::Sender::is_closed)
 }
 
 /// Creates the work of a process for [`Net::call`].
-pub(super) fn arrival<A>(
-    life: Life,
+pub(super) fn delivery<A>(
+    life: SimProcess,
     work: impl Future<Output = Option<A>> + Send + 'static,
-) -> Arrival<A> {
+) -> SimDelivery<A> {
     Some((life, Box::pin(work)))
 }

@@ -1,15 +1,15 @@
 //! PURE. Derives the plan of a seed: the numbers of processes, the faults and their times. A fault
 //! can be left out without changing the others, so that a failing history can be reduced.
 
-use super::rng::Rng;
-use super::world::CACHES;
+use super::rng::SimRng;
+use super::world::FIRST_NODE_ID;
 
 /// The end of the faults, in virtual milliseconds.
 pub(super) const FAULTS_UNTIL_MS: u64 = 22_000;
 /// The beginning of the faults, after the tier was founded.
 const FAULTS_FROM_MS: u64 = 3_000;
 /// The first id of a later super-node.
-const FRESH: u64 = 10;
+const FIRST_NEW_ID: u64 = 10;
 
 /// One in this many seeds loses its whole tier, another one its founder's disk, and a third one has
 /// a clone.
@@ -25,9 +25,9 @@ const LONG_LIFETIME_MS: u64 = 60_000;
 /// When a tier is lost, a founder's disk is lost or a node is cloned, in virtual milliseconds.
 const TIER_MS: (u64, u64) = (7_000, 12_000);
 
-/// What goes wrong.
+/// A fault to inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum SimFault {
     /// A super-node loses its power and all unsynced writes, and restarts later.
     PowerCut { host: u64, for_ms: u64 },
     /// A process is killed. Its writes remain.
@@ -76,7 +76,7 @@ pub(super) enum Fault {
     Clone { host: u64, isolated_ms: u64, for_ms: u64 },
 }
 
-impl Fault {
+impl SimFault {
     /// Its name in summaries.
     pub(super) fn name(&self) -> &'static str {
         match self {
@@ -95,7 +95,7 @@ impl Fault {
             Self::PauseLeader { .. } => "leader's pause",
             Self::CutOffLeader { .. } => "leader cut off",
             Self::CutVoters { .. } => "voters' power cuts",
-            Self::Lose { .. } => "loss for good",
+            Self::Lose { .. } => "permanent loss",
             Self::Join { .. } => "join",
             Self::Leave { .. } => "leave",
             Self::Replace { .. } => "replacement",
@@ -108,7 +108,7 @@ impl Fault {
 
 /// The plan of a seed.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
+pub(super) struct SimPlan {
     pub(super) seed: u64,
     pub(super) supers: u64,
     pub(super) caches: u64,
@@ -120,14 +120,14 @@ pub(super) struct Plan {
     pub(super) purge_every_ms: u64,
     /// How long a response is fresh, in milliseconds.
     pub(super) lifetime_ms: u64,
-    pub(super) faults: Vec<(u64, Fault)>,
+    pub(super) faults: Vec<(u64, SimFault)>,
     /// The index's content is lost during the run, so only the served objects are judged.
-    pub(super) forgets: bool,
+    pub(super) loses_index: bool,
 }
 
-impl Plan {
-    pub(super) fn of(seed: u64) -> Self {
-        let mut rng = Rng::new(seed).fork("plan", 0);
+impl SimPlan {
+    pub(super) fn from_seed(seed: u64) -> Self {
+        let mut rng = SimRng::new(seed).fork("plan", 0);
         let supers = rng.pick(&[1, 3, 3, 3, 5, 5]);
         let caches = rng.between((2, 4));
         let mut plan = Self {
@@ -140,21 +140,21 @@ impl Plan {
             purge_every_ms: rng.pick(&[600, 1_500, 4_000]),
             lifetime_ms: LONG_LIFETIME_MS,
             faults: Vec::new(),
-            forgets: false,
+            loses_index: false,
         };
         if seed % WRONG_CLOCKS_EVERY == WRONG_CLOCKS {
             plan.add_wrong_clocks();
             return plan;
         }
-        if let Some(fault) = plan.of_tiers(seed) {
+        if let Some(fault) = plan.special_fault(seed) {
             plan.faults.push(fault);
             return plan;
         }
         // Some plans have no faults, which allows stricter checks.
         let count = if rng.one_in(10) { 0 } else { rng.between((3, 14)) };
-        let mut fresh = FRESH;
+        let mut fresh = FIRST_NEW_ID;
         for number in 0..count {
-            let mut rng = Rng::new(seed).fork("fault", number);
+            let mut rng = SimRng::new(seed).fork("fault", number);
             let at_ms = rng.between((FAULTS_FROM_MS, FAULTS_UNTIL_MS));
             plan.faults.push((at_ms, plan.fault(&mut rng, &mut fresh)));
         }
@@ -163,29 +163,35 @@ impl Plan {
     }
 
     /// Returns the only fault of some special seeds.
-    fn of_tiers(&mut self, seed: u64) -> Option<(u64, Fault)> {
-        let mut rng = Rng::new(seed).fork("tiers", 0);
+    fn special_fault(&mut self, seed: u64) -> Option<(u64, SimFault)> {
+        let mut rng = SimRng::new(seed).fork("tiers", 0);
         let at_ms = rng.between(TIER_MS);
         match seed % TIERS_EVERY {
             LOST_TIER => {
-                self.forgets = true;
-                Some((at_ms, Fault::LoseTier { by: FRESH, for_ms: rng.between((100, 6_000)) }))
+                self.loses_index = true;
+                Some((
+                    at_ms,
+                    SimFault::LoseTier { by: FIRST_NEW_ID, for_ms: rng.between((100, 6_000)) },
+                ))
             }
             EMPTY_FOUNDER => {
                 self.supers = 3;
-                Some((at_ms, Fault::EmptyFounder { by: FRESH, late_ms: rng.between((300, 8_000)) }))
+                Some((
+                    at_ms,
+                    SimFault::EmptyFounder { by: FIRST_NEW_ID, late_ms: rng.between((300, 8_000)) },
+                ))
             }
             CLONE => {
                 let isolated_ms = if rng.one_in(3) { 0 } else { rng.between((500, 5_000)) };
-                Some((at_ms, Fault::Clone { host: CACHES, isolated_ms, for_ms: 8_000 }))
+                Some((at_ms, SimFault::Clone { host: FIRST_NODE_ID, isolated_ms, for_ms: 8_000 }))
             }
             _ => None,
         }
     }
 
-    fn fault(&self, rng: &mut Rng, fresh: &mut u64) -> Fault {
+    fn fault(&self, rng: &mut SimRng, fresh: &mut u64) -> SimFault {
         let supers: Vec<u64> = (1..=self.supers).collect();
-        let caches: Vec<u64> = (CACHES..CACHES + self.caches).collect();
+        let caches: Vec<u64> = (FIRST_NODE_ID..FIRST_NODE_ID + self.caches).collect();
         let all: Vec<u64> = supers.iter().chain(&caches).copied().collect();
         let for_ms = match rng.below(3) {
             0 => rng.between((50, 800)),
@@ -194,39 +200,41 @@ impl Plan {
         };
         let host = rng.pick(&supers);
         match rng.below(25) {
-            0 | 1 => Fault::PowerCut { host, for_ms },
-            2 => Fault::Kill { host, for_ms },
-            3 => Fault::Blackout { for_ms: for_ms.min(3_000) },
-            4 | 5 => Fault::Pause { host: rng.pick(&all), for_ms },
-            6 => Fault::OneWay { from: rng.pick(&all), to: rng.pick(&supers), for_ms },
-            7 => Fault::Isolate { host: rng.pick(&all), for_ms },
+            0 | 1 => SimFault::PowerCut { host, for_ms },
+            2 => SimFault::Kill { host, for_ms },
+            3 => SimFault::Blackout { for_ms: for_ms.min(3_000) },
+            4 | 5 => SimFault::Pause { host: rng.pick(&all), for_ms },
+            6 => SimFault::OneWay { from: rng.pick(&all), to: rng.pick(&supers), for_ms },
+            7 => SimFault::Isolate { host: rng.pick(&all), for_ms },
             8 => {
                 let group = supers.iter().copied().filter(|_| rng.one_in(2)).collect();
-                Fault::Split { group, for_ms }
+                SimFault::Split { group, for_ms }
             }
-            9 => Fault::Lossy { host: rng.pick(&all), for_ms },
-            10 => {
-                Fault::Slow { host: rng.pick(&all), by_us: rng.between((5_000, 400_000)), for_ms }
-            }
-            11 => Fault::Jump {
+            9 => SimFault::Lossy { host: rng.pick(&all), for_ms },
+            10 => SimFault::Slow {
+                host: rng.pick(&all),
+                by_us: rng.between((5_000, 400_000)),
+                for_ms,
+            },
+            11 => SimFault::Jump {
                 host: rng.pick(&all),
                 by_ms: rng.between((0, 20 * 31_536_000_000)) as i64 - 10 * 31_536_000_000,
             },
-            12 => Fault::Transfer,
-            13 | 14 => Fault::CutLeader { for_ms },
-            15 => Fault::PauseLeader { for_ms },
-            16 => Fault::CutOffLeader { for_ms },
-            17 => Fault::Kill { host: rng.pick(&caches), for_ms },
+            12 => SimFault::Transfer,
+            13 | 14 => SimFault::CutLeader { for_ms },
+            15 => SimFault::PauseLeader { for_ms },
+            16 => SimFault::CutOffLeader { for_ms },
+            17 => SimFault::Kill { host: rng.pick(&caches), for_ms },
             18 => {
                 *fresh += 1;
-                Fault::Join { id: *fresh }
+                SimFault::Join { id: *fresh }
             }
-            19 => Fault::Leave { id: host },
-            20 => Fault::Lose { host },
-            21 | 22 => Fault::CutVoters { for_ms: rng.between((1_500, 4_000)) },
+            19 => SimFault::Leave { id: host },
+            20 => SimFault::Lose { host },
+            21 | 22 => SimFault::CutVoters { for_ms: rng.between((1_500, 4_000)) },
             _ => {
                 *fresh += 1;
-                Fault::Replace { lost: host, by: *fresh }
+                SimFault::Replace { lost: host, by: *fresh }
             }
         }
     }

@@ -1,43 +1,46 @@
-//! Bugs that the simulation must find: each is one that a super-node, a node or a rule between them
+//! Bugs that the simulation must find. Each is one that a super-node, a node or their protocol
 //! could really have. A run plants at most one.
 //!
-//! Not here: bugs that another rule makes up for, or that take more than the seeds of a test to
-//! show. A head that is published past a fence serves nobody (nodes hold fences against manifests
-//! too), nor does a home that answers out of touch (its word counts under a session lease alone); a
-//! lease that is counted from its receipt, or vouched for a little too long, ends within what a
-//! purge waits for in nearly every history.
+//! Omitted are bugs that another rule compensates for, or that need more seeds than a test runs. A
+//! head that is published past a fence is never served, because nodes also check manifests against
+//! fences. The answer of a home that has lost contact with the leader is harmless, because it only
+//! counts under a session lease. A lease that is counted from its receipt, or granted for slightly
+//! too long, ends while a purge still waits in nearly every history.
 
-/// All of them, each with the invariants that may catch it.
-pub(super) const ALL: [(Planted, &[&str]); 21] = [
-    (Planted::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
+/// All bugs, each with the invariants that may catch it.
+pub(super) const ALL: [(PlantedBug, &[&str]); 21] = [
+    (PlantedBug::AppendNotSynced, &[DURABLE, "leader completeness", MACHINE, INDEX, IMMUTABLE]),
     (
-        Planted::VoteNotSynced,
+        PlantedBug::VoteNotSynced,
         &[
             "a vote is durable before it is given",
-            "one vote a term",
+            "one vote per term",
             "election safety",
             "terms only grow",
         ],
     ),
-    (Planted::LeaderRestored, &["log matching", MACHINE, IMMUTABLE, INDEX]),
-    (Planted::ApplyTorn, &[MACHINE, INDEX, PURGE, SITES, "a member may announce"]),
-    (Planted::SnapshotWithoutFences, &[MACHINE, PURGE]),
-    (Planted::StaleRead, &[INDEX, PURGE, SITES]),
-    (Planted::AckBeforeCommit, &[INDEX, PURGE, SITES]),
-    (Planted::PurgeForgetsOne, &[PURGE]),
-    (Planted::PurgeForgetsFormer, &[PURGE]),
-    (Planted::PurgeWithoutOthers, &[PURGE]),
-    (Planted::CloneAcksForBoth, &[PURGE]),
-    (Planted::CloneAdmitted, &[super::clones::REFUSED]),
-    (Planted::PeerTimesUnconverted, &[super::clocks::LIFETIME_HOLDS]),
-    (Planted::LifetimesFollowWallClock, &[super::clocks::LIFETIME_HOLDS]),
-    (Planted::ShadowForgotten, &["one lease a key at a home", "at most one fill"]),
-    (Planted::TrustWithoutLease, &[PURGE]),
-    (Planted::AckWithoutFences, &[PURGE]),
-    (Planted::ReusedNodeId, &[DURABLE, "one vote a term", "no panic", "election safety", INDEX]),
-    (Planted::LeaveUnguarded, &["a change of members leaves a quorum"]),
-    (Planted::NewLogFromZero, &[PURGE]),
-    (Planted::FounderAsksNobody, &["a cluster has one tier"]),
+    (PlantedBug::LeaderRestored, &["log matching", MACHINE, IMMUTABLE, INDEX]),
+    (PlantedBug::ApplyTorn, &[MACHINE, INDEX, PURGE, SITES, "a member may announce"]),
+    (PlantedBug::SnapshotWithoutFences, &[MACHINE, PURGE]),
+    (PlantedBug::StaleRead, &[INDEX, PURGE, SITES]),
+    (PlantedBug::AckBeforeCommit, &[INDEX, PURGE, SITES]),
+    (PlantedBug::PurgeForgetsOne, &[PURGE]),
+    (PlantedBug::PurgeForgetsFormer, &[PURGE]),
+    (PlantedBug::PurgeWithoutOthers, &[PURGE]),
+    (PlantedBug::CloneAcksForBoth, &[PURGE]),
+    (PlantedBug::CloneAdmitted, &[super::clones::REFUSED]),
+    (PlantedBug::PeerTimesUnconverted, &[super::clocks::LIFETIME_HOLDS]),
+    (PlantedBug::LifetimesFollowWallClock, &[super::clocks::LIFETIME_HOLDS]),
+    (PlantedBug::ShadowForgotten, &["one lease per key at a home", "at most one fill"]),
+    (PlantedBug::TrustWithoutLease, &[PURGE]),
+    (PlantedBug::AckWithoutFences, &[PURGE]),
+    (
+        PlantedBug::ReusedNodeId,
+        &[DURABLE, "one vote per term", "no panic", "election safety", INDEX],
+    ),
+    (PlantedBug::LeaveUnguarded, &["a change of members leaves a quorum"]),
+    (PlantedBug::NewLogFromZero, &[PURGE]),
+    (PlantedBug::FounderAsksNobody, &["a cluster has one tier"]),
 ];
 
 const DURABLE: &str = "committed is durable on a quorum";
@@ -49,24 +52,25 @@ const PURGE: &str = "purge is linearizable";
 
 /// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::supernode) enum Planted {
+pub(in crate::supernode) enum PlantedBug {
     /// Entries are reported durable before they are.
     AppendNotSynced,
     /// A vote is given before it is durable.
     VoteNotSynced,
-    /// A leader that lost its power leads on in the same term.
+    /// A leader that lost power continues to lead in the same term.
     LeaderRestored,
-    /// The position applied is durable without what was applied.
+    /// The applied position is durable, but the applied changes are not.
     ApplyTorn,
     /// An installed snapshot has everything but the fences.
     SnapshotWithoutFences,
-    /// A read is served from what is applied here, whatever was committed.
+    /// A read is served from the local state, without a read barrier.
     StaleRead,
-    /// A batch that was proposed is taken for committed.
+    /// A batch is acknowledged before it is committed.
     AckBeforeCommit,
     /// A purge does not wait for the last of its sessions.
     PurgeForgetsOne,
-    /// A purge does not wait for members that may trust an earlier life of a super-node.
+    /// A purge does not wait for members that may hold a lease from an earlier process of a
+    /// super-node.
     PurgeForgetsFormer,
     /// A purge does not ask the other super-nodes.
     PurgeWithoutOthers,
@@ -78,15 +82,15 @@ pub(in crate::supernode) enum Planted {
     PeerTimesUnconverted,
     /// Objects become younger when a node's clock is set back.
     LifetimesFollowWallClock,
-    /// The second home forgets a lease that it was told of.
+    /// The second home forgets a lease that was reported to it.
     ShadowForgotten,
-    /// A node trusts what it has after its session lease has run out.
+    /// A node serves its objects after its session lease has expired.
     TrustWithoutLease,
-    /// A node acknowledges fences that it did not take in.
+    /// A node acknowledges fences that it did not apply.
     AckWithoutFences,
     /// A super-node that lost its disk comes back under its old id.
     ReusedNodeId,
-    /// A voter is taken out though those who are left are no quorum.
+    /// A voter is removed although the remaining voters are not a quorum.
     LeaveUnguarded,
     /// A tier that replaces a lost one counts positions from zero again.
     NewLogFromZero,

@@ -1,17 +1,17 @@
-//! PURE. The simulation's only source of chance: SplitMix64 (Steele, Lea and Flood, 2014), so that
-//! a seed is a history. Every part draws from a fork of its own: leaving one fault out of a plan
-//! does not move the others.
+//! PURE. The simulation's only source of randomness: SplitMix64 (Steele, Lea and Flood, 2014), so
+//! that a seed determines the history. Every part draws from its own fork, so removing one fault
+//! from a plan does not change the others.
 
 /// A stream of numbers.
 #[derive(Clone, Debug)]
-pub(in crate::supernode) struct Rng(u64);
+pub(in crate::supernode) struct SimRng(u64);
 
-impl Rng {
+impl SimRng {
     pub(in crate::supernode) fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// Another stream, for `purpose` and the `number`th of its kind.
+    /// Derives an independent stream from `purpose` and `number`.
     pub(in crate::supernode) fn fork(&self, purpose: &str, number: u64) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.0.to_le_bytes());
@@ -29,22 +29,22 @@ impl Rng {
         z ^ (z >> 31)
     }
 
-    /// Below `bound`, which must not be 0.
+    /// A random number below `bound`, which must not be 0.
     pub(in crate::supernode) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }
 
-    /// From the first to the last, both possible.
+    /// A random number from `first` to `last`, inclusive.
     pub(in crate::supernode) fn between(&mut self, (first, last): (u64, u64)) -> u64 {
         first + self.below(last - first + 1)
     }
 
-    /// True once in `n`.
+    /// True with a probability of 1/`n`.
     pub(in crate::supernode) fn one_in(&mut self, n: u64) -> bool {
         self.below(n) == 0
     }
 
-    /// One of them, which must not be none.
+    /// A random element of `all`, which must not be empty.
     pub(in crate::supernode) fn pick<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len() as u64) as usize]
     }

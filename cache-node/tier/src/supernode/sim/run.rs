@@ -5,31 +5,31 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use super::super::raft::simulated::{self, now_us, panics, sleep_ms, spawn_outside};
-use super::cache::Cache;
+use super::super::raft::simulated::{self, now_us, sleep_ms, spawn_outside, take_panics};
+use super::cache::SimNode;
 use super::check::Violation;
 use super::clients::{self, READERS_COUNT, WRITERS_COUNT};
-use super::faults::Faults;
-use super::plan::{FAULTS_UNTIL_MS, Plan};
-use super::planted::Planted;
+use super::faults::SimFaultInjector;
+use super::plan::{FAULTS_UNTIL_MS, SimPlan};
+use super::planted::PlantedBug;
 use super::sites::{self, EDITORS_COUNT};
-use super::world::{CACHES, World};
+use super::world::{FIRST_NODE_ID, SimWorld};
 
-/// Between two checks of all processes, in milliseconds.
-const LOOK_EVERY_MS: u64 = 20;
+/// Interval between checks of all processes, in milliseconds.
+const CHECK_INTERVAL_MS: u64 = 20;
 /// One in this many checks compares the replicas' contents.
 const CONTENT_EVERY: u64 = 25;
 /// When the faults end, and when the clients end, in milliseconds.
-const MENDED_MS: u64 = FAULTS_UNTIL_MS + 1_500;
-const CLIENTS_UNTIL_MS: u64 = MENDED_MS + 3_000;
+const REPAIRED_MS: u64 = FAULTS_UNTIL_MS + 1_500;
+const CLIENTS_UNTIL_MS: u64 = REPAIRED_MS + 3_000;
 /// When the cluster must have healed, in milliseconds.
-const HEALED_MS: u64 = MENDED_MS + 25_000;
-/// Between two checks meanwhile, in milliseconds.
-const HEAL_LOOK_MS: u64 = 100;
+const HEALED_MS: u64 = REPAIRED_MS + 25_000;
+/// Interval between checks while the cluster heals, in milliseconds.
+const HEAL_CHECK_INTERVAL_MS: u64 = 100;
 
 /// The result of a seed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct SeedOutcome {
     pub(super) seed: u64,
     pub(super) violations: Vec<Violation>,
     /// The hash of the history, the number of events, and the last ones.
@@ -49,14 +49,14 @@ pub(super) struct Outcome {
 }
 
 /// Runs a plan. With `follow`, every event is written to standard error.
-pub(super) fn run(plan: Plan, planted: Option<Planted>, follow: bool) -> Outcome {
+pub(super) fn run(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> SeedOutcome {
     let seed = plan.seed;
-    let world = World::new(plan, planted, follow);
+    let world = SimWorld::new(plan, planted, follow);
     let watched = Arc::clone(&world);
     let ran = catch_unwind(AssertUnwindSafe(|| {
         simulated::run(seed, async move {
-            let faults = Faults::new(&watched);
-            history(&watched, &faults).await;
+            let faults = SimFaultInjector::new(&watched);
+            run_history(&watched, &faults).await;
             let (at, counts) = (now_us(), faults.counts());
             watched.end();
             (at, counts)
@@ -64,23 +64,25 @@ pub(super) fn run(plan: Plan, planted: Option<Planted>, follow: bool) -> Outcome
     }));
     let (virtual_us, faults) = match ran {
         Ok((ended, panics)) => {
-            panics.into_iter().for_each(|what| world.check.violated_outside("no panic", what));
+            panics
+                .into_iter()
+                .for_each(|what| world.check.report_final_violation("no panic", what));
             ended
         }
         Err(_) => {
-            world.check.violated_outside("no panic", "the world itself".to_owned());
+            world.check.report_final_violation("no panic", "the world itself".to_owned());
             Default::default()
         }
     };
     world.end();
     if !world.check.is_broken() {
-        for (invariant, what) in world.histories.judge() {
-            world.check.violated_outside(invariant, what);
+        for (invariant, what) in world.histories.find_violations() {
+            world.check.report_final_violation(invariant, what);
         }
     }
-    let (digest, events, last) = world.traced();
+    let (digest, events, last) = world.trace_summary();
     let (served, purged, index_ops) = world.histories.counts();
-    Outcome {
+    SeedOutcome {
         seed,
         violations: world.check.violations(),
         digest,
@@ -99,7 +101,7 @@ pub(super) fn run(plan: Plan, planted: Option<Planted>, follow: bool) -> Outcome
     }
 }
 
-async fn history(world: &Arc<World>, faults: &Faults) {
+async fn run_history(world: &Arc<SimWorld>, faults: &SimFaultInjector) {
     for id in 1..=world.plan.supers {
         faults.add(id).await;
     }
@@ -107,15 +109,15 @@ async fn history(world: &Arc<World>, faults: &Faults) {
     if let Some(first) = world.super_node(1)
         && let Err(error) = first.raft.initialize(&voters).await
     {
-        world.check.violated("a tier begins", error);
+        world.check.report_violation("a tier begins", error);
     }
-    for id in CACHES..CACHES + world.plan.caches {
-        let cache = Cache::new(world, id, faults.clock(id));
+    for id in FIRST_NODE_ID..FIRST_NODE_ID + world.plan.caches {
+        let cache = SimNode::new(world, id, faults.clock(id));
         world.add_cache(Arc::clone(&cache));
         cache.start();
     }
-    if !world.plan.forgets {
-        of_the_index(world);
+    if !world.plan.loses_index {
+        start_index_clients(world);
     }
     spawn_outside(clients::purge(Arc::clone(world), 0));
     spawn_outside(clients::purge(Arc::clone(world), 1));
@@ -126,19 +128,19 @@ async fn history(world: &Arc<World>, faults: &Faults) {
             faults.begin(fault);
         });
     }
-    if !until(world, MENDED_MS).await {
+    if !check_until(world, REPAIRED_MS).await {
         return;
     }
-    faults.mend().await;
-    if !until(world, CLIENTS_UNTIL_MS).await {
+    faults.repair_all().await;
+    if !check_until(world, CLIENTS_UNTIL_MS).await {
         return;
     }
     world.histories.end();
-    heal(world).await;
+    wait_until_healed(world).await;
 }
 
 /// Starts the clients of the index.
-fn of_the_index(world: &Arc<World>) {
+fn start_index_clients(world: &Arc<SimWorld>) {
     for number in 0..WRITERS_COUNT {
         spawn_outside(clients::write(Arc::clone(world), number));
     }
@@ -150,13 +152,13 @@ fn of_the_index(world: &Arc<World>) {
     }
 }
 
-/// Checks everything until then; returns false after a violation.
-async fn until(world: &Arc<World>, ms: u64) -> bool {
-    let mut looks = 0;
+/// Runs the checks until the virtual time `ms`; returns false after a violation.
+async fn check_until(world: &Arc<SimWorld>, ms: u64) -> bool {
+    let mut round = 0;
     while now_us() < ms * 1_000 {
-        sleep_ms(LOOK_EVERY_MS).await;
-        looks += 1;
-        look(world, looks);
+        sleep_ms(CHECK_INTERVAL_MS).await;
+        round += 1;
+        check_invariants(world, round);
         if world.check.is_broken() {
             return false;
         }
@@ -164,25 +166,25 @@ async fn until(world: &Arc<World>, ms: u64) -> bool {
     true
 }
 
-fn look(world: &World, looks: u64) {
-    for what in panics() {
-        world.check.violated("no panic", what);
+fn check_invariants(world: &SimWorld, round: u64) {
+    for what in take_panics() {
+        world.check.report_violation("no panic", what);
     }
     for node in world.super_nodes() {
         let facts = node.raft.facts();
         if let Some(why) = &facts.failed {
-            world.check.violated("consensus goes on", format!("{}: {why}", node.id));
+            world.check.report_violation("consensus goes on", format!("{}: {why}", node.id));
         }
-        world.check.look(node.id, &facts);
-        if looks.is_multiple_of(CONTENT_EVERY) {
-            world.check.content(node.id, node.raft.content());
+        world.check.check_facts(node.id, &facts);
+        if round.is_multiple_of(CONTENT_EVERY) {
+            world.check.check_content(node.id, node.raft.content());
         }
     }
-    world.check.look_at_commits(looks % 8);
+    world.check.check_commits(round % 8);
 }
 
 /// Returns what has not healed yet.
-fn ails(world: &World) -> Option<String> {
+fn find_unhealed(world: &SimWorld) -> Option<String> {
     let voters = world.check.voters();
     let nodes = world.super_nodes();
     let voting = nodes.iter().filter(|n| voters.iter().any(|voters| voters.contains(&n.id)));
@@ -192,7 +194,7 @@ fn ails(world: &World) -> Option<String> {
         return Some(format!("{leaders} leaders of {voters:?}"));
     }
     if voters.len() != 1 {
-        return Some(format!("a change of members is not over: {voters:?}"));
+        return Some(format!("a membership change is unfinished: {voters:?}"));
     }
     let contents: Vec<_> = voting.iter().map(|node| (node.id, node.raft.content())).collect();
     if contents.iter().any(|(_, content)| *content != contents[0].1) {
@@ -205,31 +207,31 @@ fn ails(world: &World) -> Option<String> {
     let caches = world.caches();
     let newest = voting.iter().map(|node| node.index.sites_revision()).max().unwrap_or_default();
     if let Some(behind) = caches.iter().find(|cache| cache.sites_revision() != newest) {
-        return Some(format!("{} has not the sites of {newest}", behind.id));
+        return Some(format!("{} lacks the sites of revision {newest}", behind.id));
     }
     let lost = caches.iter().find(|cache| !cache.lease_holds());
     lost.map(|cache| format!("{} has no session lease", cache.id))
 }
 
-async fn heal(world: &Arc<World>) {
+async fn wait_until_healed(world: &Arc<SimWorld>) {
     loop {
-        sleep_ms(HEAL_LOOK_MS).await;
-        look(world, now_us() / 1_000 / HEAL_LOOK_MS);
+        sleep_ms(HEAL_CHECK_INTERVAL_MS).await;
+        check_invariants(world, now_us() / 1_000 / HEAL_CHECK_INTERVAL_MS);
         if world.check.is_broken() {
             return;
         }
-        let Some(what) = ails(world) else { break };
+        let Some(what) = find_unhealed(world) else { break };
         if now_us() > HEALED_MS * 1_000 {
-            world.check.violated("heals", what);
+            world.check.report_violation("heals", what);
             return;
         }
     }
-    world.note(format_args!("healed"));
+    world.trace_event(format_args!("healed"));
     let mut rng = world.rng.fork("last purge", 0);
     if !clients::purge_once(world, 9, &mut rng).await {
-        world.check.violated("heals", "a purge does not return".to_owned());
+        world.check.report_violation("heals", "a purge does not return".to_owned());
     }
     if !clients::read_all(world).await {
-        world.check.violated("heals", "the index cannot be read".to_owned());
+        world.check.report_violation("heals", "the index cannot be read".to_owned());
     }
 }

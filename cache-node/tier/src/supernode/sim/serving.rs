@@ -1,5 +1,5 @@
-//! What a simulated super-node answers. The steps are the product's own (`home`, `line`, `purge`,
-//! `lookup`); this file connects them to the simulated network and plants bugs.
+//! The request handlers of a simulated super-node. They run the production code for homes,
+//! sessions, purges and lookups; this file connects it to the simulated network and plants bugs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,49 +10,51 @@ use shoal_proto::wire::v1::{session_down::Event as Down, session_up::Event as Up
 use shoal_proto::{ErrorKind, LeaseId, NodeId, ObjectId, RpcError};
 use tokio::sync::mpsc;
 
-use super::super::batch::Outcome;
-use super::super::environment::Environment;
+use super::super::batch::CommandOutcome;
+use super::super::environment::SuperNodeEnv;
 use super::super::index::{Holding, Index};
-use super::super::ledger::{Debt, Ledger, Opened};
-use super::super::line::{Line, Outbox, enlist, is_assigned};
+use super::super::ledger::{FenceAckState, NewSession, SessionLedger};
 use super::super::purge::{self, Absences};
 use super::super::raft::TierState;
 use super::super::raft::simulated::{RaftFacts, sleep_ms, within_ms};
+use super::super::session_sender::{Outbox, SessionSender, is_assigned, register_session};
 use super::super::timing::Timing;
 use super::super::{clones, lookup};
-use super::net::End;
-use super::node::SuperNode;
-use super::planted::Planted;
+use super::net::StreamEnd;
+use super::node::SimSuperNode;
+use super::planted::PlantedBug;
 use super::world::{TIMING, number_of};
-use crate::fences::Fenced;
-use crate::home::{self, Answer, Ask, Claim, Decision, Found, Home, LeaseTable};
+use crate::fences::FenceRule;
+use crate::home::{
+    self, HolderLookup, Home, KeyQuery, LeaseAnswer, LeaseClaim, LeaseDecision, LeaseTable,
+};
 use crate::membership::Member;
 use crate::membership::tier::TierId;
 
-/// Events that wait at one session.
+/// Most events that are queued for one session.
 const EVENTS_MAX: usize = 64;
 /// How long a filler may take to answer a probe, in milliseconds.
 const PROBE_DEADLINE_MS: u64 = 300;
-/// Between two looks at who has acknowledged, in milliseconds.
-const LOOK_EVERY_MS: u64 = 20;
+/// Interval between checks for acknowledgements, in milliseconds.
+const ACK_POLL_MS: u64 = 20;
 
-/// What happens at a session.
+/// An event of a session.
 #[expect(clippy::large_enum_variant, reason = "few wait at a time")]
-pub(super) enum Event {
+pub(super) enum SimSessionEvent {
     Up(Up),
     /// The member's side ended.
     Gone,
     /// Something was applied.
-    Look,
+    Applied,
     /// A newer session of the member began.
-    End,
+    Superseded,
 }
 
 fn retry(what: &str) -> RpcError {
     RpcError::new(ErrorKind::Retry, what)
 }
 
-impl Outbox for End<Down, Up> {
+impl Outbox for StreamEnd<Down, Up> {
     async fn send(&self, event: Down) -> Result<(), RpcError> {
         match Self::send(self, event).await {
             true => Ok(()),
@@ -61,94 +63,101 @@ impl Outbox for End<Down, Up> {
     }
 }
 
-impl SuperNode {
-    /// One session from hello to end.
-    pub(super) async fn session(self: Arc<Self>, mut end: End<Down, Up>) {
+impl SimSuperNode {
+    /// Serves one session, from its hello to its end.
+    pub(super) async fn session(self: Arc<Self>, mut end: StreamEnd<Down, Up>) {
         let Some(Some(Up::Hello(hello))) = within_ms(RPC_DEADLINE_MS, end.down.recv()).await else {
             return;
         };
         let Some(info) = hello.node.clone() else { return };
         let known = hello.tier.map(TierId::from);
         if self.tier.admits(known.as_ref(), hello.fence_position).is_err() {
-            self.world.note(format_args!("{} refuses {}", self.id, info.node_id));
+            self.world.trace_event(format_args!("{} refuses {}", self.id, info.node_id));
             return;
         }
         if !self.until_in_touch().await {
             return;
         }
-        if !self.world.is(Planted::CloneAdmitted)
+        if !self.world.is_planted(PlantedBug::CloneAdmitted)
             && clones::check_hello(&*self, &hello).await.is_err()
         {
-            self.world.note(format_args!("{} refuses a second {}", self.id, info.node_id));
+            self.world.trace_event(format_args!("{} refuses a second {}", self.id, info.node_id));
             return;
         }
-        let is_confused = self.world.is(Planted::CloneAcksForBoth);
-        let opened = Opened {
+        let is_confused = self.world.is_planted(PlantedBug::CloneAcksForBoth);
+        let opened = NewSession {
             instance: if is_confused { 0 } else { clones::read_instance(&hello) },
-            session_id: self.world.number(),
+            session_id: self.world.next_number(),
             node: NodeId(info.node_id),
-            keeps_itself: false,
+            is_super_node: false,
             fence_position: hello.fence_position,
         };
         let id = opened.session_id;
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let now_ms = self.now_ms();
         let superseded = self.ledger(|ledger| ledger.open(now_ms, opened));
-        for old in superseded.iter().filter_map(|id| self.lines.lock().get(id).cloned()) {
-            drop(old.try_send(Event::End));
+        for old in superseded.iter().filter_map(|id| self.sessions.lock().get(id).cloned()) {
+            drop(old.try_send(SimSessionEvent::Superseded));
         }
-        self.lines.lock().insert(id, sender.clone());
-        // What the member sends is an event like everything else that happens here.
+        self.sessions.lock().insert(id, sender.clone());
+        // Messages from the member go through the same queue as local events.
         let mut up = std::mem::replace(&mut end.down, mpsc::channel(1).1);
-        self.life.spawn(async move {
+        self.process.spawn(async move {
             while let Some(event) = up.recv().await {
-                if sender.send(Event::Up(event)).await.is_err() {
+                if sender.send(SimSessionEvent::Up(event)).await.is_err() {
                     return;
                 }
             }
-            drop(sender.send(Event::Gone).await);
+            drop(sender.send(SimSessionEvent::Gone).await);
         });
-        let line = Line::new(&*self, end, opened, &hello);
-        drop(self.keep(&info, line, events).await);
+        let line = SessionSender::new(&*self, end, opened, &hello);
+        drop(self.serve_events(&info, line, events).await);
         let now_ms = self.now_ms();
-        self.ledger(|ledger| ledger.closed(now_ms, id, false));
-        self.lines.lock().remove(&id);
+        self.ledger(|ledger| ledger.close(now_ms, id, false));
+        self.sessions.lock().remove(&id);
     }
 
-    async fn keep(
+    async fn serve_events(
         &self,
         info: &v1::NodeInfo,
-        mut line: Line<'_, Self, End<Down, Up>>,
-        mut events: mpsc::Receiver<Event>,
+        mut line: SessionSender<'_, Self, StreamEnd<Down, Up>>,
+        mut events: mpsc::Receiver<SimSessionEvent>,
     ) -> Result<(), RpcError> {
         let opened = line.opened;
-        enlist(self, info, opened.session_id).await?.ok_or_else(|| retry("refused"))?;
+        register_session(self, info, opened.session_id).await?.ok_or_else(|| retry("refused"))?;
         line.welcome(false).await?;
-        self.world.note(format_args!("{} welcomes {}", self.id, opened.node.0));
-        line.send_news().await?;
+        self.world.trace_event(format_args!("{} welcomes {}", self.id, opened.node.0));
+        line.send_updates().await?;
         loop {
             let event = within_ms(TIMING.lease_ms(), events.recv()).await.flatten();
             match event.ok_or_else(|| retry("silence"))? {
-                Event::Gone | Event::End | Event::Up(Up::Hello(_)) => return Ok(()),
-                // Only those who wait for it need it.
-                Event::Up(Up::SitesAck(_)) => {}
-                Event::Up(Up::FenceAck(ack)) => {
-                    self.ledger(|ledger| ledger.acked(opened.session_id, ack.position));
+                SimSessionEvent::Gone
+                | SimSessionEvent::Superseded
+                | SimSessionEvent::Up(Up::Hello(_)) => return Ok(()),
+                // No simulated client waits for this acknowledgement.
+                SimSessionEvent::Up(Up::SitesAck(_)) => {}
+                SimSessionEvent::Up(Up::FenceAck(ack)) => {
+                    self.ledger(|ledger| ledger.record_ack(opened.session_id, ack.position));
                 }
-                Event::Up(Up::Heartbeat(beat)) => {
+                SimSessionEvent::Up(Up::Heartbeat(beat)) => {
                     if line.answer_heartbeat(beat.sequence).await? {
                         line.send_view(&self.current_view()).await?;
                     }
                 }
-                Event::Look if is_assigned(&self.index, opened.node, opened.session_id) => {}
-                Event::Look => return Ok(()),
+                SimSessionEvent::Applied
+                    if is_assigned(&self.index, opened.node, opened.session_id) => {}
+                SimSessionEvent::Applied => return Ok(()),
             }
-            line.send_news().await?;
+            line.send_updates().await?;
         }
     }
 
-    /// A node wants a key.
-    pub(super) async fn acquire(self: Arc<Self>, ask: Ask, known: u64) -> Option<v1::AcquireReply> {
+    /// Handles a node's request for a key.
+    pub(super) async fn acquire(
+        self: Arc<Self>,
+        ask: KeyQuery,
+        known: u64,
+    ) -> Option<v1::AcquireReply> {
         if !self.until_in_touch().await || !self.is_known(ask.node).await {
             return None;
         }
@@ -165,45 +174,45 @@ impl SuperNode {
         known() || (self.read_barrier(RPC_DEADLINE_MS / 2).await.is_ok() && known())
     }
 
-    /// A filler notes or renews a lease.
-    pub(super) fn shadow(&self, lease: Claim, began: Option<u64>) {
-        let forgets = self.world.is(Planted::ShadowForgotten);
+    /// Handles a filler's report or renewal of a lease.
+    pub(super) fn shadow(&self, lease: LeaseClaim, began: Option<u64>) {
+        let forgets = self.world.is_planted(PlantedBug::ShadowForgotten);
         let noted = self.leases(|now_ms, leases| match forgets {
             true => leases.renew(now_ms, lease) && leases.shadow(now_ms, lease, began),
             false => leases.shadow(now_ms, lease, began),
         });
         if noted || forgets {
-            self.world.fills.told(self, lease, began);
+            self.world.fills.record_shadow(self, lease, began);
         }
     }
 
-    /// A filler gives its lease back.
-    pub(super) fn release(&self, lease: Claim) {
+    /// Handles a filler's release of its lease.
+    pub(super) fn release(&self, lease: LeaseClaim) {
         self.leases(|now_ms, leases| leases.release(now_ms, lease, 0));
-        self.world.fills.ended(self, lease);
+        self.world.fills.record_lease_end(self, lease);
     }
 
-    /// A filler has an object; whether it is current.
+    /// Publishes a filler's object. Returns whether the object is current.
     pub(super) async fn publish(
         self: Arc<Self>,
-        lease: Claim,
+        lease: LeaseClaim,
         head: v1::IndexHead,
     ) -> Option<bool> {
         let known = self.index.head(&lease.key).ok()?;
         let reply = lookup::publish(&*self, lease, known, head).await.ok()?;
-        self.world.fills.ended(&self, lease);
+        self.world.fills.record_lease_end(&self, lease);
         Some(reply.current)
     }
 
-    /// A purge: returns when nobody can serve what it covers; the fence's position.
+    /// Purges, and waits until no node can serve the covered objects. Returns the fence's position.
     pub(super) async fn purge(self: Arc<Self>, matcher: v1::FenceMatcher) -> Option<u64> {
-        let fenced = Fenced::try_from(&matcher).ok()?;
+        let fenced = FenceRule::try_from(&matcher).ok()?;
         purge::purge(&*self, &fenced).await.ok().map(|reply| reply.position)
     }
 
     /// A linearizable read of all sites.
     pub(super) async fn read_sites(self: Arc<Self>) -> Option<v1::SiteTable> {
-        let stale = self.world.is(Planted::StaleRead);
+        let stale = self.world.is_planted(PlantedBug::StaleRead);
         let read = stale || self.read_barrier(RPC_DEADLINE_MS).await.is_ok();
         read.then(|| self.index.sites())
     }
@@ -214,7 +223,7 @@ impl SuperNode {
         object: ObjectId,
         node: NodeId,
     ) -> Option<Option<Holding>> {
-        let stale = self.world.is(Planted::StaleRead);
+        let stale = self.world.is_planted(PlantedBug::StaleRead);
         if !stale && self.read_barrier(RPC_DEADLINE_MS).await.is_err() {
             return None;
         }
@@ -223,8 +232,8 @@ impl SuperNode {
     }
 }
 
-impl Home for SuperNode {
-    async fn find(&self, ask: &Ask) -> Result<Found, RpcError> {
+impl Home for SimSuperNode {
+    async fn find(&self, ask: &KeyQuery) -> Result<HolderLookup, RpcError> {
         let is_live = |node| {
             let session = self.index.find_session(node);
             session.is_some_and(|id| !self.ledger(|ledger| ledger.has_ended(id)))
@@ -237,7 +246,7 @@ impl Home for SuperNode {
     }
 
     fn new_lease_id(&self) -> Result<LeaseId, RpcError> {
-        Ok(LeaseId(self.world.number()))
+        Ok(LeaseId(self.world.next_number()))
     }
 
     fn lease_ms(&self) -> u32 {
@@ -252,41 +261,42 @@ impl Home for SuperNode {
         self.index.member(id)
     }
 
-    async fn probe(&self, filler: Claim) -> bool {
-        let ping = move |cache: Arc<super::cache::Cache>| async move {
+    async fn probe(&self, filler: LeaseClaim) -> bool {
+        let ping = move |cache: Arc<super::cache::SimNode>| async move {
             Some(cache.holds(&filler.key, filler.id))
         };
-        let way = (self.id, filler.node.0);
-        let fills = self.world.ask_cache(way, PROBE_DEADLINE_MS, ping).await.unwrap_or(false);
+        let route = (self.id, filler.node.0);
+        let fills = self.world.call_node(route, PROBE_DEADLINE_MS, ping).await.unwrap_or(false);
         if !fills {
-            self.world.fills.ended(self, filler);
+            self.world.fills.record_lease_end(self, filler);
         }
         fills
     }
 
-    fn decided(&self, ask: &Ask, decision: &Decision) {
-        let (key, asker, since) = (number_of(&ask.key), ask.node.0, ask.since);
+    fn on_decision(&self, ask: &KeyQuery, decision: &LeaseDecision) {
+        let (key, requester, since) = (number_of(&ask.key), ask.node.0, ask.since);
         let answer = decision.answer;
-        let said = format_args!("{} tells {asker}, of {key} since {since}: {answer:?}", self.id);
-        self.world.note(said);
-        self.world.fills.asked(self, ask);
-        if let Answer::Fill(lease) = answer {
-            self.world.fills.granted(self, ask, lease, decision);
+        let event =
+            format_args!("{} answers {requester} for key {key} since {since}: {answer:?}", self.id);
+        self.world.trace_event(event);
+        self.world.fills.record_request(self, ask);
+        if let LeaseAnswer::Fill(lease) = answer {
+            self.world.fills.record_grant(self, ask, lease, decision);
         }
     }
 
-    fn withdraw(&self, lease: Claim) {
+    fn withdraw(&self, lease: LeaseClaim) {
         self.leases(|_, leases| leases.end(lease));
-        self.world.fills.ended(self, lease);
+        self.world.fills.record_lease_end(self, lease);
     }
 }
 
-impl Environment for SuperNode {
+impl SuperNodeEnv for SimSuperNode {
     fn info(&self) -> &v1::NodeInfo {
         &self.info
     }
 
-    fn life(&self) -> u64 {
+    fn incarnation(&self) -> u64 {
         self.number
     }
 
@@ -321,7 +331,7 @@ impl Environment for SuperNode {
         TierState { leader, term, applied, voters, ..Default::default() }
     }
 
-    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut Ledger) -> T) -> T {
+    fn ledger<T>(&self, use_ledger: impl FnOnce(&mut SessionLedger) -> T) -> T {
         use_ledger(&mut self.ledger.lock())
     }
 
@@ -329,10 +339,10 @@ impl Environment for SuperNode {
         use_absences(&mut self.absences.lock())
     }
 
-    async fn commit(&self, command: Command) -> Result<Outcome, RpcError> {
-        let done = self.submit(command).await;
-        let (position, reply) = done.ok_or_else(|| retry("the outcome is unknown"))?;
-        Ok(Outcome { position, reply })
+    async fn commit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
+        let result = self.submit(command).await;
+        let (position, reply) = result.ok_or_else(|| retry("the outcome is unknown"))?;
+        Ok(CommandOutcome { position, reply })
     }
 
     async fn wait_applied(&self, position: u64, deadline_ms: u64) -> Result<(), RpcError> {
@@ -346,65 +356,66 @@ impl Environment for SuperNode {
         self.wait_applied(position, deadline_ms).await
     }
 
-    fn touched(&self, at_ms: u64) {
+    fn mark_in_touch(&self, at_ms: u64) {
         *self.touched_ms.lock() = Some(at_ms);
     }
 
     fn in_touch(&self) -> bool {
-        self.touched_ms.lock().is_some_and(|at| self.now_ms() < at + TIMING.touch_ms())
+        self.touched_ms.lock().is_some_and(|at| self.now_ms() < at + TIMING.in_touch_ms())
     }
 
     fn is_leader(&self) -> bool {
         self.raft.facts().leader == Some(self.id)
     }
 
-    fn is_heard(&self, id: NodeId) -> bool {
+    fn is_responsive(&self, id: NodeId) -> bool {
         let silent_ms = self.raft.facts().silent_ms.get(&id.0).copied().flatten();
-        silent_ms.is_some_and(|ms| ms < TIMING.touch_ms())
+        silent_ms.is_some_and(|ms| ms < TIMING.in_touch_ms())
     }
 
-    fn debts(&self, position: u64) -> (BTreeMap<NodeId, Debt>, u64) {
+    fn fence_acks(&self, position: u64) -> (BTreeMap<NodeId, FenceAckState>, u64) {
         let now_ms = self.now_ms();
-        let debts =
-            |ledger: &mut Ledger| (ledger.debts(now_ms, position), ledger.former_until_ms());
+        let debts = |ledger: &mut SessionLedger| {
+            (ledger.fence_acks(now_ms, position), ledger.former_until_ms())
+        };
         let (mut debts, mut former_until_ms) = self.ledger(debts);
-        if self.world.is(Planted::PurgeForgetsOne) {
+        if self.world.is_planted(PlantedBug::PurgeForgetsOne) {
             debts.pop_last();
         }
-        if self.world.is(Planted::PurgeForgetsFormer) {
+        if self.world.is_planted(PlantedBug::PurgeForgetsFormer) {
             former_until_ms = 0;
         }
         (debts, former_until_ms)
     }
 
-    async fn after_acks<T: Send>(&self, mut look: impl FnMut() -> Option<T> + Send) -> T {
+    async fn poll_after_acks<T: Send>(&self, mut look: impl FnMut() -> Option<T> + Send) -> T {
         loop {
             match look() {
                 Some(found) => return found,
-                None => sleep_ms(LOOK_EVERY_MS).await,
+                None => sleep_ms(ACK_POLL_MS).await,
             }
         }
     }
 
     async fn identify(&self, member: &Member) -> Option<v1::IdentifyReply> {
         let host = member.cluster_address.strip_prefix('n')?.split(':').next()?.parse().ok()?;
-        let identify = |cache: Arc<super::cache::Cache>| async move {
-            Some(v1::IdentifyReply { name: cache.introduce().name, instance: cache.id })
+        let identify = |cache: Arc<super::cache::SimNode>| async move {
+            Some(v1::IdentifyReply { name: cache.node_info().name, instance: cache.id })
         };
-        self.world.ask_cache((self.id, host), PROBE_DEADLINE_MS, identify).await
+        self.world.call_node((self.id, host), PROBE_DEADLINE_MS, identify).await
     }
 
-    async fn ask_confirmed(
+    async fn request_confirmation(
         &self,
         other: &Member,
         position: u64,
         deadline_ms: u64,
     ) -> Result<v1::FencesAckedReply, RpcError> {
-        if self.world.is(Planted::PurgeWithoutOthers) {
+        if self.world.is_planted(PlantedBug::PurgeWithoutOthers) {
             return Ok(v1::FencesAckedReply::default());
         }
         let ask = move |node: Arc<Self>| async move { purge::confirm(&*node, position).await.ok() };
-        let asked = self.world.ask((self.id, other.id.0), deadline_ms, ask).await;
-        asked.ok_or_else(|| retry("no answer"))
+        let reply = self.world.call_super_node((self.id, other.id.0), deadline_ms, ask).await;
+        reply.ok_or_else(|| retry("no answer"))
     }
 }

@@ -1,17 +1,18 @@
-//! Seeds that must hold, bugs that must be found, and the proof that a seed is a history.
+//! Tests that seeds violate no invariant, that planted bugs are found, and that a seed is
+//! deterministic.
 
-use super::many::{describe, run_many, say, shrink};
-use super::plan::Plan;
+use super::many::{describe, print_line, run_many, shrink};
+use super::plan::SimPlan;
 use super::planted::ALL;
 use super::run::run;
 
 /// Seeds of `make test-system`, and of `make test`.
 const SEEDS_LONG: u64 = 300;
 const SEEDS_QUICK: u64 = 12;
-/// A planted bug must show within so many seeds.
+/// A planted bug must be found within this many seeds.
 const PLANTED_SEEDS: u64 = 1_000;
 
-fn number(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|value| value.parse().ok())
 }
 
@@ -21,7 +22,7 @@ fn threads() -> usize {
 
 #[test]
 fn seeds_hold() {
-    match number("SHOAL_SIM_SEED") {
+    match env_number("SHOAL_SIM_SEED") {
         Some(seed) => replay(seed),
         None => run_seeds(SEEDS_QUICK),
     }
@@ -33,42 +34,47 @@ fn seeds_hold_at_length() {
 }
 
 fn run_seeds(default_count: u64) {
-    let asked = number("SHOAL_SIM_SEEDS");
-    let range = (number("SHOAL_SIM_FROM").unwrap_or(1), asked.unwrap_or(default_count));
-    let summary = run_many(range, threads(), None, asked.is_some());
+    let requested_count = env_number("SHOAL_SIM_SEEDS");
+    let range =
+        (env_number("SHOAL_SIM_FROM").unwrap_or(1), requested_count.unwrap_or(default_count));
+    let summary = run_many(range, threads(), None, requested_count.is_some());
     let text = summary.text();
-    say(&text);
+    print_line(&text);
     assert!(summary.failures.is_empty(), "{text}");
     assert_eq!(summary.seeds, range.1);
     let happened: u64 = summary.faults.values().sum();
-    assert!(happened * 2 >= summary.planned, "the run never reached its faults:\n{text}");
+    assert!(
+        happened * 2 >= summary.planned,
+        "fewer than half of the planned faults were executed:\n{text}"
+    );
     assert!(range.1 < 100 || summary.faults.len() > 12, "some faults never happened:\n{text}");
 }
 
-/// One seed, event by event; when it fails, also with as few faults as still break it.
+/// Replays one seed, printing every event. If it fails, also reports a minimal set of faults.
 fn replay(seed: u64) {
-    let plan = Plan::of(seed);
-    say(&format!("{plan:#?}"));
+    let plan = SimPlan::from_seed(seed);
+    print_line(&format!("{plan:#?}"));
     let outcome = run(plan.clone(), None, true);
     if outcome.violations.is_empty() {
         return;
     }
     let smallest = shrink(&plan, None);
-    panic!("{}\nenough for it: {:#?}", describe(&outcome), smallest.faults);
+    panic!("{}\nminimal faults: {:#?}", describe(&outcome), smallest.faults);
 }
 
 #[test]
-fn the_same_seed_is_the_same_history() {
+fn the_same_seed_produces_the_same_history() {
     for seed in [3, 8] {
-        let here = run(Plan::of(seed), None, false);
-        let there = std::thread::spawn(move || run(Plan::of(seed), None, false)).join().unwrap();
-        assert!(here.events > 500, "{}", here.events);
-        assert_eq!((&here.digest, here.events), (&there.digest, there.events));
-        assert_ne!(here.digest, run(Plan::of(seed + 1), None, false).digest);
+        let first = run(SimPlan::from_seed(seed), None, false);
+        let second =
+            std::thread::spawn(move || run(SimPlan::from_seed(seed), None, false)).join().unwrap();
+        assert!(first.events > 500, "{}", first.events);
+        assert_eq!((&first.digest, first.events), (&second.digest, second.events));
+        assert_ne!(first.digest, run(SimPlan::from_seed(seed + 1), None, false).digest);
     }
 }
 
-/// Every planted bug shows within [`PLANTED_SEEDS`] seeds, and as what it is.
+/// Every planted bug is found within [`PLANTED_SEEDS`] seeds, by one of its expected invariants.
 #[test]
 fn planted_bugs_are_found_at_length() {
     let wanted = std::env::var("SHOAL_SIM_PLANTED").ok();
@@ -84,7 +90,7 @@ fn planted_bugs_are_found_at_length() {
             continue;
         };
         let found = first.violations.first().map_or("", |violation| violation.invariant);
-        say(&format!("{name}: seed {}, after {} seeds: {found}", first.seed, summary.seeds));
+        print_line(&format!("{name}: seed {}, after {} seeds: {found}", first.seed, summary.seeds));
         if !invariants.contains(&found) {
             missed.push(format!("{name}: found as {found:?}\n{}", describe(first)));
         }

@@ -1,21 +1,21 @@
-//! What becomes of tiers as a whole: one that is lost for good and replaced, and a founder that
-//! lost its disk while the others are only late. Whether it may found is the product's own
-//! decision.
+//! Faults of a whole tier: a tier that is lost permanently and replaced, and a founder that lost
+//! its disk while the others only restart late. The production code decides whether the founder may
+//! found a tier.
 
-use super::super::may_found::{Answer, Step, decide};
+use super::super::may_found::{FounderAction, MemberReply, decide_founder_action};
 use super::super::raft::simulated::{LogDisk, StateDisk, now_us, sleep_ms, spawn_outside};
 use super::check::Disks;
-use super::faults::Faults;
-use super::node::Host;
-use super::planted::Planted;
+use super::faults::SimFaultInjector;
+use super::node::SimHost;
+use super::planted::PlantedBug;
 use crate::membership::tier::TierId;
 
-/// Who is configured to found the cluster.
+/// The super-node that is configured to found the cluster.
 const FOUNDER: u64 = 1;
-/// Between two questions whether there is a tier, in milliseconds.
+/// Interval between queries for an existing tier, in milliseconds.
 const ASK_EVERY_MS: u64 = 250;
 
-impl Faults {
+impl SimFaultInjector {
     /// All super-nodes are lost; `by` founds a tier that replaces theirs.
     pub(super) async fn lose_tier(&self, by: u64, for_ms: u64) -> bool {
         for id in self.super_ids() {
@@ -23,22 +23,22 @@ impl Faults {
             self.state.lock().gone.insert(id);
         }
         sleep_ms(for_ms).await;
-        let from_zero = self.world.is(Planted::NewLogFromZero);
+        let from_zero = self.world.is_planted(PlantedBug::NewLogFromZero);
         let tier = match from_zero {
-            // Nobody can tell it from the lost one.
+            // The new tier is indistinguishable from the lost one.
             true => TierId::default(),
             false => TierId { founded_us: now_us(), replaces_lost: true, ..TierId::default() },
         };
         self.state.lock().tier = tier;
         self.world.check.refounded(by);
-        let mut host = Host { replaces_lost: true, ..self.host(by) };
+        let mut host = SimHost { replaces_lost: true, ..self.host(by) };
         if from_zero {
             self.add_with(host).await;
             self.begin_from_zero(by).await;
             return true;
         }
         // Terms begin beyond the lost ones too.
-        let (index, term) = (tier.begins_at(), tier.begins_at());
+        let (index, term) = (tier.first_position(), tier.first_position());
         let state = StateDisk::founded(self.world.rng.fork("state disk", by), by, (term, index));
         match state {
             Ok(state) => {
@@ -46,7 +46,7 @@ impl Faults {
                 host.disks = Disks { log, state };
                 self.add_with(host).await;
             }
-            Err(error) => self.world.check.violated("a tier begins", error.to_string()),
+            Err(error) => self.world.check.report_violation("a tier begins", error.to_string()),
         }
         true
     }
@@ -59,11 +59,12 @@ impl Faults {
         if let Some(node) = self.world.super_node(id)
             && let Err(error) = node.raft.initialize(&[id]).await
         {
-            self.world.check.violated("a tier begins", error);
+            self.world.check.report_violation("a tier begins", error);
         }
     }
 
-    /// Everybody loses power and the founder its disk: `by` is what it comes back as.
+    /// All super-nodes lose power, and the founder also loses its disk. It returns with the id
+    /// `by`.
     pub(super) async fn empty_founder(&self, by: u64, late_ms: u64) -> bool {
         if !self.may_lose(FOUNDER) {
             return false;
@@ -78,29 +79,29 @@ impl Faults {
                 me.restart(id).await;
             });
         }
-        if self.founds(&others).await {
+        if self.would_found(&others).await {
             let what = format!("{by} founds a second one, {others:?} still have the first");
-            self.world.check.violated("a cluster has one tier", what);
+            self.world.check.report_violation("a cluster has one tier", what);
             return true;
         }
         self.replace(FOUNDER, by).await
     }
 
-    async fn founds(&self, others: &[u64]) -> bool {
-        if self.world.is(Planted::FounderAsksNobody) {
+    async fn would_found(&self, others: &[u64]) -> bool {
+        if self.world.is_planted(PlantedBug::FounderAsksNobody) {
             return true;
         }
-        let begun_us = now_us();
+        let started_us = now_us();
         loop {
             let answer = |id: &u64| match self.world.super_node(*id) {
-                Some(_) => Answer::Tier,
-                None => Answer::Silent,
+                Some(_) => MemberReply::KnowsTier,
+                None => MemberReply::Silent,
             };
             let answers: Vec<_> = others.iter().map(answer).collect();
-            match decide(&answers, (now_us() - begun_us) / 1_000, false) {
-                Step::Found => return true,
-                Step::Join => return false,
-                Step::AskAgain => sleep_ms(ASK_EVERY_MS).await,
+            match decide_founder_action(&answers, (now_us() - started_us) / 1_000, false) {
+                FounderAction::Found => return true,
+                FounderAction::Join => return false,
+                FounderAction::Retry => sleep_ms(ASK_EVERY_MS).await,
             }
         }
     }

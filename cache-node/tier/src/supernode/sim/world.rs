@@ -13,42 +13,42 @@ use shoal_proto::ObjectKey;
 use shoal_proto::wire::v1;
 
 use super::super::raft::simulated::{
-    EntryFacts, Life, Message, Observer, Transport, now_us, sleep_us,
+    EntryFacts, Observer, RaftMessage, SimProcess, Transport, now_us, sleep_us,
 };
 use super::super::timing::Timing;
-use super::cache::Cache;
-use super::check::Check;
-use super::fills::Fills;
+use super::cache::SimNode;
+use super::check::SafetyChecker;
+use super::fills::FillChecker;
 use super::history::Histories;
-use super::net::{Net, arrival};
-use super::node::SuperNode;
-use super::plan::Plan;
-use super::planted::Planted;
-use super::rng::Rng;
-use super::sites::Seen;
-use crate::fences::Subject;
+use super::net::{Net, delivery};
+use super::node::SimSuperNode;
+use super::plan::SimPlan;
+use super::planted::PlantedBug;
+use super::rng::SimRng;
+use super::sites::ReceivedSites;
+use crate::fences::FenceSubject;
 
-/// Keys are below.
+/// Upper bound of the key numbers, exclusive.
 const KEYS_MAX: u8 = 16;
-/// The first id of a cache. Super-nodes have lower ids.
-pub(super) const CACHES: u64 = 100;
+/// The first id of a node. Super-nodes have lower ids.
+pub(super) const FIRST_NODE_ID: u64 = 100;
 /// How many events are kept as text for a report.
 const EVENTS_KEPT: usize = 60;
 /// Wall clocks begin here, in Unix milliseconds.
 const EPOCH_MS: u64 = 1_800_000_000_000;
 
-/// The tier's times. They are shorter than in production, so that more happens, but in the same
-/// order.
+/// The tier's timing. The durations are shorter than in production, so that more happens, but keep
+/// their relative order.
 pub(super) const TIMING: Timing =
     Timing { session_lease_ms: 3_000, heartbeat_ms: 250, fill_lease_ms: 4_000 };
 
 /// The clocks of a process: the monotonic one is a little fast or slow, the wall clock jumps.
-pub(super) struct Clock {
+pub(super) struct SimClock {
     ppm: i64,
     offset_ms: AtomicI64,
 }
 
-impl Clock {
+impl SimClock {
     pub(super) fn new(ppm: i64) -> Self {
         Self { ppm, offset_ms: AtomicI64::new(0) }
     }
@@ -64,7 +64,7 @@ impl Clock {
         (EPOCH_MS + now_us() / 1_000).saturating_add_signed(self.offset_ms.load(Ordering::Relaxed))
     }
 
-    /// The wall clock jumps.
+    /// Moves the wall clock by `ms`.
     pub(super) fn jump(&self, ms: i64) {
         self.offset_ms.fetch_add(ms, Ordering::Relaxed);
     }
@@ -78,7 +78,7 @@ impl Clock {
 }
 
 /// The history as a hash, and its last events as text.
-pub(super) struct Trace {
+pub(super) struct EventTrace {
     hasher: blake3::Hasher,
     line: String,
     pub(super) kept: std::collections::VecDeque<String>,
@@ -86,30 +86,30 @@ pub(super) struct Trace {
     pub(super) events: u64,
 }
 
-/// A process and its life, if it runs.
-type Running<P> = Option<(Life, Arc<P>)>;
+/// A running process and the member in it; `None` if it is not running.
+type RunningSimMember<P> = Option<(SimProcess, Arc<P>)>;
 
 /// A simulated world.
-pub(super) struct World {
-    pub(super) plan: Plan,
-    pub(super) planted: Option<Planted>,
+pub(super) struct SimWorld {
+    pub(super) plan: SimPlan,
+    pub(super) planted: Option<PlantedBug>,
     pub(super) net: Net,
-    pub(super) check: Arc<Check>,
-    pub(super) fills: Fills,
+    pub(super) check: Arc<SafetyChecker>,
+    pub(super) fills: FillChecker,
     pub(super) histories: Histories,
-    pub(super) sites: Seen,
-    pub(super) rng: Rng,
-    supers: Mutex<BTreeMap<u64, Arc<SuperNode>>>,
-    caches: Mutex<BTreeMap<u64, Arc<Cache>>>,
+    pub(super) sites: ReceivedSites,
+    pub(super) rng: SimRng,
+    supers: Mutex<BTreeMap<u64, Arc<SimSuperNode>>>,
+    caches: Mutex<BTreeMap<u64, Arc<SimNode>>>,
     /// The version of each key that the origin has now.
     origin: Mutex<BTreeMap<u8, u64>>,
-    trace: Mutex<Trace>,
+    trace: Mutex<EventTrace>,
     numbers: Mutex<u64>,
 }
 
-impl World {
-    pub(super) fn new(plan: Plan, planted: Option<Planted>, follow: bool) -> Arc<Self> {
-        let rng = Rng::new(plan.seed);
+impl SimWorld {
+    pub(super) fn new(plan: SimPlan, planted: Option<PlantedBug>, follow: bool) -> Arc<Self> {
+        let rng = SimRng::new(plan.seed);
         let hasher = blake3::Hasher::new();
         let (line, kept) = Default::default();
         Arc::new(Self {
@@ -117,32 +117,32 @@ impl World {
             plan,
             planted,
             check: Arc::default(),
-            fills: Fills::default(),
+            fills: FillChecker::default(),
             histories: Histories::default(),
-            sites: Seen::default(),
+            sites: ReceivedSites::default(),
             rng,
             supers: Mutex::default(),
             caches: Mutex::default(),
             origin: Mutex::default(),
-            trace: Mutex::new(Trace { hasher, line, kept, follow, events: 0 }),
+            trace: Mutex::new(EventTrace { hasher, line, kept, follow, events: 0 }),
             numbers: Mutex::default(),
         })
     }
 
     /// Whether this bug is planted.
-    pub(super) fn is(&self, planted: Planted) -> bool {
+    pub(super) fn is_planted(&self, planted: PlantedBug) -> bool {
         self.planted == Some(planted)
     }
 
     /// Returns a unique number.
-    pub(super) fn number(&self) -> u64 {
+    pub(super) fn next_number(&self) -> u64 {
         let mut numbers = self.numbers.lock();
         *numbers += 1;
         *numbers
     }
 
     /// Adds an event to the trace.
-    pub(super) fn note(&self, event: std::fmt::Arguments<'_>) {
+    pub(super) fn trace_event(&self, event: std::fmt::Arguments<'_>) {
         let mut trace = self.trace.lock();
         let trace = &mut *trace;
         trace.events += 1;
@@ -164,24 +164,24 @@ impl World {
     }
 
     /// Returns the hash of the trace, the number of events, and the last ones.
-    pub(super) fn traced(&self) -> (String, u64, Vec<String>) {
+    pub(super) fn trace_summary(&self) -> (String, u64, Vec<String>) {
         let trace = self.trace.lock();
         let digest = trace.hasher.finalize().to_hex().to_string();
         (digest, trace.events, trace.kept.iter().cloned().collect())
     }
 
     /// Returns a running super-node.
-    pub(super) fn super_node(&self, id: u64) -> Option<Arc<SuperNode>> {
+    pub(super) fn super_node(&self, id: u64) -> Option<Arc<SimSuperNode>> {
         self.supers.lock().get(&id).cloned()
     }
 
     /// Returns all running super-nodes.
-    pub(super) fn super_nodes(&self) -> Vec<Arc<SuperNode>> {
+    pub(super) fn super_nodes(&self) -> Vec<Arc<SimSuperNode>> {
         self.supers.lock().values().cloned().collect()
     }
 
     /// Sets or removes a running super-node.
-    pub(super) fn set_super(&self, id: u64, node: Option<Arc<SuperNode>>) {
+    pub(super) fn set_super(&self, id: u64, node: Option<Arc<SimSuperNode>>) {
         let mut supers = self.supers.lock();
         match node {
             Some(node) => drop(supers.insert(id, node)),
@@ -189,22 +189,22 @@ impl World {
         }
     }
 
-    /// A cache.
-    pub(super) fn cache(&self, id: u64) -> Option<Arc<Cache>> {
+    /// Returns a node.
+    pub(super) fn cache(&self, id: u64) -> Option<Arc<SimNode>> {
         self.caches.lock().get(&id).cloned()
     }
 
-    /// All caches.
-    pub(super) fn caches(&self) -> Vec<Arc<Cache>> {
+    /// Returns all nodes.
+    pub(super) fn caches(&self) -> Vec<Arc<SimNode>> {
         self.caches.lock().values().cloned().collect()
     }
 
-    /// Adds a cache.
-    pub(super) fn add_cache(&self, cache: Arc<Cache>) {
+    /// Adds a node.
+    pub(super) fn add_cache(&self, cache: Arc<SimNode>) {
         self.caches.lock().insert(cache.id, cache);
     }
 
-    /// Removes a cache whose process has ended.
+    /// Removes a node whose process has ended.
     pub(super) fn remove_cache(&self, id: u64) {
         self.caches.lock().remove(&id);
     }
@@ -212,10 +212,10 @@ impl World {
     /// Ends all processes.
     pub(super) fn end(&self) {
         for node in self.super_nodes() {
-            node.life.kill();
+            node.process.kill();
         }
         for cache in self.caches() {
-            cache.life().kill();
+            cache.process().kill();
         }
         self.supers.lock().clear();
         self.caches.lock().clear();
@@ -235,42 +235,42 @@ impl World {
     }
 
     /// Calls a super-node.
-    pub(super) async fn ask<A, F, Fut>(
+    pub(super) async fn call_super_node<A, F, Fut>(
         self: &Arc<Self>,
-        way: (u64, u64),
+        route: (u64, u64),
         ms: u64,
         ask: F,
     ) -> Option<A>
     where
         A: Send + 'static,
-        F: Fn(Arc<SuperNode>) -> Fut + Clone + Send + 'static,
+        F: Fn(Arc<SimSuperNode>) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Option<A>> + Send + 'static,
     {
-        let find = |world: &Self, id| world.super_node(id).map(|node| (node.life.clone(), node));
-        self.call(way, ms, find, ask).await
+        let find = |world: &Self, id| world.super_node(id).map(|node| (node.process.clone(), node));
+        self.call(route, ms, find, ask).await
     }
 
-    /// Calls a cache.
-    pub(super) async fn ask_cache<A, F, Fut>(
+    /// Calls a node.
+    pub(super) async fn call_node<A, F, Fut>(
         self: &Arc<Self>,
-        way: (u64, u64),
+        route: (u64, u64),
         ms: u64,
         ask: F,
     ) -> Option<A>
     where
         A: Send + 'static,
-        F: Fn(Arc<Cache>) -> Fut + Clone + Send + 'static,
+        F: Fn(Arc<SimNode>) -> Fut + Clone + Send + 'static,
         Fut: Future<Output = Option<A>> + Send + 'static,
     {
-        let find = |world: &Self, id| world.cache(id).map(|cache| (cache.life(), cache));
-        self.call(way, ms, find, ask).await
+        let find = |world: &Self, id| world.cache(id).map(|cache| (cache.process(), cache));
+        self.call(route, ms, find, ask).await
     }
 
     async fn call<P, A, Fut>(
         self: &Arc<Self>,
-        way: (u64, u64),
+        route: (u64, u64),
         ms: u64,
-        find: fn(&Self, u64) -> Running<P>,
+        find: fn(&Self, u64) -> RunningSimMember<P>,
         ask: impl Fn(Arc<P>) -> Fut + Clone + Send + 'static,
     ) -> Option<A>
     where
@@ -280,10 +280,10 @@ impl World {
     {
         let world = Arc::downgrade(self);
         let arrive = move || {
-            let (life, process) = find(&*world.upgrade()?, way.1)?;
-            if life.is_dead() { None } else { arrival(life, ask(process)) }
+            let (life, process) = find(&*world.upgrade()?, route.1)?;
+            if life.is_dead() { None } else { delivery(life, ask(process)) }
         };
-        self.net.call(way, ms, false, arrive).await
+        self.net.call(route, ms, false, arrive).await
     }
 }
 
@@ -292,7 +292,7 @@ pub(super) fn object_key(key: u8) -> ObjectKey {
     ObjectKey::new(*blake3::hash(&[key]).as_bytes())
 }
 
-/// Which key that is.
+/// The inverse of [`object_key`].
 pub(super) fn number_of(key: &ObjectKey) -> u8 {
     (0..KEYS_MAX).find(|number| object_key(*number) == *key).unwrap_or(u8::MAX)
 }
@@ -302,9 +302,9 @@ pub(super) fn number_of(key: &ObjectKey) -> u8 {
 pub(super) fn with_subject<T>(
     key: u8,
     fence_position: u64,
-    with: impl FnOnce(&Subject<'_>) -> T,
+    with: impl FnOnce(&FenceSubject<'_>) -> T,
 ) -> T {
-    with(&Subject {
+    with(&FenceSubject {
         key: &object_key(key),
         site: site(key),
         labels: &labels(key),
@@ -334,64 +334,70 @@ pub(super) fn tag(key: u8) -> u64 {
 }
 
 /// The connection of a super-node to the others.
-pub(super) struct Way {
-    pub(super) world: Weak<World>,
+pub(super) struct SimTransport {
+    pub(super) world: Weak<SimWorld>,
     pub(super) me: u64,
 }
 
-impl Transport for Way {
-    fn call(&self, to: u64, message: Message, ms: u64) -> BoxFuture<'static, Option<Message>> {
+impl Transport for SimTransport {
+    fn call(
+        &self,
+        to: u64,
+        message: RaftMessage,
+        ms: u64,
+    ) -> BoxFuture<'static, Option<RaftMessage>> {
         let (world, me) = (self.world.clone(), self.me);
         Box::pin(async move {
             let net = world.upgrade()?.net.clone();
             let arrive = move || {
                 let node = world.upgrade()?.super_node(to)?;
                 let (raft, message) = (node.raft.clone(), message.clone());
-                arrival(node.life.clone(), async move { raft.handle(message).await.ok() })
+                delivery(node.process.clone(), async move { raft.handle(message).await.ok() })
             };
             net.call((me, to), ms, true, arrive).await
         })
     }
 }
 
-/// Observes a super-node's disks for the judge, and informs its sessions of applied entries.
-pub(super) struct Watcher(pub(super) Weak<World>);
+/// Observes a super-node's disks for the safety checker, and notifies its sessions of applied
+/// entries.
+pub(super) struct DiskObserver(pub(super) Weak<SimWorld>);
 
-impl Observer for Watcher {
+impl Observer for DiskObserver {
     fn appended(&self, host: u64, entry: &EntryFacts, before: Option<u64>) {
         let Some(world) = self.0.upgrade() else { return };
-        world.note(format_args!("{host} appends {}/{}", entry.index, entry.term));
+        world.trace_event(format_args!("{host} appends {}/{}", entry.index, entry.term));
         world.check.appended(host, entry, before);
     }
 
     fn voted(&self, host: u64, vote: &v1::Vote) {
         let Some(world) = self.0.upgrade() else { return };
         let v1::Vote { term, node_id, committed } = vote;
-        world.note(format_args!("{host} writes vote {term} for {node_id}, {committed}"));
+        world.trace_event(format_args!("{host} writes vote {term} for {node_id}, {committed}"));
         world.check.voted(host, vote);
     }
 
     fn granted(&self, host: u64, vote: &v1::Vote) {
         let Some(world) = self.0.upgrade() else { return };
-        world.note(format_args!("{host} grants {} to {}", vote.term, vote.node_id));
+        world.trace_event(format_args!("{host} grants {} to {}", vote.term, vote.node_id));
         world.check.granted(host, vote);
     }
 
     fn applied(&self, host: u64, entry: &EntryFacts, replies: &[v1::CommandReply]) {
         let Some(world) = self.0.upgrade() else { return };
-        world.note(format_args!("{host} applies {}/{}", entry.index, entry.term));
+        world.trace_event(format_args!("{host} applies {}/{}", entry.index, entry.term));
         world.check.applied(host, entry, replies);
         if let Some(node) = world.super_node(host) {
-            node.poke();
+            node.notify_sessions();
         }
     }
 
     fn installed(&self, host: u64, index: u64) {
         let Some(world) = self.0.upgrade() else { return };
-        world.note(format_args!("{host} installs a snapshot up to {index}"));
+        world.trace_event(format_args!("{host} installs a snapshot up to {index}"));
         world.check.installed(host, index);
         if let Some(node) = world.super_node(host) {
-            node.poke();
+            node.notify_sessions();
         }
     }
 }

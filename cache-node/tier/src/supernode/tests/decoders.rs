@@ -8,49 +8,49 @@ use shoal_proto::limits::{
 };
 use shoal_proto::wire::v1;
 
-use crate::arbitrary::{decoded, message_bytes};
-use crate::home::{self, Ask};
+use crate::arbitrary::{message_bytes, try_decode};
+use crate::home::{self, KeyQuery};
 use crate::supernode::checks;
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn what_passes_is_within_the_limits(bytes in message_bytes()) {
-        if let Some(Ok(ask)) = decoded::<v1::AcquireRequest>(&bytes).map(Ask::try_from) {
+    fn accepted_requests_are_within_the_limits(bytes in message_bytes()) {
+        if let Some(Ok(ask)) = try_decode::<v1::AcquireRequest>(&bytes).map(KeyQuery::try_from) {
             prop_assert!(ask.failed.len() <= MEMBERS_MAX);
         }
-        if let Some(request) = decoded::<v1::RenewRequest>(&bytes)
-            && let Ok(leases) = checks::leases(request)
+        if let Some(request) = try_decode::<v1::RenewRequest>(&bytes)
+            && let Ok(leases) = checks::parse_leases(request)
         {
             prop_assert!(leases.len() <= RENEW_LEASES_MAX);
         }
-        if let Some(request) = decoded::<v1::PublishRequest>(&bytes)
-            && let Ok((key, head)) = checks::head(request.head, request.node_id)
+        if let Some(request) = try_decode::<v1::PublishRequest>(&bytes)
+            && let Ok((key, head)) = checks::check_published_head(request.head, request.node_id)
         {
             prop_assert_eq!(key.as_bytes().as_slice(), head.key.as_ref());
             prop_assert!(head.chunk_count <= CHUNKS_MAX && head.length <= OBJECT_BYTES_MAX);
             prop_assert!(head.site.len() <= NAME_BYTES_MAX);
             prop_assert_eq!(head.publisher_node_id, request.node_id);
         }
-        if let Some(request) = decoded::<v1::AnnounceRequest>(&bytes) {
+        if let Some(request) = try_decode::<v1::AnnounceRequest>(&bytes) {
             let node = request.node_id;
-            if let Ok(commands) = checks::holders(request) {
+            if let Ok(commands) = checks::split_announcement(request) {
                 prop_assert!(commands.len() <= ANNOUNCE_CHANGES_MAX + 1);
                 prop_assert!(commands.iter().all(|command| command.node_id == node));
             }
         }
-        if let Some(request) = decoded::<v1::JoinRequest>(&bytes)
-            && let Ok(info) = checks::member(request.node)
+        if let Some(request) = try_decode::<v1::JoinRequest>(&bytes)
+            && let Ok(info) = checks::check_member(request.node)
         {
             prop_assert!(info.node_id != 0 && !info.name.is_empty());
             prop_assert!(!info.cluster_address.is_empty());
             prop_assert!(info.cluster_address.len() <= ADDRESS_BYTES_MAX);
         }
-        let _ = decoded::<v1::PurgeRequest>(&bytes).map(|request| checks::fenced(&request));
-        let _ = checks::objects(&bytes);
-        if let Some(shadow) = decoded::<v1::ShadowRequest>(&bytes)
-            && let Ok(id) = home::lease_id(shadow.lease_id, shadow.lease_ms)
+        let _ = try_decode::<v1::PurgeRequest>(&bytes).map(|request| checks::parse_purge_matcher(&request));
+        let _ = checks::parse_object_refs(&bytes);
+        if let Some(shadow) = try_decode::<v1::ShadowRequest>(&bytes)
+            && let Ok(id) = home::validate_lease(shadow.lease_id, shadow.lease_ms)
         {
             prop_assert!(id.0 != 0);
         }

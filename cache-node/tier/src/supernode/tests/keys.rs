@@ -1,4 +1,4 @@
-//! Keys: who fills, who follows, who has.
+//! Tests of key lookups: fill leases, followers and holders.
 
 use std::sync::atomic::Ordering;
 
@@ -6,8 +6,8 @@ use shoal_proto::wire::v1::{self, acquire_reply::Answer};
 use shoal_proto::{ErrorKind, RpcError};
 use tempfile::TempDir;
 
-use super::PATIENCE;
-use super::rig::{Rig, eventually, filler, head, info, key};
+use super::TIMEOUT;
+use super::rig::{TierRig, eventually, head, info, key, start_filler};
 use crate::tasks::Tasks;
 
 fn fill(answer: Answer) -> v1::FillLease {
@@ -32,8 +32,8 @@ fn have(answer: Answer) -> v1::Have {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_filled_without_a_lease_replaces_nothing_newer() {
-    let rig = Rig::new();
+async fn fill_without_a_lease_does_not_replace_a_fresher_object() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
     let lease = fill(a.acquire(key(1), |_| {}).await);
@@ -43,14 +43,17 @@ async fn what_was_filled_without_a_lease_replaces_nothing_newer() {
     };
     let end_of_time = u64::MAX / 2;
     assert!(a.publish(lease.lease_id, version(1, end_of_time)).await.current);
-    assert!(!a.publish(0, version(2, end_of_time - 1)).await.current, "older, and yet taken");
+    assert!(
+        !a.publish(0, version(2, end_of_time - 1)).await.current,
+        "an older version was accepted"
+    );
     assert!(a.publish(0, version(1, end_of_time - 1)).await.current, "the same bytes");
-    assert!(a.publish(0, version(3, end_of_time + 1)).await.current, "newer, and refused");
+    assert!(a.publish(0, version(3, end_of_time + 1)).await.current, "a newer version was refused");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_fills_and_all_have() {
-    let rig = Rig::new();
+async fn one_node_fills_and_others_find_the_holder() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
     let mut b = rig.member("b", 12, &tier).await;
@@ -70,7 +73,8 @@ async fn one_fills_and_all_have() {
     let holders: Vec<_> = found.holders.iter().map(|h| h.node.as_ref().unwrap().node_id).collect();
     assert_eq!(holders, [11]);
 
-    // It does not help whom it does not help; a stale object is worth revalidating.
+    // A caller that found this version stale gets a lease to revalidate it. A caller whose holders
+    // all failed gets a plain lease.
     let stale = |request: &mut v1::AcquireRequest| request.stale_manifest_id = vec![9; 32].into();
     let lease = fill(b.acquire(key(1), stale).await);
     assert_eq!(lease.head.unwrap().manifest_id, vec![9; 32]);
@@ -84,7 +88,7 @@ async fn one_fills_and_all_have() {
     let lease = fill(b.acquire(key(1), |request| request.failed_holders = vec![11]).await);
     assert_eq!(lease.head, None);
 
-    // What cannot be stored is passed.
+    // A key whose response cannot be stored is answered with `Pass`.
     let lease_id = fill(a.acquire(key(2), |_| {}).await).lease_id;
     let pass = v1::ReleaseRequest { key: key(2).to_wire(), node_id: 11, lease_id, pass_ms: 60_000 };
     a.client.release(pass).await.unwrap();
@@ -93,39 +97,39 @@ async fn one_fills_and_all_have() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_while_another_publishes_fills_nothing_again() {
-    let rig = Rig::new();
+async fn acquire_during_publish_starts_no_second_fill() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
-    let mut askers = Vec::new();
+    let mut requesters = Vec::new();
     for id in 12..20 {
-        askers.push(rig.member(&format!("m{id}"), id, &tier).await);
+        requesters.push(rig.member(&format!("m{id}"), id, &tier).await);
     }
     for n in 0..60 {
         let lease = fill(a.acquire(key(n), |_| {}).await);
         let publish = a.publish(lease.lease_id, head(key(n), 9, lease.fence_position));
-        let asking = askers.iter_mut().map(|asker| async move {
-            // Until it has what was published.
+        let requests = requesters.iter_mut().map(|requester| async move {
+            // Retry until the published object is found.
             loop {
-                match asker.acquire(key(n), |_| {}).await {
+                match requester.acquire(key(n), |_| {}).await {
                     Answer::Have(_) => return,
                     Answer::Follow(_) => {}
                     other => panic!("key {n}: {other:?}"),
                 }
             }
         });
-        tokio::join!(publish, futures::future::join_all(asking));
+        tokio::join!(publish, futures::future::join_all(requests));
     }
     assert_eq!(tier.node.status().leases, 0);
     tier.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_filler_that_is_gone_is_replaced_by_who_noticed() {
-    let rig = Rig::new();
+async fn lease_of_a_lost_filler_goes_to_the_node_that_reports_it() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let serving = Tasks::new();
-    let (address, fills) = filler(&rig, "a", 11, &serving).await;
+    let (address, fills) = start_filler(&rig, "a", 11, &serving).await;
     let a = info("a", 11, v1::Role::Node, &address);
     let mut a = rig.member_at(a, &tier, 0).await.unwrap();
     let mut b = rig.member("b", 12, &tier).await;
@@ -154,7 +158,7 @@ async fn a_filler_that_is_gone_is_replaced_by_who_noticed() {
 
     // A filler whose process is gone altogether does not answer.
     let lease = fill(a.acquire(key(2), |_| {}).await);
-    assert!(serving.shutdown(PATIENCE).await);
+    assert!(serving.shutdown(TIMEOUT).await);
     let suspect = |request: &mut v1::AcquireRequest| {
         request.suspect_node_id = 11;
         request.suspect_lease_id = lease.lease_id;
@@ -164,8 +168,8 @@ async fn a_filler_that_is_gone_is_replaced_by_who_noticed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn holders_out_of_touch_are_a_last_resort() {
-    let rig = Rig::new();
+async fn unreachable_holders_are_returned_only_as_a_last_resort() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
     let mut b = rig.member("b", 12, &tier).await;
@@ -186,8 +190,8 @@ async fn holders_out_of_touch_are_a_last_resort() {
     let known = v1::Located { complete: vec![11], partial: vec![12] };
     assert_eq!(located, [known, v1::Located::default()]);
 
-    // The publisher's session breaks: half an object is none, so it is named as a last resort, and
-    // once it has been asked in vain there is nobody left.
+    // The publisher's session breaks. The other holder has only half of the object, so the
+    // publisher is still returned as a last resort. Once it has failed, no holder is left.
     a.die().await;
     eventually("a's broken session", || tier.node.status().sessions == 2).await;
     let found = have(c.acquire(key(1), |_| {}).await);
@@ -195,7 +199,7 @@ async fn holders_out_of_touch_are_a_last_resort() {
     let lease = fill(c.acquire(key(1), |ask| ask.failed_holders = vec![11]).await);
     assert_eq!(lease.head, None);
 
-    // The last holders give it up: the head goes too.
+    // When the last holders drop the object, its head is removed too.
     let mut a = rig.member("a", 11, &tier).await;
     have(b.acquire(key(1), |_| {}).await);
     for (member, id) in [(&mut a, 11), (&mut b, 12)] {
@@ -212,7 +216,7 @@ async fn holders_out_of_touch_are_a_last_resort() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_index_survives_a_restart_and_leases_do_not() {
-    let rig = Rig::new();
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let mut a = rig.member("a", 11, &tier).await;
     a.publish(0, head(key(1), 9, 0)).await;

@@ -15,13 +15,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-use super::super::selection::Wanted;
+use super::super::selection::SelectionConfig;
 use super::super::{SuperConfig, SuperError, SuperNode, Timing, services};
-use super::PATIENCE;
-use crate::authority::Authority;
+use super::TIMEOUT;
+use crate::authority::TestAuthority;
 use crate::membership::ClusterView;
 use crate::metrics::{IndexMetrics, Metrics};
-use crate::rpc::{self, Channel, Channels, Door, Refusals};
+use crate::rpc::{self, Channel, Channels, ClusterListener, RefusalRecorder};
 use crate::tasks::Tasks;
 use crate::tls::Security;
 
@@ -30,23 +30,23 @@ pub(super) const TIMING: Timing =
 const GRACE: Duration = Duration::from_secs(5);
 
 /// One cluster.
-pub(super) struct Rig {
-    authority: Authority,
+pub(super) struct TierRig {
+    authority: TestAuthority,
     /// Each new tier replaces a lost one.
     pub(super) replaces_lost: bool,
 }
 
 /// A running super-node.
-pub(super) struct Super {
+pub(super) struct TestSuperNode {
     pub(super) info: v1::NodeInfo,
     pub(super) node: Arc<SuperNode>,
     directory: TempDir,
     tasks: Tasks,
 }
 
-impl Rig {
+impl TierRig {
     pub(super) fn new() -> Self {
-        Self { authority: Authority::new(), replaces_lost: false }
+        Self { authority: TestAuthority::new(), replaces_lost: false }
     }
 
     pub(super) fn security(&self, name: &str) -> Security {
@@ -54,32 +54,32 @@ impl Rig {
     }
 
     /// A tier of one.
-    pub(super) async fn single(&self) -> Super {
+    pub(super) async fn single(&self) -> TestSuperNode {
         let one = self.start("s1", 1, TempDir::new().unwrap(), &[]).await;
         eventually("a tier", || one.node.status().in_touch).await;
         one
     }
 
-    /// Starts a super-node: a new tier without seeds, else a part of theirs.
+    /// Starts a super-node. It founds a tier if there are no seeds, and otherwise joins theirs.
     pub(super) async fn start(
         &self,
         name: &str,
         id: u64,
         directory: TempDir,
-        seeds: &[&Super],
-    ) -> Super {
+        seeds: &[&TestSuperNode],
+    ) -> TestSuperNode {
         let started = self.try_start(name, id, directory, seeds).await;
         started.unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
-    /// The same, of one that may be refused.
+    /// Like `start`, but returns the error if the start is refused.
     pub(super) async fn try_start(
         &self,
         name: &str,
         id: u64,
         directory: TempDir,
-        seeds: &[&Super],
-    ) -> Result<Super, SuperError> {
+        seeds: &[&TestSuperNode],
+    ) -> Result<TestSuperNode, SuperError> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let info = info(name, id, v1::Role::Super, &address);
@@ -94,52 +94,52 @@ impl Rig {
             lost_us: 0,
             seeds: seeds.iter().map(|seed| seed.info.cluster_address.clone()).collect(),
             timing: TIMING,
-            wanted: Wanted::default(),
+            wanted: SelectionConfig::default(),
         };
         let metrics = IndexMetrics::new(&Metrics::new().unwrap()).unwrap();
         let channels = Channels::new(security.clone());
         let node = SuperNode::start(config, channels, tasks.clone(), metrics).await?;
         let (index, raft) = services(watch::channel(Some(node.clone())).1);
-        let mut server = rpc::server(Refusals::default());
-        let door = Door::new(listener, &security, None, Refusals::default());
+        let mut server = rpc::server(RefusalRecorder::default());
+        let acceptor = ClusterListener::new(listener, &security, None, RefusalRecorder::default());
         let router = server.add_service(index).add_service(raft);
         let stop = tasks.token();
         tasks.spawn("server", async move {
-            rpc::serve_at(router, door, stop, GRACE).await.unwrap();
+            rpc::serve_at(router, acceptor, stop, GRACE).await.unwrap();
         });
-        Ok(Super { info, node, directory, tasks })
+        Ok(TestSuperNode { info, node, directory, tasks })
     }
 
     /// A client of `to` with the certificate of the member called `name`.
-    pub(super) fn client(&self, name: &str, to: &Super) -> IndexClient<Channel> {
+    pub(super) fn client(&self, name: &str, to: &TestSuperNode) -> IndexClient<Channel> {
         let channels = Channels::new(self.security(name));
-        IndexClient::new(channels.to(&to.info.cluster_address, &to.info.name).unwrap())
+        IndexClient::new(channels.channel_to(&to.info.cluster_address, &to.info.name).unwrap())
     }
 
     /// A member with a live session.
-    pub(super) async fn member(&self, name: &str, id: u64, with: &Super) -> Member {
+    pub(super) async fn member(&self, name: &str, id: u64, with: &TestSuperNode) -> TestMember {
         self.member_at(info(name, id, v1::Role::Node, "127.0.0.1:1"), with, 0).await.unwrap()
     }
 
     pub(super) async fn member_at(
         &self,
         info: v1::NodeInfo,
-        with: &Super,
+        with: &TestSuperNode,
         fence_position: u64,
-    ) -> Result<Member, RpcError> {
+    ) -> Result<TestMember, RpcError> {
         let client = self.client(&info.name, with);
-        Member::begin(info, client, fence_position).await
+        TestMember::begin(info, client, fence_position).await
     }
 }
 
-impl Super {
-    /// Ends it without a farewell; its data stays.
+impl TestSuperNode {
+    /// Stops it without notifying the tier, and returns its data.
     pub(super) async fn kill(self) -> TempDir {
         self.node.raft.shutdown().await;
         self.close().await
     }
 
-    /// Ends it in order.
+    /// Stops it gracefully.
     pub(super) async fn stop(self) -> TempDir {
         self.node.shutdown().await;
         self.close().await
@@ -165,42 +165,42 @@ pub(super) fn info(name: &str, id: u64, role: v1::Role, address: &str) -> v1::No
     }
 }
 
-/// Waits until `holds`.
+/// Waits until `holds` returns true.
 pub(super) async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let holding = async {
         while !holds() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    assert!(tokio::time::timeout(PATIENCE, holding).await.is_ok(), "{what} never came");
+    assert!(tokio::time::timeout(TIMEOUT, holding).await.is_ok(), "timed out waiting for: {what}");
 }
 
-/// What a member was told, and how it behaves.
+/// What a test member has received, and switches for its behaviour.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct MemberProbe {
     view: watch::Sender<ClusterView>,
-    /// The newest fence that it was told of.
+    /// The newest fence that it has received.
     pub(super) fences: watch::Sender<u64>,
     pub(super) sites: watch::Sender<v1::SiteTable>,
     pub(super) answered: AtomicU64,
-    pub(super) over: AtomicBool,
-    /// It keeps its acknowledgements to itself.
-    pub(super) sulks: AtomicBool,
-    /// It closes its side.
+    pub(super) closed: AtomicBool,
+    /// It sends no acknowledgements.
+    pub(super) withholds_acks: AtomicBool,
+    /// Cancelled to make it close its side of the session.
     leaves: CancellationToken,
 }
 
-/// A member with a session: heartbeats by itself, and acknowledges.
-pub(super) struct Member {
+/// A member with a session, which sends heartbeats and acknowledgements in the background.
+pub(super) struct TestMember {
     pub(super) info: v1::NodeInfo,
     pub(super) client: IndexClient<Channel>,
     pub(super) welcome: v1::Welcome,
-    pub(super) told: Arc<Told>,
+    pub(super) probe: Arc<MemberProbe>,
     up: mpsc::Sender<v1::SessionUp>,
     tasks: Tasks,
 }
 
-impl Member {
+impl TestMember {
     async fn begin(
         info: v1::NodeInfo,
         mut client: IndexClient<Channel>,
@@ -215,18 +215,21 @@ impl Member {
         let Some(session_down::Event::Welcome(welcome)) = first else {
             panic!("expected a welcome, got {first:?}");
         };
-        let told = Arc::new(Told::default());
+        let probe = Arc::new(MemberProbe::default());
         let tasks = Tasks::new();
-        let (line, hears) = (up.clone(), told.clone());
-        tasks.spawn_until_stopped("member", async move { live(line, down, hears).await });
-        let member = Self { info, client, welcome, told, up, tasks };
+        let (task_up, task_probe) = (up.clone(), probe.clone());
+        tasks.spawn_until_stopped(
+            "member",
+            async move { run_member(task_up, down, task_probe).await },
+        );
+        let member = Self { info, client, welcome, probe, up, tasks };
         Ok(member)
     }
 
     /// Waits for a view of which `wanted` holds.
-    pub(super) async fn sees(&self, what: &str, wanted: impl Fn(&ClusterView) -> bool) {
-        let mut views = self.told.view.subscribe();
-        let seen = tokio::time::timeout(PATIENCE, views.wait_for(|view| wanted(view))).await;
+    pub(super) async fn wait_for_view(&self, what: &str, wanted: impl Fn(&ClusterView) -> bool) {
+        let mut views = self.probe.view.subscribe();
+        let seen = tokio::time::timeout(TIMEOUT, views.wait_for(|view| wanted(view))).await;
         assert!(seen.is_ok(), "{what} was never seen");
     }
 
@@ -235,18 +238,18 @@ impl Member {
         send(&self.up, session_up::Event::FenceAck(v1::FenceAck { position })).await;
     }
 
-    /// Its process dies: the connection goes with it.
+    /// Simulates a crash of its process, which drops the connection.
     pub(super) async fn die(self) {
-        self.tasks.shutdown(PATIENCE).await;
+        self.tasks.shutdown(TIMEOUT).await;
     }
 
-    /// Closes its session in order.
+    /// Closes its session gracefully.
     pub(super) async fn leave(self) {
-        let Self { tasks, told, up, .. } = self;
+        let Self { tasks, probe: told, up, .. } = self;
         drop(up);
         told.leaves.cancel();
-        eventually("the session's end", || told.over.load(Ordering::Relaxed)).await;
-        assert!(tasks.shutdown(PATIENCE).await);
+        eventually("the session ends", || told.closed.load(Ordering::Relaxed)).await;
+        assert!(tasks.shutdown(TIMEOUT).await);
     }
 
     pub(super) async fn acquire(
@@ -272,20 +275,20 @@ impl Member {
 }
 
 async fn send(up: &mpsc::Sender<v1::SessionUp>, event: session_up::Event) {
-    // A session that is over takes nothing any more.
+    // Sending fails once the session has ended.
     let _ = up.send(v1::SessionUp { event: Some(event) }).await;
 }
 
-async fn live(
+async fn run_member(
     up: mpsc::Sender<v1::SessionUp>,
     mut down: Streaming<v1::SessionDown>,
-    told: Arc<Told>,
+    probe: Arc<MemberProbe>,
 ) {
     let mut beat = tokio::time::interval(Duration::from_millis(TIMING.heartbeat_ms.into()));
     let mut sequence = 0;
     loop {
         tokio::select! {
-            () = told.leaves.cancelled() => break,
+            () = probe.leaves.cancelled() => break,
             _ = beat.tick() => {
                 sequence += 1;
                 let beat = v1::Heartbeat { sequence, stats: None };
@@ -293,22 +296,22 @@ async fn live(
             }
             message = down.message() => match message.ok().flatten().and_then(|m| m.event) {
                 Some(session_down::Event::HeartbeatAck(ack)) => {
-                    told.answered.store(ack.sequence, Ordering::Relaxed);
+                    probe.answered.store(ack.sequence, Ordering::Relaxed);
                 }
                 Some(session_down::Event::View(view)) => {
-                    told.view.send_replace(view.try_into().unwrap());
+                    probe.view.send_replace(view.try_into().unwrap());
                 }
                 Some(session_down::Event::Fences(batch)) => {
-                    told.fences.send_replace(batch.position);
-                    if !told.sulks.load(Ordering::Relaxed) {
+                    probe.fences.send_replace(batch.position);
+                    if !probe.withholds_acks.load(Ordering::Relaxed) {
                         let ack = v1::FenceAck { position: batch.position };
                         send(&up, session_up::Event::FenceAck(ack)).await;
                     }
                 }
                 Some(session_down::Event::Sites(table)) => {
                     let revision = table.revision;
-                    told.sites.send_replace(table);
-                    if !told.sulks.load(Ordering::Relaxed) {
+                    probe.sites.send_replace(table);
+                    if !probe.withholds_acks.load(Ordering::Relaxed) {
                         let ack = v1::SitesAck { revision };
                         send(&up, session_up::Event::SitesAck(ack)).await;
                     }
@@ -321,7 +324,7 @@ async fn live(
     }
     drop(up);
     while let Ok(Some(_)) = down.message().await {}
-    told.over.store(true, Ordering::Relaxed);
+    probe.closed.store(true, Ordering::Relaxed);
 }
 
 pub(super) fn key(n: u8) -> ObjectKey {
@@ -344,9 +347,9 @@ pub(super) fn head(key: ObjectKey, n: u8, fence_position: u64) -> v1::IndexHead 
     }
 }
 
-/// A server that answers probes: whether it fills is as told.
-pub(super) async fn filler(
-    rig: &Rig,
+/// Starts a server that answers probes. The returned flag sets whether it claims to be filling.
+pub(super) async fn start_filler(
+    rig: &TierRig,
     name: &str,
     id: u64,
     tasks: &Tasks,
@@ -354,34 +357,35 @@ pub(super) async fn filler(
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let fills = Arc::new(AtomicBool::new(true));
-    let service = v1::peer_server::PeerServer::new(Filler { id, fills: fills.clone() });
-    let router = rpc::server(Refusals::default()).add_service(service);
-    let door = Door::new(listener, &rig.security(name), None, Refusals::default());
+    let service = v1::peer_server::PeerServer::new(FakeFiller { id, fills: fills.clone() });
+    let router = rpc::server(RefusalRecorder::default()).add_service(service);
+    let acceptor =
+        ClusterListener::new(listener, &rig.security(name), None, RefusalRecorder::default());
     let stop = tasks.token();
     tasks.spawn("filler", async move {
-        rpc::serve_at(router, door, stop, Duration::ZERO).await.unwrap();
+        rpc::serve_at(router, acceptor, stop, Duration::ZERO).await.unwrap();
     });
     (address, fills)
 }
 
-struct Filler {
+struct FakeFiller {
     id: u64,
     fills: Arc<AtomicBool>,
 }
 
-type Answer<T> = Result<tonic::Response<T>, tonic::Status>;
+type PeerReply<T> = Result<tonic::Response<T>, tonic::Status>;
 
-fn not_here<T>() -> impl Future<Output = Answer<T>> {
+fn unimplemented_reply<T>() -> impl Future<Output = PeerReply<T>> {
     std::future::ready(Err(tonic::Status::unimplemented("only probes are answered")))
 }
 
 #[tonic::async_trait]
-impl v1::peer_server::Peer for Filler {
+impl v1::peer_server::Peer for FakeFiller {
     type GetChunksStream = ReceiverStream<Result<v1::ChunkPiece, tonic::Status>>;
     type AvailabilityStream = ReceiverStream<Result<v1::AvailabilityEvent, tonic::Status>>;
     type FollowStream = ReceiverStream<Result<v1::FollowEvent, tonic::Status>>;
 
-    async fn ping(&self, _: tonic::Request<v1::PingRequest>) -> Answer<v1::PingReply> {
+    async fn ping(&self, _: tonic::Request<v1::PingRequest>) -> PeerReply<v1::PingReply> {
         let holds_lease = self.fills.load(Ordering::Relaxed);
         Ok(tonic::Response::new(v1::PingReply { node_id: self.id, holds_lease }))
     }
@@ -389,37 +393,43 @@ impl v1::peer_server::Peer for Filler {
     async fn get_manifest(
         &self,
         _: tonic::Request<v1::GetManifestRequest>,
-    ) -> Answer<v1::GetManifestReply> {
-        not_here().await
+    ) -> PeerReply<v1::GetManifestReply> {
+        unimplemented_reply().await
     }
 
     async fn get_chunks(
         &self,
         _: tonic::Request<v1::GetChunksRequest>,
-    ) -> Answer<Self::GetChunksStream> {
-        not_here().await
+    ) -> PeerReply<Self::GetChunksStream> {
+        unimplemented_reply().await
     }
 
     async fn availability(
         &self,
         _: tonic::Request<v1::AvailabilityRequest>,
-    ) -> Answer<Self::AvailabilityStream> {
-        not_here().await
+    ) -> PeerReply<Self::AvailabilityStream> {
+        unimplemented_reply().await
     }
 
-    async fn follow(&self, _: tonic::Request<v1::FollowRequest>) -> Answer<Self::FollowStream> {
-        not_here().await
+    async fn follow(&self, _: tonic::Request<v1::FollowRequest>) -> PeerReply<Self::FollowStream> {
+        unimplemented_reply().await
     }
 
-    async fn take_copy(&self, _: tonic::Request<v1::TakeCopyRequest>) -> Answer<v1::TakeCopyReply> {
-        not_here().await
+    async fn take_copy(
+        &self,
+        _: tonic::Request<v1::TakeCopyRequest>,
+    ) -> PeerReply<v1::TakeCopyReply> {
+        unimplemented_reply().await
     }
 
-    async fn prefetch(&self, _: tonic::Request<v1::PrefetchRequest>) -> Answer<v1::PrefetchReply> {
-        not_here().await
+    async fn prefetch(
+        &self,
+        _: tonic::Request<v1::PrefetchRequest>,
+    ) -> PeerReply<v1::PrefetchReply> {
+        unimplemented_reply().await
     }
 
-    async fn survey(&self, _: tonic::Request<v1::SurveyRequest>) -> Answer<v1::SurveyReply> {
-        not_here().await
+    async fn survey(&self, _: tonic::Request<v1::SurveyRequest>) -> PeerReply<v1::SurveyReply> {
+        unimplemented_reply().await
     }
 }

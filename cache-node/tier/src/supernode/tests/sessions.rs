@@ -7,10 +7,10 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, NodeId, RpcError};
 use tonic::Code;
 
-use super::rig::{Rig, TIMING, eventually, info, key};
+use super::rig::{TIMING, TierRig, eventually, info, key};
 use crate::clock;
 use crate::membership::ClusterView;
-use crate::supernode::turns::PLACES;
+use crate::supernode::session_gate::PERMITS;
 
 fn is_up(view: &ClusterView, id: u64) -> bool {
     view.member(NodeId(id)).is_some_and(|member| member.up)
@@ -21,8 +21,8 @@ fn is_down(view: &ClusterView, id: u64) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_are_welcomed_and_told_of_one_another() {
-    let rig = Rig::new();
+async fn members_are_welcomed_and_see_each_other() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let a = rig.member("a", 11, &tier).await;
     assert_eq!(a.welcome.lease_ms, TIMING.session_lease_ms);
@@ -33,40 +33,41 @@ async fn members_are_welcomed_and_told_of_one_another() {
     assert_eq!(view.leader, Some(NodeId(1)));
 
     let b = rig.member("b", 12, &tier).await;
-    a.sees("b", |view| is_up(view, 12)).await;
+    a.wait_for_view("b", |view| is_up(view, 12)).await;
     assert_eq!(tier.node.status().sessions, 2);
 
-    // b's process dies, and is missed; that this takes its lease is held by the ledger's tests.
+    // b's process dies and is declared down. The ledger's tests check that this takes a whole
+    // lease.
     b.die().await;
-    a.sees("b's end", |view| is_down(view, 12)).await;
+    a.wait_for_view("b is down", |view| is_down(view, 12)).await;
 
     // Back again: the same member, a new session. What it holds is still known.
     let b = rig.member("b", 12, &tier).await;
     assert!(!b.welcome.announce_all);
-    a.sees("b again", |view| is_up(view, 12)).await;
-    eventually("answers", || a.told.answered.load(Ordering::Relaxed) > 10).await;
+    a.wait_for_view("b again", |view| is_up(view, 12)).await;
+    eventually("answers", || a.probe.answered.load(Ordering::Relaxed) > 10).await;
     tier.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_wait_for_their_turn_while_heartbeats_are_answered() {
-    let rig = Rig::new();
+async fn new_sessions_wait_for_a_permit_while_heartbeats_are_answered() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let a = rig.member("a", 11, &tier).await;
-    let mut turns = Vec::new();
-    for _ in 0..PLACES {
-        turns.push(tier.node.turns.take(0).await.expect("a has ended its turn"));
+    let mut permits = Vec::new();
+    for _ in 0..PERMITS {
+        permits.push(tier.node.session_gate.acquire(0).await.expect("a has released its permit"));
     }
-    let answered = a.told.answered.load(Ordering::Relaxed);
+    let answered = a.probe.answered.load(Ordering::Relaxed);
     let b = || rig.member_at(info("b", 12, v1::Role::Node, "127.0.0.1:1"), &tier, 0);
     let refused = b().await.err().unwrap();
     assert_eq!(refused.kind, ErrorKind::Busy, "{refused:?}");
-    assert!(tier.node.index.member(NodeId(12)).is_none(), "it has cost the log nothing");
-    assert!(a.told.answered.load(Ordering::Relaxed) > answered);
+    assert!(tier.node.index.member(NodeId(12)).is_none(), "nothing was written to the log");
+    assert!(a.probe.answered.load(Ordering::Relaxed) > answered);
 
     let free = async {
-        eventually("b's waiting", || tier.node.metrics.sessions_waiting.get() == 1).await;
-        drop(turns);
+        eventually("b is waiting", || tier.node.metrics.sessions_waiting.get() == 1).await;
+        drop(permits);
     };
     let (b, ()) = tokio::join!(b(), free);
     assert!(b.unwrap().welcome.announce_all);
@@ -75,36 +76,36 @@ async fn members_wait_for_their_turn_while_heartbeats_are_answered() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_leaves_is_down_before_its_lease_is_over() {
-    let rig = Rig::new();
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let a = rig.member("a", 11, &tier).await;
     let b = rig.member("b", 12, &tier).await;
-    a.sees("b", |view| is_up(view, 12)).await;
+    a.wait_for_view("b", |view| is_up(view, 12)).await;
     let left = clock::monotonic();
     b.leave().await;
-    a.sees("b's end", |view| is_down(view, 12)).await;
+    a.wait_for_view("b is down", |view| is_down(view, 12)).await;
     assert!(clock::since(left) < Duration::from_millis(TIMING.lease_ms()));
     tier.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_newer_session_ends_the_older() {
-    let rig = Rig::new();
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let first = rig.member("a", 11, &tier).await;
     let second = rig.member("a", 11, &tier).await;
     assert_ne!(first.welcome.session_id, second.welcome.session_id);
-    eventually("the first's end", || first.told.over.load(Ordering::Relaxed)).await;
+    eventually("the first session ends", || first.probe.closed.load(Ordering::Relaxed)).await;
     first.die().await;
     tokio::time::sleep(Duration::from_millis(TIMING.lease_ms() * 3 / 2)).await;
-    assert!(is_up(&tier.node.view().borrow(), 11), "the second vouches for it");
-    assert!(!second.told.over.load(Ordering::Relaxed));
+    assert!(is_up(&tier.node.view().borrow(), 11), "the second session keeps it up");
+    assert!(!second.probe.closed.load(Ordering::Relaxed));
     tier.kill().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_speaks_for_another() {
-    let rig = Rig::new();
+async fn member_cannot_impersonate_another() {
+    let rig = TierRig::new();
     let tier = rig.single().await;
     let _a = rig.member("a", 11, &tier).await;
 
@@ -126,8 +127,8 @@ async fn nobody_speaks_for_another() {
     };
     assert_eq!(b.join(join).await.unwrap_err().code(), Code::PermissionDenied);
 
-    // Nobody under another authority gets as far as asking.
-    let mut foreign = Rig::new().client("a", &tier);
+    // A certificate from another CA is refused before any call.
+    let mut foreign = TierRig::new().client("a", &tier);
     assert!(foreign.acquire(acquire(11)).await.is_err());
     let short = v1::AcquireRequest { key: vec![1].into(), node_id: 11, ..Default::default() };
     let mut a = rig.client("a", &tier);

@@ -14,7 +14,7 @@ use hyper_util::client::legacy::Client;
 use reqsign_core::HttpSend;
 use serde_json::Value;
 
-use crate::origin::connect::{Connections, Connector};
+use crate::origin::connect::{ConnectionExecutor, OriginConnector};
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
 use crate::text;
@@ -28,11 +28,11 @@ const ERROR_CODE_BYTES_MAX: usize = 64;
 
 /// Calls identity endpoints. Calls are rare, so it keeps no connections.
 #[derive(Clone, Debug)]
-pub(super) struct EndpointClient(Client<Connector, Full<Bytes>>);
+pub(super) struct EndpointClient(Client<OriginConnector, Full<Bytes>>);
 
 impl EndpointClient {
-    pub(super) fn new(origins: &Connector, tasks: &Tasks) -> Self {
-        let mut builder = Client::builder(Connections(tasks.clone()));
+    pub(super) fn new(origins: &OriginConnector, tasks: &Tasks) -> Self {
+        let mut builder = Client::builder(ConnectionExecutor(tasks.clone()));
         Self(builder.pool_max_idle_per_host(0).build(origins.for_identity_endpoints()))
     }
 
@@ -50,7 +50,7 @@ impl EndpointClient {
 
     async fn exchange(&self, request: Request<Bytes>) -> Result<(StatusCode, Bytes), String> {
         let response = self.0.request(request.map(Full::new)).await;
-        let (head, body) = response.map_err(|error| text::chain(&error))?.into_parts();
+        let (head, body) = response.map_err(|error| text::error_chain(&error))?.into_parts();
         let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
         Ok((head.status, body.map_err(|error| error.to_string())?.to_bytes()))
     }
@@ -95,7 +95,7 @@ pub(super) async fn read_token_file(path: &Path) -> Result<String, String> {
     let file = path.to_owned();
     let read = tasks::blocking("secrets", move || {
         let file = SecretFile::read(&file).map_err(|error| error.reason())?;
-        file.word().map(str::to_owned).map_err(|error| error.reason())
+        file.single_word().map(str::to_owned).map_err(|error| error.reason())
     });
     let token = read.await.map_err(|lost| lost.to_string())?;
     token.map_err(|reason| format!("the token file {} cannot be used: {reason}", path.display()))

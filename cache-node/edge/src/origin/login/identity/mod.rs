@@ -28,7 +28,7 @@ use super::secret::Login;
 use crate::clock;
 use crate::generations::Generations;
 use crate::origin::body::SendBody;
-use crate::origin::response::Checked;
+use crate::origin::response::CheckedResponse;
 use crate::origin::{Destination, OriginClient, OriginError};
 use crate::policy::credentials::{CloudIdentity, Scheme};
 use crate::policy::site::{OriginUrl, Site};
@@ -158,7 +158,7 @@ impl OriginClient {
         to: Destination<'_>,
         mut head: Request<()>,
         body: SendBody,
-    ) -> Result<Checked, OriginError> {
+    ) -> Result<CheckedResponse, OriginError> {
         let (site, scheme) = (to.site, to.site.credentials.scheme);
         let fail = |reason| self.logins.fail(site, reason);
         let audience = self.identities.select_audience(cloud, to).map_err(fail)?;

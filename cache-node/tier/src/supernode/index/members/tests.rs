@@ -18,7 +18,7 @@ fn down(node_id: u64, session_id: u64) -> v1::MemberDown {
 
 #[test]
 fn a_member_goes_down_only_with_its_own_session() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     assert!(members.put(1, &put(5, "a", 10)).is_some());
     assert!(members.put(2, &put(5, "a", 11)).is_some());
     assert_eq!(members.down(3, &down(5, 10)), None);
@@ -31,16 +31,16 @@ fn a_member_goes_down_only_with_its_own_session() {
 
 #[test]
 fn a_name_under_a_new_id_replaces_the_old_member() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     members.put(1, &put(5, "a", 10));
     let changed = members.put(2, &put(6, "a", 11)).unwrap();
-    assert_eq!(changed, Changed { nodes: vec![NodeId(5), NodeId(6)], renamed: false });
+    assert_eq!(changed, ChangedMembers { nodes: vec![NodeId(5), NodeId(6)], renamed: false });
     assert_eq!(members.records().count(), 1);
 }
 
 #[test]
 fn a_live_members_id_cannot_be_taken() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     members.put(1, &put(5, "a", 10));
     assert_eq!(members.put(2, &put(5, "b", 11)), None);
     members.down(3, &down(5, 10));
@@ -49,7 +49,7 @@ fn a_live_members_id_cannot_be_taken() {
 
 #[test]
 fn members_are_bounded() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     for id in 1..=MEMBERS_MAX as u64 {
         members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
     }
@@ -62,7 +62,7 @@ fn members_are_bounded() {
 
 #[test]
 fn members_that_are_down_are_bounded() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     let count = DOWN_MEMBERS_MAX as u64 + 1;
     for id in 1..=count {
         members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
@@ -76,7 +76,7 @@ fn members_that_are_down_are_bounded() {
 
 #[test]
 fn a_retired_super_node_is_never_taken_back() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     let supers = |id, name, session_id| {
         let mut put = put(id, name, session_id);
         put.node.as_mut().unwrap().role = v1::Role::Super.into();
@@ -93,7 +93,7 @@ fn a_retired_super_node_is_never_taken_back() {
 
 #[test]
 fn retired_super_nodes_are_bounded() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     let count = RETIRED_MAX as u64 + 1;
     for id in 1..count {
         assert_eq!(members.retire(id, &[id]).nodes, [NodeId(id)]);
@@ -103,7 +103,7 @@ fn retired_super_nodes_are_bounded() {
 }
 
 /// Ids of changed members, of those with another state, and of removed ones.
-fn since(members: &Members, known: u64) -> (Vec<u64>, Vec<(u64, bool)>, Vec<u64>) {
+fn since(members: &MemberTable, known: u64) -> (Vec<u64>, Vec<(u64, bool)>, Vec<u64>) {
     let MembersSince { members, states, removed, .. } = members.since(known);
     let states = states.into_iter().map(|(id, up)| (id.0, up)).collect();
     let ids = members.iter().map(|member| member.id.0).collect();
@@ -112,7 +112,7 @@ fn since(members: &Members, known: u64) -> (Vec<u64>, Vec<(u64, bool)>, Vec<u64>
 
 #[test]
 fn changes_since_a_position_are_known() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     for id in 1..=4 {
         members.put(id, &put(id, &format!("n{id}"), id)).unwrap();
     }
@@ -131,11 +131,11 @@ fn changes_since_a_position_are_known() {
 
 #[test]
 fn removals_from_before_a_restart_are_not_known() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     members.put(1, &put(1, "n1", 1)).unwrap();
     members.put(2, &put(2, "n2", 2)).unwrap();
     members.put(3, &put(3, "n1", 3)).unwrap();
-    let mut again = Members::default();
+    let mut again = MemberTable::default();
     members.records().for_each(|record| again.restore(record.into()).unwrap());
     assert!(!members.since(2).from_scratch && again.since(2).from_scratch);
     assert!(!again.since(3).from_scratch, "nothing has changed since then");
@@ -144,7 +144,7 @@ fn removals_from_before_a_restart_are_not_known() {
 
 #[test]
 fn a_session_that_moves_is_no_change_for_other_members() {
-    let mut members = Members::default();
+    let mut members = MemberTable::default();
     members.put(1, &put(1, "n1", 1)).unwrap();
     members.put(2, &put(2, "n2", 2)).unwrap();
     for position in [3, 4] {

@@ -23,30 +23,30 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::supernode::sim::rng::Rng;
+use crate::supernode::sim::rng::SimRng;
 
 /// The future that [`block_on`] was given. Spawned tasks have higher numbers.
 const MAIN: u64 = 0;
 
 thread_local! {
-    static WORLD: RefCell<Option<World>> = const { RefCell::new(None) };
+    static WORLD: RefCell<Option<ExecutorState>> = const { RefCell::new(None) };
 }
 
 /// A deadline, and a number that keeps timers with the same deadline in order.
 pub(super) type TimerKey = (Duration, u64);
 
-struct World {
+struct ExecutorState {
     /// Since the start.
     now: Duration,
-    woken: Arc<Woken>,
+    woken: Arc<RunQueue>,
     tasks: BTreeMap<u64, Task>,
     timers: BTreeMap<TimerKey, Waker>,
     /// The last number that a task or a timer was given.
     last: u64,
-    rng: Rng,
+    rng: SimRng,
 }
 
-impl World {
+impl ExecutorState {
     fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
@@ -54,32 +54,32 @@ impl World {
 }
 
 struct Task {
-    signal: Arc<Signal>,
+    signal: Arc<TaskWaker>,
     /// `None` while it is polled.
     future: Option<BoxFuture<'static, ()>>,
 }
 
 /// The tasks that can run, in the order of their wakeups.
 #[derive(Default)]
-struct Woken(Mutex<VecDeque<u64>>);
+struct RunQueue(Mutex<VecDeque<u64>>);
 
 /// Wakes one task. A task that is woken twice before it runs is polled once.
-struct Signal {
+struct TaskWaker {
     task: u64,
     is_woken: AtomicBool,
-    woken: Arc<Woken>,
+    woken: Arc<RunQueue>,
 }
 
-impl Signal {
-    /// The signal of a new task, which can run.
-    fn new(task: u64, woken: &Arc<Woken>) -> Arc<Self> {
+impl TaskWaker {
+    /// Creates the waker of a new task, and queues the task.
+    fn new(task: u64, woken: &Arc<RunQueue>) -> Arc<Self> {
         let signal = Self { task, is_woken: AtomicBool::new(false), woken: Arc::clone(woken) };
         let signal = Arc::new(signal);
         signal.wake_by_ref();
         signal
     }
 
-    /// Polls `future`, which is this signal's task.
+    /// Polls `future`, which must be this waker's task.
     fn poll<F: Future + ?Sized>(self: &Arc<Self>, future: Pin<&mut F>) -> Poll<F::Output> {
         self.is_woken.store(false, Ordering::Relaxed);
         let waker = Waker::from(Arc::clone(self));
@@ -87,7 +87,7 @@ impl Signal {
     }
 }
 
-impl Wake for Signal {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -100,14 +100,14 @@ impl Wake for Signal {
 }
 
 /// Runs `with` on this thread's world; `None` where no world runs.
-fn with_world<T>(with: impl FnOnce(&mut World) -> T) -> Option<T> {
+fn with_world<T>(with: impl FnOnce(&mut ExecutorState) -> T) -> Option<T> {
     WORLD.with_borrow_mut(|world| world.as_mut().map(with))
 }
 
 /// Runs `future` and everything that it spawns until it is done. Then the remaining tasks are
 /// dropped.
 pub(super) fn block_on<F: Future>(seed: u64, future: F) -> F::Output {
-    let entered = Entered::new(seed);
+    let entered = WorldGuard::new(seed);
     let mut future = pin!(future);
     loop {
         match with_world(|world| world.woken.0.lock().pop_front()).flatten() {
@@ -117,7 +117,7 @@ pub(super) fn block_on<F: Future>(seed: u64, future: F) -> F::Output {
                 }
             }
             Some(task) => run_task(task),
-            None => assert!(jump(), "every task waits, and no timer is set"),
+            None => assert!(advance_clock(), "every task waits, and no timer is set"),
         }
     }
 }
@@ -139,7 +139,7 @@ fn run_task(number: u64) {
 }
 
 /// Moves the clock to the next deadline and wakes its tasks; returns false if there is none.
-fn jump() -> bool {
+fn advance_clock() -> bool {
     let due = with_world(|world| {
         let mut due = Vec::new();
         while let Some(first) = world.timers.first_entry()
@@ -156,23 +156,23 @@ fn jump() -> bool {
     is_any
 }
 
-/// The world of this thread for as long as this value lives.
-struct Entered {
-    main: Arc<Signal>,
-    before: Option<World>,
+/// Installs a world on this thread until it is dropped.
+struct WorldGuard {
+    main: Arc<TaskWaker>,
+    before: Option<ExecutorState>,
 }
 
-impl Entered {
+impl WorldGuard {
     fn new(seed: u64) -> Self {
-        let woken = Arc::new(Woken::default());
-        let main = Signal::new(MAIN, &woken);
+        let woken = Arc::new(RunQueue::default());
+        let main = TaskWaker::new(MAIN, &woken);
         let (now, tasks, timers) = Default::default();
-        let world = World { now, woken, tasks, timers, last: MAIN, rng: Rng::new(seed) };
+        let world = ExecutorState { now, woken, tasks, timers, last: MAIN, rng: SimRng::new(seed) };
         Self { main, before: WORLD.replace(Some(world)) }
     }
 }
 
-impl Drop for Entered {
+impl Drop for WorldGuard {
     fn drop(&mut self) {
         // A task may spawn another one while it is dropped.
         while let Some(tasks) = with_world(|world| std::mem::take(&mut world.tasks))
@@ -190,13 +190,13 @@ pub(super) fn now() -> Duration {
 }
 
 /// Returns the next random number of this world.
-pub(super) fn draw() -> u64 {
+pub(super) fn next_random() -> u64 {
     with_world(|world| world.rng.next()).unwrap_or_default()
 }
 
 /// The key of a new timer that fires at `deadline`.
 pub(super) fn new_timer(deadline: Duration) -> TimerKey {
-    (deadline, with_world(World::next_number).unwrap_or_default())
+    (deadline, with_world(ExecutorState::next_number).unwrap_or_default())
 }
 
 /// Sets the waker of a timer.
@@ -209,7 +209,7 @@ pub(super) fn end_timer(key: TimerKey) {
     let _ended = with_world(|world| world.timers.remove(&key));
 }
 
-/// Runs a future beside the others. Where no world runs, it is dropped.
+/// Spawns a task. If no world runs on this thread, the future is dropped.
 pub(super) fn spawn<F>(future: F) -> JoinHandle<F::Output>
 where
     F: Future + Send + 'static,
@@ -218,13 +218,13 @@ where
     let (sender, receiver) = oneshot::channel();
     let task = async move {
         let done = AssertUnwindSafe(future).catch_unwind().await;
-        // Nobody may be waiting.
+        // The handle may have been dropped.
         let _ = sender.send(done.map_err(|_| JoinError::Panicked));
     };
     let mut future = Some(task.boxed());
     with_world(|world| {
         let number = world.next_number();
-        let signal = Signal::new(number, &world.woken);
+        let signal = TaskWaker::new(number, &world.woken);
         world.tasks.insert(number, Task { signal, future: future.take() });
     });
     JoinHandle(receiver)

@@ -16,30 +16,30 @@ use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use shoal_proto::wire::v1;
 
-use super::super::wire::{Entry, LogId, Vote, entry_to, log_id_from, vote_to};
+use super::super::wire::{LogId, RaftEntry, Vote, entry_to_wire, log_id_from_wire, vote_to_wire};
 use super::runtime::{Runtime, sleep_us};
-use super::{EntryFacts, Observer, Parts, Types};
-use crate::supernode::sim::planted::Planted;
-use crate::supernode::sim::rng::Rng;
+use super::{EntryFacts, Observer, SimRaftParts, Types};
+use crate::supernode::sim::planted::PlantedBug;
+use crate::supernode::sim::rng::SimRng;
 
 /// Most waiting syncs.
 const SYNCS_MAX: usize = 1_024;
 /// The duration of a normal sync, in microseconds.
 const SYNC_US: (u64, u64) = (200, 4_000);
-/// How many syncs there are per stalled one, and the duration of that, in microseconds.
+/// One in this many syncs stalls; `STALL_US` is the duration of a stall, in microseconds.
 const STALLS_ONE_IN: u64 = 150;
 const STALL_US: (u64, u64) = (50_000, 1_200_000);
 
-/// Between two checks whether an entry is durable, in microseconds.
-const DURABLE_LOOK_US: u64 = 500;
+/// Interval between checks whether an entry is durable, in microseconds.
+const DURABLE_POLL_US: u64 = 500;
 
 /// Converts an entry of the library for observers.
-pub(super) fn facts(entry: &Entry) -> EntryFacts {
+pub(super) fn facts(entry: &RaftEntry) -> EntryFacts {
     let configs = match &entry.payload {
         EntryPayload::Membership(members) => Some(members.get_joint_config().clone()),
         EntryPayload::Blank | EntryPayload::Normal(_) => None,
     };
-    let bytes = entry_to(entry.clone()).encode_to_vec();
+    let bytes = entry_to_wire(entry.clone()).encode_to_vec();
     let digest = blake3::hash(&bytes);
     let first = digest.as_bytes().first_chunk::<8>().copied().unwrap_or_default();
     EntryFacts {
@@ -51,8 +51,8 @@ pub(super) fn facts(entry: &Entry) -> EntryFacts {
 }
 
 #[derive(Clone, Default)]
-struct Image {
-    entries: BTreeMap<u64, Arc<(Entry, EntryFacts)>>,
+struct LogImage {
+    entries: BTreeMap<u64, Arc<(RaftEntry, EntryFacts)>>,
     vote: Option<Vote>,
     committed: Option<LogId>,
     purged: Option<LogId>,
@@ -60,15 +60,15 @@ struct Image {
 
 #[derive(Clone)]
 enum Write {
-    Append(Arc<(Entry, EntryFacts)>),
+    Append(Arc<(RaftEntry, EntryFacts)>),
     TruncateFrom(u64),
     Purge(LogId),
     Vote(Vote),
     Committed(LogId),
 }
 
-impl Image {
-    fn take(&mut self, write: Write) {
+impl LogImage {
+    fn apply(&mut self, write: Write) {
         match write {
             Write::Append(entry) => {
                 self.entries.insert(entry.1.index, entry);
@@ -88,31 +88,38 @@ impl Image {
     }
 }
 
-struct Contents {
-    now: Image,
-    durable: Image,
+struct LogDiskState {
+    now: LogImage,
+    durable: LogImage,
     waiting: VecDeque<Write>,
     /// The number of writes, and of durable ones.
     written: u64,
     synced: u64,
-    rng: Rng,
+    rng: SimRng,
 }
 
 /// The disk, which outlives its super-node's processes.
 #[derive(Clone)]
-pub(in crate::supernode) struct LogDisk(Arc<Mutex<Contents>>);
+pub(in crate::supernode) struct LogDisk(Arc<Mutex<LogDiskState>>);
 
 impl LogDisk {
     /// An empty disk.
-    pub(in crate::supernode) fn new(rng: Rng) -> Self {
+    pub(in crate::supernode) fn new(rng: SimRng) -> Self {
         let (now, durable, waiting) = Default::default();
-        Self(Arc::new(Mutex::new(Contents { now, durable, waiting, written: 0, synced: 0, rng })))
+        Self(Arc::new(Mutex::new(LogDiskState {
+            now,
+            durable,
+            waiting,
+            written: 0,
+            synced: 0,
+            rng,
+        })))
     }
 
     /// The disk of a founder whose log begins after `at`, a term and a position.
-    pub(in crate::supernode) fn founded(rng: Rng, id: u64, (term, index): (u64, u64)) -> Self {
+    pub(in crate::supernode) fn founded(rng: SimRng, id: u64, (term, index): (u64, u64)) -> Self {
         let disk = Self::new(rng);
-        let at = log_id_from(v1::LogId { term, index });
+        let at = log_id_from_wire(v1::LogId { term, index });
         disk.write(Write::Vote(Vote::new(term, id)));
         disk.write(Write::Purge(at));
         disk.write(Write::Committed(at));
@@ -120,13 +127,13 @@ impl LogDisk {
         disk
     }
 
-    fn lock(&self) -> MutexGuard<'_, Contents> {
+    fn lock(&self) -> MutexGuard<'_, LogDiskState> {
         self.0.lock()
     }
 
     fn write(&self, write: Write) -> u64 {
         let mut disk = self.lock();
-        disk.now.take(write.clone());
+        disk.now.apply(write.clone());
         disk.waiting.push_back(write);
         disk.written += 1;
         disk.written
@@ -136,7 +143,7 @@ impl LogDisk {
         let mut disk = self.lock();
         while disk.synced < upto {
             let Some(write) = disk.waiting.pop_front() else { return };
-            disk.durable.take(write);
+            disk.durable.apply(write);
             disk.synced += 1;
         }
     }
@@ -167,7 +174,7 @@ impl LogDisk {
     /// Waits until an entry would survive a crash. It is not applied before.
     pub(super) async fn wait_durable(&self, index: u64) {
         while self.durable_term(index) == Ok(None) {
-            sleep_us(DURABLE_LOOK_US).await;
+            sleep_us(DURABLE_POLL_US).await;
         }
     }
 
@@ -187,31 +194,31 @@ impl LogDisk {
     }
 }
 
-fn term(image: &Image, index: u64) -> Result<Option<u64>, ()> {
+fn term(image: &LogImage, index: u64) -> Result<Option<u64>, ()> {
     if image.purged.is_some_and(|upto| index <= upto.index) {
         return Err(());
     }
     Ok(image.entries.get(&index).map(|entry| entry.1.term))
 }
 
-type Done = IOFlushed<Types>;
-type Syncs = <<Runtime as openraft::AsyncRuntime>::Mpsc as Mpsc>::Sender<(u64, Done)>;
+type FlushCallback = IOFlushed<Types>;
+type SyncSender = <<Runtime as openraft::AsyncRuntime>::Mpsc as Mpsc>::Sender<(u64, FlushCallback)>;
 
 #[derive(Clone)]
 pub(super) struct LogReader(LogDisk);
 
 /// The log of one process.
-pub(super) struct LogStore {
+pub(super) struct SimLogStore {
     disk: LogDisk,
-    syncs: Syncs,
+    syncs: SyncSender,
     host: u64,
     observer: Arc<dyn Observer>,
-    planted: Option<Planted>,
+    planted: Option<PlantedBug>,
 }
 
-impl LogStore {
+impl SimLogStore {
     /// Opens the log. As in production, this fails if its end was lost.
-    pub(super) fn open(parts: &Parts) -> Result<Self, String> {
+    pub(super) fn open(parts: &SimRaftParts) -> Result<Self, String> {
         let disk = parts.log.clone();
         // The writes of a killed process survive, and opening a database makes them durable.
         disk.sync(u64::MAX);
@@ -229,16 +236,17 @@ impl LogStore {
         Ok(Self { disk, syncs, host, observer: Arc::clone(&parts.observer), planted })
     }
 
-    async fn submit(&self, upto: u64, done: Done) -> io::Result<()> {
+    async fn submit(&self, upto: u64, done: FlushCallback) -> io::Result<()> {
         let gone = |_| io::Error::other("the sync task is gone");
         self.syncs.send((upto, done)).await.map_err(gone)
     }
 }
 
-type Waiting = <<Runtime as openraft::AsyncRuntime>::Mpsc as Mpsc>::Receiver<(u64, Done)>;
+type SyncReceiver =
+    <<Runtime as openraft::AsyncRuntime>::Mpsc as Mpsc>::Receiver<(u64, FlushCallback)>;
 
 /// Makes one sync for all waiting writes.
-async fn sync_all(disk: &LogDisk, mut waiting: Waiting) {
+async fn sync_all(disk: &LogDisk, mut waiting: SyncReceiver) {
     while let Some(first) = waiting.recv().await {
         let mut group = vec![first];
         while let Ok(next) = waiting.try_recv() {
@@ -258,7 +266,7 @@ async fn sync_all(disk: &LogDisk, mut waiting: Waiting) {
 }
 
 impl RaftLogReader<Types> for LogReader {
-    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<Entry>>
+    async fn try_get_log_entries<RB>(&mut self, range: RB) -> io::Result<Vec<RaftEntry>>
     where
         RB: RangeBounds<u64> + Clone + Debug + Send,
     {
@@ -271,7 +279,7 @@ impl RaftLogReader<Types> for LogReader {
     }
 }
 
-impl RaftLogStorage<Types> for LogStore {
+impl RaftLogStorage<Types> for SimLogStore {
     type LogReader = LogReader;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
@@ -285,8 +293,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let upto = self.disk.write(Write::Vote(*vote));
-        self.observer.voted(self.host, &vote_to(vote));
-        if self.planted == Some(Planted::VoteNotSynced) {
+        self.observer.voted(self.host, &vote_to_wire(vote));
+        if self.planted == Some(PlantedBug::VoteNotSynced) {
             return Ok(());
         }
         let (durable, wait) = Types::oneshot();
@@ -305,9 +313,9 @@ impl RaftLogStorage<Types> for LogStore {
         Ok(self.disk.lock().now.committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: Done) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: FlushCallback) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
+        I: IntoIterator<Item = RaftEntry> + Send,
         I::IntoIter: Send,
     {
         let mut upto = 0;
@@ -318,7 +326,7 @@ impl RaftLogStorage<Types> for LogStore {
             upto = self.disk.write(Write::Append(Arc::new((entry, facts.clone()))));
             self.observer.appended(self.host, &facts, before);
         }
-        if self.planted == Some(Planted::AppendNotSynced) {
+        if self.planted == Some(PlantedBug::AppendNotSynced) {
             callback.io_completed(Ok(()));
             return Ok(());
         }

@@ -12,15 +12,15 @@ use parking_lot::{Mutex, MutexGuard};
 use rocksdb::{DB, Env, IteratorMode, Options, WriteBatch};
 use shoal_proto::wire::v1;
 
-use super::super::disk::other;
+use super::super::disk::to_io_error;
 use super::super::founding::first_fence;
-use super::super::machine::Group;
-use super::super::wire::{LogId, Meta, StoredMembers, meta_from, meta_to};
+use super::super::machine::ApplyGroup;
+use super::super::wire::{LogId, Meta, StoredMembers, meta_from_wire, meta_to_wire};
 use super::log::{LogDisk, facts};
-use super::{Observer, Parts, Types, node};
+use super::{Observer, SimRaftParts, Types, node};
 use crate::supernode::index::{COLUMN_FAMILIES, Index, descriptors};
-use crate::supernode::sim::planted::Planted;
-use crate::supernode::sim::rng::Rng;
+use crate::supernode::sim::planted::PlantedBug;
+use crate::supernode::sim::rng::SimRng;
 
 /// Most entries of one write batch. The actual number is random, so that groups differ between
 /// replicas.
@@ -31,44 +31,44 @@ const ARENA_BYTES: usize = 16 * 1024;
 /// The column family of the fences.
 const FENCES: &str = "fences";
 
-type SnapshotOf = openraft::alias::SnapshotOf<Types, Arc<Contents>>;
-type Pair = (usize, Box<[u8]>, Box<[u8]>);
+type SnapshotOf = openraft::alias::SnapshotOf<Types, Arc<SimSnapshot>>;
+type IndexRecord = (usize, Box<[u8]>, Box<[u8]>);
 
 /// A complete state: the applied position, and every record with the number of its column family.
-pub(in crate::supernode) struct Contents {
+pub(in crate::supernode) struct SimSnapshot {
     pub(super) applied: v1::AppliedState,
-    pairs: Vec<Pair>,
+    pairs: Vec<IndexRecord>,
 }
 
-struct Image {
-    base: Option<Arc<Contents>>,
+struct StateImage {
+    base: Option<Arc<SimSnapshot>>,
     batches: Vec<(Vec<u8>, v1::AppliedState)>,
     synced: usize,
-    rng: Rng,
+    rng: SimRng,
 }
 
 /// The disk, which outlives its super-node's processes.
 #[derive(Clone)]
-pub(in crate::supernode) struct StateDisk(Arc<Mutex<Image>>);
+pub(in crate::supernode) struct StateDisk(Arc<Mutex<StateImage>>);
 
 impl StateDisk {
     /// An empty disk.
-    pub(in crate::supernode) fn new(rng: Rng) -> Self {
+    pub(in crate::supernode) fn new(rng: SimRng) -> Self {
         let (base, batches) = Default::default();
-        Self(Arc::new(Mutex::new(Image { base, batches, synced: 0, rng })))
+        Self(Arc::new(Mutex::new(StateImage { base, batches, synced: 0, rng })))
     }
 
     /// Creates the disk of a founder whose log begins after a term and a position.
     pub(in crate::supernode) fn founded(
-        rng: Rng,
+        rng: SimRng,
         id: u64,
         (term, index): (u64, u64),
     ) -> io::Result<Self> {
         let db = empty()?;
-        let state = Index::open(Arc::clone(&db)).map_err(other)?;
+        let state = Index::open(Arc::clone(&db)).map_err(to_io_error)?;
         let mut batch = WriteBatch::default();
-        state.apply(&[(index, first_fence())], &mut batch).map_err(other)?;
-        db.write(batch).map_err(other)?;
+        state.apply(&[(index, first_fence())], &mut batch).map_err(to_io_error)?;
+        db.write(batch).map_err(to_io_error)?;
         let at = Some(v1::LogId { term, index });
         let configs = vec![v1::NodeIds { node_ids: vec![id] }];
         let membership = v1::Membership { configs, nodes: [(id, node(id))].into() };
@@ -78,11 +78,11 @@ impl StateDisk {
             membership: Some(membership),
         };
         let disk = Self::new(rng);
-        disk.lock().base = Some(Arc::new(Contents { applied, pairs: pairs(&db)? }));
+        disk.lock().base = Some(Arc::new(SimSnapshot { applied, pairs: pairs(&db)? }));
         Ok(disk)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Image> {
+    fn lock(&self) -> MutexGuard<'_, StateImage> {
         self.0.lock()
     }
 
@@ -113,7 +113,7 @@ fn position(applied: &v1::AppliedState) -> u64 {
 
 fn options() -> io::Result<Options> {
     let mut options = Options::default();
-    options.set_env(&Env::mem_env().map_err(other)?);
+    options.set_env(&Env::mem_env().map_err(to_io_error)?);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_write_buffer_size(MEMTABLE_BYTES);
@@ -126,21 +126,23 @@ fn options() -> io::Result<Options> {
 
 fn empty() -> io::Result<Arc<DB>> {
     let options = options()?;
-    Ok(Arc::new(DB::open_cf_descriptors(&options, "/sim", descriptors(&options)).map_err(other)?))
+    Ok(Arc::new(
+        DB::open_cf_descriptors(&options, "/sim", descriptors(&options)).map_err(to_io_error)?,
+    ))
 }
 
-fn open(image: &Image) -> io::Result<Arc<DB>> {
+fn open(image: &StateImage) -> io::Result<Arc<DB>> {
     let db = empty()?;
     if let Some(base) = &image.base {
         load(&db, base, None)?;
     }
     for (batch, _) in &image.batches {
-        db.write(WriteBatch::from_data(batch)).map_err(other)?;
+        db.write(WriteBatch::from_data(batch)).map_err(to_io_error)?;
     }
     Ok(db)
 }
 
-fn load(db: &DB, contents: &Contents, without: Option<&str>) -> io::Result<()> {
+fn load(db: &DB, contents: &SimSnapshot, without: Option<&str>) -> io::Result<()> {
     let mut batch = WriteBatch::default();
     for (number, key, value) in &contents.pairs {
         let name = COLUMN_FAMILIES[*number];
@@ -148,25 +150,25 @@ fn load(db: &DB, contents: &Contents, without: Option<&str>) -> io::Result<()> {
             batch.put_cf(family(db, name)?, key, value);
         }
     }
-    db.write(batch).map_err(other)
+    db.write(batch).map_err(to_io_error)
 }
 
 fn family<'a>(db: &'a DB, name: &str) -> io::Result<&'a rocksdb::ColumnFamily> {
     db.cf_handle(name).ok_or_else(|| io::Error::other("a family is missing"))
 }
 
-fn pairs(db: &DB) -> io::Result<Vec<Pair>> {
+fn pairs(db: &DB) -> io::Result<Vec<IndexRecord>> {
     let mut all = Vec::new();
     for (number, name) in COLUMN_FAMILIES.iter().enumerate() {
         for item in db.iterator_cf(family(db, name)?, IteratorMode::Start) {
-            let (key, value) = item.map_err(other)?;
+            let (key, value) = item.map_err(to_io_error)?;
             all.push((number, key, value));
         }
     }
     Ok(all)
 }
 
-struct State {
+struct SimState {
     disk: StateDisk,
     index: Arc<Index>,
     applied: Mutex<v1::AppliedState>,
@@ -186,22 +188,22 @@ pub(super) fn digest(db: &DB) -> u64 {
     u64::from_le_bytes(first)
 }
 
-type Report = Box<dyn Fn(u64) + Send + Sync>;
+type AppliedCallback = Box<dyn Fn(u64) + Send + Sync>;
 
 /// The state machine of one process.
-pub(super) struct Machine {
-    state: Arc<State>,
+pub(super) struct SimStateMachine {
+    state: Arc<SimState>,
     meta: Meta,
     log: LogDisk,
-    report: Report,
+    report: AppliedCallback,
     host: u64,
     observer: Arc<dyn Observer>,
-    planted: Option<Planted>,
+    planted: Option<PlantedBug>,
 }
 
 /// Reads a state machine from outside.
 #[derive(Clone)]
-pub(in crate::supernode) struct StateProbe(Arc<State>);
+pub(in crate::supernode) struct StateProbe(Arc<SimState>);
 
 impl StateProbe {
     /// Returns the applied position, if any, and a hash of the index.
@@ -211,9 +213,9 @@ impl StateProbe {
     }
 }
 
-impl Machine {
+impl SimStateMachine {
     /// Rebuilds the state from the disk.
-    pub(super) fn open(parts: &Parts, report: Report) -> Result<Self, String> {
+    pub(super) fn open(parts: &SimRaftParts, report: AppliedCallback) -> Result<Self, String> {
         let disk = parts.state.clone();
         let (db, applied) = {
             let mut image = disk.lock();
@@ -229,10 +231,10 @@ impl Machine {
             (db, last.or(base).unwrap_or_else(none))
         };
         let index = Index::open(db).map_err(|error| error.to_string())?;
-        let meta = meta_from(applied.clone()).map_err(|error| error.to_string())?;
+        let meta = meta_from_wire(applied.clone()).map_err(|error| error.to_string())?;
         report(position(&applied));
         let applied = Mutex::new(applied);
-        let state = Arc::new(State { disk, index: Arc::new(index), applied });
+        let state = Arc::new(SimState { disk, index: Arc::new(index), applied });
         let (host, planted, observer) = (parts.id, parts.planted, Arc::clone(&parts.observer));
         let log = parts.log.clone();
         Ok(Self { state, meta, log, report, host, observer, planted })
@@ -251,20 +253,21 @@ impl Machine {
         group: Vec<io::Result<EntryResponder<Types>>>,
     ) -> io::Result<()> {
         let entries = group.into_iter().collect::<io::Result<Vec<_>>>()?;
-        let seen: Vec<_> = entries.iter().map(|(entry, _)| facts(entry)).collect();
-        let Group { meta, commands, waiting } = Group::new(self.meta.clone(), entries);
+        let entry_facts: Vec<_> = entries.iter().map(|(entry, _)| facts(entry)).collect();
+        let ApplyGroup { meta, commands, responders: waiting } =
+            ApplyGroup::new(self.meta.clone(), entries);
         if let Some(last) = meta.last_log_id {
             self.log.wait_durable(last.index).await;
         }
         let mut batch = WriteBatch::default();
-        let replies = self.state.index.apply(&commands, &mut batch).map_err(other)?;
-        let applied = meta_to(&meta);
+        let replies = self.state.index.apply(&commands, &mut batch).map_err(to_io_error)?;
+        let applied = meta_to_wire(&meta);
         self.state.disk.lock().batches.push((batch.data().to_vec(), applied.clone()));
-        self.state.index.db().write(batch).map_err(other)?;
+        self.state.index.db().write(batch).map_err(to_io_error)?;
         self.state.index.committed();
         *self.state.applied.lock() = applied;
         self.meta = meta;
-        for (facts, (responder, reply)) in seen.iter().zip(waiting.with(replies)) {
+        for (facts, (responder, reply)) in entry_facts.iter().zip(waiting.zip_replies(replies)) {
             self.observer.applied(self.host, facts, &reply);
             if let Some(responder) = responder {
                 responder.send(reply);
@@ -276,17 +279,17 @@ impl Machine {
 }
 
 /// Builds snapshots.
-pub(super) struct Builder(Arc<State>);
+pub(super) struct SimSnapshotBuilder(Arc<SimState>);
 
-impl RaftSnapshotBuilder<Types> for Builder {
-    type SnapshotData = Arc<Contents>;
+impl RaftSnapshotBuilder<Types> for SimSnapshotBuilder {
+    type SnapshotData = Arc<SimSnapshot>;
 
     /// Creates a snapshot of the current state at once. It makes everything that was applied
     /// durable.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
-        let State { disk, index, applied } = &*self.0;
+        let SimState { disk, index, applied } = &*self.0;
         let applied = applied.lock().clone();
-        let contents = Arc::new(Contents { applied, pairs: pairs(&index.db())? });
+        let contents = Arc::new(SimSnapshot { applied, pairs: pairs(&index.db())? });
         let mut image = disk.lock();
         image.base = Some(Arc::clone(&contents));
         image.batches.clear();
@@ -295,13 +298,16 @@ impl RaftSnapshotBuilder<Types> for Builder {
     }
 }
 
-fn snapshot(contents: Arc<Contents>) -> io::Result<SnapshotOf> {
-    Ok(Snapshot { meta: meta_from(contents.applied.clone()).map_err(other)?, snapshot: contents })
+fn snapshot(contents: Arc<SimSnapshot>) -> io::Result<SnapshotOf> {
+    Ok(Snapshot {
+        meta: meta_from_wire(contents.applied.clone()).map_err(to_io_error)?,
+        snapshot: contents,
+    })
 }
 
-impl RaftStateMachine<Types> for Machine {
-    type SnapshotData = Arc<Contents>;
-    type SnapshotBuilder = Builder;
+impl RaftStateMachine<Types> for SimStateMachine {
+    type SnapshotData = Arc<SimSnapshot>;
+    type SnapshotBuilder = SimSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembers)> {
         Ok((self.meta.last_log_id, self.meta.last_membership.clone()))
@@ -311,25 +317,29 @@ impl RaftStateMachine<Types> for Machine {
     where
         S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let most = 1 + self.state.disk.lock().rng.below(GROUP_ENTRIES_MAX);
-        let mut groups = entries.ready_chunks(most as usize);
+        let group_size = 1 + self.state.disk.lock().rng.below(GROUP_ENTRIES_MAX);
+        let mut groups = entries.ready_chunks(group_size as usize);
         while let Some(group) = groups.next().await {
             self.apply_group(group).await?;
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        Builder(Arc::clone(&self.state))
+    async fn get_snapshot_builder(&mut self) -> SimSnapshotBuilder {
+        SimSnapshotBuilder(Arc::clone(&self.state))
     }
 
-    async fn install_snapshot(&mut self, meta: &Meta, contents: Arc<Contents>) -> io::Result<()> {
-        let State { disk, index, applied } = &*self.state;
-        let without = (self.planted == Some(Planted::SnapshotWithoutFences)).then_some(FENCES);
+    async fn install_snapshot(
+        &mut self,
+        meta: &Meta,
+        contents: Arc<SimSnapshot>,
+    ) -> io::Result<()> {
+        let SimState { disk, index, applied } = &*self.state;
+        let without = (self.planted == Some(PlantedBug::SnapshotWithoutFences)).then_some(FENCES);
         let db = empty()?;
         load(&db, &contents, without)?;
-        let kept = Contents { applied: contents.applied.clone(), pairs: pairs(&db)? };
-        index.replace(db).map_err(other)?;
+        let kept = SimSnapshot { applied: contents.applied.clone(), pairs: pairs(&db)? };
+        index.replace(db).map_err(to_io_error)?;
         {
             let mut image = disk.lock();
             image.base = Some(Arc::new(kept));

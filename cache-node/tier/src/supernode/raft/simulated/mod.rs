@@ -3,8 +3,8 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `runtime` | what the library runs on, and lives that are paused and killed |
-//! | `executor`, `time`, `watched` | tasks on one thread, virtual time, and a channel for it |
+//! | `runtime` | the library's runtime, and processes that can be paused and killed |
+//! | `executor`, `time`, `watched` | tasks on one thread, virtual time, and a deterministic watch channel |
 //! | `log` | a disk with the log and the vote; what was not synced is lost in a crash |
 //! | `machine` | the real index, over a database that is lost and rebuilt in a crash |
 //! | `network` | calls to other super-nodes, encoded as on the wire |
@@ -34,28 +34,28 @@ use shoal_proto::wire::v1;
 
 use super::Compaction;
 use super::leader::Proposed;
-use super::wire::Batch;
+use super::wire::EntryCommands;
 use crate::supernode::index::Index;
-use crate::supernode::sim::planted::Planted;
+use crate::supernode::sim::planted::PlantedBug;
 
 pub(in crate::supernode) use self::log::LogDisk;
 pub(in crate::supernode) use self::machine::StateDisk;
 use self::machine::StateProbe;
-pub(in crate::supernode) use self::network::{Message, Transport};
+pub(in crate::supernode) use self::network::{RaftMessage, Transport};
 pub(in crate::supernode) use self::runtime::{
-    Life, now_us, panics, run, sleep_ms, sleep_us, spawn_outside, within_ms,
+    SimProcess, now_us, run, sleep_ms, sleep_us, spawn_outside, take_panics, within_ms,
 };
 
 openraft::declare_raft_types!(
     Types:
-        D = Batch,
+        D = EntryCommands,
         R = Vec<v1::CommandReply>,
         Node = v1::RaftNode,
         LeaderId = openraft::impls::leader_id_std::LeaderId<Self::Term, Self::NodeId>,
         AsyncRuntime = runtime::Runtime,
 );
 
-type Core = openraft::Raft<Types, machine::Machine>;
+type SimRaftCore = openraft::Raft<Types, machine::SimStateMachine>;
 
 /// An entry of the log as observers see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,22 +83,22 @@ pub(in crate::supernode) trait Observer: Send + Sync {
 }
 
 /// The parts of one super-node's consensus.
-pub(in crate::supernode) struct Parts {
+pub(in crate::supernode) struct SimRaftParts {
     pub(in crate::supernode) id: u64,
     pub(in crate::supernode) log: LogDisk,
     pub(in crate::supernode) state: StateDisk,
     pub(in crate::supernode) transport: Arc<dyn Transport>,
     pub(in crate::supernode) observer: Arc<dyn Observer>,
-    pub(in crate::supernode) planted: Option<Planted>,
+    pub(in crate::supernode) planted: Option<PlantedBug>,
     /// The number of entries after which a snapshot is created.
     pub(in crate::supernode) snapshot_every: u64,
 }
 
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::supernode) enum Refused {
+pub(in crate::supernode) enum SimRaftError {
     /// Another super-node is the leader, if known.
-    Leader(Option<u64>),
+    NotLeader(Option<u64>),
     /// The outcome is unknown, or it is not possible now.
     Other(String),
 }
@@ -126,7 +126,7 @@ pub(in crate::supernode) struct RaftFacts {
 #[derive(Clone)]
 pub(in crate::supernode) struct SimRaft {
     id: u64,
-    core: Core,
+    core: SimRaftCore,
     applied: openraft::alias::WatchReceiverOf<Types, u64>,
     observer: Arc<dyn Observer>,
     probe: StateProbe,
@@ -134,28 +134,31 @@ pub(in crate::supernode) struct SimRaft {
 
 impl SimRaft {
     /// Starts the consensus; must be called within its process.
-    pub(in crate::supernode) async fn start(parts: Parts) -> Result<(Self, Arc<Index>), String> {
+    pub(in crate::supernode) async fn start(
+        parts: SimRaftParts,
+    ) -> Result<(Self, Arc<Index>), String> {
         let every = parts.snapshot_every;
         let (keep, lag) = (every / 2, every * 2);
         let compaction = Compaction { every, keep, lag, ..Compaction::default() };
         let cluster: ClusterId = "sim".parse().map_err(|error| format!("{error}"))?;
-        let mut settings = super::settings(&cluster, compaction).map_err(|e| e.to_string())?;
+        let mut settings = super::build_config(&cluster, compaction).map_err(|e| e.to_string())?;
         // A simulated snapshot is fast.
         settings.install_snapshot_timeout = 5_000;
-        settings.enable_leader_restore = Some(parts.planted == Some(Planted::LeaderRestored));
+        settings.enable_leader_restore = Some(parts.planted == Some(PlantedBug::LeaderRestored));
         settings.snapshot_policy = SnapshotPolicy::LogsSinceLast(every);
         let (sender, applied) = Types::watch_channel(0);
-        let log = log::LogStore::open(&parts)?;
-        let machine = machine::Machine::open(
+        let log = log::SimLogStore::open(&parts)?;
+        let machine = machine::SimStateMachine::open(
             &parts,
             Box::new(move |at| {
-                // Nobody may be waiting.
+                // Sending fails if there is no receiver, which is fine.
                 let _ = sender.send(at);
             }),
         )?;
         let (index, probe) = (machine.index(), machine.probe());
-        let network = network::Network { me: parts.id, transport: Arc::clone(&parts.transport) };
-        let core = Core::new(parts.id, Arc::new(settings), network, log, machine).await;
+        let network =
+            network::SimRaftNetwork { me: parts.id, transport: Arc::clone(&parts.transport) };
+        let core = SimRaftCore::new(parts.id, Arc::new(settings), network, log, machine).await;
         let core = core.map_err(|error| error.to_string())?;
         let raft = Self { id: parts.id, core, applied, observer: parts.observer, probe };
         Ok((raft, index))
@@ -173,7 +176,10 @@ impl SimRaft {
     }
 
     /// Answers another super-node.
-    pub(in crate::supernode) async fn handle(&self, message: Message) -> Result<Message, String> {
+    pub(in crate::supernode) async fn handle(
+        &self,
+        message: RaftMessage,
+    ) -> Result<RaftMessage, String> {
         network::handle(self, message).await
     }
 
@@ -181,19 +187,19 @@ impl SimRaft {
     pub(in crate::supernode) async fn write(
         &self,
         batch: v1::CommandBatch,
-    ) -> Result<Proposed, Refused> {
-        let done = self.core.client_write(Batch(batch)).await.map_err(refused_write)?;
-        Ok(Proposed { position: done.log_id.index, replies: done.data })
+    ) -> Result<Proposed, SimRaftError> {
+        let response = self.core.client_write(EntryCommands(batch)).await.map_err(refused_write)?;
+        Ok(Proposed { position: response.log_id.index, replies: response.data })
     }
 
     /// The position that a linearizable read must have applied, if this super-node is the leader.
-    pub(in crate::supernode) async fn read_position(&self) -> Result<u64, Refused> {
+    pub(in crate::supernode) async fn read_position(&self) -> Result<u64, SimRaftError> {
         match self.core.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((position, _)) => Ok(position.index()),
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to))) => {
-                Err(Refused::Leader(to.leader_id))
+                Err(SimRaftError::NotLeader(to.leader_id))
             }
-            Err(error) => Err(Refused::Other(error.to_string())),
+            Err(error) => Err(SimRaftError::Other(error.to_string())),
         }
     }
 
@@ -212,7 +218,7 @@ impl SimRaft {
     }
 
     /// Adds a learner, and waits until it has caught up.
-    pub(in crate::supernode) async fn add_learner(&self, id: u64) -> Result<(), Refused> {
+    pub(in crate::supernode) async fn add_learner(&self, id: u64) -> Result<(), SimRaftError> {
         self.core.add_learner(id, node(id), true).await.map(drop).map_err(refused_write)
     }
 
@@ -220,7 +226,7 @@ impl SimRaft {
     pub(in crate::supernode) async fn change_voters(
         &self,
         voters: BTreeSet<u64>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), SimRaftError> {
         let change = ChangeMembers::ReplaceAllVoters(voters);
         self.core.change_membership(change, false).await.map(drop).map_err(refused_write)
     }
@@ -231,7 +237,7 @@ impl SimRaft {
         let _ = self.core.trigger().transfer_leader(to).await;
     }
 
-    /// What it knows of the tier.
+    /// Returns this super-node's view of the tier.
     pub(in crate::supernode) fn facts(&self) -> RaftFacts {
         let metrics = self.core.metrics().borrow_watched().clone();
         let members = &metrics.membership_config;
@@ -258,13 +264,13 @@ impl SimRaft {
     }
 }
 
-fn refused_write(error: RaftError<Types, ClientWriteError<Types>>) -> Refused {
+fn refused_write(error: RaftError<Types, ClientWriteError<Types>>) -> SimRaftError {
     use ClientWriteError as E;
     match error {
         RaftError::APIError(E::ForwardToLeader(to) | E::LogEntryDiscarded(to)) => {
-            Refused::Leader(to.leader_id)
+            SimRaftError::NotLeader(to.leader_id)
         }
-        error => Refused::Other(error.to_string()),
+        error => SimRaftError::Other(error.to_string()),
     }
 }
 

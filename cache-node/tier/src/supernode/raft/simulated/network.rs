@@ -12,44 +12,49 @@ use openraft::storage::Snapshot;
 use prost::Message as _;
 use shoal_proto::wire::v1;
 
-use super::super::network::{Link, Peer};
-use super::super::wire::{self, Meta, log_id_from, some_vote, vote_to};
-use super::machine::Contents;
+use super::super::network::{Link, RaftPeer};
+use super::super::wire::{self, Meta, log_id_from_wire, required_vote, vote_to_wire};
+use super::machine::SimSnapshot;
 use super::{SimRaft, Types};
 
-/// What goes from one super-node to another, or back.
+/// A request or reply between super-nodes.
 #[derive(Clone)]
-pub(in crate::supernode) enum Message {
+pub(in crate::supernode) enum RaftMessage {
     Append(Vec<u8>),
     Vote(Vec<u8>),
     PreVote(Vec<u8>),
     Transfer(Vec<u8>),
-    Snapshot(Vec<u8>, Arc<Contents>),
+    Snapshot(Vec<u8>, Arc<SimSnapshot>),
     Reply(Vec<u8>),
 }
 
 /// Carries messages between super-nodes.
 pub(in crate::supernode) trait Transport: Send + Sync {
-    /// The answer, or `None` when there is none in time.
-    fn call(&self, to: u64, message: Message, ms: u64) -> BoxFuture<'static, Option<Message>>;
+    /// Sends a message, and returns the reply; `None` if none arrives within `ms`.
+    fn call(
+        &self,
+        to: u64,
+        message: RaftMessage,
+        ms: u64,
+    ) -> BoxFuture<'static, Option<RaftMessage>>;
 }
 
 #[derive(Clone)]
-pub(super) struct Network {
+pub(super) struct SimRaftNetwork {
     pub(super) me: u64,
     pub(super) transport: Arc<dyn Transport>,
 }
 
-impl RaftNetworkFactory<Types> for Network {
-    type Network = Peer<SimLink>;
+impl RaftNetworkFactory<Types> for SimRaftNetwork {
+    type Network = RaftPeer<SimLink>;
 
-    async fn new_client(&mut self, target: u64, _node: &v1::RaftNode) -> Peer<SimLink> {
-        Peer(SimLink { network: self.clone(), target })
+    async fn new_client(&mut self, target: u64, _node: &v1::RaftNode) -> RaftPeer<SimLink> {
+        RaftPeer(SimLink { network: self.clone(), target })
     }
 }
 
 pub(super) struct SimLink {
-    network: Network,
+    network: SimRaftNetwork,
     target: u64,
 }
 
@@ -58,11 +63,11 @@ impl SimLink {
         &self,
         action: RPCTypes,
         timeout: Duration,
-        message: Message,
+        message: RaftMessage,
     ) -> Result<M, RPCError<Types>> {
         let ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         match self.network.transport.call(self.target, message, ms).await {
-            Some(Message::Reply(bytes)) => {
+            Some(RaftMessage::Reply(bytes)) => {
                 M::decode(&bytes[..]).map_err(|error| NetworkError::from_string(error).into())
             }
             Some(_) => Err(NetworkError::from_string("not a reply").into()),
@@ -75,14 +80,14 @@ impl SimLink {
 }
 
 impl Link<Types> for SimLink {
-    type Snapshot = Arc<Contents>;
+    type Snapshot = Arc<SimSnapshot>;
 
     async fn append(
         &self,
         request: v1::AppendRequest,
         deadline: Duration,
     ) -> Result<v1::AppendReply, RPCError<Types>> {
-        let message = Message::Append(request.encode_to_vec());
+        let message = RaftMessage::Append(request.encode_to_vec());
         self.call(RPCTypes::AppendEntries, deadline, message).await
     }
 
@@ -92,7 +97,7 @@ impl Link<Types> for SimLink {
         is_pre_vote: bool,
         deadline: Duration,
     ) -> Result<v1::VoteReply, RPCError<Types>> {
-        let message = if is_pre_vote { Message::PreVote } else { Message::Vote };
+        let message = if is_pre_vote { RaftMessage::PreVote } else { RaftMessage::Vote };
         self.call(RPCTypes::Vote, deadline, message(request.encode_to_vec())).await
     }
 
@@ -101,61 +106,62 @@ impl Link<Types> for SimLink {
         request: v1::TransferLeaderRequest,
         deadline: Duration,
     ) -> Result<v1::TransferLeaderReply, RPCError<Types>> {
-        let message = Message::Transfer(request.encode_to_vec());
+        let message = RaftMessage::Transfer(request.encode_to_vec());
         self.call(RPCTypes::TransferLeader, deadline, message).await
     }
 
     async fn offer(
         &self,
         vote: v1::Vote,
-        snapshot: &Arc<Contents>,
+        snapshot: &Arc<SimSnapshot>,
         deadline: Duration,
     ) -> Result<v1::SnapshotReply, RPCError<Types>> {
-        let message = Message::Snapshot(vote.encode_to_vec(), snapshot.clone());
+        let message = RaftMessage::Snapshot(vote.encode_to_vec(), snapshot.clone());
         self.call(RPCTypes::InstallSnapshot, deadline, message).await
     }
 }
 
-/// The called side.
-pub(super) async fn handle(raft: &SimRaft, message: Message) -> Result<Message, String> {
+/// Handles a message from another super-node.
+pub(super) async fn handle(raft: &SimRaft, message: RaftMessage) -> Result<RaftMessage, String> {
     let core = &raft.core;
     let reply = match message {
-        Message::Append(bytes) => {
-            let request = wire::append_from(decode(&bytes)?).map_err(text)?;
-            wire::appended_to(core.append_entries(request).await.map_err(text)?).encode_to_vec()
+        RaftMessage::Append(bytes) => {
+            let request = wire::append_from_wire(decode(&bytes)?).map_err(text)?;
+            wire::append_reply_to_wire(core.append_entries(request).await.map_err(text)?)
+                .encode_to_vec()
         }
-        Message::Vote(bytes) => {
-            let request = wire::vote_request_from::<Types>(decode(&bytes)?).map_err(text)?;
-            let asked = request.vote;
+        RaftMessage::Vote(bytes) => {
+            let request = wire::vote_request_from_wire::<Types>(decode(&bytes)?).map_err(text)?;
+            let requested_vote = request.vote;
             let reply = core.vote(request).await.map_err(text)?;
             if reply.vote_granted {
-                raft.observer.granted(raft.id, &vote_to(&asked));
+                raft.observer.granted(raft.id, &vote_to_wire(&requested_vote));
             }
-            wire::vote_reply_to(&reply).encode_to_vec()
+            wire::vote_reply_to_wire(&reply).encode_to_vec()
         }
-        Message::PreVote(bytes) => {
-            let request = wire::vote_request_from(decode(&bytes)?).map_err(text)?;
+        RaftMessage::PreVote(bytes) => {
+            let request = wire::vote_request_from_wire(decode(&bytes)?).map_err(text)?;
             let reply = core.pre_vote(request).await.map_err(text)?;
-            wire::vote_reply_to(&reply).encode_to_vec()
+            wire::vote_reply_to_wire(&reply).encode_to_vec()
         }
-        Message::Transfer(bytes) => {
+        RaftMessage::Transfer(bytes) => {
             let request: v1::TransferLeaderRequest = decode(&bytes)?;
-            let from = some_vote(request.from_leader).map_err(text)?;
-            let last = request.last_log_id.map(log_id_from);
+            let from = required_vote(request.from_leader).map_err(text)?;
+            let last = request.last_log_id.map(log_id_from_wire);
             let request = TransferLeaderRequest::new(from, request.to_node_id, last);
-            let done = core.handle_transfer_leader(request).await.map_err(text)?;
-            v1::TransferLeaderReply { accepted: done.is_ok() }.encode_to_vec()
+            let result = core.handle_transfer_leader(request).await.map_err(text)?;
+            v1::TransferLeaderReply { accepted: result.is_ok() }.encode_to_vec()
         }
-        Message::Snapshot(bytes, contents) => {
-            let vote = some_vote(Some(decode(&bytes)?)).map_err(text)?;
-            let meta: Meta = wire::meta_from(contents.applied.clone()).map_err(text)?;
+        RaftMessage::Snapshot(bytes, contents) => {
+            let vote = required_vote(Some(decode(&bytes)?)).map_err(text)?;
+            let meta: Meta = wire::meta_from_wire(contents.applied.clone()).map_err(text)?;
             let snapshot = Snapshot { meta, snapshot: contents };
             let done = core.install_full_snapshot(vote, snapshot).await.map_err(text)?;
-            v1::SnapshotReply { vote: Some(vote_to(&done.vote)) }.encode_to_vec()
+            v1::SnapshotReply { vote: Some(vote_to_wire(&done.vote)) }.encode_to_vec()
         }
-        Message::Reply(_) => return Err("a reply that nobody asked for".to_owned()),
+        RaftMessage::Reply(_) => return Err("an unexpected reply".to_owned()),
     };
-    Ok(Message::Reply(reply))
+    Ok(RaftMessage::Reply(reply))
 }
 
 fn decode<M: prost::Message + Default>(bytes: &[u8]) -> Result<M, String> {

@@ -1,9 +1,9 @@
-//! The consensus library's runtime in the simulation: our executor, and in it *lives*. A life is
-//! one run of one process: what it spawns belongs to it, a pause freezes all of it, a kill drops
-//! all of it at once, in the middle of whatever it did.
+//! The consensus library's runtime in the simulation: our executor, with simulated processes. A
+//! [`SimProcess`] owns every task that it spawns. A pause freezes all of them, and a kill drops all
+//! of them at once, wherever they are.
 //!
-//! Invariant: nothing of a dead life is ever polled again, so that nothing it would still have
-//! written or sent ever happens.
+//! Invariant: no task of a killed process is ever polled again, so it writes and sends nothing
+//! more.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,44 +24,44 @@ use parking_lot::Mutex;
 
 use super::executor::{self, JoinError, JoinHandle};
 use super::time::{Elapsed, Instant, Sleep, Timeout};
-use super::watched::Watched;
+use super::watched::OrderedWatch;
 use crate::supernode::raft::wire;
 
-/// The product's runtime: those of its channels and locks that wake in a fixed order serve here
-/// too.
-type Real = AsyncRuntimeOf<wire::Types>;
-type Seeded = DeterministicRng<Real>;
+/// The production runtime. The simulation reuses those of its channels and locks that wake in a
+/// fixed order.
+type ProductionRuntime = AsyncRuntimeOf<wire::Types>;
+type Seeded = DeterministicRng<ProductionRuntime>;
 
 thread_local! {
-    static CURRENT: RefCell<Option<Life>> = const { RefCell::new(None) };
+    static CURRENT: RefCell<Option<SimProcess>> = const { RefCell::new(None) };
     static PANICS: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
 #[derive(Default)]
-struct State {
+struct SimProcessState {
     dead: bool,
     paused: bool,
     wakers: BTreeMap<u64, Waker>,
     next: u64,
 }
 
-/// One run of one process. Clones are the same life.
+/// One run of a simulated process. Clones refer to the same run.
 #[derive(Clone, Default)]
-pub(in crate::supernode) struct Life(Arc<Mutex<State>>);
+pub(in crate::supernode) struct SimProcess(Arc<Mutex<SimProcessState>>);
 
-impl Life {
-    /// Whether it has ended.
+impl SimProcess {
+    /// Whether the process was killed.
     pub(in crate::supernode) fn is_dead(&self) -> bool {
         self.0.lock().dead
     }
 
-    /// Ends it; must not be called from within.
+    /// Kills the process; must not be called from one of its own tasks.
     pub(in crate::supernode) fn kill(&self) {
         self.0.lock().dead = true;
         self.wake_all();
     }
 
-    /// Freezes it, or lets it go on.
+    /// Pauses or resumes the process.
     pub(in crate::supernode) fn pause(&self, paused: bool) {
         self.0.lock().paused = paused;
         if !paused {
@@ -69,7 +69,7 @@ impl Life {
         }
     }
 
-    /// Whether it is frozen.
+    /// Whether the process is paused.
     pub(in crate::supernode) fn is_paused(&self) -> bool {
         self.0.lock().paused
     }
@@ -79,22 +79,26 @@ impl Life {
         wakers.into_iter().for_each(Waker::wake);
     }
 
-    /// Runs a future as a part of this life.
+    /// Spawns a task that belongs to this process.
     pub(in crate::supernode) fn spawn<F>(&self, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        executor::spawn(Gated { life: Some(self.clone()), future: Some(Box::pin(future)), slot: 0 })
+        executor::spawn(ProcessTask {
+            process: Some(self.clone()),
+            future: Some(Box::pin(future)),
+            slot: 0,
+        })
     }
 }
 
-/// Runs a future that belongs to no process: the world's own.
+/// Spawns a task that belongs to no process.
 pub(in crate::supernode) fn spawn_outside<F>(future: F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    executor::spawn(Gated { life: None, future: Some(Box::pin(future)), slot: 0 });
+    executor::spawn(ProcessTask { process: None, future: Some(Box::pin(future)), slot: 0 });
 }
 
 /// Waits, in virtual time.
@@ -107,7 +111,7 @@ pub(in crate::supernode) async fn sleep_ms(ms: u64) {
     sleep_us(ms * 1_000).await;
 }
 
-/// `None` when `future` takes longer than that.
+/// Runs `future` with a timeout of `ms`; `None` if it times out.
 pub(in crate::supernode) async fn within_ms<F: Future + Send>(
     ms: u64,
     future: F,
@@ -120,32 +124,32 @@ pub(in crate::supernode) fn now_us() -> u64 {
     u64::try_from(executor::now().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Runs a whole simulated world on this thread; what panicked in it.
+/// Runs a simulated world on this thread. Returns its output, and the messages of all panics in it.
 pub(in crate::supernode) fn run<T>(seed: u64, world: impl Future<Output = T>) -> (T, Vec<String>) {
     PANICS.take();
     let output = executor::block_on(seed, world);
     (output, PANICS.take())
 }
 
-/// What panicked since the last look.
-pub(in crate::supernode) fn panics() -> Vec<String> {
+/// Returns the messages of the panics since the last call.
+pub(in crate::supernode) fn take_panics() -> Vec<String> {
     PANICS.take()
 }
 
-struct Gated<F> {
-    life: Option<Life>,
+struct ProcessTask<F> {
+    process: Option<SimProcess>,
     future: Option<Pin<Box<F>>>,
     slot: u64,
 }
 
-impl<F: Future> Gated<F> {
+impl<F: Future> ProcessTask<F> {
     /// Whether the future may be polled now.
-    fn admitted(&mut self, cx: &Context<'_>) -> bool {
-        let Some(life) = self.life.clone() else { return true };
+    fn may_poll(&mut self, cx: &Context<'_>) -> bool {
+        let Some(life) = self.process.clone() else { return true };
         let mut state = life.0.lock();
         if state.dead {
             drop(state);
-            entered(Some(&life), || self.future = None);
+            run_in_process(Some(&life), || self.future = None);
             return false;
         }
         if self.slot == 0 {
@@ -157,11 +161,11 @@ impl<F: Future> Gated<F> {
     }
 }
 
-fn entered<T>(life: Option<&Life>, work: impl FnOnce() -> T) -> T {
+fn run_in_process<T>(life: Option<&SimProcess>, work: impl FnOnce() -> T) -> T {
     let before = CURRENT.replace(life.cloned());
-    let done = catch_unwind(AssertUnwindSafe(work));
+    let result = catch_unwind(AssertUnwindSafe(work));
     CURRENT.set(before);
-    done.unwrap_or_else(|panic| {
+    result.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
         PANICS.with_borrow_mut(|all| all.push(text.unwrap_or_default()));
@@ -169,26 +173,26 @@ fn entered<T>(life: Option<&Life>, work: impl FnOnce() -> T) -> T {
     })
 }
 
-impl<F: Future> Future for Gated<F> {
+impl<F: Future> Future for ProcessTask<F> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         let this = &mut *self;
-        if !this.admitted(cx) {
+        if !this.may_poll(cx) {
             return Poll::Pending;
         }
         let Some(future) = this.future.as_mut() else { return Poll::Pending };
-        let polled = entered(this.life.as_ref(), || future.as_mut().poll(cx));
+        let polled = run_in_process(this.process.as_ref(), || future.as_mut().poll(cx));
         if polled.is_ready() {
-            entered(this.life.as_ref(), || this.future = None);
+            run_in_process(this.process.as_ref(), || this.future = None);
         }
         polled
     }
 }
 
-impl<F> Drop for Gated<F> {
+impl<F> Drop for ProcessTask<F> {
     fn drop(&mut self) {
-        if let Some(life) = &self.life {
+        if let Some(life) = &self.process {
             life.0.lock().wakers.remove(&self.slot);
         }
     }
@@ -206,10 +210,10 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <Seeded as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <Real as AsyncRuntime>::Mpsc;
-    type Watch = Watched;
-    type Oneshot = <Real as AsyncRuntime>::Oneshot;
-    type Mutex<T: OptionalSend + 'static> = <Real as AsyncRuntime>::Mutex<T>;
+    type Mpsc = <ProductionRuntime as AsyncRuntime>::Mpsc;
+    type Watch = OrderedWatch;
+    type Oneshot = <ProductionRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <ProductionRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> JoinHandle<T::Output>
     where
@@ -217,7 +221,7 @@ impl AsyncRuntime for Runtime {
         T::Output: OptionalSend + 'static,
     {
         let life = CURRENT.with_borrow(Clone::clone);
-        executor::spawn(Gated { life, future: Some(Box::pin(future)), slot: 0 })
+        executor::spawn(ProcessTask { process: life, future: Some(Box::pin(future)), slot: 0 })
     }
 
     fn sleep(duration: Duration) -> Sleep {
@@ -247,7 +251,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        let seeded = Seeded::scope(executor::draw(), async { Seeded::thread_rng() });
+        let seeded = Seeded::scope(executor::next_random(), async { Seeded::thread_rng() });
         seeded.now_or_never().expect("it waits for nothing")
     }
 
@@ -262,7 +266,8 @@ impl AsyncRuntime for Runtime {
         executor::block_on(0, future)
     }
 
-    /// On this thread, at once: another one would finish at a moment that no seed decides.
+    /// Runs `work` at once on this thread, because another thread would make the run
+    /// nondeterministic.
     async fn spawn_blocking<F, T>(work: F) -> Result<T, io::Error>
     where
         F: FnOnce() -> T + Send + 'static,
@@ -279,15 +284,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_librarys_own_suite_passes() {
+    fn runtime_passes_the_openraft_test_suite() {
         Suite::<Runtime>::test_all();
     }
 
-    /// Who did something, and when, in milliseconds.
+    /// Records which task ran, and when, in milliseconds.
     type Steps = Arc<Mutex<Vec<(u32, u64)>>>;
 
-    async fn step(steps: &Steps, who: u32) {
-        steps.lock().push((who, now_us() / 1_000));
+    async fn step(steps: &Steps, task_id: u32) {
+        steps.lock().push((task_id, now_us() / 1_000));
     }
 
     #[test]
@@ -295,11 +300,11 @@ mod tests {
         let steps = Steps::default();
         let noted = Arc::clone(&steps);
         let (ended_us, panics) = run(1, async move {
-            for (who, ms) in [(1, 50), (2, 3_600_000), (3, 50), (4, 10)] {
+            for (task_id, ms) in [(1, 50), (2, 3_600_000), (3, 50), (4, 10)] {
                 let steps = Arc::clone(&noted);
                 spawn_outside(async move {
                     sleep_ms(ms).await;
-                    step(&steps, who).await;
+                    step(&steps, task_id).await;
                 });
             }
             sleep_ms(3_600_001).await;
@@ -310,11 +315,11 @@ mod tests {
     }
 
     #[test]
-    fn a_life_is_paused_killed_and_dropped_with_all_that_it_spawned() {
+    fn a_process_is_paused_killed_and_dropped_with_all_its_tasks() {
         let steps = Steps::default();
         let noted = Arc::clone(&steps);
         run(1, async move {
-            let life = Life::default();
+            let life = SimProcess::default();
             let ticking = Arc::clone(&noted);
             life.spawn(async move {
                 Runtime::spawn(async move {

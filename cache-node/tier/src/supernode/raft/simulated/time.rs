@@ -58,7 +58,7 @@ impl Sub for Instant {
     }
 }
 
-/// Is done at its deadline.
+/// A future that completes at its deadline.
 pub(in crate::supernode) struct Sleep {
     /// Since the start of the world.
     deadline: Duration,

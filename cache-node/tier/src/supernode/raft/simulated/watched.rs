@@ -11,10 +11,10 @@ use openraft::async_runtime::{Watch, WatchReceiver, WatchSender};
 use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
-/// Makes channels of this kind.
-pub(in crate::supernode) struct Watched;
+/// Creates deterministic watch channels.
+pub(in crate::supernode) struct OrderedWatch;
 
-struct Shared<T> {
+struct WatchChannel<T> {
     value: RwLock<T>,
     ends: Mutex<Ends>,
 }
@@ -30,7 +30,7 @@ struct Ends {
     waiting: BTreeMap<u64, Waker>,
 }
 
-impl<T> Shared<T> {
+impl<T> WatchChannel<T> {
     /// Changes the ends, and wakes all waiting receivers.
     fn wake_all(&self, change: impl FnOnce(&mut Ends)) {
         let waiting = {
@@ -43,11 +43,11 @@ impl<T> Shared<T> {
 }
 
 /// The sending end.
-pub(in crate::supernode) struct Sender<T>(Arc<Shared<T>>);
+pub(in crate::supernode) struct Sender<T>(Arc<WatchChannel<T>>);
 
 /// A receiving end.
 pub(in crate::supernode) struct Receiver<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<WatchChannel<T>>,
     number: u64,
     /// The version that was seen last.
     seen: u64,
@@ -55,7 +55,7 @@ pub(in crate::supernode) struct Receiver<T> {
 
 impl<T> Receiver<T> {
     /// Creates a receiver that has seen the version `seen`, or the newest.
-    fn new(shared: &Arc<Shared<T>>, seen: Option<u64>) -> Self {
+    fn new(shared: &Arc<WatchChannel<T>>, seen: Option<u64>) -> Self {
         let mut ends = shared.ends.lock();
         ends.receivers += 1;
         ends.last += 1;
@@ -94,7 +94,7 @@ impl<T> Drop for Receiver<T> {
     }
 }
 
-impl Watch for Watched {
+impl Watch for OrderedWatch {
     type Sender<T: OptionalSend + OptionalSync> = Sender<T>;
     type Receiver<T: OptionalSend + OptionalSync> = Receiver<T>;
     type Ref<'a, T: OptionalSend + 'a> = RwLockReadGuard<'a, T>;
@@ -102,13 +102,13 @@ impl Watch for Watched {
     fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
         let (version, receivers, last) = Default::default();
         let ends = Ends { version, senders: 1, receivers, last, waiting: BTreeMap::new() };
-        let shared = Arc::new(Shared { value: RwLock::new(init), ends: Mutex::new(ends) });
+        let shared = Arc::new(WatchChannel { value: RwLock::new(init), ends: Mutex::new(ends) });
         let receiver = Receiver::new(&shared, None);
         (Sender(shared), receiver)
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchSender<Watched, T> for Sender<T> {
+impl<T: OptionalSend + OptionalSync> WatchSender<OrderedWatch, T> for Sender<T> {
     fn send(&self, value: T) -> Result<(), SendError<T>> {
         if self.0.ends.lock().receivers == 0 {
             return Err(SendError(value));
@@ -140,7 +140,7 @@ impl<T: OptionalSend + OptionalSync> WatchSender<Watched, T> for Sender<T> {
     }
 }
 
-impl<T: OptionalSend + OptionalSync> WatchReceiver<Watched, T> for Receiver<T> {
+impl<T: OptionalSend + OptionalSync> WatchReceiver<OrderedWatch, T> for Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
         poll_fn(|cx| {
             let mut ends = self.shared.ends.lock();

@@ -1,4 +1,4 @@
-//! Logs that stay short, and members that catch up by snapshot while the tier is under load.
+//! Tests that logs stay short, and that members catch up by snapshot while the tier is under load.
 
 use std::fs;
 use std::path::Path;
@@ -12,10 +12,10 @@ use shoal_proto::wire::v1;
 use tempfile::TempDir;
 
 use super::super::compact::Compaction;
-use super::super::wire::{Batch, Entry};
-use super::cluster::{Cluster, SuperNode};
+use super::super::wire::{EntryCommands, RaftEntry};
+use super::cluster::{RaftTestCluster, RaftTestNode};
 use super::storage::{apply, entry, log, machine};
-use super::{ABSENCE, PATIENCE, commands, holds, mark, propose};
+use super::{ABSENCE, TEST_TIMEOUT, assert_applied, commands, member_name, propose};
 use crate::clock;
 use crate::tasks::Tasks;
 
@@ -28,15 +28,15 @@ fn disk_bytes(directory: &Path) -> u64 {
     entries.map(|entry| entry.metadata().map_or(0, |found| found.len())).sum()
 }
 
-/// An entry of about `bytes` that no command comes of.
-fn large(index: u64, bytes: usize) -> Entry {
+/// Builds an entry of about `bytes` whose command has no effect.
+fn large(index: u64, bytes: usize) -> RaftEntry {
     let matcher = v1::FenceMatcher {
         matcher: Some(v1::fence_matcher::Matcher::Site("x".repeat(bytes))),
         soft: false,
     };
     let command = v1::Command { command: Some(v1::command::Command::Fence(matcher)) };
-    let payload = EntryPayload::Normal(Batch(v1::CommandBatch { commands: vec![command] }));
-    Entry { payload, ..entry(1, index) }
+    let payload = EntryPayload::Normal(EntryCommands(v1::CommandBatch { commands: vec![command] }));
+    RaftEntry { payload, ..entry(1, index) }
 }
 
 #[tokio::test]
@@ -44,30 +44,30 @@ async fn a_long_run_leaves_a_short_log() {
     const ENTRIES: u64 = 600;
     let directory = TempDir::new().unwrap();
     let mut store = log(directory.path(), 1).unwrap();
-    let mut most = 0;
+    let mut peak_bytes = 0;
     for index in 0..ENTRIES {
         store.blocking_append([large(index, 1024 * 1024)]).await.unwrap();
         if index.is_multiple_of(16) {
             // As if a snapshot were there.
-            if let Some(upto) = store.sizes.to_keep(8 * MIB) {
+            if let Some(upto) = store.sizes.purge_position(8 * MIB) {
                 store.purge(entry(1, upto).log_id).await.unwrap();
             }
-            most = most.max(disk_bytes(&directory.path().join("log")));
+            peak_bytes = peak_bytes.max(disk_bytes(&directory.path().join("log")));
         }
     }
-    assert!(most < LOG_SLACK_BYTES, "{} MiB", most / MIB);
+    assert!(peak_bytes < LOG_SLACK_BYTES, "{} MiB", peak_bytes / MIB);
     let state = store.get_log_state().await.unwrap();
     assert!(state.last_purged_log_id.unwrap().index > ENTRIES - 32);
-    assert!(store.sizes.after(None) <= 26 * MIB);
+    assert!(store.sizes.bytes_after(None) <= 26 * MIB);
     drop(store);
     log(directory.path(), 1).unwrap();
 }
 
-/// Proposes at `at` until it is told to stop; how many were acknowledged.
-async fn load(at: &SuperNode, stop: &AtomicBool, done: &AtomicU64) {
+/// Proposes at `at` until `stop` is set. Counts acknowledged proposals in `done`.
+async fn load(at: &RaftTestNode, stop: &AtomicBool, done: &AtomicU64) {
     while !stop.load(Ordering::Relaxed) {
         let tag = 1_000 + done.load(Ordering::Relaxed) % 500;
-        at.raft.propose(commands(tag), PATIENCE).await.unwrap();
+        at.raft.propose(commands(tag), TEST_TIMEOUT).await.unwrap();
         done.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -75,21 +75,21 @@ async fn load(at: &SuperNode, stop: &AtomicBool, done: &AtomicU64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_member_catches_up_by_snapshot_under_load() {
     let compaction = Compaction { every: 50, keep: 10, lag: 100, ..Default::default() };
-    let cluster = Cluster::new(compaction);
+    let cluster = RaftTestCluster::new(compaction);
     let one = cluster.start("one", 1, cluster.directory(), true).await;
     let first = propose(&one, 0).await;
     for tag in 1..120 {
         propose(&one, tag).await;
     }
-    let wait = one.raft.core.wait(Some(PATIENCE));
+    let wait = one.raft.core.wait(Some(TEST_TIMEOUT));
     wait.metrics(|m| m.purged.is_some_and(|id| id.index >= first), "purge").await.unwrap();
 
     let (stop, done) = (AtomicBool::new(false), AtomicU64::new(0));
     let join = async {
         let two = cluster.start("two", 2, cluster.directory(), false).await;
         two.raft.learn_address(&one.info);
-        one.raft.join(two.info.clone(), ABSENCE, PATIENCE).await.unwrap();
-        holds(&two, first, 0).await;
+        one.raft.join(two.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap();
+        assert_applied(&two, first, 0).await;
         stop.store(true, Ordering::Relaxed);
         two
     };
@@ -108,15 +108,15 @@ async fn a_new_member_catches_up_by_snapshot_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_behind_a_purged_log_catches_up_by_snapshot() {
     let compaction = Compaction { every: 20, keep: 0, lag: 40, ..Default::default() };
-    let cluster = Cluster::new(compaction);
-    let [one, two, three] = cluster.three().await;
+    let cluster = RaftTestCluster::new(compaction);
+    let [one, two, three] = cluster.start_three().await;
     propose(&one, 1).await;
     let data = three.kill().await;
     let mut position = 0;
     for tag in 0..100 {
         position = propose(&one, tag).await;
     }
-    let wait = one.raft.core.wait(Some(PATIENCE));
+    let wait = one.raft.core.wait(Some(TEST_TIMEOUT));
     let purged = |at: Option<super::super::wire::LogId>| at.is_some_and(|id| id.index > 60);
     wait.metrics(|m| purged(m.purged), "purge").await.unwrap();
 
@@ -125,7 +125,7 @@ async fn a_follower_behind_a_purged_log_catches_up_by_snapshot() {
         other.raft.learn_address(&three.info);
         three.raft.learn_address(&other.info);
     }
-    holds(&three, position, 99).await;
+    assert_applied(&three, position, 99).await;
     assert!(three.raft.metrics.snapshot_received_bytes.get() > 0);
     assert!(three.raft.state.installed().is_some());
     for node in [one, two, three] {
@@ -135,26 +135,26 @@ async fn a_follower_behind_a_purged_log_catches_up_by_snapshot() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_fails_stops_the_super_node() {
-    let cluster = Cluster::new(Compaction::default());
+    let cluster = RaftTestCluster::new(Compaction::default());
     let one = cluster.start("one", 1, cluster.directory(), true).await;
     propose(&one, 1).await;
-    one.raft.state.crash.strike_after("prepare");
+    one.raft.state.crash.crash_after("prepare");
     let refused = one.raft.propose(commands(2), Duration::from_secs(5)).await;
     assert!(refused.is_err());
-    tokio::time::timeout(PATIENCE, one.stopped()).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, one.stopped()).await.unwrap();
     assert!(one.raft.state().failed.unwrap().contains("crashed after: prepare"));
-    // What was not acknowledged may or may not be there; what was, is.
+    // Acknowledged writes survive; unacknowledged ones may or may not.
     let data = one.kill().await;
     let one = cluster.start("one", 1, data, false).await;
     let position = propose(&one, 3).await;
-    holds(&one, position, 1).await;
+    assert_applied(&one, position, 1).await;
     one.kill().await;
 }
 
-/// How long applying stands still while a snapshot of many records is built: run it by hand with
+/// Measures how long applying stalls while a snapshot of many records is built. Run it by hand with
 /// `SHOAL_TEST_RECORDS=10000000 cargo test --release -- --ignored longest_pause --nocapture`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes, and measures"]
+#[ignore = "a measurement that takes minutes"]
 async fn the_longest_pause_of_applies_beside_a_snapshot() {
     const CHANGES: u64 = 512;
     let records: u64 =
@@ -173,8 +173,8 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
         };
         let command = v1::command::Command::Holders(held);
         let commands = vec![v1::Command { command: Some(command) }];
-        Entry {
-            payload: EntryPayload::Normal(Batch(v1::CommandBatch { commands })),
+        RaftEntry {
+            payload: EntryPayload::Normal(EntryCommands(v1::CommandBatch { commands })),
             ..entry(1, index)
         }
     };
@@ -188,11 +188,11 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
     for round in 1..=3 {
         let mut builder =
             openraft::storage::RaftStateMachine::get_snapshot_builder(&mut machine).await;
-        let (told, mut built) = tokio::sync::oneshot::channel();
+        let (sender, mut built) = tokio::sync::oneshot::channel();
         tasks.spawn("building", async move {
             let started = clock::monotonic();
             let built = builder.build_snapshot().await.unwrap();
-            told.send((built, clock::since(started))).unwrap();
+            sender.send((built, clock::since(started))).unwrap();
         });
         let (mut longest, mut groups) = (Duration::ZERO, 0);
         let (built, took) = loop {
@@ -213,5 +213,5 @@ async fn the_longest_pause_of_applies_beside_a_snapshot() {
         );
         std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
     }
-    assert!(state.contains(&mark(1)));
+    assert!(state.contains(&member_name(1)));
 }

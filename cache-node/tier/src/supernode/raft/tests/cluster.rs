@@ -7,34 +7,34 @@ use shoal_proto::wire::v1;
 use tempfile::TempDir;
 use tonic::service::interceptor::InterceptedService;
 
-use super::super::generation::{Generation, Stamp};
+use super::super::generation::{IdentityHeaders, SharedLineage};
 use super::super::{Compaction, Raft, RaftClient, RaftConfig, RaftService};
-use super::{ABSENCE, PATIENCE};
-use crate::authority::Authority;
+use super::{ABSENCE, TEST_TIMEOUT};
+use crate::authority::TestAuthority;
 use crate::metrics::{IndexMetrics, Metrics};
-use crate::rpc::{self, Channels, Door, Refusals};
+use crate::rpc::{self, Channels, ClusterListener, RefusalRecorder};
 use crate::tasks::Tasks;
 
 /// Time for running calls to end when a test's server stops.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A cluster, and what all its super-nodes share.
-pub(super) struct Cluster {
-    authority: Authority,
+pub(super) struct RaftTestCluster {
+    authority: TestAuthority,
     compaction: Compaction,
 }
 
 /// A running super-node.
-pub(super) struct SuperNode {
+pub(super) struct RaftTestNode {
     pub(super) info: v1::NodeInfo,
     pub(super) raft: Arc<Raft>,
     directory: TempDir,
     tasks: Tasks,
 }
 
-impl Cluster {
+impl RaftTestCluster {
     pub(super) fn new(compaction: Compaction) -> Self {
-        Self { authority: Authority::new(), compaction }
+        Self { authority: TestAuthority::new(), compaction }
     }
 
     pub(super) fn directory(&self) -> TempDir {
@@ -42,15 +42,20 @@ impl Cluster {
     }
 
     /// A client to `node` with the certificate of a member called `name`.
-    pub(super) fn client(&self, node: &SuperNode, name: &str) -> RaftClient {
-        self.client_of(node, name, node.info.node_id)
+    pub(super) fn client(&self, node: &RaftTestNode, name: &str) -> RaftClient {
+        self.client_for_target(node, name, node.info.node_id)
     }
 
-    /// The same, meaning the super-node `target`.
-    pub(super) fn client_of(&self, node: &SuperNode, name: &str, target: u64) -> RaftClient {
+    /// Like [`Self::client`], but addresses its calls to the super-node `target`.
+    pub(super) fn client_for_target(
+        &self,
+        node: &RaftTestNode,
+        name: &str,
+        target: u64,
+    ) -> RaftClient {
         let channels = Channels::new(self.authority.security(name));
-        let channel = channels.to(&node.info.cluster_address, &node.info.name).unwrap();
-        let stamp = Stamp { generation: Generation::default(), target };
+        let channel = channels.channel_to(&node.info.cluster_address, &node.info.name).unwrap();
+        let stamp = IdentityHeaders { generation: SharedLineage::default(), target };
         RaftClient::new(InterceptedService::new(channel, stamp))
     }
 
@@ -61,7 +66,7 @@ impl Cluster {
         id: u64,
         directory: TempDir,
         bootstrap: bool,
-    ) -> SuperNode {
+    ) -> RaftTestNode {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let info = v1::NodeInfo {
             node_id: id,
@@ -79,7 +84,7 @@ impl Cluster {
             bootstrap,
             replaces_lost: false,
             lost_us: 0,
-            stands: true,
+            starts_active: true,
         };
         let metrics = IndexMetrics::new(&Metrics::new().unwrap()).unwrap();
         let channels = Channels::new(security.clone());
@@ -88,39 +93,39 @@ impl Cluster {
         let (raft, _) = started.unwrap();
         let running = raft.clone();
         let service = RaftService::new(move || Some(running.clone()));
-        let router = rpc::server(Refusals::default()).add_service(service);
-        let door = Door::new(listener, &security, None, Refusals::default());
+        let router = rpc::server(RefusalRecorder::default()).add_service(service);
+        let door = ClusterListener::new(listener, &security, None, RefusalRecorder::default());
         let stop = tasks.token();
         tasks.spawn("server", async move {
             rpc::serve_at(router, door, stop, GRACE).await.unwrap();
         });
-        SuperNode { info, raft, directory, tasks }
+        RaftTestNode { info, raft, directory, tasks }
     }
 
-    /// A tier of three voters led by the first.
-    pub(super) async fn three(&self) -> [SuperNode; 3] {
+    /// Starts a tier of three voters, led by the first.
+    pub(super) async fn start_three(&self) -> [RaftTestNode; 3] {
         let one = self.start("one", 1, self.directory(), true).await;
         let two = self.start("two", 2, self.directory(), false).await;
         let three = self.start("three", 3, self.directory(), false).await;
         for (voters, joiner) in [(2, &two), (3, &three)] {
             joiner.raft.learn_address(&one.info);
             one.raft.watch().wait_for(|tier| tier.leader.is_some()).await.unwrap();
-            one.raft.join(joiner.info.clone(), ABSENCE, PATIENCE).await.unwrap();
+            one.raft.join(joiner.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap();
             let mut tier = joiner.raft.watch();
             let joined = tier.wait_for(|tier| tier.voters.len() == voters);
-            tokio::time::timeout(PATIENCE, joined).await.unwrap().unwrap();
+            tokio::time::timeout(TEST_TIMEOUT, joined).await.unwrap().unwrap();
         }
         [one, two, three]
     }
 }
 
-impl SuperNode {
+impl RaftTestNode {
     /// Waits until it stops by itself.
     pub(super) async fn stopped(&self) {
         self.tasks.stopped().await;
     }
 
-    /// Ends it without ceremony; its data stays.
+    /// Stops the super-node without a transfer of leadership, and returns its data directory.
     pub(super) async fn kill(self) -> TempDir {
         self.raft.shutdown().await;
         assert!(self.tasks.shutdown(GRACE * 2).await);

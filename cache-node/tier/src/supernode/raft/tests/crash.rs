@@ -1,4 +1,4 @@
-//! Kills, lost writes and failed syncs: what was acknowledged is there.
+//! Tests that acknowledged writes survive kills, lost writes and failed syncs.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -16,10 +16,10 @@ use rocksdb::DB;
 use tempfile::TempDir;
 
 use super::super::log::LogStore;
-use super::super::state::State;
+use super::super::state::StateStore;
 use super::super::wire::{Types, Vote};
 use super::damage::{copy_directory, recover};
-use super::mark;
+use super::member_name;
 use super::storage::{apply, entry, identity, log, machine_over, metrics};
 
 const DIRECTORY: &str = "SHOAL_TEST_RAFT_KILL_DIRECTORY";
@@ -27,8 +27,8 @@ const KILLS: u64 = 24;
 /// Entries between two snapshots of the child.
 const SNAPSHOT_EVERY: u64 = 16;
 
-/// The child: runs only when the test below starts it. It does what the library does with the log
-/// and the state, and says what it has acknowledged.
+/// The child process: runs only when the test below starts it. It uses the log and the state as the
+/// library does, and prints what it has acknowledged.
 #[tokio::test]
 async fn child_that_writes_until_killed() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
@@ -57,7 +57,8 @@ async fn child_that_writes_until_killed() {
     }
 }
 
-/// Runs the child until it has acknowledged `more` entries, and kills it; its last vote and entry.
+/// Runs the child until it has acknowledged `more` entries, and kills it. Returns the term of its
+/// last vote, and its last acknowledged entry.
 fn run_and_kill(directory: &Path, more: usize) -> (u64, u64) {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", "supernode::raft::tests::crash::child_that_writes_until_killed"])
@@ -90,39 +91,39 @@ async fn kills_lose_nothing_acknowledged() {
         assert_eq!(voted, Vote::new_committed(vote, 1), "kill {kill}");
         let last = store.get_log_state().await.unwrap().last_log_id.unwrap().index;
         assert!(last >= acknowledged, "kill {kill}: {last} < {acknowledged}");
-        // The newest may not be known to be committed yet; then a leader says so.
+        // The newest entry may not be marked as committed yet. Commit it, as a leader would.
         store.save_committed(Some(entry(vote, last).log_id)).await.unwrap();
         recover(&state, &mut store).await;
         for position in 0..=last {
-            assert!(state.contains(&mark(position)), "kill {kill}: {position}");
+            assert!(state.contains(&member_name(position)), "kill {kill}: {position}");
         }
     }
 }
 
-/// A log whose directory as of each sync can be had again.
-struct Synced {
+/// A log that can reproduce its directory as of the last sync.
+struct PowerCutLog {
     directory: TempDir,
     /// Lengths of the files when they were last synced.
     lengths: Arc<Mutex<Vec<(PathBuf, u64)>>>,
     db: Arc<DB>,
 }
 
-impl Synced {
+impl PowerCutLog {
     fn new() -> (Self, LogStore) {
         let directory = TempDir::new().unwrap();
         let path = directory.path().join("log");
         let lengths = Arc::new(Mutex::new(Vec::new()));
-        let (noting, place) = (Arc::clone(&lengths), path.clone());
+        let (synced_lengths, log_path) = (Arc::clone(&lengths), path.clone());
         let mut opened = None;
         let store = LogStore::open_with(&path, &identity(1), metrics(), |db| {
             opened = Some(Arc::clone(&db));
             Box::new(move || {
-                // What is there before the sync is there after a power cut from then on.
-                let found = fs::read_dir(&place).unwrap().map(|entry| entry.unwrap());
+                // Everything that is written before this sync survives a later power cut.
+                let found = fs::read_dir(&log_path).unwrap().map(|entry| entry.unwrap());
                 let lengths = found.map(|entry| (entry.path(), entry.metadata().unwrap().len()));
                 let lengths: Vec<_> = lengths.collect();
                 db.flush_wal(true).unwrap();
-                *noting.lock() = lengths;
+                *synced_lengths.lock() = lengths;
                 Ok(())
             })
         });
@@ -152,14 +153,14 @@ impl Synced {
 
 #[tokio::test]
 async fn a_power_cut_loses_only_what_was_not_acknowledged() {
-    let (synced, mut store) = Synced::new();
+    let (synced, mut store) = PowerCutLog::new();
     // The note is never synced: after a power cut it may be as it was at any time since the start.
     let mut notes = vec![synced.note()];
     for round in 1..=6 {
         store.save_vote(&Vote::new(round, 2)).await.unwrap();
         store.blocking_append((0..5).map(|n| entry(round, (round - 1) * 5 + n))).await.unwrap();
         notes.push(synced.note());
-        // Not synced: known only to be committed.
+        // The committed position is written without a sync.
         store.save_committed(Some(entry(round, round * 5 - 1).log_id)).await.unwrap();
         for note in &notes {
             for torn in [0, 1, 7, 20, 4096] {
@@ -172,7 +173,7 @@ async fn a_power_cut_loses_only_what_was_not_acknowledged() {
             }
         }
     }
-    // The same loss without a power cut to excuse it, since the note was written after the sync.
+    // Losing data that the note records as synced is an error: no power cut explains it.
     let copy = synced.power_cut(&synced.note(), 0);
     let path = synced.lengths.lock().iter().find_map(|(path, length)| {
         let name = path.strip_prefix(synced.directory.path()).unwrap();
@@ -184,8 +185,8 @@ async fn a_power_cut_loses_only_what_was_not_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_cut_of_the_log_is_never_taken_for_a_loss() {
-    let (synced, mut store) = Synced::new();
+async fn a_truncation_is_not_mistaken_for_lost_entries() {
+    let (synced, mut store) = PowerCutLog::new();
     store.save_vote(&Vote::new(1, 2)).await.unwrap();
     store.blocking_append((0..=9).map(|index| entry(1, index))).await.unwrap();
     store.truncate_after(Some(entry(1, 4).log_id)).await.unwrap();
@@ -202,10 +203,10 @@ async fn a_cut_of_the_log_is_never_taken_for_a_loss() {
 /// The removal of a table is durable at once, whatever else was written before it.
 #[tokio::test]
 async fn a_power_cut_after_a_purge_leaves_no_hole() {
-    let (synced, mut store) = Synced::new();
+    let (synced, mut store) = PowerCutLog::new();
     store.save_vote(&Vote::new(1, 2)).await.unwrap();
     store.blocking_append((0..=5).map(|index| entry(1, index))).await.unwrap();
-    // Into a table that a purge removes as a whole.
+    // Move the entries into a table that a purge removes as a whole.
     synced.db.flush().unwrap();
     synced.db.compact_range::<&[u8], &[u8]>(None, None);
     store.blocking_append((6..=9).map(|index| entry(1, index))).await.unwrap();
@@ -221,7 +222,7 @@ async fn a_power_cut_after_a_purge_leaves_no_hole() {
 }
 
 #[tokio::test]
-async fn a_failed_sync_is_never_made_good() {
+async fn after_a_failed_sync_all_later_writes_fail() {
     let directory = TempDir::new().unwrap();
     let broken = Arc::new(AtomicBool::new(false));
     let switch = Arc::clone(&broken);
@@ -234,25 +235,25 @@ async fn a_failed_sync_is_never_made_good() {
     });
     let mut store = store.unwrap();
     store.blocking_append([entry(1, 0), entry(1, 1)]).await.unwrap();
-    let state = State::open(directory.path(), &identity(1)).unwrap();
+    let state = StateStore::open(directory.path(), &identity(1)).unwrap();
     let mut applying = machine_over(&Arc::new(state), store.progress());
     let mut durable = store.progress();
     assert_eq!(*durable.borrow(), Ok(2));
 
     let append = async |store: &mut LogStore, index| {
-        let (told, outcome) = Types::oneshot();
-        store.append([entry(1, index)], IOFlushed::signal(told)).await.unwrap();
+        let (sender, outcome) = Types::oneshot();
+        store.append([entry(1, index)], IOFlushed::signal(sender)).await.unwrap();
         outcome.await.unwrap()
     };
     broken.store(true, Ordering::Relaxed);
     let failed = append(&mut store, 2).await.unwrap_err();
     assert!(failed.to_string().contains("input/output error"), "{failed}");
-    // The disk is well again; what it dropped meanwhile nobody knows.
+    // The disk works again, but it is unknown which writes it dropped.
     broken.store(false, Ordering::Relaxed);
     assert!(append(&mut store, 3).await.is_err());
     assert!(store.save_vote(&Vote::new(9, 1)).await.is_err());
     assert!(durable.wait_for(Result::is_err).await.is_ok());
-    // Nor is any of it applied.
+    // The entries are not applied either.
     let entries = [0, 1, 2].map(|index| Ok((entry(1, index), None)));
     let refused = applying.apply(futures::stream::iter(entries)).await.unwrap_err();
     assert!(refused.to_string().contains("input/output error"), "{refused}");

@@ -1,4 +1,4 @@
-//! Data on disk that is not what was written: found, named, and never voted with.
+//! Tests that damaged data on disk is detected, reported with its path, and never used for voting.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,13 +10,13 @@ use tempfile::TempDir;
 
 use super::super::RaftError;
 use super::super::log::LogStore;
-use super::super::machine::Machine;
-use super::super::state::State;
+use super::super::machine::IndexStateMachine;
+use super::super::state::StateStore;
 use super::super::wire::Vote;
-use super::mark;
+use super::member_name;
 use super::storage::{apply, entry, identity, log, machine_over, metrics};
 
-/// Bytes flipped, and lengths cut to, in each file.
+/// How many offsets per file are tested, each with a flipped bit and with a truncation.
 const SAMPLES: u64 = 20;
 
 pub(super) fn copy_directory(from: &Path, to: &Path) {
@@ -33,7 +33,7 @@ pub(super) fn copy_directory(from: &Path, to: &Path) {
     }
 }
 
-fn open(directory: &Path) -> Result<(Arc<State>, LogStore), RaftError> {
+fn open(directory: &Path) -> Result<(Arc<StateStore>, LogStore), RaftError> {
     super::super::open(directory, &identity(1), metrics())
 }
 
@@ -49,7 +49,7 @@ async fn write_log(directory: &Path) {
     store.save_vote(&Vote::new(2, 3)).await.unwrap();
 }
 
-async fn assert_whole(mut store: LogStore, what: &str) {
+async fn assert_intact(mut store: LogStore, what: &str) {
     let mut reader = store.get_log_reader().await;
     assert_eq!(reader.read_vote().await.unwrap(), Some(Vote::new(2, 3)), "{what}");
     let entries = reader.try_get_log_entries(0..31).await.unwrap();
@@ -58,22 +58,23 @@ async fn assert_whole(mut store: LogStore, what: &str) {
     assert_eq!(last, Some(entry(1, 30).log_id), "{what}");
 }
 
-/// Opens the log after `damage` to a copy of one of its files: it is whole, or refused by name.
-async fn is_whole_or_refused(good: &Path, name: &Path, what: &str, damage: impl Fn(&Path)) -> bool {
+/// Applies `damage` to one file of a copy of the log, and opens the copy. Asserts that the log is
+/// intact, or refused with its path in the error. Returns whether it was refused.
+async fn damage_and_open(good: &Path, name: &Path, what: &str, damage: impl Fn(&Path)) -> bool {
     let copy = TempDir::new().unwrap();
     copy_directory(good, copy.path());
     damage(&copy.path().join(name));
     let what = format!("{what} of {}", name.display());
     match log(copy.path(), 1) {
         Ok(store) => {
-            assert_whole(store, &what).await;
+            assert_intact(store, &what).await;
             false
         }
         Err(error) => {
             let message = error.to_string();
             assert!(message.contains(copy.path().to_str().unwrap()), "{what}: {message}");
             assert!(message.contains("join under a new node id"), "{what}: {message}");
-            // Trying again does not make it better.
+            // A second attempt fails too.
             assert!(log(copy.path(), 1).is_err(), "{what}");
             true
         }
@@ -85,13 +86,13 @@ fn files(directory: &Path) -> Vec<PathBuf> {
         fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>()
     };
     let all = names(directory.join("log")).into_iter().chain([directory.join("log.note")]);
-    // RocksDB's own log says nothing that matters.
+    // RocksDB's info log and lock file hold no data.
     let data = all.filter(|path| !path.file_name().unwrap().to_str().unwrap().starts_with("LO"));
     data.map(|path| path.strip_prefix(directory).unwrap().to_owned()).collect()
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_refused_or_whole() {
+async fn a_damaged_log_is_refused_unless_its_content_is_intact() {
     let good = TempDir::new().unwrap();
     write_log(good.path()).await;
     let (mut cases, mut refused) = (0, 0);
@@ -108,23 +109,23 @@ async fn a_damaged_log_is_refused_or_whole() {
                 fs::File::options().write(true).open(path).unwrap().set_len(at).unwrap();
             };
             let what = format!("byte {at} flipped");
-            refused += u32::from(is_whole_or_refused(good.path(), &name, &what, flip).await);
+            refused += u32::from(damage_and_open(good.path(), &name, &what, flip).await);
             let what = format!("all after {at} cut");
-            refused += u32::from(is_whole_or_refused(good.path(), &name, &what, cut).await);
+            refused += u32::from(damage_and_open(good.path(), &name, &what, cut).await);
             cases += 2;
         }
         let remove = |path: &Path| fs::remove_file(path).unwrap();
-        refused += u32::from(is_whole_or_refused(good.path(), &name, "loss", remove).await);
+        refused += u32::from(damage_and_open(good.path(), &name, "loss", remove).await);
         cases += 1;
     }
-    // Of the identity and options files RocksDB needs nothing.
+    // Not every case is refused: RocksDB does not need its identity and options files.
     assert!(refused * 2 > cases, "{refused} of {cases}");
 }
 
 #[tokio::test]
-async fn a_log_that_is_gone_while_the_state_is_there_is_refused() {
+async fn a_state_without_its_log_is_refused() {
     let directory = TempDir::new().unwrap();
-    let (mut machine, state, store) = written(directory.path(), 20, None).await;
+    let (mut machine, state, store) = write_and_apply(directory.path(), 20, None).await;
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     drop((machine, state, store));
     for with_note in [true, false] {
@@ -136,19 +137,19 @@ async fn a_log_that_is_gone_while_the_state_is_there_is_refused() {
         }
         assert!(open(copy.path()).is_err(), "note: {with_note}");
     }
-    // Somebody else's state is refused by name.
+    // The data of another super-node is refused.
     let foreign = super::super::open(directory.path(), &identity(2), metrics());
     assert!(matches!(foreign.map(drop), Err(RaftError::Foreign { .. })));
     open(directory.path()).unwrap();
 }
 
-/// A super-node that has written and applied so many entries; its log is purged up to `purged`
-/// after a snapshot, when given.
-async fn written(
+/// Writes and applies the entries up to `entries`. If `purged` is given, takes a snapshot and
+/// purges the log up to that position.
+async fn write_and_apply(
     directory: &Path,
     entries: u64,
     purged: Option<u64>,
-) -> (Machine, Arc<State>, LogStore) {
+) -> (IndexStateMachine, Arc<StateStore>, LogStore) {
     let (state, mut store) = open(directory).unwrap();
     let mut machine = machine_over(&state, store.progress());
     store.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
@@ -163,7 +164,7 @@ async fn written(
 }
 
 /// Does what the library does at a start: installs a newer snapshot, applies what was committed.
-pub(super) async fn recover(state: &Arc<State>, store: &mut LogStore) -> Machine {
+pub(super) async fn recover(state: &Arc<StateStore>, store: &mut LogStore) -> IndexStateMachine {
     let mut machine = machine_over(state, store.progress());
     if let Some(current) = machine.get_current_snapshot().await.unwrap()
         && current.meta.last_log_id > machine.applied_state().await.unwrap().0
@@ -184,7 +185,7 @@ pub(super) async fn recover(state: &Arc<State>, store: &mut LogStore) -> Machine
 #[tokio::test]
 async fn a_damaged_state_is_rebuilt_from_the_snapshot_and_the_log() {
     let good = TempDir::new().unwrap();
-    drop(written(good.path(), 20, Some(15)).await);
+    drop(write_and_apply(good.path(), 20, Some(15)).await);
     let remove = |path: PathBuf| move |at: &Path| fs::remove_file(at.join(&path)).unwrap();
     let table = fs::read_dir(good.path().join("state-1")).unwrap().find_map(|entry| {
         let path = entry.unwrap().path();
@@ -210,26 +211,26 @@ async fn a_damaged_state_is_rebuilt_from_the_snapshot_and_the_log() {
         copy_directory(good.path(), copy.path());
         damage(copy.path());
         let (state, mut store) = open(copy.path()).unwrap();
-        assert!(!state.contains(&mark(15)), "{what}");
+        assert!(!state.contains(&member_name(15)), "{what}");
         let mut machine = recover(&state, &mut store).await;
         let applied = machine.applied_state().await.unwrap().0;
         assert_eq!(applied, Some(entry(1, 20).log_id), "{what}");
-        assert!((0..=20).all(|position| state.contains(&mark(position))), "{what}");
+        assert!((0..=20).all(|position| state.contains(&member_name(position))), "{what}");
         drop((machine, state, store));
-        // Once is enough.
-        assert!(open(copy.path()).unwrap().0.contains(&mark(15)), "{what}");
+        // The rebuilt state is kept for the next start.
+        assert!(open(copy.path()).unwrap().0.contains(&member_name(15)), "{what}");
     }
 }
 
 #[tokio::test]
-async fn a_state_that_nothing_here_can_rebuild_is_refused() {
+async fn a_state_that_cannot_be_rebuilt_locally_is_refused() {
     for purged in [None, Some(15)] {
         let directory = TempDir::new().unwrap();
-        drop(written(directory.path(), 20, purged).await);
+        drop(write_and_apply(directory.path(), 20, purged).await);
         fs::remove_file(directory.path().join("current")).unwrap();
         let snapshots = directory.path().join("snapshots");
         for snapshot in fs::read_dir(&snapshots).unwrap() {
-            // The hash finds what lengths and names do not.
+            // This keeps names and lengths, so only the hash detects it.
             let file = snapshot.unwrap().path().join("CURRENT");
             let mut bytes = fs::read(&file).unwrap();
             bytes[0] ^= 1;
@@ -238,7 +239,7 @@ async fn a_state_that_nothing_here_can_rebuild_is_refused() {
         match (open(directory.path()), purged) {
             (Ok((state, mut store)), None) => {
                 recover(&state, &mut store).await;
-                assert!(state.contains(&mark(20)));
+                assert!(state.contains(&member_name(20)));
             }
             (Err(error @ RaftError::Lost { .. }), Some(_)) => {
                 assert!(error.to_string().contains("join under a new node id"), "{error}");
@@ -249,19 +250,19 @@ async fn a_state_that_nothing_here_can_rebuild_is_refused() {
 }
 
 #[tokio::test]
-async fn what_a_snapshot_overtook_is_cut_from_the_log() {
-    let (there, here) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (mut sending, _, _log) = written(there.path(), 20, None).await;
+async fn entries_superseded_by_a_snapshot_are_removed_from_the_log() {
+    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (mut sending, _, _log) = write_and_apply(sender_dir.path(), 20, None).await;
     let built = sending.get_snapshot_builder().await.build_snapshot().await.unwrap();
-    // Entries of a leader that was deposed, further than the snapshot goes, and never committed.
-    let (state, mut store) = open(here.path()).unwrap();
+    // Uncommitted entries of a deposed leader, which reach beyond the snapshot.
+    let (state, mut store) = open(receiver_dir.path()).unwrap();
     store.save_vote(&Vote::new_committed(1, 1)).await.unwrap();
     store.blocking_append((0..=30).map(|index| entry(0, index))).await.unwrap();
     state.install(&built.snapshot).unwrap();
     drop((state, store));
 
-    let (state, mut store) = open(here.path()).unwrap();
-    assert!(state.contains(&mark(20)));
+    let (state, mut store) = open(receiver_dir.path()).unwrap();
+    assert!(state.contains(&member_name(20)));
     let found = store.get_log_state().await.unwrap();
     assert_eq!(found.last_log_id, built.meta.last_log_id);
     assert_eq!(found.last_purged_log_id, built.meta.last_log_id);

@@ -1,12 +1,12 @@
-//! What super-nodes send one another and keep on disk, from arbitrary bytes: refused or read, never
-//! a panic, and what is read is what was written.
+//! Decodes arbitrary bytes as Raft messages and stored records. Each must be parsed or rejected
+//! without a panic, and parsed values must round-trip.
 
 use std::path::Path;
 
 use proptest::prelude::*;
 use shoal_proto::wire::v1;
 
-use crate::arbitrary::{decoded, message_bytes};
+use crate::arbitrary::{message_bytes, try_decode};
 use crate::supernode::raft::snapshot::check_manifest;
 use crate::supernode::raft::wire::{self, Types};
 
@@ -14,26 +14,26 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn messages_are_refused_or_read(bytes in message_bytes()) {
-        if let Some(Ok(entry)) = decoded::<v1::LogEntry>(&bytes).map(wire::entry_from) {
-            let again = wire::entry_from(wire::entry_to(entry.clone()));
+    fn arbitrary_messages_are_parsed_or_rejected(bytes in message_bytes()) {
+        if let Some(Ok(entry)) = try_decode::<v1::LogEntry>(&bytes).map(wire::entry_from_wire) {
+            let again = wire::entry_from_wire(wire::entry_to_wire(entry.clone()));
             prop_assert_eq!(again.map(|entry| entry.log_id), Ok(entry.log_id));
         }
-        if let Some(Ok(members)) = decoded::<v1::Membership>(&bytes).map(wire::members_from) {
-            prop_assert_eq!(wire::members_from(wire::members_to(&members)), Ok(members));
+        if let Some(Ok(members)) = try_decode::<v1::Membership>(&bytes).map(wire::members_from_wire) {
+            prop_assert_eq!(wire::members_from_wire(wire::members_to_wire(&members)), Ok(members));
         }
-        if let Some(Ok(meta)) = decoded::<v1::AppliedState>(&bytes).map(wire::meta_from) {
-            prop_assert_eq!(wire::meta_from(wire::meta_to(&meta)), Ok(meta));
+        if let Some(Ok(meta)) = try_decode::<v1::AppliedState>(&bytes).map(wire::meta_from_wire) {
+            prop_assert_eq!(wire::meta_from_wire(wire::meta_to_wire(&meta)), Ok(meta));
         }
-        let _ = decoded::<v1::AppendRequest>(&bytes).map(wire::append_from::<Types>);
-        let _ = decoded::<v1::AppendReply>(&bytes).map(wire::appended_from::<Types>);
-        let _ = decoded::<v1::VoteRequest>(&bytes).map(wire::vote_request_from::<Types>);
-        let _ = decoded::<v1::VoteReply>(&bytes).map(wire::vote_reply_from::<Types>);
+        let _ = try_decode::<v1::AppendRequest>(&bytes).map(wire::append_from_wire::<Types>);
+        let _ = try_decode::<v1::AppendReply>(&bytes).map(wire::append_reply_from_wire::<Types>);
+        let _ = try_decode::<v1::VoteRequest>(&bytes).map(wire::vote_request_from_wire::<Types>);
+        let _ = try_decode::<v1::VoteReply>(&bytes).map(wire::vote_reply_from_wire::<Types>);
     }
 
     #[test]
     fn a_snapshots_manifest_names_nothing_outside_its_directory(bytes in message_bytes()) {
-        let manifest = decoded::<v1::SnapshotManifest>(&bytes);
+        let manifest = try_decode::<v1::SnapshotManifest>(&bytes);
         if let Some(manifest) = manifest.filter(|manifest| check_manifest(manifest).is_ok()) {
             for file in &manifest.files {
                 let path = Path::new("/a/b").join(&file.name);

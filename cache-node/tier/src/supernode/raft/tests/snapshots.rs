@@ -1,4 +1,4 @@
-//! Snapshots on disk: built, received, installed, and crashes on the way.
+//! Tests building, receiving and installing snapshots, including crashes at each step.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -13,35 +13,44 @@ use shoal_proto::wire::v1;
 use shoal_proto::{ErrorKind, RpcError};
 use tempfile::TempDir;
 
-use super::super::machine::Machine;
-use super::super::receive::Incoming;
+use super::super::machine::IndexStateMachine;
+use super::super::receive::IncomingSnapshot;
 use super::super::snapshot::{PIECE_BYTES, SnapshotDir, SnapshotOf, describe, read_piece, seal};
-use super::super::state::State;
-use super::mark;
+use super::super::state::StateStore;
+use super::member_name;
 use super::storage::{apply, entry, machine};
 
-async fn build(machine: &mut Machine) -> SnapshotOf {
+async fn build(machine: &mut IndexStateMachine) -> SnapshotOf {
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap()
 }
 
-/// A machine that has applied so many entries, and its snapshot.
-async fn sender(directory: &Path, entries: u64) -> (Machine, Arc<State>, SnapshotOf) {
+/// Creates a state machine that has applied `entries` entries, and its snapshot.
+async fn sender(
+    directory: &Path,
+    entries: u64,
+) -> (IndexStateMachine, Arc<StateStore>, SnapshotOf) {
     let (mut machine, state) = machine(directory).unwrap();
     apply(&mut machine, (1..=entries).map(|index| entry(1, index))).await;
     let built = build(&mut machine).await;
     (machine, state, built)
 }
 
-/// Receives `from` as over a network that does nothing wrong.
-async fn receive(state: &State, from: &SnapshotDir) -> Result<SnapshotDir, RpcError> {
+/// Receives `from` without any network faults.
+async fn receive(state: &StateStore, from: &SnapshotDir) -> Result<SnapshotDir, RpcError> {
     let fetch = |hash: Bytes, offset| async move {
         Ok(read_piece(&from.find(&hash, None).unwrap(), offset).unwrap())
     };
-    let mine = state.snapshots.current();
-    Incoming::new(state.incoming()).receive(from.manifest().clone(), mine, fetch).await
+    let local_snapshot = state.snapshots.current();
+    IncomingSnapshot::new(state.incoming())
+        .receive(from.manifest().clone(), local_snapshot, fetch)
+        .await
 }
 
-async fn install(machine: &mut Machine, state: &State, from: &SnapshotOf) -> io::Result<()> {
+async fn install(
+    machine: &mut IndexStateMachine,
+    state: &StateStore,
+    from: &SnapshotOf,
+) -> io::Result<()> {
     let received = receive(state, &from.snapshot).await.map_err(io::Error::other)?;
     machine.install_snapshot(&from.meta, received).await
 }
@@ -56,9 +65,9 @@ fn names(directory: &Path) -> Vec<String> {
 
 #[tokio::test]
 async fn a_snapshot_replaces_the_state_in_one_step() {
-    let (there, here) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (mut sending, sent, built) = sender(there.path(), 20).await;
-    let (mut receiver, state) = machine(here.path()).unwrap();
+    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (mut sending, sent, built) = sender(sender_dir.path(), 20).await;
+    let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
     apply(&mut receiver, (1..=3).chain([99]).map(|index| entry(1, index))).await;
     let reader = state.index.clone();
     let before = reader.db();
@@ -66,29 +75,29 @@ async fn a_snapshot_replaces_the_state_in_one_step() {
     install(&mut receiver, &state, &built).await.unwrap();
     assert_eq!(receiver.applied_state().await.unwrap(), sending.applied_state().await.unwrap());
     for position in [1, 20, 99] {
-        let mark = mark(position);
+        let mark = member_name(position);
         assert_eq!(state.contains(&mark), sent.contains(&mark), "{position}");
     }
     assert_eq!(receiver.get_current_snapshot().await.unwrap().unwrap().meta, built.meta);
-    // Who was reading the old state still can; it is gone at the next snapshot after that.
+    // The old state stays while it has readers, and is removed at the next snapshot after that.
     assert!(before.path().exists());
     let old = before.path().to_owned();
     drop(before);
     build(&mut receiver).await;
     assert!(!old.exists());
 
-    // The installed state is there after a restart, and goes on.
+    // The installed state survives a restart, with the entries applied since.
     apply(&mut receiver, [entry(1, 21)]).await;
     drop((receiver, state, reader));
-    let (mut receiver, state) = machine(here.path()).unwrap();
+    let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
     let (applied, _) = receiver.applied_state().await.unwrap();
     assert_eq!(applied.map(|id| id.index), Some(21));
-    assert!(state.contains(&mark(21)));
+    assert!(state.contains(&member_name(21)));
     assert_eq!(state.installed(), built.meta.last_log_id);
 }
 
 #[tokio::test]
-async fn a_newer_snapshot_takes_the_place_of_an_older_one_that_nobody_reads() {
+async fn an_older_snapshot_is_removed_when_its_last_reader_ends() {
     let directory = TempDir::new().unwrap();
     let (mut machine, state, first) = sender(directory.path(), 20).await;
     apply(&mut machine, [entry(1, 21)]).await;
@@ -103,27 +112,27 @@ async fn a_newer_snapshot_takes_the_place_of_an_older_one_that_nobody_reads() {
     // Tables that did not change are the same files, and are not hashed again.
     assert!(second.snapshot.manifest().files.len() > 2);
     second.snapshot.verify().unwrap();
-    // Nothing new: the same snapshot.
+    // Without new entries, the same snapshot is returned.
     assert_eq!(build(&mut machine).await.snapshot.path(), second.snapshot.path());
 }
 
 #[tokio::test]
-async fn a_file_that_is_not_what_was_announced_is_refused() {
-    let (there, here) = (TempDir::new().unwrap(), TempDir::new().unwrap());
-    let (_sending, _, built) = sender(there.path(), 20).await;
-    let (mut receiver, state) = machine(here.path()).unwrap();
+async fn a_file_that_does_not_match_the_manifest_is_refused() {
+    let (sender_dir, receiver_dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let (_sending, _, built) = sender(sender_dir.path(), 20).await;
+    let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
     apply(&mut receiver, [entry(1, 99)]).await;
     let before = receiver.applied_state().await.unwrap();
-    let incoming = Incoming::new(state.incoming());
+    let incoming = IncomingSnapshot::new(state.incoming());
     let from = &built.snapshot;
     for file in from.manifest().files.iter().filter(|file| file.length > 0) {
         // One flipped bit, a byte too few, a byte too many.
-        for spoil in [0, 1, 2] {
+        for corruption in [0, 1, 2] {
             let fetch = |hash: Bytes, offset| async move {
                 let mut piece =
                     read_piece(&from.find(&hash, None).unwrap(), offset).unwrap().to_vec();
                 if hash == file.hash {
-                    match spoil {
+                    match corruption {
                         0 => piece[0] ^= 1,
                         1 => drop(piece.pop()),
                         _ => piece.push(0),
@@ -135,18 +144,18 @@ async fn a_file_that_is_not_what_was_announced_is_refused() {
             assert_eq!(refused.kind, ErrorKind::Corrupt, "{refused}");
         }
     }
-    assert!(state.contains(&mark(99)));
+    assert!(state.contains(&member_name(99)));
     assert_eq!(receiver.applied_state().await.unwrap(), before);
-    // A manifest may not name what is not its own.
+    // A manifest with an unsafe or reserved file name is refused.
     for name in ["../state-1/CURRENT", "", ".hidden", "snapshot.manifest", "a/b"] {
         let mut manifest = from.manifest().clone();
         manifest.files[0].name = name.into();
-        let fetch = |_, _| async { Err(RpcError::new(ErrorKind::Bug, "never asked")) };
+        let fetch = |_, _| async { Err(RpcError::new(ErrorKind::Bug, "must not be called")) };
         assert!(incoming.receive(manifest, None, fetch).await.is_err(), "{name}");
     }
 }
 
-/// A file of `pieces` and half a piece, that no two of are alike.
+/// Creates a snapshot with a file of `pieces` and a half pieces, all different.
 fn large_snapshot(directory: &Path, pieces: u64) -> SnapshotDir {
     std::fs::create_dir(directory).unwrap();
     let file = std::fs::File::create(directory.join("000001.sst")).unwrap();
@@ -162,14 +171,14 @@ fn large_snapshot(directory: &Path, pieces: u64) -> SnapshotDir {
 }
 
 #[tokio::test]
-async fn a_broken_transfer_goes_on_where_it_stood() {
+async fn an_interrupted_transfer_resumes_where_it_stopped() {
     const PIECES: u64 = 24;
     let directory = TempDir::new().unwrap();
     let from = large_snapshot(&directory.path().join("from"), PIECES);
-    let incoming = || Incoming::new(directory.path().join("incoming"));
+    let incoming = || IncomingSnapshot::new(directory.path().join("incoming"));
     let sent = AtomicU64::new(0);
-    // It breaks off after every fifth piece, as a connection or the sender does; the receiver keeps
-    // nothing in memory over that.
+    // The transfer fails after every fifth piece, like a lost connection or sender. The receiver
+    // keeps nothing in memory between attempts.
     let (received, breaks) = loop_until_received(&incoming, &from, &sent, 5).await;
     received.verify().unwrap();
     assert!(breaks >= 4, "{breaks}");
@@ -190,9 +199,10 @@ async fn a_broken_transfer_goes_on_where_it_stood() {
     assert_eq!(sent.load(Ordering::Relaxed), 1);
 }
 
-/// Receives `from` in as many tries as it takes; each breaks off after `pieces`.
+/// Receives `from`, retrying until it succeeds; each attempt fails after `pieces` pieces. Returns
+/// the snapshot and the number of failures.
 async fn loop_until_received(
-    incoming: &dyn Fn() -> Incoming,
+    incoming: &dyn Fn() -> IncomingSnapshot,
     from: &SnapshotDir,
     sent: &AtomicU64,
     pieces: u64,
@@ -205,7 +215,7 @@ async fn loop_until_received(
             let breaks_off =
                 left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
             async move {
-                breaks_off.map_err(|_| RpcError::new(ErrorKind::Retry, "broken off"))?;
+                breaks_off.map_err(|_| RpcError::new(ErrorKind::Retry, "interrupted"))?;
                 sent.fetch_add(1, Ordering::Relaxed);
                 Ok(read_piece(&path, offset).unwrap())
             }
@@ -224,7 +234,7 @@ async fn a_crash_while_building_leaves_the_old_snapshot_or_the_new() {
         let directory = TempDir::new().unwrap();
         let (mut building, state, first) = sender(directory.path(), 20).await;
         apply(&mut building, [entry(1, 21)]).await;
-        state.crash.strike_after(step);
+        state.crash.crash_after(step);
         let builder = building.get_snapshot_builder().await.build_snapshot().await;
         assert!(builder.unwrap_err().to_string().contains(step));
         let meta = first.meta.clone();
@@ -237,35 +247,39 @@ async fn a_crash_while_building_leaves_the_old_snapshot_or_the_new() {
         assert_eq!(names(&directory.path().join("snapshots")).len(), 1, "{step}");
         apply(&mut again, [entry(1, 21), entry(1, 22)]).await;
         assert_eq!(build(&mut again).await.meta.last_log_id, Some(entry(1, 22).log_id));
-        assert!(state.contains(&mark(22)));
+        assert!(state.contains(&member_name(22)));
     }
 }
 
 #[tokio::test]
 async fn a_crash_while_installing_leaves_the_old_state_or_the_new() {
-    let there = TempDir::new().unwrap();
-    let (mut sending, _, built) = sender(there.path(), 20).await;
+    let sender_dir = TempDir::new().unwrap();
+    let (mut sending, _, built) = sender(sender_dir.path(), 20).await;
     let sent = sending.applied_state().await.unwrap();
     for (step, newer) in [("publish", false), ("lay out", false), ("point", true)] {
-        let here = TempDir::new().unwrap();
-        let (mut receiver, state) = machine(here.path()).unwrap();
+        let receiver_dir = TempDir::new().unwrap();
+        let (mut receiver, state) = machine(receiver_dir.path()).unwrap();
         apply(&mut receiver, (1..=3).map(|index| entry(1, index))).await;
         build(&mut receiver).await;
         let before = receiver.applied_state().await.unwrap();
-        state.crash.strike_after(step);
+        state.crash.crash_after(step);
         let crashed = install(&mut receiver, &state, &built).await.unwrap_err();
         assert!(crashed.to_string().contains(step), "{crashed}");
         drop((receiver, state));
 
-        let (mut again, state) = machine(here.path()).unwrap();
+        let (mut again, state) = machine(receiver_dir.path()).unwrap();
         let applied = again.applied_state().await.unwrap();
         assert_eq!(applied, if newer { sent.clone() } else { before }, "{step}");
-        assert_eq!(names(here.path()).iter().filter(|name| name.starts_with("state-")).count(), 1);
-        // The snapshot was whole: the library installs it at the start, when it is newer.
+        assert_eq!(
+            names(receiver_dir.path()).iter().filter(|name| name.starts_with("state-")).count(),
+            1
+        );
+        // The snapshot is complete, so the library installs it at startup if it is newer than the
+        // state.
         let current = again.get_current_snapshot().await.unwrap().unwrap();
         assert_eq!(current.meta, built.meta, "{step}");
         again.install_snapshot(&current.meta, current.snapshot).await.unwrap();
         assert_eq!(again.applied_state().await.unwrap(), sent);
-        assert!(state.contains(&mark(20)));
+        assert!(state.contains(&member_name(20)));
     }
 }

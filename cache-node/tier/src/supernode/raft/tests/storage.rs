@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use tokio::sync::watch;
 
 use super::super::RaftError;
-use super::super::durable::Progress;
+use super::super::durable::DurableEnd;
 use super::super::log::{LogStore, open_db};
-use super::super::machine::Machine;
-use super::super::state::State;
-use super::super::wire::{Batch, Entry, Types, Vote, log_id_from};
+use super::super::machine::IndexStateMachine;
+use super::super::state::StateStore;
+use super::super::wire::{EntryCommands, RaftEntry, Types, Vote, log_id_from_wire};
 use super::commands;
 use crate::metrics::{IndexMetrics, Metrics};
 
@@ -33,30 +33,36 @@ pub(super) fn log(directory: &Path, node_id: u64) -> Result<LogStore, RaftError>
     LogStore::open(&directory.join("log"), &identity(node_id), metrics())
 }
 
-/// A machine whose log is taken to be durable.
-pub(super) fn machine(directory: &Path) -> Result<(Machine, Arc<State>), RaftError> {
-    let state = Arc::new(State::open(directory, &identity(1))?);
+/// Creates a state machine that treats the whole log as durable.
+pub(super) fn machine(directory: &Path) -> Result<(IndexStateMachine, Arc<StateStore>), RaftError> {
+    let state = Arc::new(StateStore::open(directory, &identity(1))?);
     Ok((machine_over(&state, watch::channel(Ok(u64::MAX)).1), state))
 }
 
-pub(super) fn machine_over(state: &Arc<State>, durable: watch::Receiver<Progress>) -> Machine {
-    Machine::new(Arc::clone(state), watch::channel(0).0, durable, metrics()).unwrap()
+pub(super) fn machine_over(
+    state: &Arc<StateStore>,
+    durable: watch::Receiver<DurableEnd>,
+) -> IndexStateMachine {
+    IndexStateMachine::new(Arc::clone(state), watch::channel(0).0, durable, metrics()).unwrap()
 }
 
-pub(super) fn entry(term: u64, index: u64) -> Entry {
-    let log_id = log_id_from(v1::LogId { term, index });
-    Entry { log_id, payload: EntryPayload::Normal(Batch(commands(index))) }
+pub(super) fn entry(term: u64, index: u64) -> RaftEntry {
+    let log_id = log_id_from_wire(v1::LogId { term, index });
+    RaftEntry { log_id, payload: EntryPayload::Normal(EntryCommands(commands(index))) }
 }
 
-pub(super) async fn apply(machine: &mut Machine, entries: impl IntoIterator<Item = Entry>) {
+pub(super) async fn apply(
+    machine: &mut IndexStateMachine,
+    entries: impl IntoIterator<Item = RaftEntry>,
+) {
     let entries: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
     machine.apply(futures::stream::iter(entries)).await.unwrap();
 }
 
 struct Stores;
 
-impl StoreBuilder<Types, LogStore, Machine, TempDir> for Stores {
-    async fn build(&self) -> Result<(TempDir, LogStore, Machine), StorageError<Types>> {
+impl StoreBuilder<Types, LogStore, IndexStateMachine, TempDir> for Stores {
+    async fn build(&self) -> Result<(TempDir, LogStore, IndexStateMachine), StorageError<Types>> {
         let directory = TempDir::new().unwrap();
         let log = log(directory.path(), 1).unwrap();
         let (machine, _) = machine(directory.path()).unwrap();
@@ -65,12 +71,12 @@ impl StoreBuilder<Types, LogStore, Machine, TempDir> for Stores {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_librarys_own_suite_passes() {
+async fn storage_passes_the_openraft_test_suite() {
     Suite::test_all(Stores).await.unwrap();
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_is_there_again() {
+async fn acknowledged_writes_survive_a_reopen() {
     let directory = TempDir::new().unwrap();
     let mut store = log(directory.path(), 1).unwrap();
     store.save_vote(&Vote::new(7, 3)).await.unwrap();
@@ -102,9 +108,9 @@ async fn a_foreign_or_damaged_log_is_refused() {
         change(&open_db(&directory.path().join("log"), false).unwrap());
     };
     let key = |index: u64| [&b"e"[..], &index.to_be_bytes()].concat();
-    let good = super::super::wire::entry_to(entry(1, 2)).encode_to_vec();
-    // An entry under another's key, an undecodable one, and a hole are errors, never skipped.
-    let misplaced = super::super::wire::entry_to(entry(1, 4)).encode_to_vec();
+    let good = super::super::wire::entry_to_wire(entry(1, 2)).encode_to_vec();
+    // An entry under the wrong key, an undecodable entry and a gap are errors, never skipped.
+    let misplaced = super::super::wire::entry_to_wire(entry(1, 4)).encode_to_vec();
     let damages: [&dyn Fn(&DB); 3] = [
         &|db| db.put(key(2), &misplaced).unwrap(),
         &|db| db.put(key(2), b"\xff\xff").unwrap(),

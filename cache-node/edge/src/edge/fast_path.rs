@@ -1,0 +1,389 @@
+//! Serves plain HTTP/1.1 `GET` requests from memory without hyper. For a small response, hyper
+//! would use as much CPU time as the rest of the process.
+//!
+//! Invariants: a request is served here only if its whole head has arrived, every line has the
+//! usual form, and the response equals what hyper would send for [`super::hit`]. Any other request,
+//! including a malformed one, is handed to hyper from its first byte, and hyper keeps the
+//! connection until it is parked. An idle connection keeps no buffer.
+
+use std::borrow::Cow;
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, IoSlice};
+use std::mem::MaybeUninit;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes, BytesMut};
+use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderName, HeaderValue};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::accept::HEADERS_MAX;
+use super::hit::CONDITIONS;
+use super::route::{RequestRoute, is_host};
+use super::stream::ParkedConnection;
+use super::{Edge, EdgeConfig, ReadPath, health, hit};
+use crate::clock;
+use crate::idle_timer::IdleTimer;
+use crate::metrics::ResponseSource;
+use crate::policy::forwarded::ClientEndpoint;
+use crate::socket::{Socket, tcp};
+use crate::trace::{self, REQUEST_ID};
+
+/// Bytes per read: most heads fit.
+const READ_BYTES: usize = 4 * 1024;
+/// Longest body that is copied behind its head: sending two pieces takes longer.
+const COPIED_BYTES_MAX: usize = 4 * 1024;
+/// Headers that affect message framing or the connection, and therefore need hyper.
+const FRAMING: [HeaderName; 4] = [CONTENT_LENGTH, TRANSFER_ENCODING, EXPECT, UPGRADE];
+
+/// A client connection that has not been handed to hyper.
+pub(super) struct PlainClient {
+    socket: Socket,
+    address: Option<IpAddr>,
+    /// When the last request ended.
+    since: Instant,
+    /// Received bytes that have not been answered yet.
+    read: BytesMut,
+    /// The parsed headers of the last request. Most clients send the same ones every time.
+    lines: Option<ParsedHeaders>,
+    /// The head of the response, and a small body.
+    out: Vec<u8>,
+    /// How much of the response was sent.
+    sent: usize,
+    stall: IdleTimer,
+    head_max: Duration,
+    park_after: Duration,
+    /// Fires at or before the idle deadline.
+    timer: Pin<Box<Sleep>>,
+    /// The waker registered with the timer and the stop token.
+    waker: Option<Waker>,
+    /// Whether its buffers were freed since the last request.
+    is_idle: bool,
+}
+
+impl PlainClient {
+    pub(super) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
+        let ParkedConnection { socket, since, read } = parked;
+        let (head_max, park_after) =
+            (Duration::from_millis(config.head_ms), Duration::from_millis(config.park_ms));
+        Self {
+            address: tcp(&socket).peer_addr().ok().map(|address| address.ip()),
+            socket,
+            since,
+            read,
+            lines: None,
+            out: Vec::new(),
+            sent: 0,
+            stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
+            head_max,
+            park_after,
+            timer: Box::pin(tokio::time::sleep(park_after.min(head_max))),
+            waker: None,
+            is_idle: false,
+        }
+    }
+
+    /// Serves requests until one needs hyper; returns `None` if the connection ends first. `stop`
+    /// closes it after the current response, `abort` immediately.
+    pub(super) async fn serve<R: ReadPath>(
+        mut self,
+        edge: &Edge<R>,
+        stop: &CancellationToken,
+        abort: &CancellationToken,
+    ) -> Option<ParkedConnection> {
+        let mut stopped = pin!(stop.cancelled());
+        loop {
+            while !self.read.is_empty() {
+                let Some(body) = self.prepare_response(edge) else {
+                    return Some(ParkedConnection {
+                        socket: self.socket,
+                        since: self.since,
+                        read: self.read,
+                    });
+                };
+                let sent = tokio::select! {
+                    biased;
+                    sent = self.send(&body) => sent,
+                    () = abort.cancelled() => return None,
+                };
+                if let Err(error) = sent {
+                    tracing::debug!(%error, "a client's connection ended early");
+                    return None;
+                }
+            }
+            if !self.receive(stop, stopped.as_mut()).await {
+                return None;
+            }
+        }
+    }
+
+    /// Builds the response to the next request. Returns the part of the body that was not copied,
+    /// or `None` if the request needs hyper.
+    fn prepare_response<R: ReadPath>(&mut self, edge: &Edge<R>) -> Option<Bytes> {
+        let start = clock::monotonic();
+        // The access log and tracing need more request details than this path parses.
+        let is_logged_or_traced = edge.access.is_some() || trace::is_exported();
+        if is_logged_or_traced || edge.leaving.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (target, end) = find_target(&self.read)?;
+        let rest = &self.read[end..];
+        if !self.lines.as_ref().is_some_and(|lines| rest.starts_with(&lines.text)) {
+            self.lines = Some(ParsedHeaders::parse(rest)?);
+        }
+        let lines = self.lines.as_ref()?;
+        if health::is_check(edge, target) {
+            return None;
+        }
+        let secure = matches!(self.socket, Socket::Right(_));
+        let observed = ClientEndpoint { address: self.address, secure, authority: &lines.host };
+        let target = || Ok(Cow::Borrowed(target));
+        let address = RequestRoute::find(edge, &lines.headers, observed, target).ok()?;
+        let (head, mut body, status) = hit::serialized_response(edge, &address, &lines.headers)?;
+        self.out.clear();
+        self.out.extend_from_slice(&head);
+        if let Some(id) = &lines.id {
+            self.out
+                .extend([REQUEST_ID.as_str().as_bytes(), b": ", id.as_bytes(), b"\r\n"].concat());
+        }
+        self.out.extend_from_slice(b"\r\n");
+        self.since = clock::monotonic();
+        let took = self.since.saturating_duration_since(start);
+        let sent = edge.metrics.record_response(
+            Some(address.site.label()),
+            ResponseSource::Memory,
+            status,
+            took,
+        );
+        sent.add(body.len() as u64);
+        if body.len() <= COPIED_BYTES_MAX {
+            self.out.extend_from_slice(&std::mem::take(&mut body));
+        }
+        let length = end + lines.text.len();
+        self.read.advance(length);
+        self.sent = 0;
+        if std::mem::take(&mut self.is_idle) {
+            self.timer.as_mut().reset((self.since + self.park_after.min(self.head_max)).into());
+            self.waker = None;
+        }
+        Some(body)
+    }
+
+    /// Sends the composed response.
+    async fn send(&mut self, body: &[u8]) -> io::Result<()> {
+        let mut waited = false;
+        let sent = poll_fn(|cx| {
+            let polled = self.poll_send(cx, body);
+            waited |= polled.is_pending();
+            polled
+        });
+        sent.await?;
+        if waited {
+            self.since = clock::monotonic();
+        }
+        Ok(())
+    }
+
+    fn poll_send(&mut self, cx: &mut Context<'_>, body: &[u8]) -> Poll<io::Result<()>> {
+        while self.sent < self.out.len() + body.len() {
+            let head = self.out.get(self.sent..).unwrap_or_default();
+            let body = &body[self.sent.saturating_sub(self.out.len())..];
+            let socket = Pin::new(&mut self.socket);
+            let polled = match body.is_empty() {
+                true => socket.poll_write(cx, head),
+                false => socket.poll_write_vectored(cx, &[IoSlice::new(head), IoSlice::new(body)]),
+            };
+            match ready!(self.stall.watch(polled, cx)) {
+                Some(Ok(0)) => return Poll::Ready(Err(ErrorKind::WriteZero.into())),
+                Some(count) => self.sent += count?,
+                None => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
+            }
+        }
+        let flushed = Pin::new(&mut self.socket).poll_flush(cx);
+        let timed_out = || Err(ErrorKind::TimedOut.into());
+        self.stall.watch(flushed, cx).map(|flushed| flushed.unwrap_or_else(timed_out))
+    }
+
+    /// Waits for more bytes from the client. Returns false if the client or the server closed the
+    /// connection, or it was idle for too long.
+    async fn receive(
+        &mut self,
+        stop: &CancellationToken,
+        mut stopped: Pin<&mut impl Future<Output = ()>>,
+    ) -> bool {
+        let received = poll_fn(|cx| {
+            let mut room = [const { MaybeUninit::uninit() }; READ_BYTES];
+            let mut room = ReadBuf::uninit(&mut room);
+            if let Poll::Ready(read) = Pin::new(&mut self.socket).poll_read(cx, &mut room) {
+                self.read.extend_from_slice(room.filled());
+                return Poll::Ready(read.is_ok() && !room.filled().is_empty());
+            }
+            // The stop token and the timer already have this waker; polling them for every request
+            // is slower.
+            let is_known = self.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker()));
+            if is_known && !self.timer.is_elapsed() && !stop.is_cancelled() {
+                return Poll::Pending;
+            }
+            self.waker = Some(cx.waker().clone());
+            if stopped.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(false);
+            }
+            self.poll_idle(cx).map(|()| false)
+        });
+        received.await
+    }
+
+    /// Waits for the idle timeout, and frees the buffers once the parking time has passed.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        while self.timer.as_mut().poll(cx).is_ready() {
+            let idle = clock::since(self.since);
+            if idle >= self.head_max {
+                return Poll::Ready(());
+            }
+            self.is_idle = idle >= self.park_after;
+            let next =
+                if self.is_idle { self.head_max } else { self.park_after.min(self.head_max) };
+            if self.is_idle {
+                (self.read, self.lines, self.out) = (BytesMut::new(), None, Vec::new());
+            }
+            self.timer.as_mut().reset((self.since + next).into());
+        }
+        Poll::Pending
+    }
+}
+
+/// The header lines of a request, and the empty line.
+struct ParsedHeaders {
+    text: Vec<u8>,
+    headers: HeaderMap,
+    host: String,
+    /// The client's id for the request.
+    id: Option<HeaderValue>,
+}
+
+impl ParsedHeaders {
+    /// Reads the lines of a plain `GET` for a whole object; `None` if they are anything else.
+    fn parse(text: &[u8]) -> Option<Self> {
+        let (mut headers, mut rest) = (HeaderMap::new(), text);
+        loop {
+            let end = rest.iter().position(|byte| *byte == b'\n')? + 1;
+            let line = rest[..end].strip_suffix(b"\r\n")?;
+            rest = &rest[end..];
+            if line.is_empty() {
+                break;
+            }
+            let colon = line.iter().position(|byte| *byte == b':')?;
+            let name = HeaderName::from_bytes(&line[..colon]).ok()?;
+            let value = HeaderValue::from_bytes(trimmed(&line[colon + 1..])).ok()?;
+            let is_plain = match name == CONNECTION {
+                true => value.as_bytes().eq_ignore_ascii_case(b"keep-alive"),
+                false => !FRAMING.contains(&name) && !CONDITIONS.contains(&name),
+            };
+            if !is_plain || headers.len() >= HEADERS_MAX {
+                return None;
+            }
+            headers.append(name, value);
+        }
+        let host = headers.get(HOST)?.to_str().ok().filter(|host| is_host(host))?.to_owned();
+        if headers.get_all(HOST).iter().nth(1).is_some() {
+            return None;
+        }
+        let (text, id) =
+            (text[..text.len() - rest.len()].to_vec(), trace::client_request_id(&headers));
+        Some(Self { text, headers, host, id })
+    }
+}
+
+/// A value without the spaces around it (RFC 9112 section 5).
+fn trimmed(mut value: &[u8]) -> &[u8] {
+    while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = value {
+        value = rest;
+    }
+    value
+}
+
+/// Returns the target of an HTTP/1.1 `GET` and the end of its line. Returns `None` for any other
+/// line, and for targets with characters that the URI parser treats specially.
+fn find_target(read: &[u8]) -> Option<(&str, usize)> {
+    let (method, version) = (b"GET ", b" HTTP/1.1\r\n");
+    let rest = read.strip_prefix(method)?;
+    let length = rest.iter().position(|byte| !is_usual(*byte))?;
+    let (target, rest) = rest.split_at(length);
+    let is_whole = target.starts_with(b"/") && rest.starts_with(version);
+    let target = std::str::from_utf8(target).ok().filter(|_| is_whole)?;
+    Some((target, method.len() + length + version.len()))
+}
+
+/// Whether the URI parser accepts the character unchanged in paths and queries.
+fn is_usual(byte: u8) -> bool {
+    let special = b"\"#<>\\^`{|}";
+    byte.is_ascii_graphic() && !special.contains(&byte)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_request_lines_are_parsed() {
+        for (line, target) in [
+            ("GET /a?b=%22&c HTTP/1.1\r\n", Some("/a?b=%22&c")),
+            ("GET / HTTP/1.1\r\n", Some("/")),
+            ("GET / HTTP/1.1\n", None),
+            ("GET / HTTP/1.0\r\n", None),
+            ("GET  / HTTP/1.1\r\n", None),
+            ("HEAD / HTTP/1.1\r\n", None),
+            ("GET http://a.test/ HTTP/1.1\r\n", None),
+            ("GET /a#b HTTP/1.1\r\n", None),
+            ("GET /a<b HTTP/1.1\r\n", None),
+            ("GET /\u{e9} HTTP/1.1\r\n", None),
+            ("GET /a HTTP/1.1", None),
+            ("\r\nGET / HTTP/1.1\r\n", None),
+        ] {
+            let found = find_target(line.as_bytes());
+            assert_eq!(found, target.map(|target| (target, line.len())), "{line:?}");
+        }
+    }
+
+    #[test]
+    fn unusual_headers_are_left_to_hyper() {
+        let read = |lines: &str| ParsedHeaders::parse(format!("{lines}\r\nGET /next").as_bytes());
+        let lines = read("Host: a.test:80\r\nX-A: \t b c\t \r\nx-a:\r\nConnection: Keep-Alive\r\n");
+        let lines = lines.unwrap();
+        let values = lines.headers.get_all("x-a").iter().map(HeaderValue::as_bytes);
+        assert_eq!(values.collect::<Vec<_>>(), [&b"b c"[..], b""]);
+        assert_eq!(lines.host, "a.test:80");
+        assert!(lines.text.ends_with(b"Keep-Alive\r\n\r\n"));
+        for more in [
+            "Host: b.test",
+            "Host : b",
+            "X: a\r\n folded",
+            "X: a\rb",
+            "X: a\0b",
+            "X",
+            ": a",
+            "Content-Length: 0",
+            "Transfer-Encoding: chunked",
+            "Connection: close",
+            "Connection: keep-alive, x",
+            "Upgrade: websocket",
+            "Expect: 100-continue",
+            "Range: bytes=0-1",
+            "If-None-Match: \"1\"",
+        ] {
+            assert!(read(&format!("Host: a.test\r\n{more}\r\n")).is_none(), "{more:?}");
+        }
+        assert!(read("").is_none() && read("Host: a@b\r\n").is_none());
+        assert!(read(&format!("Host: a\r\n{}", "X: 1\r\n".repeat(HEADERS_MAX))).is_none());
+        assert!(
+            ParsedHeaders::parse(b"Host: a.test\r\nX: 1\r\n").is_none(),
+            "the head is not complete"
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! Keeps this super-node registered as a member, and periodically checks that it has applied
+//! everything that was committed. Only then may it renew members' leases.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use shoal_proto::limits::RPC_DEADLINE_MS;
+use shoal_proto::wire::v1;
+use shoal_proto::{ErrorKind, RpcError};
+
+use super::environment::SuperNodeEnv;
+use super::{SuperNode, session_sender};
+use crate::ms;
+
+/// Repeats the check until this super-node leaves or its Raft stops.
+pub(super) async fn run(node: Arc<SuperNode>) {
+    while !node.leaving.load(Ordering::Relaxed) {
+        match renew(&*node).await {
+            Ok(()) => {}
+            Err(error) if error.kind == ErrorKind::Closed => {
+                tracing::info!(%error, "this super-node has stopped syncing with the tier");
+                return;
+            }
+            Err(error) if error.kind == ErrorKind::Denied => {
+                tracing::error!(name = node.info.name, %error, "this super-node is refused");
+            }
+            Err(error) => tracing::debug!(%error, "out of touch with the tier"),
+        }
+        tokio::time::sleep(ms(node.timing.in_touch_check_ms())).await;
+    }
+}
+
+/// Waits for everything that is committed now, and registers this super-node if the index does not
+/// know it.
+pub(super) async fn renew(env: &impl SuperNodeEnv) -> Result<(), RpcError> {
+    let started_ms = env.now_ms();
+    env.read_barrier(RPC_DEADLINE_MS).await?;
+    if is_registered(env) {
+        env.mark_in_touch(started_ms);
+        return Ok(());
+    }
+    // This also unblocks replication: the leader may learn this super-node's address from this
+    // entry, and needs the address to send anything.
+    let registered = session_sender::register_session(env, env.info(), env.incarnation()).await?;
+    let why = "its id belongs to another live member, or the cluster is full";
+    registered.map(drop).ok_or_else(|| RpcError::denied(why))
+}
+
+/// Whether the index lists this process as a member.
+pub(super) fn is_registered(env: &impl SuperNodeEnv) -> bool {
+    let record = env.index().record(env.me());
+    record.is_some_and(|record| {
+        let same = v1::NodeInfo::from(&*record.member) == *env.info();
+        same && record.member.up && record.session_id == env.incarnation()
+    })
+}

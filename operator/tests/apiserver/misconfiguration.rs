@@ -1,0 +1,229 @@
+//! Tests user mistakes on a serving cluster: each results in a condition with a reason and a
+//! remedy, and serving members are left alone. `rules` covers what the API server refuses itself,
+//! and `resilience` an operator with missing permissions.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, Pod, Secret};
+use kube::api::{ListParams, Patch, PatchParams, PostParams};
+use kube::{Api, ResourceExt};
+use serde_json::{Value, json};
+use shoal_base::tasks::Tasks;
+use shoal_operator::crd::{CacheCluster, CachePool, CacheSite};
+
+use crate::fixture::{OperatorFixture, object, with_cluster_ref};
+use crate::members::locked;
+use crate::operator::Operator;
+use crate::plane::{ControlPlane, eventually, grant};
+
+const SPACE: &str = "bad";
+
+fn text(condition: &Value) -> String {
+    condition["message"].as_str().unwrap_or_default().to_owned()
+}
+
+/// The names of the running pods.
+async fn running(fixture: &OperatorFixture) -> Vec<String> {
+    let pods = fixture.api::<Pod>().list(&ListParams::default()).await.unwrap();
+    let runs = |pod: &&Pod| {
+        let status = pod.status.clone().unwrap_or_default();
+        status.phase.as_deref() == Some("Running") && pod.metadata.deletion_timestamp.is_none()
+    };
+    pods.iter().filter(runs).map(ResourceExt::name_any).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mistakes_are_reported_and_serving_members_are_left_alone() {
+    let plane = ControlPlane::shared();
+    let tasks = Tasks::new();
+    let (fixture, operator_env) = OperatorFixture::new(&plane, &tasks, (SPACE, "bad")).await;
+    let operator = Operator::start(&plane, "bad", &operator_env);
+    let cluster = json!({
+        "image": { "repository": "registry.example.com/shoal", "tag": "1" },
+        "superNodes": { "replicas": 3 }, "upgrade": { "minReadySeconds": 0 },
+    });
+    fixture.create::<CacheCluster>(object(SPACE, "CacheCluster", "demo", cluster.clone())).await;
+    let pool = with_cluster_ref(json!({ "replicas": 2 }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "edge", pool)).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+    fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
+
+    a_second_cluster_of_the_name(&fixture, cluster).await;
+    another_clusters_tier(&fixture).await;
+    an_image_that_never_starts(&fixture).await;
+    an_unknown_storage_class(&fixture).await;
+    an_origin_without_an_address(&fixture).await;
+    a_missing_client_certificate(&fixture).await;
+    a_missing_permission_to_list_machines(&fixture).await;
+    fixture.assert_no_faults();
+    drop(operator);
+    tasks.shutdown(Duration::from_secs(5)).await;
+}
+
+async fn a_second_cluster_of_the_name(fixture: &OperatorFixture, spec: Value) {
+    let second = serde_json::from_value(object(SPACE, "CacheCluster", "demo", spec)).unwrap();
+    let api = fixture.api::<CacheCluster>();
+    let error = api.create(&PostParams::default(), &second).await.unwrap_err().to_string();
+    assert!(error.contains("already exists"), "{error}");
+}
+
+/// The pods report another cluster's id, as after a CacheCluster was re-created under an old name.
+async fn another_clusters_tier(fixture: &OperatorFixture) {
+    let before = running(fixture).await;
+    locked(&fixture.tier).cluster_id = "other.demo".to_owned();
+    fixture.patch_cluster(json!({ "superNodes": { "replicas": 5 } })).await;
+    let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
+    assert!(text(&reported).contains("the tier is cluster \"other.demo\""), "{reported}");
+    let plan = fixture.api::<CacheCluster>().get("demo").await.unwrap().status.unwrap().plan;
+    assert_eq!(plan[0].blocked_by, "ClusterId", "{plan:?}");
+    assert_eq!(running(fixture).await, before);
+    locked(&fixture.tier).cluster_id = format!("{SPACE}.demo");
+    fixture.patch_cluster(json!({ "superNodes": { "replicas": 3 } })).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
+}
+
+async fn an_image_that_never_starts(fixture: &OperatorFixture) {
+    let (supers, nodes) = (fixture.pods("super").await, fixture.pods("node").await);
+    fixture.patch_cluster(json!({ "image": { "tag": "never" } })).await;
+    let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
+    assert_eq!(reported["reason"], "Image", "{reported}");
+    assert!(text(&reported).contains("correct spec.image"), "{reported}");
+    fixture.wait_for_condition::<CacheCluster>("demo", "Available", "True").await;
+    let told = eventually("the pool's Degraded condition", || async {
+        fixture.touch().await;
+        let pool = fixture.api::<CachePool>().get("edge").await.unwrap().status?;
+        pool.conditions.into_iter().find(|c| c.type_ == "Degraded" && c.status == "True")
+    })
+    .await;
+    assert_eq!(told.reason, "Image", "{told:?}");
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    let runs = running(fixture).await;
+    let left = supers.iter().filter(|name| runs.contains(name)).count();
+    assert_eq!(left, 2, "one super-node waits for its image, and no second one: {runs:?}");
+    assert!(nodes.iter().all(|name| runs.contains(name)), "nodes keep serving: {runs:?}");
+    fixture.patch_cluster(json!({ "image": { "tag": "1" } })).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
+    eventually("the pool's recovery", || async {
+        fixture.touch().await;
+        let pool = fixture.api::<CachePool>().get("edge").await.unwrap().status?;
+        let sound = pool.conditions.iter().any(|c| c.type_ == "Degraded" && c.status == "False");
+        (sound && pool.replicas == 2 && pool.plan.is_empty()).then_some(())
+    })
+    .await;
+}
+
+async fn an_unknown_storage_class(fixture: &OperatorFixture) {
+    let before = running(fixture).await;
+    // A pod that waits for its volume does not run.
+    locked(&fixture.tier).never_run_prefix = Some("slow-".to_owned());
+    let storage = json!({ "type": "Volume", "size": "1Gi", "storageClassName": "nope" });
+    let pool = with_cluster_ref(json!({ "replicas": 1, "storage": storage }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "slow", pool)).await;
+    let reported = fixture.wait_for_condition::<CachePool>("slow", "Degraded", "True").await;
+    assert_eq!(reported["reason"], "Volume", "{reported}");
+    assert!(text(&reported).contains("storage class \"nope\""), "{reported}");
+    assert_eq!(running(fixture).await, before);
+    fixture.api::<CachePool>().delete("slow", &Default::default()).await.unwrap();
+}
+
+async fn an_origin_without_an_address(fixture: &OperatorFixture) {
+    let site = json!({ "hosts": ["docs.example.com"], "origin": "https://nowhere.invalid" });
+    fixture.create::<CacheSite>(object(SPACE, "CacheSite", "docs", with_cluster_ref(site))).await;
+    let reported = fixture.wait_for_condition::<CacheSite>("docs", "OriginResolves", "False").await;
+    assert_eq!(reported["reason"], "NoAddress", "{reported}");
+    assert!(
+        text(&reported).contains("nowhere.invalid")
+            && text(&reported).contains("correct spec.origin")
+    );
+    fixture.wait_for_condition::<CacheSite>("docs", "Ready", "True").await;
+    let right = Patch::Merge(json!({ "spec": { "origin": "http://127.0.0.1:81" } }));
+    let by = PatchParams::default();
+    fixture.api::<CacheSite>().patch("docs", &by, &right).await.unwrap();
+    fixture.wait_for_condition::<CacheSite>("docs", "OriginResolves", "True").await;
+}
+
+/// `clientTls` names a Secret that does not exist yet. No pod is restarted for it while the cluster
+/// is paused.
+async fn a_missing_client_certificate(fixture: &OperatorFixture) {
+    let before = running(fixture).await;
+    fixture.patch_cluster(json!({ "paused": true, "clientTls": { "secretName": "web" } })).await;
+    let reported = fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
+    assert_eq!(reported["reason"], "ClientCertificate", "{reported}");
+    assert!(text(&reported).contains("secret web, which does not exist"), "{reported}");
+    let data = json!({ "tls.crt": "", "tls.key": "" });
+    let meta = json!({ "name": "web", "namespace": SPACE });
+    let secret = json!({ "metadata": meta, "type": "kubernetes.io/tls", "data": data });
+    fixture.create::<Secret>(secret).await;
+    fixture.touch().await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "False").await;
+    fixture.patch_cluster(json!({ "paused": false, "clientTls": null })).await;
+    fixture.wait_for_condition::<CacheCluster>("demo", "Paused", "False").await;
+    assert_eq!(running(fixture).await, before);
+}
+
+/// A `perMachine` pool, first without and then with the operator's permission to list Kubernetes
+/// nodes.
+async fn a_missing_permission_to_list_machines(fixture: &OperatorFixture) {
+    let machines: Api<Node> = Api::all(fixture.client.clone());
+    let machine = |name: &str| {
+        // Nothing fits on it: the scheduler leaves it alone, and nobody waits for its kubelet.
+        let taint = json!({ "key": "bad", "effect": "NoSchedule" });
+        serde_json::from_value::<Node>(json!({
+            "metadata": { "name": name, "labels": { "for": "bad" } },
+            "spec": { "taints": [taint] },
+        }))
+        .unwrap()
+    };
+    for name in ["bad-1", "bad-2"] {
+        machines.create(&PostParams::default(), &machine(name)).await.unwrap();
+    }
+    let before = running(fixture).await;
+    let options = json!({
+        "nodeSelector": { "for": "bad" }, "tolerations": [{ "operator": "Exists" }],
+    });
+    let pool = with_cluster_ref(json!({ "perMachine": true, "pod": options }));
+    fixture.create::<CachePool>(object(SPACE, "CachePool", "every", pool)).await;
+    let reported = eventually("the report of the missing permission", || async {
+        let pool = fixture.api::<CachePool>().get("every").await.unwrap().status?;
+        pool.conditions.into_iter().find(|c| c.type_ == "Degraded" && c.status == "True")
+    })
+    .await;
+    assert_eq!(reported.reason, "Forbidden", "{reported:?}");
+    assert!(
+        reported.message.contains("nodes") && reported.message.contains("chart"),
+        "{reported:?}"
+    );
+    assert_eq!(running(fixture).await, before);
+
+    let list = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["list"] });
+    grant(&fixture.client, SPACE, list).await;
+    wait_for_pool_size(fixture, 2).await;
+    machines.create(&PostParams::default(), &machine("bad-3")).await.unwrap();
+    wait_for_pool_size(fixture, 3).await;
+    let cordon = Patch::Merge(json!({ "spec": { "unschedulable": true } }));
+    machines.patch("bad-3", &PatchParams::default(), &cordon).await.unwrap();
+    wait_for_pool_size(fixture, 2).await;
+    let pods = fixture.api::<Pod>();
+    let selector = ListParams::default().labels("shoal.dev/pool=every");
+    for pod in pods.list(&selector).await.unwrap() {
+        let affinity = pod.spec.unwrap().affinity.unwrap().pod_anti_affinity.unwrap();
+        let apart = affinity.required_during_scheduling_ignored_during_execution.unwrap();
+        assert_eq!(apart[0].topology_key, "kubernetes.io/hostname");
+    }
+}
+
+async fn wait_for_pool_size(fixture: &OperatorFixture, wanted: usize) {
+    let selector = ListParams::default().labels("shoal.dev/pool=every");
+    eventually(&format!("{wanted} nodes"), || async {
+        let round = json!({ "round": format!("{:?}", crate::plane::now()) });
+        let touch = Patch::Merge(json!({ "metadata": { "annotations": round } }));
+        let pools = fixture.api::<CachePool>();
+        pools.patch("every", &PatchParams::default(), &touch).await.unwrap();
+        let pods = fixture.api::<Pod>().list(&selector).await.unwrap().items;
+        let status = pools.get("every").await.unwrap().status?;
+        let reported = usize::try_from(status.desired_replicas) == Ok(wanted);
+        (reported && pods.len() == wanted && status.plan.is_empty()).then_some(())
+    })
+    .await;
+}
