@@ -1,5 +1,5 @@
-//! Fuzzes `trace`; see `loadtest/src/workload/trace/mod.rs`.
+//! Fuzzes `trace`; see `loadtest/load/src/workload/trace/mod.rs`.
 
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|data: &[u8]| drop(shoal_loadtest::workload::trace::read_timed(data)));
+libfuzzer_sys::fuzz_target!(|data: &[u8]| drop(shoal_load::workload::trace::read_timed(data)));

@@ -7,15 +7,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use shoal_bench::runner;
+use shoal_bench::transfer;
+use shoal_load::driver;
+use shoal_load::output::{EXIT_FAILED, EXIT_USAGE, print};
+use shoal_load::scenario::{OriginScenario, UsageError};
+use shoal_load::units::{error_chain, show_bytes};
 use shoal_node::{cli::pages, signals::Signals, tasks::Tasks};
+use shoal_origin::origin::DemoOriginServer;
 
-use crate::bench::{self, transfer};
-use crate::driver;
-use crate::origin::DemoOriginServer;
-use crate::output::{EXIT_FAILED, EXIT_USAGE, print};
-use crate::scenario::cli::{self, ObjectsArgs, ServeOriginArgs};
-use crate::scenario::{LoadtestCommand, OriginScenario, UsageError};
-use crate::units::{error_chain, show_bytes};
+use crate::cli::LoadtestCommand;
+use crate::cli::{self, ObjectsArgs, ServeOriginArgs};
 
 /// Runs a command, and prints any error on stderr.
 pub async fn execute(command: LoadtestCommand) -> ExitCode {
@@ -26,13 +28,13 @@ pub async fn execute(command: LoadtestCommand) -> ExitCode {
         LoadtestCommand::Run(scenario) => run::run(*scenario).await,
         LoadtestCommand::Merge(args) => run::merge(&args),
         LoadtestCommand::Play(args) => play::play(*args).await,
-        LoadtestCommand::Index(args) => bench::run(*args).await,
-        LoadtestCommand::Cluster(args) => bench::run(*args).await,
-        LoadtestCommand::Policy(args) => bench::run(args).await,
-        LoadtestCommand::Store(args) => bench::run(args).await,
-        LoadtestCommand::Swarm(args) => bench::run(*args).await,
-        LoadtestCommand::Transfer(args) => bench::run(args).await,
-        LoadtestCommand::Http(args) => bench::run(*args).await,
+        LoadtestCommand::Index(args) => runner::run(*args).await,
+        LoadtestCommand::Cluster(args) => runner::run(*args).await,
+        LoadtestCommand::Policy(args) => runner::run(args).await,
+        LoadtestCommand::Store(args) => runner::run(args).await,
+        LoadtestCommand::Swarm(args) => runner::run(*args).await,
+        LoadtestCommand::Transfer(args) => runner::run(args).await,
+        LoadtestCommand::Http(args) => runner::run(*args).await,
         LoadtestCommand::Completion(args) => {
             print(&pages::completion(cli::command(), &args)).map(done)
         }

@@ -5,9 +5,9 @@ use std::io::{Write, stderr};
 use std::process::ExitCode;
 
 use clap::{FromArgMatches, error::ErrorKind};
+use shoal_load::output::{EXIT_FAILED, EXIT_USAGE};
+use shoal_loadtest::cli::{self, LoadtestCli};
 use shoal_loadtest::commands;
-use shoal_loadtest::output::{EXIT_FAILED, EXIT_USAGE};
-use shoal_loadtest::scenario::{LoadtestCli, cli};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

@@ -11,7 +11,7 @@ const LINES_MAX: usize = 500;
 
 /// The files that may override the bans in `clippy.toml`, to read the clock or spawn tasks.
 const EXEMPT: [&str; 3] =
-    ["cache-node/base/src/clock.rs", "cache-node/base/src/tasks.rs", "loadtest/src/tasks.rs"];
+    ["cache-node/base/src/clock.rs", "cache-node/base/src/tasks.rs", "loadtest/load/src/tasks.rs"];
 
 fn is_rust(path: &str) -> bool {
     path.ends_with(".rs")

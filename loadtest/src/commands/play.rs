@@ -5,20 +5,20 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use shoal_load::clock::Clock;
+use shoal_load::cluster::lab::{self, NetworkLab};
+use shoal_load::output::{self, EXIT_FAILED, print};
+use shoal_load::play::{self, PlayCluster, Programs};
+use shoal_load::report::{Baseline, Played, RunReport};
+use shoal_load::scenario::play::{BUILT_IN_SCENARIOS, FILE_BYTES_MAX, PlayArgs, RunningArgs};
+use shoal_load::scenario::run::EdgeArgs;
+use shoal_load::scenario::{PlayScenario, UsageError};
+use shoal_load::tasks::run_blocking;
 use shoal_node::{input, signals::Signals, tasks::Tasks};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
 use super::run::{finish_report, read_baseline, run_load};
-use crate::clock::Clock;
-use crate::output::{self, EXIT_FAILED, print};
-use crate::play::{self, PlayCluster, Programs};
-use crate::report::{Baseline, Played, RunReport};
-use crate::scenario::play::{BUILT_IN_SCENARIOS, FILE_BYTES_MAX, PlayArgs, RunningArgs};
-use crate::scenario::run::EdgeArgs;
-use crate::scenario::{PlayScenario, UsageError};
-use crate::tasks::run_blocking;
-use crate::tier::lab::{self, NetworkLab};
 
 /// Plays a scenario, or lists the built-in ones.
 pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {

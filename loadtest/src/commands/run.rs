@@ -5,14 +5,14 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
+use shoal_load::driver::{self, merge, workers};
+use shoal_load::output::{self, EXIT_MISSED};
+use shoal_load::report::{Baseline, RunReport};
+use shoal_load::scenario::outputs::OutputArgs;
+use shoal_load::scenario::{RunScenario, UsageError};
 use shoal_node::{input, signals::Signals, tasks::Tasks};
 
-use crate::driver::{self, merge, workers};
-use crate::output::{self, EXIT_MISSED};
-use crate::report::{Baseline, RunReport};
-use crate::scenario::cli::MergeArgs;
-use crate::scenario::outputs::OutputArgs;
-use crate::scenario::{RunScenario, UsageError};
+use crate::cli::MergeArgs;
 
 /// Maximum size of a `--baseline` report, in bytes.
 const BASELINE_BYTES_MAX: u64 = 64 << 20;

@@ -7,13 +7,11 @@ use schemars::{
     JsonSchema, Schema, SchemaGenerator, generate::SchemaSettings, transform::RecursiveTransform,
 };
 use serde_json::{Value, json};
-use shoal_loadtest::{
-    bench::{
-        ClusterScenario, HttpScenario, IndexScenario, PolicyScenario, ReportOf, StoreScenario,
-        SwarmScenario, TransferScenario,
-    },
-    report::RunReport,
+use shoal_bench::{
+    cluster::ClusterScenario, http::HttpScenario, index::IndexScenario, policy::PolicyScenario,
+    runner::ReportOf, store::StoreScenario, swarm::SwarmScenario, transfer::TransferScenario,
 };
+use shoal_load::report::RunReport;
 
 use crate::support::{RunningTestOrigin, SEED, loadtest};
 

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use shoal_loadtest::clock::{self, Clock};
+use shoal_load::clock::{self, Clock};
 
 use crate::support::{RunningTestOrigin, expected_bytes};
 

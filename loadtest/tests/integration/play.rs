@@ -1,7 +1,7 @@
 //! Tests that play scenarios on real clusters.
 
 use serde_json::Value;
-use shoal_loadtest::{play::PlayCluster, scenario::play::BUILT_IN_SCENARIOS};
+use shoal_load::{play::PlayCluster, scenario::play::BUILT_IN_SCENARIOS};
 
 use crate::support::{loadtest, start_cluster};
 

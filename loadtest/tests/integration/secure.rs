@@ -9,9 +9,9 @@ use std::{
     time::Duration,
 };
 
-use shoal_loadtest::{
+use shoal_load::{
+    cluster::setup::{self, UpOptions},
     process::ManagedProcess,
-    tier::setup::{self, UpOptions},
 };
 use shoal_node::admin::{Trust, client};
 use tokio::net::TcpStream;

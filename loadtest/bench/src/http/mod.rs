@@ -1,0 +1,239 @@
+//! Benchmarks a node's edge against other caches in one run, with the same objects, clients, origin
+//! and CPUs.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `servers` | the processes |
+//! | `configs` | the competitors' configuration files |
+//! | `clients`, `parse`, `pace` | the load generators and their output |
+//! | `first_download` | first downloads of a large object |
+//! | `results` | the measured figures |
+//! | `targets` | the performance targets |
+
+mod clients;
+mod configs;
+mod first_download;
+mod pace;
+mod parse;
+mod report;
+pub mod results;
+mod servers;
+pub mod targets;
+
+use std::{fs::File, io::Write, path::Path, time::Duration};
+
+use anyhow::{Result, bail};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use shoal_origin::rng::Xoshiro256;
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    connection::BenchConnection,
+    runner::{log_progress, medians},
+};
+use clients::LARGE_FROM_BYTES;
+pub use report::{HttpFound, HttpScenario};
+use results::{HttpMisses, HttpResults, Idle, Protocol, Server};
+use servers::{HttpTestbed, ServerProcess, fetch};
+
+/// Warm-up requests per object before measuring, so that hot objects are cached.
+const WARM_UPS: u32 = 3;
+/// Time for memory usage to settle.
+const SETTLE_TIME: Duration = Duration::from_millis(1_500);
+/// Size of the objects used to measure misses, in bytes.
+const MISS_BYTES: usize = 1 << 10;
+/// A small object that shows whether a server answers.
+const PROBE_PATH: &str = "/probe";
+/// Files are written in pieces of this many bytes.
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// The path of the hot object with this size.
+fn hot_object_path(object_bytes: u64) -> String {
+    format!("/hot-{object_bytes}")
+}
+
+/// Runs all measurements of `scenario`. All child processes have exited when the future completes
+/// or is dropped.
+///
+/// # Errors
+/// When setup fails, or a server fails.
+pub async fn bench(scenario: &HttpScenario, stop: &CancellationToken) -> Result<HttpResults> {
+    let prefix = format!("shoal-http-{}-", std::process::id());
+    let folder = tempfile::Builder::new().prefix(&prefix).tempdir()?;
+    let mut results = HttpResults::default();
+    tokio::select! {
+        ended = measure(scenario, folder.path(), &mut results) => ended?,
+        () = stop.cancelled() => results.interrupted = true,
+    }
+    results.compute_medians();
+    Ok(results)
+}
+
+async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResults) -> Result<()> {
+    raise_open_files();
+    let hashes = write_files(scenario, &folder.join("files"))?;
+    if scenario.tls {
+        write_certificate(folder)?;
+    }
+    let smallest = scenario.objects_bytes.iter().copied().min().unwrap_or(1);
+    let lab = HttpTestbed::start(scenario, folder, PROBE_PATH).await?;
+    let largest = scenario.objects_bytes.iter().zip(&hashes).max_by_key(|(bytes, _)| **bytes);
+    if let Some((bytes, hash)) = largest.filter(|_| scenario.first_download) {
+        let mut all = Vec::new();
+        for _ in 0..scenario.rounds {
+            all.push(first_download::round(&lab, *bytes, *hash).await?);
+        }
+        let of_server = |at: usize| medians(all.iter().map(|round| &round[at]));
+        results.first_downloads = (0..all[0].len()).filter_map(of_server).collect();
+    }
+    let mut servers = Vec::new();
+    for name in [Server::Shoal].iter().chain(&scenario.against) {
+        log_progress(&format!("{name}: starting"));
+        let mut server = lab.start_server(*name).await?;
+        results.idle.extend(measure_idle(scenario, &mut server, &hot_object_path(smallest)).await?);
+        warm(scenario, &mut server, &hashes).await?;
+        servers.push(server);
+    }
+    measure_misses(scenario, &lab, &servers, &mut results.misses).await?;
+    let protocols = match scenario.tls {
+        true => &[Protocol::Http1, Protocol::Http2, Protocol::Http1Tls, Protocol::Http2Tls][..],
+        false => &[Protocol::Http1, Protocol::Http2],
+    };
+    let mut paced = Vec::new();
+    for round in 1..=scenario.rounds {
+        for protocol in protocols {
+            for object in &scenario.objects_bytes {
+                log_progress(&format!("round {round}: {protocol}, {object} bytes"));
+                for server in &servers {
+                    let run = lab.load(server, *protocol, *object).await?;
+                    results.runs.extend(run);
+                }
+            }
+        }
+        let rate = half_of_nginx(results, smallest);
+        // Too few responses of a large object complete to give percentiles.
+        for server in servers.iter().filter(|_| rate > 0.0 && smallest < LARGE_FROM_BYTES) {
+            paced.push(lab.pace(server, smallest, rate).await?);
+        }
+    }
+    let median_for =
+        |server: &ServerProcess| medians(paced.iter().filter(|paced| paced.server == server.name));
+    results.paced = servers.iter().filter_map(median_for).collect();
+    Ok(())
+}
+
+/// Half of the highest rate that nginx reached, or that Shoal reached if nginx is not measured.
+fn half_of_nginx(results: &HttpResults, object_bytes: u64) -> f64 {
+    let rate = |name| {
+        let wanted = (name, Protocol::Http1, object_bytes);
+        let runs = results.runs.iter();
+        let runs = runs.filter(move |run| (run.server, run.protocol, run.object_bytes) == wanted);
+        runs.map(|run| run.requests_per_s).reduce(f64::max)
+    };
+    rate(Server::Nginx).or(rate(Server::Shoal)).unwrap_or_default() / 2.0
+}
+
+/// Writes the origin's files, and returns the hashes of the hot objects in the scenario's order.
+fn write_files(scenario: &HttpScenario, folder: &Path) -> Result<Vec<blake3::Hash>> {
+    std::fs::create_dir_all(folder)?;
+    let mut rng = Xoshiro256::new(1, 0);
+    let mut hashes = Vec::new();
+    for object in &scenario.objects_bytes {
+        let mut file = File::create(folder.join(&hot_object_path(*object)[1..]))?;
+        let mut hasher = blake3::Hasher::new();
+        for start in (0..*object).step_by(PIECE_BYTES as usize) {
+            let mut piece = vec![0; (object - start).min(PIECE_BYTES) as usize];
+            blake3::Hasher::new()
+                .update(&rng.next_u64().to_le_bytes())
+                .finalize_xof()
+                .fill(&mut piece);
+            hasher.update(&piece);
+            file.write_all(&piece)?;
+        }
+        // Otherwise the kernel would write the file back while servers are measured.
+        file.sync_all()?;
+        hashes.push(hasher.finalize());
+    }
+    std::fs::write(folder.join(&PROBE_PATH[1..]), "probe")?;
+    for miss in 0..scenario.misses {
+        std::fs::write(folder.join(format!("miss-{miss}")), vec![b'x'; MISS_BYTES])?;
+    }
+    Ok(hashes)
+}
+
+fn write_certificate(folder: &Path) -> Result<()> {
+    let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()])?;
+    std::fs::write(folder.join("cert.pem"), certified.cert.pem())?;
+    std::fs::write(folder.join("key.pem"), certified.signing_key.serialize_pem())?;
+    Ok(())
+}
+
+/// Requests every hot object to warm the cache, and verifies its content.
+async fn warm(
+    scenario: &HttpScenario,
+    server: &mut ServerProcess,
+    hashes: &[blake3::Hash],
+) -> Result<()> {
+    for (object, hash) in scenario.objects_bytes.iter().zip(hashes) {
+        for _ in 0..WARM_UPS {
+            if server.fetch_hash(&hot_object_path(*object)).await? != *hash {
+                bail!("{} sends bytes that differ from the origin's", server.name);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Measures the memory of a freshly started server, before and after opening idle connections.
+async fn measure_idle(
+    scenario: &HttpScenario,
+    server: &mut ServerProcess,
+    path: &str,
+) -> Result<Option<Idle>> {
+    server.fetch_hash(path).await?;
+    if scenario.idle == 0 {
+        return Ok(None);
+    }
+    let rss_before_bytes = server.usage().rss_bytes;
+    let mut open_connections = Vec::new();
+    for _ in 0..scenario.idle {
+        let mut connection = BenchConnection::open(server.addresses.http1).await?;
+        fetch(&mut connection, path).await?;
+        open_connections.push(connection);
+    }
+    tokio::time::sleep(SETTLE_TIME).await;
+    let (rss_bytes, connections) = (server.usage().rss_bytes, scenario.idle);
+    Ok(Some(Idle { server: server.name, connections, rss_before_bytes, rss_bytes }))
+}
+
+/// Measures the time to first byte of uncached objects, one at a time, alternating between the
+/// origin itself and each server.
+async fn measure_misses(
+    scenario: &HttpScenario,
+    lab: &HttpTestbed<'_>,
+    servers: &[ServerProcess],
+    misses: &mut Vec<HttpMisses>,
+) -> Result<()> {
+    let mut targets = vec![(None, BenchConnection::open(lab.origin).await?, Vec::new())];
+    for server in servers {
+        let connection = BenchConnection::open(server.addresses.http1).await?;
+        targets.push((Some(server.name), connection, Vec::new()));
+    }
+    for miss in 0..scenario.misses {
+        for (_, connection, times) in &mut targets {
+            times.push(fetch(connection, &format!("/miss-{miss}")).await?.0);
+        }
+    }
+    for (server, _, times) in targets {
+        let Some((p50_us, p99_us)) = parse::percentiles(times) else { continue };
+        misses.push(HttpMisses { server, p50_us, p99_us });
+    }
+    Ok(())
+}
+
+/// Raises the open-file limit of this process and its children, because the default is usually low.
+fn raise_open_files() {
+    let limit = getrlimit(Resource::Nofile);
+    // If this fails, connections fail later, and that is reported.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+}

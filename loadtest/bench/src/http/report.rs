@@ -1,0 +1,259 @@
+//! The flags and the human-readable report of `http`.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+use schemars::JsonSchema;
+use serde::Serialize;
+use serde_json::Value;
+use shoal_load::report::charts::Bar;
+use shoal_load::report::sheet::{ReportSection, Sheet};
+use shoal_load::scenario::UsageError;
+use shoal_load::scenario::run::DURATION_MAX;
+use shoal_load::scenario::values::{ms, size, time, whole};
+use shoal_load::units::{show_bytes, show_duration, show_number};
+use shoal_proto::limits::OBJECT_BYTES_MAX;
+use tokio_util::sync::CancellationToken;
+
+use super::results::{HttpResults, HttpRun, Protocol, Server};
+use crate::runner::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
+
+/// Maximum objects in one run.
+const OBJECTS_MAX: usize = 8;
+
+/// Flags of `http`.
+#[derive(Clone, Debug, Args, Serialize, JsonSchema)]
+#[command(after_help = "\
+One node, as `shoal up` sets it up, and the others run in front of the same nginx as the origin, all on
+loopback. Each gets the same processors, the clients (wrk and h2load) the others. Debian packages:
+nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` installs them. Build with --release
+for meaningful figures.")]
+pub struct HttpScenario {
+    /// Servers to compare with.
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',', default_value = "nginx,varnish")]
+    pub against: Vec<Server>,
+    /// Measure over TLS too, where the server supports it.
+    #[arg(long)]
+    pub tls: bool,
+    /// Processors of each server.
+    #[arg(long = "cores", value_name = "N", default_value_t = 1, value_parser = whole(1..=64_usize))]
+    pub server_cores: usize,
+    /// Sizes of the hot objects.
+    #[arg(long = "objects", value_name = "SIZE,SIZE", value_delimiter = ',')]
+    #[arg(default_value = "1KiB,64KiB,100MiB", value_parser = size(1..=OBJECT_BYTES_MAX))]
+    pub objects_bytes: Vec<u64>,
+    /// Concurrent connections.
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = whole(1..=1_000_u16))]
+    pub connections: u16,
+    /// Time per server and object; objects of 16 MiB and more get at least 5 s.
+    #[arg(long, value_name = "TIME", default_value = "3s")]
+    #[arg(value_parser = time(Duration::from_millis(1)..=DURATION_MAX))]
+    #[serde(rename = "duration_ms", serialize_with = "ms")]
+    #[schemars(with = "u64")]
+    pub duration: Duration,
+    /// Repetitions of all measurements; the medians are reported.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = whole(1..=20_u16))]
+    pub rounds: u16,
+    /// Connections that send one request and then stay open.
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = whole(0..=20_000_u32))]
+    pub idle: u32,
+    /// Requests for objects that no server has.
+    #[arg(long, value_name = "N", default_value_t = 200, value_parser = whole(0..=10_000_u32))]
+    pub misses: u32,
+    /// Also measure the first download of the largest object, with and without a copy on a second node.
+    #[arg(long)]
+    pub first_download: bool,
+    /// The `shoal` binary [default: next to this program, else on PATH].
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    pub shoal: Option<PathBuf>,
+    /// Exit with 2 when a figure is missed.
+    #[arg(long)]
+    #[serde(skip)]
+    pub enforce: bool,
+}
+
+/// Results of the HTTP benchmark, with ratios.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+pub struct HttpFound {
+    /// Shoal's medians relative to the competitors' medians.
+    pub ratios: Vec<HttpRatio>,
+    /// All figures.
+    pub results: HttpResults,
+}
+
+/// Shoal relative to another server: more is better, except for latency.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
+pub struct HttpRatio {
+    /// The other server.
+    pub against: Server,
+    /// The clients' protocol.
+    pub protocol: Protocol,
+    /// The object's length.
+    pub object_bytes: u64,
+    /// Requests per second.
+    pub requests_per_s: f64,
+    /// Bytes per second.
+    pub gb_per_s: f64,
+    /// Requests per second of processor time.
+    pub requests_per_core_s: f64,
+    /// Bytes per second of processor time.
+    pub gb_per_core_s: f64,
+    /// 99th percentile of latency, less is better; null when too few requests completed.
+    pub p99: Option<f64>,
+}
+
+impl Benchmark for HttpScenario {
+    type Measurements = HttpFound;
+
+    const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
+         cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes";
+
+    fn enforces(&self) -> bool {
+        self.enforce
+    }
+
+    fn check(&mut self) -> Result<(), UsageError> {
+        self.against.sort_unstable();
+        self.against.dedup();
+        match self.objects_bytes.len() {
+            1..=OBJECTS_MAX => Ok(()),
+            count => {
+                Err(UsageError::new(format!("--objects: {count} sizes; give 1 to {OBJECTS_MAX}")))
+            }
+        }
+    }
+
+    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<BenchOutcome<HttpFound>> {
+        let results = super::bench(self, stop).await?;
+        let (targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
+        let found = HttpFound { ratios: ratios(&results), results };
+        Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
+    }
+
+    fn sheet(report: &BenchReport<Self, HttpFound>) -> Sheet<'_> {
+        let (scenario, found) = (&report.scenario, &report.found);
+        let setting = format!(
+            "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
+             on the others",
+            scenario.connections,
+            show_duration(scenario.duration),
+            scenario.rounds,
+            scenario.server_cores,
+            report.cores,
+        );
+        let mut sheet = report.base_sheet("A node's edge compared with other caches", setting);
+        sheet.findings = summary_sentences(&found.ratios);
+        let bars = found.results.medians.iter().map(bar_of).collect();
+        let title = "Requests per second of processor time; more is better";
+        sheet.sections.insert(0, ReportSection::bars(title, bars));
+        sheet.sections.extend(tables(found));
+        sheet
+    }
+
+    fn csv_rows(found: &HttpFound) -> Vec<Value> {
+        to_json_rows(&found.results.runs)
+    }
+}
+
+fn bar_of(run: &HttpRun) -> Bar {
+    let group = format!("{}, {}", run.protocol, show_bytes(run.object_bytes));
+    let rate = run.requests_per_core_s;
+    bar(&group, &run.server.to_string(), run.server == Server::Shoal, rate, show_number(rate))
+}
+
+/// One sentence per competitor, about the first object over HTTP/1.1.
+fn summary_sentences(ratios: &[HttpRatio]) -> Vec<String> {
+    let is_first = |(at, ratio): &(usize, &HttpRatio)| {
+        ratios[..*at].iter().all(|earlier| earlier.against != ratio.against)
+    };
+    let sentence = |(_, ratio): (usize, &HttpRatio)| {
+        // A very large object may not complete even once during a run.
+        let (verb, times, what) = match ratio.requests_per_core_s > 0.0 {
+            true => ("answers", ratio.requests_per_core_s, "requests"),
+            false => ("sends", ratio.gb_per_core_s, "bytes"),
+        };
+        format!(
+            "For objects of {} over {}, a core of Shoal {verb} {times:.2} times as many {what} as one of {}.",
+            show_bytes(ratio.object_bytes),
+            ratio.protocol,
+            ratio.against
+        )
+    };
+    ratios.iter().enumerate().filter(is_first).map(sentence).collect()
+}
+
+fn tables(found: &HttpFound) -> [ReportSection; 6] {
+    let HttpFound { ratios, results } = found;
+    let run = "server | protocol | object: object_bytes | req/s: requests_per_s | GB/s: gb_per_s | \
+         p50: p50_us | p99: p99_us | cores: busy_cores | \
+         CPU per request: cpu_us_per_request | GB/core s: gb_per_core_s | memory: rss_bytes";
+    let ratio = "against | protocol | object: object_bytes | req/s: requests_per_s | \
+         req/core s: requests_per_core_s | GB/core s: gb_per_core_s | p99";
+    let paced = "server | req/s: requests_per_s | p50: p50_us | p99: p99_us";
+    let miss = "server | p50: p50_us | p99: p99_us";
+    let first =
+        "server | copies | object: object_bytes | rate: bytes_per_s | copied after: copied_ms";
+    let idle = "server | connections | memory before: rss_before_bytes | memory: rss_bytes";
+    [
+        ReportSection::from_rows("Hot objects", run, &results.medians),
+        ReportSection::from_rows("Shoal relative to others", ratio, ratios),
+        ReportSection::from_rows("At half of nginx's rate", paced, &results.paced),
+        ReportSection::from_rows(
+            "First byte of a miss (- is the origin alone)",
+            miss,
+            &results.misses,
+        ),
+        ReportSection::from_rows("First download", first, &results.first_downloads),
+        ReportSection::from_rows("Idle connections", idle, &results.idle),
+    ]
+}
+
+fn ratios(results: &HttpResults) -> Vec<HttpRatio> {
+    let others = results.medians.iter().filter(|run| run.server != Server::Shoal);
+    let relative = |other: &HttpRun| {
+        let shoal = results.median_run(Server::Shoal, other.protocol, other.object_bytes)?;
+        let ratio =
+            |figure: fn(&HttpRun) -> f64| figure(shoal) / figure(other).max(f64::MIN_POSITIVE);
+        let p99 = shoal.p99_us.zip(other.p99_us);
+        Some(HttpRatio {
+            against: other.server,
+            protocol: other.protocol,
+            object_bytes: other.object_bytes,
+            requests_per_s: ratio(|run| run.requests_per_s),
+            gb_per_s: ratio(|run| run.gb_per_s),
+            requests_per_core_s: ratio(|run| run.requests_per_core_s),
+            gb_per_core_s: ratio(|run| run.gb_per_core_s),
+            p99: p99.map(|(own, other)| own as f64 / other.max(1) as f64),
+        })
+    };
+    others.filter_map(relative).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runner::tests::{assert_rejected, parse_flags};
+
+    #[test]
+    fn defaults_are_all_competitors_and_three_sizes() {
+        let scenario = parse_flags::<HttpScenario>("").unwrap();
+        assert_eq!(scenario.against, [Server::Nginx, Server::Varnish]);
+        assert_eq!(scenario.objects_bytes, [1 << 10, 64 << 10, 100 << 20]);
+        let one = parse_flags::<HttpScenario>("--against varnish,varnish --objects 5").unwrap();
+        assert_eq!((one.against, one.objects_bytes), (vec![Server::Varnish], vec![5]));
+    }
+
+    #[test]
+    fn invalid_values_are_rejected_with_their_flag() {
+        assert_rejected::<HttpScenario>(&[
+            ("--cores 0", "--cores"),
+            ("--connections 0", "--connections"),
+            ("--rounds 21", "--rounds"),
+            ("--idle 20001", "--idle"),
+            ("--misses 10001", "--misses"),
+            ("--objects 65GiB", "--objects"),
+            ("--against squid", "--against"),
+        ]);
+    }
+}

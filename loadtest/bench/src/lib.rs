@@ -1,0 +1,25 @@
+//! Benchmarks of Shoal's internals, which `shoal-loadtest` offers as commands. They start the members
+//! themselves, and can measure other programs at the same work. Reports, child processes and network
+//! namespaces come from `shoal-load`.
+//!
+//! Layers; imports only go down:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | one benchmark each | `cluster`, `http`, `index`, `policy`, `store`, `swarm`, `transfer` |
+//! | from flags to a report | `runner`, `target` |
+//! | what is measured | `tier`, `etcd` |
+//! | base | `connection`, `disk` |
+pub mod cluster;
+mod connection;
+mod disk;
+pub mod etcd;
+pub mod http;
+pub mod index;
+pub mod policy;
+pub mod runner;
+pub mod store;
+pub mod swarm;
+pub mod target;
+pub mod tier;
+pub mod transfer;

@@ -1,0 +1,306 @@
+//! The load driver: sends the workload's requests and accumulates their results.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `dispatch` | schedules requests in an open or a closed loop |
+//! | `request`, `clients` | one request, and its connections |
+//! | `expect`, `verify`, `versions` | PURE except for a lock: what a correct reply is |
+//! | `ledger`, `pending`, `edges` | PURE: the totals, unclassified failures, and the edge list |
+//! | `edges_file`, `origin_control`, `traffic` | polled during the run: the edge list, the origin's counters |
+//! | `purges` | changes objects and purges them |
+//! | `workers` | processes that share a run |
+//! | `merge` | merges the outcomes of those processes |
+//!
+//! Invariant: every request that was due during the run is counted as verified, failed (including
+//! `unsent`), abandoned, or unfinished after an interruption.
+
+mod clients;
+mod dispatch;
+mod edges;
+mod edges_file;
+mod expect;
+pub mod files;
+mod ledger;
+pub mod merge;
+mod origin_control;
+mod pending;
+mod progress;
+mod purges;
+mod request;
+pub mod traffic;
+pub mod uploads;
+mod verify;
+mod versions;
+pub mod workers;
+
+use std::{sync::Arc, time::Duration};
+
+use anyhow::{Context, Result, bail};
+use futures::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use shoal_node::signals::Signals;
+use tokio::net::TcpStream;
+use tokio_util::sync::CancellationToken;
+
+use self::{
+    clients::EdgeClients, ledger::RunLedger, origin_control::OriginControl,
+    progress::ProgressDisplay, purges::Purger, traffic::TrafficReading, versions::VersionTracker,
+};
+use crate::clock::{self, Clock};
+use crate::content::ContentGenerator;
+use crate::origin::stats::StatsDocument;
+use crate::process::usage::{self, CpuTicks};
+use crate::sample::{FailureKind, SampleRecorder};
+use crate::scenario::{EdgeUrl, RunScenario};
+use crate::tasks::TaskGroup;
+use crate::workload::{ParsedTrace, Workload, WorkloadCatalog, trace};
+
+/// Timeout of the connection check before a run.
+const PREFLIGHT_TIMEOUT_MS: u64 = 3_000;
+/// Extra time for requests to finish after the last timeout.
+const DRAIN_SLACK: Duration = Duration::from_secs(1);
+
+/// The origin's counters before and after a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OriginSnapshots {
+    /// Before the first request.
+    pub before: StatsDocument,
+    /// After the last request, or the reason why the counters could not be read.
+    pub after: Result<StatsDocument, String>,
+}
+
+/// The raw results of a run. This is also the format of the `--sums` file that each worker process
+/// writes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct LoadOutcome {
+    /// Version of the file format.
+    pub sums_version: u32,
+    /// The flags of the run.
+    pub words: Vec<String>,
+    /// The request totals and histograms.
+    pub recorder: SampleRecorder,
+    /// The edges by number.
+    pub edges: Vec<EdgeUrl>,
+    /// The objects.
+    #[serde(skip)]
+    pub catalog: Arc<WorkloadCatalog>,
+    /// Requests that were sent.
+    pub sent: u64,
+    /// Wall-clock start time.
+    pub started_unix_ms: u64,
+    /// From the start to the last reply.
+    pub elapsed: Duration,
+    /// True when a signal stopped the run early.
+    pub interrupted: bool,
+    /// The origin's counters, with `--origin`.
+    pub counts: Option<OriginSnapshots>,
+    /// Origin traffic over time.
+    pub traffic: Vec<TrafficReading>,
+    /// Processor time of the load test itself.
+    pub cpu: Duration,
+    /// CPU usage of the whole machine, by all processes.
+    pub machine: CpuTicks,
+    /// Requests that were delayed by the limit on requests in flight.
+    pub held_back: u64,
+    /// Bytes that each node had uploaded to peers before and after the run, with `--admins`.
+    pub uploads: Option<(Vec<u64>, Vec<u64>)>,
+}
+
+impl LoadOutcome {
+    /// Requests that were due.
+    pub fn due(&self) -> u64 {
+        self.sent + self.recorder.failures_of(FailureKind::Unsent)
+    }
+
+    /// Requests that were sent and cut off by the end of an interrupted run.
+    pub fn unfinished(&self) -> u64 {
+        let recorder = &self.recorder;
+        let failed = recorder.failures() - recorder.failures_of(FailureKind::Unsent);
+        self.sent.saturating_sub(recorder.verified + recorder.abandoned + failed)
+    }
+}
+
+/// State shared by all tasks of a run.
+#[derive(Debug)]
+struct LoadRun {
+    scenario: RunScenario,
+    catalog: Arc<WorkloadCatalog>,
+    content: ContentGenerator,
+    clients: EdgeClients,
+    origin: Option<OriginControl>,
+    versions: VersionTracker,
+    ledger: Mutex<RunLedger>,
+    clock: Clock,
+    signals: Signals,
+}
+
+/// Runs `scenario` to completion.
+///
+/// # Errors
+/// When the run cannot start. Later failures are recorded in the outcome.
+pub async fn drive(scenario: &RunScenario, signals: &Signals) -> Result<LoadOutcome> {
+    let uploads_before = uploads::read(&scenario.edges).await;
+    let (run, trace) = LoadRun::prepare(scenario, signals).await?;
+    let started_unix_ms = clock::wall_unix_ms();
+    let (purging, load_finished) = (TaskGroup::new(), CancellationToken::new());
+    if scenario.worker.is_some() {
+        signals.end_with_parent()?;
+    }
+    if let Some(purger) = Purger::new(&run)? {
+        purging.spawn(purger.run(load_finished.clone()));
+    }
+    let (watchers, progress) = (TaskGroup::new(), ProgressDisplay::new(scenario));
+    run.start_watchers(&watchers, &progress);
+    let (cpu, machine) = (usage::read_process(std::process::id()).cpu, usage::machine_ticks());
+    let requests = TaskGroup::new();
+    let workload = Workload::new(scenario, Arc::clone(&run.catalog), trace);
+    run.send_all(workload, &requests).await?;
+    let interrupted = signals.stop.is_cancelled();
+    load_finished.cancel();
+    run.drain(&requests).await;
+    let elapsed = run.clock.now();
+    let cpu = usage::read_process(std::process::id()).cpu.saturating_sub(cpu);
+    let machine = usage::machine_ticks().since(machine);
+    // The last purge may have to wait for an unreachable node's lease to expire; that time is not
+    // part of the load.
+    run.drain(&purging).await;
+    run.settle().await;
+    watchers.abort();
+    watchers.finish(DRAIN_SLACK).await;
+    let (counts, traffic) = match &run.origin {
+        Some(origin) => (Some(origin.final_snapshots().await), origin.traffic.lock().clone()),
+        None => (None, Vec::new()),
+    };
+    progress.finish();
+    let uploads_after = uploads::read(&scenario.edges).await;
+    let uploads = uploads_before.zip(uploads_after).filter(|(before, _)| !before.is_empty());
+    let ledger = run.ledger.lock();
+    let (recorder, sent) = (ledger.recorder.clone(), ledger.sent);
+    Ok(LoadOutcome {
+        sums_version: merge::SUMS_VERSION,
+        words: workers::run_args(),
+        recorder,
+        edges: ledger.edges.urls(),
+        catalog: Arc::clone(&run.catalog),
+        sent,
+        started_unix_ms,
+        elapsed,
+        interrupted,
+        counts,
+        traffic,
+        cpu,
+        machine,
+        held_back: ledger.held_back,
+        uploads,
+    })
+}
+
+fn read_trace(scenario: &RunScenario) -> Result<Option<ParsedTrace>> {
+    let Some(path) = &scenario.load.trace else { return Ok(None) };
+    let read =
+        trace::open(Some(path)).and_then(trace::read_timed).and_then(ParsedTrace::check_run_limits);
+    read.map(Some).with_context(|| format!("--trace {}", path.display()))
+}
+
+/// Fails if no edge accepts a connection.
+async fn preflight(edges: &[EdgeUrl]) -> Result<()> {
+    let probes = join_all(edges.iter().map(|edge| async move {
+        let timeout = Duration::from_millis(PREFLIGHT_TIMEOUT_MS);
+        match tokio::time::timeout(timeout, TcpStream::connect(edge.authority())).await {
+            Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
+            Err(_) => Err(format!("no answer within {PREFLIGHT_TIMEOUT_MS} ms")),
+        }
+    }));
+    let looks = probes.await;
+    if let (Some(edge), Some(Err(reason))) = (edges.first(), looks.first())
+        && looks.iter().all(Result::is_err)
+    {
+        let more = match edges.len() {
+            1 => String::new(),
+            count => format!(" (and {} more)", count - 1),
+        };
+        bail!("no edge accepts connections: {edge}: {reason}{more}; are the edges running?");
+    }
+    Ok(())
+}
+
+impl LoadRun {
+    /// Reads everything needed before the first request, including the trace if there is one. The
+    /// run's clock starts when this returns.
+    async fn prepare(
+        scenario: &RunScenario,
+        signals: &Signals,
+    ) -> Result<(Arc<Self>, Option<Arc<ParsedTrace>>)> {
+        let edges = match &scenario.edges.edges_file {
+            Some(path) => edges_file::read(path).await?,
+            None => scenario.edges.edge.clone(),
+        };
+        let trace = read_trace(scenario)?.map(Arc::new);
+        if let (Some(trace), Some(path), None) = (&trace, &scenario.load.trace, scenario.worker) {
+            trace.print_notes(path);
+        }
+        preflight(&edges).await?;
+        let mut addresses = edges.iter().chain(&scenario.edges.origin);
+        let needs_tls = addresses.any(|url| url.scheme() == "https");
+        let clients = EdgeClients::new(&scenario.protocol, needs_tls)?;
+        let origin = match &scenario.edges.origin {
+            Some(url) => Some(OriginControl::new(url, clients.client(url, false)).await?),
+            None => None,
+        };
+        let catalog = Arc::new(Workload::catalog(scenario, trace.as_deref()));
+        // Any version that the origin has may still be in caches.
+        let origin_versions = origin.iter().flat_map(|origin| &origin.before.versions);
+        let known =
+            origin_versions.filter_map(|(path, version)| Some((catalog.number(path)?, *version)));
+        let versions = VersionTracker::new(known, scenario.purges.purge_every.is_some());
+        let (ledger, clock) = (RunLedger::new(scenario.edges.edge_down_grace), Clock::start());
+        let run = Self {
+            scenario: scenario.clone(),
+            content: ContentGenerator::new(scenario.load.catalog.content_seed),
+            catalog,
+            clients,
+            origin,
+            versions,
+            ledger: Mutex::new(ledger),
+            clock,
+            signals: signals.clone(),
+        };
+        run.ledger.lock().edges.update(&edges, clock.now());
+        Ok((Arc::new(run), trace))
+    }
+
+    /// Starts the tasks that show progress and poll the origin and the edges file.
+    fn start_watchers(self: &Arc<Self>, watchers: &TaskGroup, progress: &ProgressDisplay) {
+        watchers.spawn(progress.clone().run(Arc::clone(self), self.clock));
+        let run = Arc::clone(self);
+        watchers.spawn(async move {
+            if let Some(origin) = &run.origin {
+                origin.poll_traffic(run.clock).await;
+            }
+        });
+        if let Some(path) = self.scenario.edges.edges_file.clone() {
+            watchers.spawn(edges_file::watch(path, Arc::clone(self), progress.clone()));
+        }
+    }
+
+    /// Waits for the requests in flight, up to their timeout.
+    async fn drain(&self, requests: &TaskGroup) {
+        tokio::select! {
+            () = self.signals.force_stop.cancelled() => requests.abort(),
+            _ = requests.finish(self.scenario.load.timeout + DRAIN_SLACK) => {}
+        }
+    }
+
+    /// Waits until every pending failure can be classified.
+    async fn settle(&self) {
+        let settled_at = self.ledger.lock().pending.settled_at();
+        if let Some(at) = settled_at {
+            tokio::select! {
+                () = self.signals.force_stop.cancelled() => {}
+                () = tokio::time::sleep_until(self.clock.at(at)) => {}
+            }
+        }
+        self.ledger.lock().settle(Duration::MAX);
+    }
+}

@@ -1,0 +1,36 @@
+//! Shoal's load tester.
+//!
+//! It requests objects from edges, following a load shape or a trace, verifies every byte, and compares what
+//! clients received with what the origin sent. The bytes of an object follow from a seed (`shoal-origin`).
+//! It must not know the benchmarks in `shoal-bench`, which build on it.
+//!
+//! Layers; imports only go down:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | output | `output` |
+//! | report | `report` |
+//! | load and faults | `audit`, `driver`, `play` |
+//! | workload, cluster | `workload`, `cluster` |
+//! | scenario | `scenario` |
+//! | measurements | `sample`, `process` |
+//! | base | `clock`, `tasks`, `units` |
+//!
+//! Invariants: only `clock` reads the time, only `tasks` starts tasks and threads (hyper starts those of
+//! connections), no body is held whole in memory, and no request is sent twice except as described in
+//! `driver::clients`.
+pub mod audit;
+pub mod clock;
+pub mod cluster;
+pub mod driver;
+pub mod output;
+pub mod play;
+pub mod process;
+pub mod report;
+pub mod sample;
+pub mod scenario;
+pub mod tasks;
+pub mod units;
+pub mod workload;
+
+use shoal_origin::{content, origin, rng};

@@ -1,0 +1,79 @@
+//! Writes reports to the destinations given by the output flags, and checks before a run that they
+//! are writable.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write, stdout};
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use serde::Serialize;
+
+use crate::{report::sheet::Sheet, scenario::outputs::OutputArgs};
+
+/// The exit code when a command could not run.
+pub const EXIT_FAILED: u8 = 1;
+/// The exit code when a threshold was missed.
+pub const EXIT_MISSED: u8 = 2;
+/// The exit code for an invalid command line (EX_USAGE of sysexits.h).
+pub const EXIT_USAGE: u8 = 64;
+
+/// Checks that all report files are writable, so that a bad path fails before the run instead of
+/// after it.
+pub fn check_writable(outputs: &OutputArgs) -> Result<()> {
+    outputs.files().try_for_each(|(flag, path)| check_file(flag, path))
+}
+
+/// Checks that the file given with `flag` is writable.
+pub fn check_file(flag: &str, path: &Path) -> Result<()> {
+    if path == Path::new("-") {
+        return Ok(());
+    }
+    let existed = path.exists();
+    let opened = OpenOptions::new().append(true).create(true).open(path);
+    // Remove the probe file: if the run fails, an empty file would look like a report.
+    let closed = opened.and_then(|_| if existed { Ok(()) } else { std::fs::remove_file(path) });
+    closed.with_context(|| cannot_write(flag, path))
+}
+
+/// Writes a file that `flag` names.
+pub fn save(flag: &str, path: &Path, content: &[u8]) -> Result<()> {
+    std::fs::write(path, content).with_context(|| cannot_write(flag, path))
+}
+
+fn cannot_write(flag: &str, path: &Path) -> String {
+    let path = path.display();
+    format!("--{flag} {path}: give a file in a folder that exists and can be written to")
+}
+
+/// Writes a report in all requested formats. Formats sent to standard output with `-` are printed
+/// last.
+pub fn write(
+    outputs: &OutputArgs,
+    report: &impl Serialize,
+    sheet: &Sheet<'_>,
+    csv: impl Fn() -> String,
+) -> Result<()> {
+    let json = || serde_json::to_string_pretty(report).map(|text| text + "\n");
+    let form = |flag: &str| match flag {
+        "json" => json(),
+        "html" => Ok(sheet.page()),
+        _ => Ok(csv()),
+    };
+    let (last, files): (Vec<_>, Vec<_>) =
+        outputs.files().partition(|(_, path)| *path == Path::new("-"));
+    for (flag, path) in files {
+        save(flag, path, form(flag)?.as_bytes())?;
+    }
+    print(&if outputs.prints_json() { json()? } else { sheet.text() })?;
+    last.into_iter().try_for_each(|(flag, _)| print(&form(flag)?))
+}
+
+/// Prints on standard output.
+pub fn print(text: &str) -> Result<()> {
+    let mut out = stdout().lock();
+    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+        // A reader that closes the pipe early, such as `head`, is not an error.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        other => other.context("standard output"),
+    }
+}
