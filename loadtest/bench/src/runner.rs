@@ -17,11 +17,11 @@ use shoal_load::{
     report::{charts::Bar, csv, environment::Environment, sheet::Sheet},
     scenario::{UsageError, outputs::OutputArgs},
 };
+use shoal_node::{signals::Signals, tasks::Tasks};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use crate::target::Target;
-use shoal_node::{signals::Signals, tasks::Tasks};
 
 /// Increment this when a key is removed or changes its meaning.
 pub const REPORT_VERSION: u32 = 1;
