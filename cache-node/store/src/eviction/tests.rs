@@ -58,7 +58,7 @@ proptest! {
     fn cache_matches_the_model_and_finds_every_evictable_entry(
         steps in prop::collection::vec(step(), 0..400),
     ) {
-        let (mut cache, model) = (S3Fifo::new(20_000), HashMap::new());
+        let (mut cache, mut model) = (S3Fifo::new(20_000), HashMap::new());
         for step in steps {
             take_step(&mut cache, &mut model, step);
             prop_assert_eq!(cache.bytes(), model.values().sum::<u64>());

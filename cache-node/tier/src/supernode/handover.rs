@@ -36,7 +36,7 @@ impl SuperNode {
 
     async fn give_up_leadership(&self) {
         if let Err(error) = self.raft.transfer_leader_away().await {
-            tracing::warn!(%error, "leadership could not be handed on");
+            tracing::warn!(%error, "could not transfer leadership");
         }
     }
 }

@@ -226,16 +226,16 @@ impl SuperNode {
         if config.bootstrap && !bootstrap {
             tracing::warn!("a tier already exists: joining it instead of founding one");
         }
-        let (started, life) = (clock::monotonic(), clock::random_u64()?);
-        let (cluster, me, may_campaign) = (cluster_id.clone(), info.clone(), !has_run_before);
+        let (started, incarnation) = (clock::monotonic(), clock::random_u64()?);
+        let (me, starts_active) = (info.clone(), !has_run_before);
         let raft = RaftConfig {
-            cluster_id: cluster,
+            cluster_id: cluster_id.clone(),
             me,
             dir,
             bootstrap,
             replaces_lost,
             lost_us,
-            starts_active: may_campaign,
+            starts_active,
         };
         let (raft, index) =
             Raft::start(raft, channels.clone(), tasks.clone(), metrics.clone()).await?;
@@ -249,7 +249,7 @@ impl SuperNode {
             cluster_id,
             info,
             timing,
-            incarnation: life,
+            incarnation,
             batcher: Batcher::start(&tasks, propose),
             raft,
             index,
@@ -273,16 +273,22 @@ impl SuperNode {
             tasks: tasks.clone(),
             started,
         });
-        tasks.spawn_until_stopped("tier-view", view::run(node.clone()));
-        tasks.spawn_until_stopped("tier-sessions", session::end_outdated(node.clone()));
-        tasks.spawn_until_stopped("tier-standing", registration::run(node.clone()));
-        tasks.spawn_until_stopped("tier-reaper", reaper::run(node.clone()));
-        tasks.spawn_until_stopped("tier-agreement", agreement::run(node.clone()));
-        tasks.spawn_until_stopped("tier-clearing", cleanup::run(node.clone()));
-        tasks.spawn_until_stopped("tier-selecting", selector::run(node.clone(), wanted));
+        node.spawn_upkeep();
+        tasks.spawn_until_stopped("tier-selector", selector::run(node.clone(), wanted));
         tasks.spawn_until_stopped("tier-budgets", budgets::run(node.clone()));
         tasks.spawn_until_stopped("tier-join", join::run(node.clone(), seeds));
         Ok(node)
+    }
+
+    /// Starts the background tasks that need no configuration.
+    fn spawn_upkeep(self: &Arc<Self>) {
+        let tasks = &self.tasks;
+        tasks.spawn_until_stopped("tier-view", view::run(self.clone()));
+        tasks.spawn_until_stopped("tier-sessions", session::end_outdated(self.clone()));
+        tasks.spawn_until_stopped("tier-registration", registration::run(self.clone()));
+        tasks.spawn_until_stopped("tier-reaper", reaper::run(self.clone()));
+        tasks.spawn_until_stopped("tier-agreement", agreement::run(self.clone()));
+        tasks.spawn_until_stopped("tier-cleanup", cleanup::run(self.clone()));
     }
 
     /// Returns the state of this super-node.
