@@ -1,7 +1,7 @@
 //! The Shoal node. A request passes through these layers:
 //!
 //! client → [`edge`] → [`fetch`] → [`store`] (memory, disk) → [`directory`] (holders and fill
-//! leases) → [`transfer`] (peers) → [`origin`]. A super-node is [`supernode`] behind the same
+//! leases) → [`shoal_swarm`] (peers) → [`origin`]. A super-node is [`supernode`] behind the same
 //! listener. ARCHITECTURE.md describes the layers.
 
 pub mod admin;
@@ -14,7 +14,5 @@ pub mod node;
 pub use shoal_base::{clock, current, events, files, input, membership, metrics, refusals, rpc};
 pub use shoal_base::{secrets, signals, tasks, telemetry, text, tls, trace};
 pub use shoal_edge::{edge, fetch, origin};
-pub use shoal_http as policy;
 pub use shoal_store as store;
-pub use shoal_swarm as transfer;
 pub use shoal_tier::{directory, facts, fences, supernode};

@@ -10,19 +10,21 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use prost::Message;
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::freshness::{Times, freshness};
+use shoal_http::caching::storable::{RequestFacts, ResponseFacts, storable};
+use shoal_http::caching::{conditional, explain, vary};
+use shoal_http::choices::{KeyConfig, TtlConfig};
+use shoal_http::config::rules::{ClientDirectives, Rules};
+use shoal_http::doors;
+use shoal_http::keys::{invalidate, label};
+use shoal_http::message::range::{self, Part};
+use shoal_http::message::{date, hop};
+use shoal_http::named::Named;
+use shoal_http::site::{SiteConfig, Sites, host_of};
 use shoal_node::config::definition;
-use shoal_node::policy::choices::{KeyConfig, TtlConfig};
-use shoal_node::policy::directives::RequestDirectives;
-use shoal_node::policy::freshness::{Times, freshness};
-use shoal_node::policy::named::Named;
-use shoal_node::policy::range::{self, Part};
-use shoal_node::policy::rules::{ClientDirectives, Rules};
-use shoal_node::policy::site::{SiteConfig, Sites, host_of};
-use shoal_node::policy::storable::{RequestFacts, ResponseFacts, storable};
-use shoal_node::policy::{conditional, date, doors, explain, hop, invalidate, label, vary};
 use shoal_node::supernode::raft;
 use shoal_node::text::{self, units};
-use shoal_node::transfer;
 use shoal_proto::wire::{check_node_info, v1};
 use shoal_proto::{Freshness, Labels, Manifest, ObjectHead, ObjectKey};
 
@@ -135,7 +137,7 @@ fn range(bytes: &[u8]) {
         }
         let _ = range::answers(Some(bytes), &(0..1), 10);
     }
-    let _ = shoal_node::policy::parts::first_question(lines(&RANGE, bytes).get(RANGE));
+    let _ = shoal_http::caching::parts::first_question(lines(&RANGE, bytes).get(RANGE));
 }
 
 fn vary(bytes: &[u8]) {
@@ -246,5 +248,5 @@ fn messages(bytes: &[u8]) {
 }
 
 fn frames(bytes: &[u8]) {
-    let _ = transfer::is_frame(bytes);
+    let _ = shoal_swarm::is_frame(bytes);
 }

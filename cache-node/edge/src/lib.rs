@@ -7,7 +7,7 @@
 //! | [`origin`] | the HTTP client for origins |
 //! | `splice` | zero-copy sending of bodies |
 //! | `generations`, `locks` | a bounded map; per-key locks |
-//! | `silence`, `socket` | an idle timeout; TCP connections with or without TLS |
+//! | `idle_timer`, `socket` | an idle timeout; TCP connections with or without TLS |
 
 pub mod edge;
 pub mod fetch;
@@ -20,7 +20,5 @@ mod socket;
 mod splice;
 
 use shoal_base::{clock, current, membership, metrics, refusals, secrets, tasks, text, tls, trace};
-use shoal_http as policy;
 use shoal_store as store;
-use shoal_swarm as transfer;
 use shoal_tier::directory;

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderValue};
 use shoal_proto::{Freshness, Header, Labels, ObjectHead, ObjectKey};
 
 /// `"name: value | name: value"`.
-pub(super) fn headers(text: &str) -> HeaderMap {
+pub(crate) fn headers(text: &str) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for line in text.split('|').filter(|line| !line.trim().is_empty()) {
         let (name, value) = line.split_once(':').unwrap();
@@ -17,7 +17,7 @@ pub(super) fn headers(text: &str) -> HeaderMap {
 }
 
 /// The head of a stored response with these headers.
-pub(super) fn stored(lines: &[(&str, &str)]) -> ObjectHead {
+pub(crate) fn stored(lines: &[(&str, &str)]) -> ObjectHead {
     let header = |(name, value): &(&str, &str)| Header {
         name: (*name).into(),
         value: Bytes::copy_from_slice(value.as_bytes()),

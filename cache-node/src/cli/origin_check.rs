@@ -12,10 +12,10 @@ use clap::Args;
 use clap::builder::FalseyValueParser;
 use futures::future::join_all;
 use http::Uri;
+use shoal_http::uri::address::may_be_origin;
 use tokio::net::{TcpStream, lookup_host};
 
 use super::output::print_note;
-use crate::policy::address::may_be_origin;
 
 /// If this variable is set, origins must not be contacted directly.
 const PROXY_VARIABLE: &str = "SHOAL_EGRESS_PROXY";

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use shoal_http::site::SiteConfig;
 use shoal_proto::levels::LEVEL_EXPECTED;
 
 use super::keys::by_path;
@@ -23,7 +24,6 @@ use crate::admin::tokens::Tokens;
 use crate::edge::{AccessAddresses, AccessFormat};
 use crate::input;
 use crate::membership::ConfiguredRole;
-use crate::policy::site::SiteConfig;
 use crate::secrets::{SecretFile, display_path, variable};
 use crate::store::{BUDGET_BYTES_MIN, OBJECTS_MAX, OBJECTS_MIN};
 use crate::supernode::selection::SelectionConfig;

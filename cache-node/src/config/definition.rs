@@ -6,6 +6,8 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value};
+use shoal_http::config::errors::SiteError;
+use shoal_http::site::{SiteConfig, Sites, lint_site};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, ValueDeserializer};
 
@@ -14,7 +16,6 @@ use super::presets;
 use super::problem::without_password;
 use super::sites::take_key_at;
 use super::wording::expected;
-use crate::policy::site::{SiteConfig, SiteError, Sites, lint_site};
 use crate::text::suggest::nearest;
 
 /// An error in a site's definition.

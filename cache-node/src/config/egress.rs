@@ -3,8 +3,9 @@
 //! Invariants: the variables apply only with `egress.proxy = "environment"`, since they may be set for other
 //! programs. No message contains a proxy's URL, which may have a password.
 
+use shoal_http::config::egress::{Egress, Proxy, ProxyExemption};
+
 use super::settings::{SettingValue, Settings, SettingsReader};
-use crate::policy::egress::{Egress, Proxy, ProxyExemption};
 
 const PROXY: &str = "egress.proxy";
 const PROXY_EXPECTED: &str = "http://[USER:PASSWORD@]HOST:PORT";

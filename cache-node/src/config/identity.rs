@@ -1,8 +1,9 @@
 //! The keys under `identity`: the hosts that may receive each of the node's cloud identities.
 
+use shoal_http::config::credentials::CloudIdentity;
+
 use super::settings::SettingsReader;
 use crate::origin::{IdentityConfig, IdentityHost};
-use crate::policy::credentials::CloudIdentity;
 use crate::secrets::variable;
 
 const HOST_KEYS: [(CloudIdentity, &str); 3] = [

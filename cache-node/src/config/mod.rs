@@ -26,10 +26,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
+use shoal_http::config::egress::Egress;
+use shoal_http::site::SiteConfig;
 use shoal_proto::ClusterId;
 
 pub use problem::{ConfigErrors, SettingSource};
-use settings::SettingsReader;
 pub use settings::{Setting, SettingValue, Settings};
 pub(crate) use values::{NAME_EXPECTED as MEMBER_NAME_EXPECTED, is_member_name};
 
@@ -38,12 +39,11 @@ use crate::admin::tokens::Tokens;
 use crate::edge::{AccessAddresses, AccessFormat, EdgeTls};
 use crate::membership::ConfiguredRole;
 use crate::origin::IdentityConfig;
-use crate::policy::egress::Egress;
-use crate::policy::site::SiteConfig;
 use crate::secrets;
 use crate::supernode::selection::SelectionConfig;
 use crate::telemetry::OtlpConfig;
 use crate::tls::{Security, ServedTls};
+use settings::SettingsReader;
 
 /// A whole, valid configuration.
 #[derive(Debug)]

@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use serde_json::{Map, Value};
+use shoal_http::config::presets::{MERGED_TABLES, SitePreset, default_hosts};
 use toml::Spanned;
 use toml::de::{DeArray, DeTable, DeValue};
 
 use super::assignment;
 use super::definition::{self, SiteFault};
 use super::file::ListTable;
-use crate::policy::presets::{MERGED_TABLES, SitePreset, default_hosts};
 
 /// The span of entries that are not in the file: after all real ones.
 const SYNTHETIC_SPAN: Range<usize> = usize::MAX - 1..usize::MAX - 1;

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
+use shoal_http::config::errors::SiteError;
+use shoal_http::site::{SiteConfig, Sites, lint_site};
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_MAX};
 use toml::de::{DeValue, ValueDeserializer};
 
@@ -12,7 +14,6 @@ use super::file::{ConfigDocument, ListTable, SITE, TOKENS, display_key, to_setti
 use super::presets;
 use super::problem::without_password;
 use super::wording::expected;
-use crate::policy::site::{SiteConfig, SiteError, Sites, lint_site};
 
 /// The byte offsets of a site and its keys in the file.
 struct SiteOffsets {

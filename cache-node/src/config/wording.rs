@@ -51,9 +51,9 @@ fn type_in_words(name: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use shoal_http::site::SiteConfig;
 
     use super::*;
-    use crate::policy::site::SiteConfig;
 
     #[test]
     fn types_have_names_that_users_know() {

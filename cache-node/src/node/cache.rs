@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use shoal_proto::wire::v1;
+use shoal_swarm::{CopyQueues, Fills, Lanes, PeerService, Peers, Sealer};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
@@ -34,7 +35,6 @@ use crate::origin::OriginClient;
 use crate::rpc::{self, Channels};
 use crate::store::{CUT_FROM_BYTES, Sizing, Store, StoreConfig};
 use crate::tasks::Tasks;
-use crate::transfer::{CopyQueues, Fills, Lanes, PeerService, Peers, Sealer};
 
 /// How long the edge may take to end, after the time that `edge.finish_within` gives to requests.
 const EDGE_GRACE: Duration = Duration::from_secs(10);

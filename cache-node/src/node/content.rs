@@ -5,7 +5,13 @@ use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
+use shoal_http::caching::vary;
+use shoal_http::keys::resolved_url::{ResolveError, ResolvedUrl};
+use shoal_http::message::hop;
+use shoal_http::site::Sites;
+use shoal_http::uri::target;
 use shoal_proto::ObjectKey;
+use shoal_swarm::Peers;
 
 use super::prefetch::PrefetchJobs;
 use crate::admin::tokens::Target;
@@ -14,12 +20,8 @@ use crate::config::ClusterSecret;
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::fetch::Fetcher;
-use crate::policy::resolved_url::{ResolveError, ResolvedUrl};
-use crate::policy::site::Sites;
-use crate::policy::{hop, target, vary};
 use crate::store::{Store, StoredObject};
 use crate::tasks::Tasks;
-use crate::transfer::Peers;
 
 /// Most request headers in a call.
 const HEADERS_MAX: usize = 64;

@@ -4,6 +4,9 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use shoal_http::caching::explain;
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_http::message::hop;
 use shoal_proto::{ObjectHead, ObjectKey};
 
 use super::calls::CallResult;
@@ -12,8 +15,6 @@ use crate::admin::ControlCall;
 use crate::admin::tokens::Target;
 use crate::clock;
 use crate::directory::FenceVerdict;
-use crate::policy::resolved_url::ResolvedUrl;
-use crate::policy::{explain, hop};
 use crate::store::StoredObject;
 
 impl ContentCalls {

@@ -13,6 +13,8 @@ use http::HeaderMap;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
+use shoal_http::keys::resolved_url::ResolvedUrl;
+use shoal_swarm::Source;
 use tokio::sync::Semaphore;
 
 use super::calls::{self, CallResult, check_count};
@@ -20,8 +22,6 @@ use super::content::ContentCalls;
 use crate::admin::{ControlCall, ControlError};
 use crate::clock;
 use crate::membership::Member;
-use crate::policy::resolved_url::ResolvedUrl;
-use crate::transfer::Source;
 
 /// Most URLs per call.
 const URLS_MAX: usize = 10_000;

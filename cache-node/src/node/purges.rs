@@ -12,6 +12,9 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use shoal_http::keys::label::{self, TAG_BYTES_MAX};
+use shoal_http::keys::resolved_url::{self, ResolvedUrl};
+use shoal_http::site::Site;
 use shoal_proto::{ObjectKey, RpcError};
 
 use super::calls::{self, CallResult, check_count};
@@ -23,9 +26,6 @@ use crate::current::Current;
 use crate::directory::{FenceRule, Matcher};
 use crate::edge::TokenPurges;
 use crate::fetch::PurgeResult;
-use crate::policy::label::{self, TAG_BYTES_MAX};
-use crate::policy::resolved_url::{self, ResolvedUrl};
-use crate::policy::site::Site;
 
 /// Most purges per call.
 const PURGES_MAX: usize = 1_000;

@@ -5,14 +5,15 @@ use std::fs;
 use std::time::Duration;
 
 use futures::StreamExt;
+use shoal_http::keys::label;
 use shoal_node::facts;
 use shoal_node::fences::{FenceRule, Matcher};
-use shoal_node::policy::label;
 use shoal_node::rpc::{Channel, Channels};
 use shoal_node::tls::Security;
+use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::facts_client::FactsClient;
 use shoal_proto::wire::v1::index_client::IndexClient;
-use shoal_proto::wire::v1::{self, session_up::Event as Up};
+use shoal_proto::wire::v1::session_up::Event as Up;
 use shoal_proto::{ErrorKind, ObjectKey, RpcError};
 use tokio::runtime::Runtime;
 

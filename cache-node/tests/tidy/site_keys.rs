@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use serde_json::{Value, json};
-use shoal_http::site::schema::{MANUAL_LINK, USES_SECRETS, properties, site_schema};
+use shoal_http::config::schema::{MANUAL_LINK, USES_SECRETS, properties, site_schema};
 
 use crate::page;
 use crate::tree::{Tree, find_word};

@@ -7,7 +7,7 @@ use kube::CustomResource;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-use shoal_http::site::schema::{USES_SECRETS, properties, site_schema};
+use shoal_http::config::schema::{USES_SECRETS, properties, site_schema};
 
 use super::sites::SiteClusterRef;
 

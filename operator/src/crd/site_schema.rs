@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
-use shoal_http::site::schema::{properties, site_schema, value_types};
+use shoal_http::config::schema::{properties, site_schema, value_types};
 
 use super::site::{CacheSiteSpec, camel_case};
 use super::sites::SiteClusterRef;

@@ -7,8 +7,8 @@
 use http::Method;
 use kube::ResourceExt;
 use serde_json::Value;
-use shoal_http::ownership::find_owner;
-use shoal_http::presets::{SitePreset, default_hosts};
+use shoal_http::config::ownership::find_owner;
+use shoal_http::config::presets::{SitePreset, default_hosts};
 
 use super::call_nodes;
 use super::listed::{self, ListedSite, SiteList, SitesByName};

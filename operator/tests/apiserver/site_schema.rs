@@ -7,7 +7,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind, Patch, PatchParams, PostParams};
 use kube::{Api, Client, CustomResourceExt};
 use serde_json::{Map, Value, json};
-use shoal_http::site::schema::{properties, site_schema, value_types};
+use shoal_http::config::schema::{properties, site_schema, value_types};
 use shoal_operator::crd::CacheSite;
 use shoal_operator::crd::site::{CacheSiteSpec, camel_case};
 

@@ -20,16 +20,12 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::fast_path::PlainClient;
-use super::http2::Http2Stream;
-use super::stream::{ClientStream, ParkedConnection};
-use super::{Edge, EdgeTls, ReadPath, request};
+use super::transport::head_scanner::{HEAD_BYTES_MAX, HEADERS_MAX};
+use super::transport::http2::Http2Stream;
+use super::transport::stream::{ClientStream, ParkedConnection};
+use super::{Edge, EdgeTls, ReadPath, pipeline};
 use crate::socket::Socket;
 use crate::tasks::Tasks;
-
-/// Longest request head over HTTP/1.1 in bytes. This is also the size of a connection's buffer.
-pub(super) const HEAD_BYTES_MAX: usize = 32 * 1024;
-/// Most headers per request over HTTP/1.1.
-pub(super) const HEADERS_MAX: usize = 128;
 /// Longest header list of a request over HTTP/2, in bytes.
 const HEADER_LIST_BYTES_MAX: u32 = 16 * 1024;
 /// Most concurrent requests per HTTP/2 connection.
@@ -156,7 +152,7 @@ macro_rules! drive {
         let ended = tokio::select! {
             ended = poll_fn(|cx| $poll(served.as_mut().poll(cx), cx)) => Some(ended),
             () = $server.stop.cancelled() => None,
-            () = $connection.leaves.notified() => None,
+            () = $connection.close_requested.notified() => None,
         };
         match ended {
             Some(ended) => ended,
@@ -164,7 +160,7 @@ macro_rules! drive {
                 served.as_mut().graceful_shutdown();
                 tokio::select! {
                     ended = poll_fn(|cx| $poll(served.as_mut().poll(cx), cx)) => ended,
-                    () = $server.cut.cancelled() => Ok(()),
+                    () = $server.abort.cancelled() => Ok(()),
                 }
             }
         }
@@ -191,8 +187,8 @@ impl<R: ReadPath> ConnectionServer<R> {
             .max_send_buf_size(SEND_BUFFER_BYTES)
             .keep_alive_interval(PING)
             .keep_alive_timeout(PING);
-        let (stop, cut) = (connections.token(), CancellationToken::new());
-        Arc::new(Self { edge, http1, http2, stop, abort: cut })
+        let (stop, abort) = (connections.token(), CancellationToken::new());
+        Arc::new(Self { edge, http1, http2, stop, abort })
     }
 
     /// Serves a client until its connection ends.
@@ -225,7 +221,7 @@ impl<R: ReadPath> ConnectionServer<R> {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(&stream.connection));
         let service_connection = Arc::clone(&connection);
         let service =
-            service_fn(move |request| request::handle(&edge, request, &service_connection));
+            service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
         let served = self.http1.serve_connection(TokioIo::new(stream), service).with_upgrades();
         let identity = |polled: Poll<hyper::Result<()>>, _: &mut Context<'_>| polled;
         if let Err(error) = drive!(self, connection, served, identity) {
@@ -238,7 +234,7 @@ impl<R: ReadPath> ConnectionServer<R> {
         let (edge, connection) = (Arc::clone(&self.edge), Arc::clone(stream.connection()));
         let (service_connection, socket) = (Arc::clone(&connection), Arc::clone(&stream.socket));
         let service =
-            service_fn(move |request| request::handle(&edge, request, &service_connection));
+            service_fn(move |request| pipeline::handle(&edge, request, &service_connection));
         let served = self.http2.serve_connection(TokioIo::new(stream), service);
         let flushed = |polled: Poll<hyper::Result<()>>, cx: &mut Context<'_>| match polled {
             Poll::Ready(ended) => Poll::Ready(ended.map_err(io::Error::other)),

@@ -2,7 +2,7 @@
 //! would use as much CPU time as the rest of the process.
 //!
 //! Invariants: a request is served here only if its whole head has arrived, every line has the
-//! usual form, and the response equals what hyper would send for [`super::hit`]. Any other request,
+//! usual form, and the response equals what hyper would send for [`super::handlers::hit`]. Any other request,
 //! including a malformed one, is handed to hyper from its first byte, and hyper keeps the
 //! connection until it is parked. An idle connection keeps no buffer.
 
@@ -19,19 +19,20 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use shoal_http::config::forwarded::ClientEndpoint;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::accept::HEADERS_MAX;
-use super::hit::CONDITIONS;
-use super::route::{RequestRoute, is_host};
-use super::stream::ParkedConnection;
-use super::{Edge, EdgeConfig, ReadPath, health, hit};
+use super::handlers::health;
+use super::handlers::hit::{self, CONDITIONS};
+use super::request::route::{RequestRoute, is_host};
+use super::transport::head_scanner::HEADERS_MAX;
+use super::transport::stream::ParkedConnection;
+use super::{Edge, EdgeConfig, ReadPath};
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::metrics::ResponseSource;
-use crate::policy::forwarded::ClientEndpoint;
 use crate::socket::{Socket, tcp};
 use crate::trace::{self, REQUEST_ID};
 
@@ -43,7 +44,7 @@ const COPIED_BYTES_MAX: usize = 4 * 1024;
 const FRAMING: [HeaderName; 4] = [CONTENT_LENGTH, TRANSFER_ENCODING, EXPECT, UPGRADE];
 
 /// A client connection that has not been handed to hyper.
-pub(super) struct PlainClient {
+pub(crate) struct PlainClient {
     socket: Socket,
     address: Option<IpAddr>,
     /// When the last request ended.
@@ -68,7 +69,7 @@ pub(super) struct PlainClient {
 }
 
 impl PlainClient {
-    pub(super) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
+    pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig) -> Self {
         let ParkedConnection { socket, since, read } = parked;
         let (head_max, park_after) =
             (Duration::from_millis(config.head_ms), Duration::from_millis(config.park_ms));
@@ -91,7 +92,7 @@ impl PlainClient {
 
     /// Serves requests until one needs hyper; returns `None` if the connection ends first. `stop`
     /// closes it after the current response, `abort` immediately.
-    pub(super) async fn serve<R: ReadPath>(
+    pub(crate) async fn serve<R: ReadPath>(
         mut self,
         edge: &Edge<R>,
         stop: &CancellationToken,

@@ -1,7 +1,7 @@
 //! The node's HTTP server: HTTP/1.1 and HTTP/2, negotiated by ALPN over TLS and by prior knowledge
 //! in clear text.
 //!
-//! `request.rs` takes a request through its steps: it is received, looked up, and then served from
+//! `pipeline.rs` takes a request through its steps: it is received, looked up, and then served from
 //! an object, passed to its origin, or answered locally if neither works. `respond.rs` builds the
 //! response, and `filters.rs` lists the changes made to it. `accept.rs` opens and closes
 //! connections.
@@ -14,58 +14,53 @@
 //! honoured, by default those that cost the origin nothing. Decided (RFC 9110 section 7.8):
 //! `Upgrade` is ignored unless the site allows it (`tunnel.rs`). Not supported: informational
 //! responses over HTTP/2, which hyper's server cannot send; targets that are not valid URIs
-//! (`heads.rs`) over HTTP/2, which hyper rejects; `CONNECT` and `TRACE`.
+//! (`head_scanner.rs`) over HTTP/2, which hyper rejects; `CONNECT` and `TRACE`.
+//!
+//! A module imports only from those below it in this table, and the shared state from this file.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `accept` | accepts, serves and drains connections |
+//! | `fast_path` | answers plain `GET` requests from memory, without hyper |
+//! | `pipeline` | the steps of a request |
+//! | `handlers` | requests that need special handling: hits, purges, health checks, tunnels |
+//! | `response` | composes, filters, sends and logs responses |
+//! | `request` | a client's request, its route and its trace |
+//! | `transport` | client connections over HTTP/1 and HTTP/2 |
 
 mod accept;
-mod access_log;
-mod batch;
-mod body;
-mod buffer;
-mod connection;
-mod fallback_timeouts;
 mod fast_path;
-mod filters;
-mod head_scanner;
-mod health;
-mod hit;
-mod http2;
-mod http2_watchdog;
-mod interim;
-mod legacy_keys;
-mod multipart;
-mod purge;
+mod handlers;
+mod pipeline;
 mod request;
-mod request_trace;
-mod respond;
-mod route;
-mod stream;
-mod tunnel;
+mod response;
+mod transport;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use http::StatusCode;
+use shoal_http::site::{Site, Sites};
+use shoal_http::uri::raw_target::RawTargetMark;
 use shoal_proto::{ObjectKey, RpcError};
 use tokio::sync::Semaphore;
 
+pub use crate::tls::ServedTls as EdgeTls;
 pub use accept::{ClientListener, serve};
-pub use access_log::{AccessAddresses, AccessFormat, AccessLog};
-pub use health::HealthCheck;
-pub use purge::TokenPurges;
+pub use handlers::health::HealthCheck;
+pub use handlers::purge::TokenPurges;
+pub use response::access_log::{AccessAddresses, AccessFormat, AccessLog};
 
 use crate::clock;
 use crate::current::Current;
 use crate::fetch::{FetchRequest, Fetched, Fetcher, Hit, HitQuery, PurgeResult, Result};
 use crate::metrics::EdgeMetrics;
 use crate::origin::OriginClient;
-use crate::policy::raw_target::RawTargetMark;
-use crate::policy::site::{Site, Sites};
-pub use crate::tls::ServedTls as EdgeTls;
 use crate::trace::RequestIds;
-use buffer::BufferPool;
-use fallback_timeouts::SlowUpstreams;
-use purge::PurgeRefusals;
-use tunnel::Tunnels;
+use handlers::fallback_timeouts::SlowUpstreams;
+use handlers::purge::PurgeRefusals;
+use handlers::tunnel::Tunnels;
+use response::buffer::BufferPool;
 
 /// The edge's limits. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,120 +1,68 @@
 //! The read path: finds a response in the store, on peers or at the origin. Start with [`read`],
 //! then continue with the source you need.
 //!
-//! | file | purpose |
+//! A module imports only from those below it in this table, and the shared state from this file.
+//! Several modules add methods to [`Fetcher`] and to the state of a flight.
+//!
+//! | module | purpose |
 //! |---|---|
+//! | `prefetch` | fetches objects that nobody has requested yet |
+//! | `purges` | decides what may be served, what may enter the store, and what must leave it |
+//! | `private` | sites whose origin authorises each client |
+//! | `ranges` | large objects that are fetched and stored in parts |
 //! | `read` | the states of a request, and the steps of the flight that it waits for |
-//! | `flight` | one flight per key and node, and its waiters |
-//! | `job` | a flight's state, and operations shared by all sources |
-//! | `priority` | a flight's priority while it waits for its site's budget |
-//! | **private content** | for sites whose origin authorises each client |
-//! | `private` | serves only the content that a permission covers |
-//! | `authorization` | obtains a client's permission from the origin |
-//! | `permissions` | this node's cache of permissions |
-//! | `outage` | keeps public content available while the origin cannot authorise |
-//! | `records` | cluster-wide records of content that the origin served publicly |
-//! | **sources** | each advances a flight by one step |
-//! | `from_store` | the local store, including variants and stale responses |
-//! | `from_peers` | complete objects and running fills on other nodes |
-//! | `stale_copies` | stale objects on other nodes, for revalidation and outages |
-//! | `slow_peers` | abandons slow or unresponsive holders |
-//! | `from_origin` | the origin |
-//! | `copies` | requests, accepts and hands off copies |
-//! | **origin responses** | |
-//! | `judgement` | sends one origin request and classifies the response |
-//! | `validate` | revalidation |
-//! | `failure` | what clients get while the origin fails or is slow |
-//! | `individual` | requests that cannot share another request's response |
-//! | `recent` | PURE: keys whose responses were recently unshareable |
-//! | `verify` | compares bodies with the digests in their URLs |
-//! | `pour` | streams an origin body into a growing object that clients can read |
-//! | `rest` | resumes interrupted bodies, and fills whose node was lost |
-//! | **ranges and parts** | |
-//! | `outline` | the metadata kept from a range response |
-//! | `stretch` | fills many parts from one origin response |
-//! | `signed_range` | ranges that only their clients can request |
-//! | `cuts` | the ends of such ranges, which cover no whole part |
-//! | `parts` | assembles responses from parts |
-//! | **responses** | |
-//! | `found` | the result of a lookup |
-//! | `body` | body streams of stored and growing objects |
-//! | `missing` | fetches missing or damaged chunks while a response is sent |
-//! | **background work** | |
-//! | `prefetch` | fetches objects before they are requested |
-//! | `purges` | applies purges to serving, storing and stored objects |
+//! | `sources` | the store, peers and the origin; each takes a flight one step further |
+//! | `flights` | one flight per key and node, and its state |
+//! | `response` | the result of a read, and its body |
+//! | `request` | a request to the read path, and its exchange with the origin |
 //!
 //! This module must not depend on HTTP's wire format, on RPCs, or on which super-node is a key's
 //! home.
 
-mod authorization;
-mod body;
-mod copies;
-mod failure;
-mod fill_body;
-mod flight;
-mod found;
-mod from_origin;
-mod from_peers;
-mod from_store;
-mod individual;
-mod job;
-mod missing_chunks;
-mod origin_response;
-mod outage;
-mod outline;
-mod partial_parts;
-mod parts;
-mod permissions;
+mod flights;
 mod prefetch;
-mod priority;
 mod private;
 mod purges;
-mod range_fill;
+mod ranges;
 mod read;
-mod records;
-mod rest;
-mod sharing_history;
-mod signed_range;
-mod slow_peers;
-mod stale_copies;
-mod types;
-mod validate;
-mod verify;
+mod request;
+mod response;
+mod sources;
 
 use std::ops::Deref;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use shoal_http::rights::PermissionKey;
+use shoal_http::site::Sites;
 use shoal_proto::ObjectId;
-
-pub use copies::HandoffResult;
-pub use prefetch::PREFETCH_QUEUE_MAX;
-pub use purges::PurgeResult;
-pub use types::{
-    BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest, Fetched,
-    FetchedObject, HitQuery, Interim, Interims, Lookup, OriginRequest, OriginResponse,
-    ReadProgress, RequestBody, Result, StaleReason, Trailers, UpgradeOutcome,
-};
+use shoal_swarm::{Fills, Gatherer, Peers};
 
 pub use crate::store::Hit;
+pub use prefetch::PREFETCH_QUEUE_MAX;
+pub use purges::PurgeResult;
+pub use request::types::{
+    BodyError, BodyPiece, BodyStream, Duplex, Extent, FetchError, FetchRequest, HitQuery, Interim,
+    Interims, Lookup, OriginRequest, OriginResponse, ReadProgress, RequestBody, Result,
+    StaleReason, Trailers, UpgradeOutcome,
+};
+pub use response::fetched::{Fetched, FetchedObject};
+pub use sources::copies::HandoffResult;
 
 use crate::current::Current;
 use crate::directory::Directory;
 use crate::locks::Locks;
 use crate::metrics::OriginMetrics;
 use crate::origin::OriginClient;
-use crate::policy::rights::PermissionKey;
-use crate::policy::site::Sites;
 use crate::store::Store;
 use crate::tasks::Tasks;
-use crate::transfer::{Fills, Gatherer, Peers};
-use authorization::SharedProbe;
-use failure::SlowOrigins;
-use flight::Flights;
-use permissions::Permissions;
+use flights::flight::Flights;
+use private::authorization::SharedProbe;
+use private::permissions::Permissions;
+use private::records::FindingRecorder;
 use purges::AdmissionLock;
-use records::FindingRecorder;
-use sharing_history::SharingHistory;
+use request::sharing_history::SharingHistory;
+use sources::failure::SlowOrigins;
 
 /// Maximum number of queued copy requests.
 pub const COPY_QUEUE_MAX: usize = 256;
@@ -147,7 +95,7 @@ pub struct Fetcher {
     inner: Arc<FetcherState>,
 }
 
-struct FetcherState {
+pub(crate) struct FetcherState {
     parts: FetchParts,
     gatherer: Gatherer,
     flights: Arc<Flights>,

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use http::HeaderMap;
+use shoal_http::caching::parts::{self, ObjectPart};
+use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::keys::key::object_key;
+use shoal_http::upstream;
 use shoal_proto::{ObjectId, ObjectKey};
+use shoal_swarm::{PrefetchJob, Source};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::{FetchRequest, Fetched, Fetcher, Lookup};
-use crate::policy::forwarded::ClientEndpoint;
-use crate::policy::key::object_key;
-use crate::policy::parts::{self, ObjectPart};
-use crate::policy::upstream;
-use crate::transfer::{PrefetchJob, Source};
 
 /// Maximum number of concurrent prefetches.
 const PREFETCHES_MAX: usize = 16;

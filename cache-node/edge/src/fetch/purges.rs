@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use shoal_http::keys::label;
+use shoal_http::site::Site;
 use shoal_proto::wire::v1::PurgeReply;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock};
 
-use super::flight::FlightOutcome;
+use super::flights::flight::FlightOutcome;
 use super::{Fetcher, FetcherState};
 use crate::directory::{FenceRule, FenceTable, FenceVerdict, PurgePass, UrlPurge};
-use crate::policy::label;
-use crate::policy::site::Site;
 
 /// Number of keys checked per batch in a pass.
 const PASS_BATCH_KEYS: usize = 256;
@@ -26,10 +26,10 @@ const PASS_BATCH_KEYS: usize = 256;
 const PASS_PAUSE: Duration = Duration::from_secs(1);
 
 /// Locked for reading while an object enters the store.
-pub(super) type AdmissionLock = Arc<RwLock<()>>;
+pub(crate) type AdmissionLock = Arc<RwLock<()>>;
 
 /// Held while one object enters the store.
-pub(super) type Admission = OwnedRwLockReadGuard<()>;
+pub(crate) type Admission = OwnedRwLockReadGuard<()>;
 
 impl FetcherState {
     /// A URL with all its variants, as purges name it.
@@ -39,7 +39,7 @@ impl FetcherState {
     }
 
     /// Whether a purge prevents a flight's object from serving a request that has just arrived.
-    pub(super) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
+    pub(crate) fn is_purged(&self, outcome: &FlightOutcome) -> bool {
         let FlightOutcome::Found(found) = outcome else { return false };
         match self.directory.verdict(found.head()) {
             FenceVerdict::Clear => false,
@@ -53,7 +53,7 @@ impl FetcherState {
     /// Admits an object to the store. Returns `None` if fences that cover it may already have been
     /// dropped. `checked_position` is the position up to which the index has checked it. A fenced
     /// object is admitted too: it is not served, and [`FetcherState::remove_if_purged`] removes it.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         head: &ObjectHead,
         checked_position: u64,
@@ -76,7 +76,7 @@ impl FetcherState {
     }
 
     /// Removes a stored object that a fence covers; true when it did.
-    pub(super) async fn remove_if_purged(&self, head: &ObjectHead) -> bool {
+    pub(crate) async fn remove_if_purged(&self, head: &ObjectHead) -> bool {
         let gone = self.directory.verdict(head) == FenceVerdict::Gone;
         if gone {
             let directory = Arc::clone(&self.directory);
@@ -86,7 +86,7 @@ impl FetcherState {
     }
 
     /// Removes the key's stored object if `should_remove` accepts its head.
-    pub(super) async fn remove(
+    pub(crate) async fn remove(
         &self,
         key: ObjectKey,
         should_remove: impl Fn(&ObjectHead) -> bool + Send + 'static,
@@ -234,7 +234,7 @@ impl Fetcher {
     }
 
     /// Whether any node has the object or is fetching it.
-    pub(super) async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
+    pub(crate) async fn is_known(&self, site: &Site, key: ObjectKey) -> bool {
         self.inner.store.holding(&key).is_some()
             || self.inner.directory.is_known(key, site.name()).await
     }

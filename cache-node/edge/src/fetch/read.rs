@@ -18,24 +18,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
+use shoal_http::caching::conditional::allows_not_modified;
+use shoal_http::caching::serve;
 use shoal_proto::wire::v1::follow_failed::Reason;
 
-use super::flight::{FlightOutcome, wait_for_outcome};
-use super::found::{FoundObject, LookupResult};
-use super::from_peers::{ObjectHolders, RemoteFill};
-use super::from_store::LocalLookup;
-use super::job::{FlightJob, FlightPurpose, FlightStep};
-use super::types::{Extent, FetchError, FetchRequest, Fetched, Lookup, Result};
-use super::{Fetcher, verify};
+use super::Fetcher;
+use super::flights::flight::{FlightOutcome, wait_for_outcome};
+use super::flights::holders::{ObjectHolders, RemoteFill};
+use super::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use super::request::types::{ATTEMPTS_MAX, Extent, FetchError, FetchRequest, Lookup, Result};
+use super::response::fetched::Fetched;
+use super::response::found::{FoundObject, LookupResult};
+use super::sources::from_store::LocalLookup;
+use super::sources::verify;
 use crate::clock;
 use crate::directory::AcquireOutcome;
 use crate::origin::OriginError;
-use crate::policy::conditional::allows_not_modified;
-use crate::policy::serve;
-
-/// Maximum store lookups and flight waits per request, across all variants and versions, before it
-/// is passed to the origin.
-pub(super) const ATTEMPTS_MAX: u32 = 12;
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
 const SOURCES_MAX: u32 = 12;
 /// Pause before a flight's second source; doubled before each further one.
@@ -84,7 +82,7 @@ impl Fetcher {
 
     /// Reads the response for a key without checking permissions. Switches to a variant's key if
     /// the URL's key holds another variant.
-    pub(super) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
+    pub(crate) async fn read(&self, mut request: FetchRequest) -> Result<Fetched> {
         let url = request.key;
         let mut attempts = 0..ATTEMPTS_MAX;
         loop {
@@ -133,7 +131,7 @@ impl Fetcher {
     /// key to that of the matching variant. `attempts` are the remaining attempts.
     ///
     /// # Errors As [`Fetcher::get`].
-    pub(super) async fn find(
+    pub(crate) async fn find(
         &self,
         request: &mut FetchRequest,
         attempts: &mut Range<u32>,
@@ -273,7 +271,7 @@ impl Fetcher {
 
 impl FlightJob {
     /// Runs the flight to its end.
-    pub(super) async fn run(mut self) {
+    pub(crate) async fn run(mut self) {
         if self.request.signed_range.is_some() && self.pending_response().is_none() {
             self.flight.mark_lookup_only();
         }

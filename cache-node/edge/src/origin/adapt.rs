@@ -13,14 +13,17 @@ use http::header::{
     RANGE,
 };
 use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::conditional;
+use shoal_http::caching::ttl_bounds::LifetimeBounds;
+use shoal_http::message::digest::DIGEST_HEADERS;
+use shoal_http::message::hop;
+use shoal_http::rewrite::follow;
+use shoal_http::rewrite::json_filter::Blanker;
+use shoal_http::site::Site;
+use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
+use shoal_http::uri::resource::ResourceKind;
 
 use super::{OriginClient, OriginRequest, OriginResponse, OriginResult, Result};
-use crate::policy::json_filter::Blanker;
-use crate::policy::links::DIGESTS;
-use crate::policy::site::Site;
-use crate::policy::ttl_bounds::LifetimeBounds;
-use crate::policy::upstream::{AdaptedRequest, ProbeMethod, ResourceKind, packages};
-use crate::policy::{conditional, follow, hop};
 
 impl OriginClient {
     /// Sends a request like [`OriginClient::send`], and applies its policy. With `follows`,
@@ -122,8 +125,8 @@ impl OriginRequest {
 }
 
 /// Weakens the entity-tag and removes the digests of a body that is modified here.
-pub(super) fn mark_as_changed(headers: &mut HeaderMap) {
-    DIGESTS.iter().for_each(|name| drop(headers.remove(name)));
+pub(crate) fn mark_as_changed(headers: &mut HeaderMap) {
+    DIGEST_HEADERS.iter().for_each(|name| drop(headers.remove(name)));
     if let Some(tag) = headers.get(ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/")) {
         let weak = [b"W/", tag.as_bytes()].concat();
         hop::set(headers, ETAG, weak);

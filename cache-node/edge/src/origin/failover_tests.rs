@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tokio::net::TcpSocket;
 
-use super::replay::ReplayableBody;
+use super::routing::replay::ReplayableBody;
 use super::tests::{AfterResponse, HELLO, OriginRig, collect, site, upload};
 use super::*;
 

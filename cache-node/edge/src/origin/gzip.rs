@@ -21,7 +21,7 @@ const STEP_BYTES_MAX: usize = 1_024;
 const PIECE_BYTES: usize = 64 * 1_024;
 
 /// The response without its gzip encoding, if it has one.
-pub(super) fn decode(mut response: OriginResponse) -> OriginResponse {
+pub(crate) fn decode(mut response: OriginResponse) -> OriginResponse {
     let is_gzip = response.headers.get(CONTENT_ENCODING).is_some_and(|coding| {
         [&b"gzip"[..], b"x-gzip"].iter().any(|name| coding.as_bytes().eq_ignore_ascii_case(name))
     });

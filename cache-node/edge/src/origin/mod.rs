@@ -8,60 +8,36 @@
 //!
 //! Retries over HTTP/1.1: hyper-util retries unsent requests on other pooled connections and
 //! finally on a new one, since an unwritten request cannot be a duplicate. A sent request is
-//! retried once, on a new connection, if [`tracked::ConnectionState::lost_the_race`] shows that the
+//! retried once, on a new connection, if [`transport::tracked::ConnectionState::lost_the_race`] shows that the
 //! origin closed the pooled connection before it could have read the request; this applies only to
-//! idempotent methods without a body. [`http2`] describes its own retries.
+//! idempotent methods without a body. [`transport::http2`] describes its own retries.
 //!
-//! | file | purpose |
+//! A module imports only from those below it in this table, and the shared state from this file.
+//!
+//! | module | purpose |
 //! |---|---|
-//! | `http1` | requests over HTTP/1.1, the default |
-//! | `http2` | requests over HTTP/2, for sites that enable it |
-//! | `connect` | opens TCP connections to permitted addresses, and TLS |
-//! | `pools` | connection pools for each set of TLS settings |
-//! | `proxy` | tunnels through an egress proxy |
-//! | `tracked` | tracks the state of a connection |
-//! | `targets` | sends targets that the URI parser rejects |
-//! | `head` | builds the request head |
-//! | `login` | a site's own credentials |
-//! | `response`, `framing` | validate response heads |
-//! | `follow` | follows redirects |
-//! | `bypass` | reports redirects that are not followed |
 //! | `adapt` | applies a request's policy |
 //! | `gzip` | decodes documents whose links are rewritten |
-//! | `failure` | why there was no response |
-//! | `body` | bodies and trailers |
-//! | `upgrade` | protocol upgrades |
-//! | `interim` | informational responses |
-//! | `failover`, `replay` | fail over to the next origin, and replay the request body |
-//! | `health` | chooses among a site's origins |
-//! | `slots` | the per-node limit on concurrent requests to a site's origin |
-//! | `budget` | cluster-wide limits, and pauses after `Retry-After` |
-//! | `step` | tracing spans of requests |
+//! | `upgrade` | connections that switch to another protocol |
+//! | `pools` | the connections for each set of TLS settings |
+//! | `login` | a site's own credentials |
+//! | `routing` | selects the origin for a request, and follows redirects |
+//! | `spans` | spans of requests |
+//! | `transport` | connections, and requests over HTTP/1.1 and HTTP/2 |
+//! | `budget` | the limits of all nodes together, and pauses after `Retry-After` |
+//! | `message` | request heads, responses and bodies |
+//! | `slots` | the limit of one node for its requests to a site's origin |
 
 mod adapt;
-mod body;
 mod budget;
-mod bypass;
-mod connect;
-mod failover;
-mod failure;
-mod follow;
-mod framing;
 mod gzip;
-mod head;
-mod health;
-mod http1;
-mod http2;
-mod interim;
 mod login;
+mod message;
 mod pools;
-mod proxy;
-mod replay;
-mod response;
+mod routing;
 mod slots;
 mod spans;
-mod targets;
-mod tracked;
+mod transport;
 mod upgrade;
 
 use std::sync::Arc;
@@ -69,34 +45,36 @@ use std::sync::Arc;
 use http::uri::Scheme;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body::Body as _;
+use shoal_http::rewrite::follow::ContentSource;
+use shoal_http::rewrite::links;
+use shoal_http::site::{OriginUrl, Site};
+use shoal_http::upstream::{RequestPolicy, link_routes};
+use shoal_http::uri::raw_target::RawTargetMark;
 
-pub(crate) use body::IncomingBody;
-pub use body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
-pub use budget::{OriginLimit, PrioritySource, RequestPriority};
-pub use connect::OriginSetupError;
-pub(crate) use head::append_member;
-pub use interim::{Interim, Interims};
+pub use budget::{PrioritySource, RequestPriority};
 pub use login::{IdentityConfig, IdentityHost};
+pub(crate) use message::body::IncomingBody;
+pub use message::body::{BodyError, BodyPiece, BodyStream, RequestBody, Trailers};
+pub(crate) use message::head::append_member;
+pub use message::interim::{Interim, Interims};
+pub use transport::connect::OriginSetupError;
 pub use upgrade::{Duplex, UpgradeOutcome};
 
 use crate::clock;
 use crate::metrics::OriginMetrics;
-use crate::policy::follow::ContentSource;
-use crate::policy::links;
-use crate::policy::raw_target::RawTargetMark;
-use crate::policy::site::{OriginUrl, Site};
-use crate::policy::upstream::RequestPolicy;
 use crate::tasks::Tasks;
-use body::SendBody;
 use budget::SiteBudgets;
-use bypass::Bypasses;
-use connect::OriginConnector;
-use failure::SendFailure;
-use health::OriginHealth;
-use http1::Reuse;
 use login::{Logins, NodeIdentities};
+use message::body::SendBody;
+use message::failure::SendFailure;
+use message::response;
 use pools::{Pools, SitePools};
+use routing::bypass::Bypasses;
+use routing::health::OriginHealth;
 use slots::RequestSlots;
+use transport::connect::{self, OriginConnector};
+use transport::http1::{self, Reuse};
+use transport::http2;
 
 /// Idle timeout of pooled connections, in milliseconds. Shorter than the 5 s after which common
 /// servers close them.
@@ -209,7 +187,7 @@ pub type OriginResult = Result<OriginResponse>;
 
 /// One of a site's origins.
 #[derive(Clone, Copy)]
-struct Destination<'a> {
+pub(crate) struct Destination<'a> {
     site: &'a Site,
     origin: &'a OriginUrl,
 }
@@ -288,7 +266,7 @@ impl OriginClient {
     ///
     /// # Errors When there is no valid response.
     pub async fn send(&self, site: &Site, request: OriginRequest) -> OriginResult {
-        let Some((origin, target)) = links::route(site, &request.target) else {
+        let Some((origin, target)) = link_routes::route(site, &request.target) else {
             return self.send_to_site(site, request).await;
         };
         let request = OriginRequest { target: target.into_owned(), ..request };
@@ -371,6 +349,35 @@ fn is_repeatable(method: &Method, bodyless: bool) -> bool {
 mod failover_tests;
 #[cfg(test)]
 mod reuse_tests;
+
+/// The limit that kept a request from being sent.
+#[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
+pub enum OriginLimit {
+    /// The site's `budget.node_requests`.
+    #[error("this node has reached budget.node_requests; raise it if the origin can take more")]
+    Node,
+    /// The site's cluster-wide budget.
+    #[error("the site's budget is exhausted; raise it if the origin can take more")]
+    Budget,
+    /// A pause that the upstream has requested.
+    #[error("the origin has requested a pause with Retry-After")]
+    Pause,
+    /// All clients left while the request waited.
+    #[error("all clients left while it waited for the site's budget")]
+    Abandoned,
+}
+
+impl OriginLimit {
+    /// The `detail` in `Cache-Status`.
+    pub fn detail(self) -> &'static str {
+        match self {
+            Self::Node => "node request limit reached",
+            Self::Budget | Self::Abandoned => "origin budget exhausted",
+            Self::Pause => "origin paused",
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

@@ -11,18 +11,18 @@ use http::Uri;
 use http::uri::Scheme;
 use parking_lot::Mutex;
 use rustls_pki_types::ServerName;
+use shoal_http::config::egress::Egress;
+use shoal_http::site::{OriginTls, OriginUrl, Site};
+use shoal_http::uri::raw_target::RawTargetMark;
 
 use super::OriginClient;
-use super::connect::{self, OriginConnector};
-use super::failure::SendFailure;
-use super::http1::Http1;
-use super::http2::Http2;
 use super::login::check_hosts_file;
+use super::message::failure::SendFailure;
+use super::transport::connect::{self, OriginConnector};
+use super::transport::http1::Http1;
+use super::transport::http2::Http2;
 use crate::clock;
 use crate::generations::Generations;
-use crate::policy::egress::Egress;
-use crate::policy::raw_target::RawTargetMark;
-use crate::policy::site::{OriginTls, OriginUrl, Site};
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
 
@@ -32,14 +32,14 @@ const READ_EVERY: Duration = Duration::from_secs(1);
 const POOLS_MAX: usize = 1_024;
 
 /// Connections that are opened in the same way.
-pub(super) struct Pools {
-    pub(super) connector: OriginConnector,
-    pub(super) http1: Http1,
-    pub(super) http2: Http2,
+pub(crate) struct Pools {
+    pub(crate) connector: OriginConnector,
+    pub(crate) http1: Http1,
+    pub(crate) http2: Http2,
 }
 
 impl Pools {
-    pub(super) fn new(
+    pub(crate) fn new(
         connector: OriginConnector,
         mark: &RawTargetMark,
         tasks: &Tasks,
@@ -63,7 +63,7 @@ type LoadedPools = (Instant, Result<(TlsContent, Arc<Pools>), String>);
 
 /// The pools of sites with TLS settings of their own.
 #[derive(Default)]
-pub(super) struct SitePools(Mutex<Generations<(OriginTls, String), LoadedPools, POOLS_MAX>>);
+pub(crate) struct SitePools(Mutex<Generations<(OriginTls, String), LoadedPools, POOLS_MAX>>);
 
 impl OriginClient {
     /// Reaches origins through the proxies of `egress`.
@@ -74,7 +74,7 @@ impl OriginClient {
     }
 
     /// The pools for a request of `site` to `uri`.
-    pub(super) async fn select_pools(
+    pub(crate) async fn select_pools(
         &self,
         site: &Site,
         uri: &Uri,

@@ -8,20 +8,20 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use shoal_http::site::Site;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{OriginClient, OriginError, OriginLimit, Result};
-use crate::policy::site::Site;
 
 /// Most open requests of a site: the default number of an edge's connections.
 const OPEN_MAX: usize = 16_384;
 
 /// The slots of all sites, by label.
-pub(super) type RequestSlots = Mutex<HashMap<String, SiteSlots>>;
+pub(crate) type RequestSlots = Mutex<HashMap<String, SiteSlots>>;
 
 /// The slots of one site.
 #[derive(Clone)]
-pub(super) struct SiteSlots {
+pub(crate) struct SiteSlots {
     /// The setting for which `awaiting_head` was created.
     limit: u64,
     awaiting_head: Arc<Semaphore>,
@@ -29,21 +29,21 @@ pub(super) struct SiteSlots {
 }
 
 /// A request's slot, released on drop.
-pub(super) struct RequestSlot {
+pub(crate) struct RequestSlot {
     awaiting_head: Option<OwnedSemaphorePermit>,
     _open: OwnedSemaphorePermit,
 }
 
 impl RequestSlot {
     /// Frees the slot for the next request once the response head has arrived.
-    pub(super) fn release_head_permit(&mut self) {
+    pub(crate) fn release_head_permit(&mut self) {
         self.awaiting_head = None;
     }
 }
 
 impl OriginClient {
     /// Waits for a slot, for at most the site's `first_byte_timeout`.
-    pub(super) async fn acquire_slot(&self, site: &Site) -> Result<RequestSlot> {
+    pub(crate) async fn acquire_slot(&self, site: &Site) -> Result<RequestSlot> {
         let SiteSlots { awaiting_head, open, .. } = self.site_slots(site);
         let acquire = async {
             let _open = open.acquire_owned().await.ok()?;
@@ -73,7 +73,7 @@ impl OriginClient {
     }
 
     /// Counts a request that `limit` keeps from being sent, and returns its error.
-    pub(super) fn refuse(&self, limit: OriginLimit, retry_ms: u64) -> OriginError {
+    pub(crate) fn refuse(&self, limit: OriginLimit, retry_ms: u64) -> OriginError {
         match limit {
             OriginLimit::Node => self.metrics.limited_by_node.inc(),
             OriginLimit::Budget => self.metrics.limited_by_budget.inc(),

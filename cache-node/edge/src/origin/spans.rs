@@ -2,14 +2,14 @@
 //! of a URL is recorded, since a query may contain secrets.
 
 use http::uri::Scheme;
+use shoal_http::uri::redact::redact_path;
 
-use super::response::CheckedResponse;
+use super::message::response::CheckedResponse;
 use super::{Destination, OriginError, OriginRequest, Result};
-use crate::policy::redact::redact_path;
 use crate::trace::{self, KeyValue, Span, SpanKind};
 
 /// Starts the span of an origin request, if the current request is traced.
-pub(super) fn start_span(to: Destination<'_>, request: &OriginRequest) -> Option<Span> {
+pub(crate) fn start_span(to: Destination<'_>, request: &OriginRequest) -> Option<Span> {
     let (trace, Destination { site, origin }) = (trace::current()?, to);
     let method = trace::method(&request.method);
     let name = if method == trace::OTHER { "HTTP" } else { method };
@@ -31,7 +31,7 @@ pub(super) fn start_span(to: Destination<'_>, request: &OriginRequest) -> Option
 }
 
 /// Records how the origin answered.
-pub(super) fn record_result(span: Option<&mut Span>, sent: &Result<CheckedResponse>) {
+pub(crate) fn record_result(span: Option<&mut Span>, sent: &Result<CheckedResponse>) {
     let Some(span) = span else { return };
     let (kind, reason) = match sent {
         Ok(checked) => {

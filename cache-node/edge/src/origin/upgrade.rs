@@ -7,15 +7,15 @@
 use http::header::{CONNECTION, TE, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper_util::rt::TokioIo;
+use shoal_http::message::hop;
+use shoal_http::site::Site;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::body::{BodyResources, SendBody};
-use super::http1::{self, Reuse};
-use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result};
-use super::{head, response, timeout};
+use super::message::body::{BodyResources, SendBody};
+use super::message::{head, response};
+use super::transport::http1::{self, Reuse};
+use super::{Destination, OriginClient, OriginRequest, OriginResponse, Result, timeout};
 use crate::clock;
-use crate::policy::hop;
-use crate::policy::site::Site;
 use crate::text::error_chain;
 
 /// A bidirectional byte stream.

@@ -9,8 +9,8 @@ use shoal_proto::ObjectKey;
 
 use crate::hash::add_part;
 use crate::site::Site;
-use crate::target;
 use crate::upstream::RequestPolicy;
+use crate::uri::target;
 
 /// The keyed hash under which a permission is cached.
 pub type PermissionKey = [u8; 32];

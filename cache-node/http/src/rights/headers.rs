@@ -6,9 +6,9 @@
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};
 
+use crate::message::hop::{self, PARTS_HEADER, VARIANT_HEADER};
 use crate::site::Site;
 use crate::upstream::{self, AllowedConditions, RequestPolicy};
-use crate::{hop, parts, vary};
 
 /// Headers that describe the stored bytes and their age. The response to a one-byte probe cannot
 /// replace them.
@@ -39,7 +39,7 @@ enum Audience {
 
 fn audience(name: &str) -> Audience {
     let is_in = |list: &str| list.split(' ').any(|listed| listed == name);
-    let is_mark = name == vary::MARK || name == parts::MARK;
+    let is_mark = name == VARIANT_HEADER || name == PARTS_HEADER;
     if is_in(ABOUT_BYTES) || is_mark || name.starts_with("x-amz-checksum-") {
         Audience::Stored
     } else if is_in(ABOUT_CONTENT) || upstream::describes_content(name) {

@@ -1,12 +1,12 @@
 //! Tests which origin responses grant access to which stored responses, and with which headers.
 
 use super::*;
-use crate::digest::{DigestKind, UrlDigest};
-use crate::follow::ContentSource::{Linked, Redirected, Requested};
-use crate::freshness::{ExchangeTimes, freshness};
+use crate::caching::freshness::{ExchangeTimes, freshness};
+use crate::config::rules::{CachingRules, LifetimeMode};
 use crate::headers_tests::{headers, stored};
-use crate::hop;
-use crate::rules::{CachingRules, LifetimeMode};
+use crate::message::digest::{DigestKind, UrlDigest};
+use crate::message::hop;
+use crate::rewrite::follow::ContentSource::{Linked, Redirected, Requested};
 
 const TAG: &str = "etag: \"1\"";
 

@@ -12,9 +12,9 @@ use shoal_proto::ObjectHead;
 
 use super::PermissionBasis;
 use super::headers::needs_own_headers;
-use crate::follow::LINKED_ETAG;
-use crate::hop;
-use crate::resume::{is_transient, strong_tag};
+use crate::message::hop;
+use crate::message::resume::{is_transient, strong_tag};
+use crate::rewrite::follow::LINKED_ETAG;
 use crate::upstream::{AllowedConditions, ProbeMethod, RequestPolicy};
 
 /// A request that checks a client's permission.

@@ -12,12 +12,13 @@ use serde::{Deserialize, Serialize};
 use shoal_proto::limits::INLINE_BODY_BYTES_MAX;
 use shoal_proto::{Header, ObjectKey};
 
-use super::{OutagePolicy, Permission, PermissionKey, headers};
-use crate::directives::ResponseDirectives;
-use crate::follow::ContentSource;
+use super::{Permission, PermissionKey, headers};
+use crate::caching::directives::ResponseDirectives;
+use crate::config::access::OutagePolicy;
 use crate::hash::to_key;
-use crate::hop;
-use crate::resume::ResponseHead;
+use crate::message::hop;
+use crate::message::resume::ResponseHead;
+use crate::rewrite::follow::ContentSource;
 use crate::site::Site;
 
 /// Longest record, in bytes: it is sent inline with its manifest.

@@ -5,11 +5,15 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{OriginUrl, Site};
-use crate::key::KeyRules;
-use crate::upstream::registry::READ_TIMEOUT_MAX;
-use crate::upstream::routes::{self, ListedRegistry};
+use crate::config::key_rules::KeyRules;
+use crate::config::registry_routes::{self, ListedRegistry};
+
+/// If a registry sends nothing for this long, the rest of the body is requested again: clients of a
+/// mirror time out sooner than others.
+const READ_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// An entry of `registries`, prepared for requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,8 +35,8 @@ pub(crate) struct SelectedRegistry {
 
 impl Site {
     /// The variant for the registry that a target selects by `ns`, if the site lists it.
-    pub(super) fn registry_for(&self, target: &str) -> Option<Arc<Self>> {
-        let name = (!self.by_registry.is_empty()).then(|| routes::selected(target))??;
+    pub(crate) fn registry_for(&self, target: &str) -> Option<Arc<Self>> {
+        let name = (!self.by_registry.is_empty()).then(|| registry_routes::selected(target))??;
         self.by_registry.iter().find_map(|mirrored| match &mirrored.site {
             Some(site) => (mirrored.listed.pattern == name).then(|| Arc::clone(site)),
             None => self.build_registry(mirrored, &name),
@@ -44,13 +48,13 @@ impl Site {
         let is_listed =
             |name: &str| self.by_registry.iter().any(|it| it.listed.locate(name).is_some());
         !self.by_registry.is_empty()
-            && routes::selected(target).is_some_and(|name| !is_listed(&name))
+            && registry_routes::selected(target).is_some_and(|name| !is_listed(&name))
     }
 
     /// The path and query that the origin gets for `target`.
     pub fn sent_target<'a>(&self, target: &'a str) -> Cow<'a, str> {
         match self.registry.is_some() && !self.is_other_host {
-            true => routes::without_selection(target),
+            true => registry_routes::without_selection(target),
             false => Cow::Borrowed(target),
         }
     }

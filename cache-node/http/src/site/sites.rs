@@ -5,16 +5,9 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::{Site, SiteConfig, SiteError, SiteErrors, canonical, validate};
-
-/// The host in an authority, without the port and a trailing dot.
-pub fn host_of(authority: &str) -> &str {
-    let host = match authority.find(']') {
-        Some(end) if authority.starts_with('[') => &authority[..=end],
-        _ => authority.split(':').next().unwrap_or(authority),
-    };
-    host.strip_suffix('.').unwrap_or(host)
-}
+use super::{Site, SiteConfig, validate};
+use crate::config::errors::{SiteError, SiteErrors};
+use crate::uri::address::{canonical, host_of};
 
 /// All sites, indexed by host and by name.
 #[derive(Clone, Debug, Default)]

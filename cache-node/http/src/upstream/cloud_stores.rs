@@ -1,8 +1,9 @@
 //! PURE. What the APIs of Google Cloud Storage and Azure Blob Storage add to that of S3, so that a node's
 //! identity reads only objects there.
 
-use super::{ResourceKind, decode_leniently, plain_segments, split_query};
-use crate::credentials::CloudIdentity;
+use super::{decode_leniently, plain_segments, split_query};
+use crate::config::credentials::CloudIdentity;
+use crate::uri::resource::ResourceKind;
 
 /// How the paths of Google's JSON API begin.
 const GOOGLE_API_PATHS: [&str; 4] =

@@ -15,14 +15,14 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use super::{
-    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, ResourceKind, Upstream, plain_segments,
-    split_query,
+    AdaptedRequest, Adapter, DigestGroup, RequestPolicy, Upstream, plain_segments, split_query,
 };
-use crate::digest::UrlDigest;
-use crate::directives::ResponseDirectives;
-use crate::redirect::members;
+use crate::caching::directives::ResponseDirectives;
+use crate::message::digest::UrlDigest;
+use crate::message::hop::{self, link_members};
 use crate::site::Site;
-use crate::{hop, target};
+use crate::uri::resource::ResourceKind;
+use crate::uri::target;
 
 /// The members of JSON documents that mention Xet.
 const XET_MEMBERS: &[&str] = &["xetHash", "xetEnabled"];
@@ -211,7 +211,7 @@ fn is_about_xet(link: &[u8]) -> bool {
 fn keep_members(headers: &mut HeaderMap, name: &HeaderName, keep: impl Fn(&[u8]) -> bool) {
     let Some(list) = headers.get(name) else { return };
     let kept: Vec<&[u8]> =
-        members(list.as_bytes()).into_iter().filter(|member| keep(member)).collect();
+        link_members(list.as_bytes()).into_iter().filter(|member| keep(member)).collect();
     let list = kept.join(&b", "[..]);
     match list.is_empty() {
         true => drop(headers.remove(name)),

@@ -1,4 +1,4 @@
-//! PURE. What is specific to a kind of upstream: one module each.
+//! PURE. Rules that are specific to a kind of upstream, with one module per kind.
 //!
 //! [`classify`] turns a request into a [`RequestPolicy`], which the edge and the read path follow
 //! without knowing the kind. The other functions here answer what depends on the site alone.
@@ -9,9 +9,12 @@
 //! | `s3` | object stores with the API of S3 |
 //! | `cloud_stores` | what Google's and Azure's stores add to that API |
 //! | `registry` | container registries |
-//! | `routes` | how the clients of a mirror select a registry |
 //! | [`packages`] | package indexes, which are otherwise like `web` |
 //! | `web` | everything else, git-lfs included |
+//!
+//! Three modules apply to every kind: `site_variant` selects a site's settings for a target,
+//! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
+//! affects the cluster.
 //!
 //! Invariant: the site's settings select the module. A path that only looks like that of another kind
 //! of upstream gets none of that kind's wider rights.
@@ -23,17 +26,21 @@ use std::time::Duration;
 use http::header::ACCEPT_ENCODING;
 use http::{HeaderMap, HeaderValue, StatusCode};
 
-use super::digest::{Sha256, UrlDigest};
-use super::hop::HeaderLookup;
-use super::site::Site;
-use super::target;
+use crate::config::registry_routes;
+use crate::message::digest::{Sha256, UrlDigest};
+use crate::message::hop::HeaderLookup;
+use crate::site::Site;
+use crate::uri::resource::ResourceKind;
+use crate::uri::target;
 
 mod cloud_stores;
 mod hub;
+pub mod link_routes;
 pub mod packages;
-pub(crate) mod registry;
-pub(crate) mod routes;
+mod registry;
 mod s3;
+mod site_variant;
+pub mod throttling;
 mod web;
 
 /// The kinds of upstreams that a site's settings can select. The first match applies.
@@ -129,20 +136,6 @@ pub struct AdaptedRequest<'a> {
     pub target: &'a str,
     /// Nothing in the request identifies the client.
     pub is_anonymous: bool,
-}
-
-/// What a URL stands for. The site's credentials read content only.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ResourceKind {
-    /// A file, an object, a blob or a manifest, or what a client needs to download one.
-    #[default]
-    Content,
-    /// A list of what the caller can see.
-    Listing,
-    /// A token or a setting.
-    Control,
-    /// Anything else that the upstream's protocol does not define as content.
-    Other,
 }
 
 /// The cheapest request that the upstream authorises like a `GET`.
@@ -389,14 +382,17 @@ pub(crate) fn routes_by_query(site: &Site) -> bool {
 /// Changes a reference to this cache so that it leads to the upstream that sent it.
 pub(crate) fn keep_route(site: &Site, reference: &str) -> String {
     match site.selected_registry() {
-        Some(registry) if registry.is_prefix => routes::with_prefix(reference, &registry.name),
-        registry => routes::with_selection(reference, registry.map(|it| it.name.as_str())),
+        Some(registry) if registry.is_prefix => {
+            registry_routes::with_prefix(reference, &registry.name)
+        }
+        registry => registry_routes::with_selection(reference, registry.map(|it| it.name.as_str())),
     }
 }
 
 /// Finds the site's settings for a client's target, and the target under which it is cached.
 pub fn route(site: Arc<Site>, target: Cow<'_, str>) -> (Arc<Site>, Cow<'_, str>) {
-    let replaced = routes_by_query(&site).then(|| routes::replace_prefix(&target)).flatten();
+    let replaced =
+        routes_by_query(&site).then(|| registry_routes::replace_prefix(&target)).flatten();
     match replaced.filter(|replaced| !site.lacks_registry(replaced)) {
         Some(replaced) => (Arc::new(site.for_target(&replaced).for_prefix()), Cow::Owned(replaced)),
         None => (site.for_target(&target), target),

@@ -2,8 +2,9 @@
 //!
 //! Invariant: the site's preset selects each rule, and only hosts in its `links` are named.
 
+use super::link_routes;
 use crate::site::Site;
-use crate::{links, target};
+use crate::uri::target;
 
 /// The type by which Helm's index is recognised.
 const YAML: &str = "application/yaml";
@@ -14,7 +15,7 @@ pub fn document_type(site: &Site, target: &str) -> Option<&'static str> {
     let path = target::normalize_path(target);
     if path.ends_with("/config.json") {
         // A file of that name on a linked host is content, whose bytes must not change.
-        let is_index = !site.links.is_empty() && links::route(site, target).is_none();
+        let is_index = !site.links.is_empty() && link_routes::route(site, target).is_none();
         return is_index.then_some("application/json");
     }
     unquoted_type(site).filter(|_| path.ends_with("/index.yaml"))

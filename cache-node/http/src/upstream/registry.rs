@@ -5,21 +5,16 @@
 //! permission may cover more than one URL here, and why content is stored once for all
 //! repositories.
 
-use std::time::Duration;
-
 use http::StatusCode;
 
-use super::{ProbeMethod, RequestPolicy, ResourceKind, Upstream, plain_segments, split_query, web};
-use crate::credentials::Scheme;
-use crate::digest::{DigestKind, UrlDigest, read_prefixed};
+use super::{ProbeMethod, RequestPolicy, Upstream, plain_segments, split_query, web};
+use crate::config::credentials::Scheme;
+use crate::message::digest::{DigestKind, UrlDigest, read_prefixed};
 use crate::site::Site;
+use crate::uri::resource::ResourceKind;
 
 /// Why a request for a registry that the site does not list is refused.
 pub(super) const UNKNOWN_REGISTRY: &str = "unknown registry";
-
-/// If a registry sends nothing for this long, the rest of the body is requested again: clients of a
-/// mirror time out sooner than others.
-pub(crate) const READ_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// A container registry.
 pub(super) struct Registry;
@@ -157,7 +152,7 @@ mod tests {
     use http::uri::Scheme;
 
     use super::*;
-    use crate::key::object_key;
+    use crate::keys::key::object_key;
     use crate::site::{OriginUrl, Sites};
 
     fn site(more: &str) -> Arc<Site> {

@@ -10,13 +10,13 @@ use percent_encoding::percent_decode_str;
 
 use super::registry::Registry;
 use super::{
-    AllowedConditions, RequestPolicy, ResourceKind, Upstream, cloud_stores, decode_leniently,
-    split_query,
+    AllowedConditions, RequestPolicy, Upstream, cloud_stores, decode_leniently, split_query,
 };
-use crate::credentials::Scheme;
-use crate::digest::UrlDigest;
-use crate::hop::conditional;
+use crate::config::credentials::Scheme;
+use crate::message::digest::UrlDigest;
+use crate::message::hop::conditional;
 use crate::site::{HostHeader, Site};
+use crate::uri::resource::ResourceKind;
 
 /// Query parameters that list objects, versions or uploads, in lower case.
 const LISTINGS: &str = "continuation-token delimiter encoding-type list-type marker max-keys prefix \

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::*;
-use crate::digest::DigestKind;
 use crate::headers_tests::headers;
+use crate::message::digest::DigestKind;
 use crate::site::Sites;
 
 const HEX: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";

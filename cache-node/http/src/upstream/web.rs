@@ -5,7 +5,7 @@
 //! able to write there. The content is therefore verified, and stored only under that URL.
 
 use super::{ProbeMethod, RequestPolicy, Upstream};
-use crate::digest::{DigestKind, UrlDigest, read_hex};
+use crate::message::digest::{DigestKind, UrlDigest, read_hex};
 use crate::site::Site;
 
 /// Any web server.

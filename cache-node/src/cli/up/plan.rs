@@ -5,6 +5,8 @@ use std::fmt::Display;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use serde_json::{Map, json};
+use shoal_http::config::presets::SitePreset;
+use shoal_http::site::{SiteConfig, host_of};
 
 use super::UpArgs;
 use super::layout::ClusterRecord;
@@ -12,8 +14,6 @@ use crate::cli::exit::CliError;
 use crate::config::definition::{self, SiteFault};
 use crate::config::{self, Setting, SettingSource, SettingValue, Settings, assignment, keys};
 use crate::membership::ConfiguredRole;
-use crate::policy::presets::SitePreset;
-use crate::policy::site::{SiteConfig, host_of};
 use crate::text::units::{SIZE_EXPECTED, parse_size};
 
 /// The default first port.

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::Serialize;
+use shoal_http::config::presets::SitePreset;
 
 use super::children::DEMO_ORIGIN_NAME;
 use super::plan::{LocalClusterPlan, MemberPlan};
 use crate::cli::output::{Column, format_table, or_dash};
-use crate::policy::presets::SitePreset;
 
 /// What `shoal up --json` prints once the cluster is ready.
 #[derive(Clone, Debug, Serialize, JsonSchema)]

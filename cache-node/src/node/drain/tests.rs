@@ -5,6 +5,7 @@ use std::path::Path;
 use shoal_proto::limits::CHUNK_BYTES_MIN;
 use shoal_proto::wire::v1;
 use shoal_proto::{Freshness, Labels, ObjectHead, ObjectKey};
+use shoal_swarm::{Peers, Sealer};
 
 use super::*;
 use crate::directory::{
@@ -17,7 +18,6 @@ use crate::origin::OriginClient;
 use crate::rpc::Channels;
 use crate::store::{Store, StoreConfig};
 use crate::tls::Security;
-use crate::transfer::{Peers, Sealer};
 
 /// Deadline for events that must happen.
 const DEADLINE: Duration = Duration::from_secs(20);

@@ -7,6 +7,8 @@
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+use shoal_http::config::ownership::find_owner;
+use shoal_http::site::{SiteConfig, Sites};
 use shoal_proto::limits::{SITE_BYTES_MAX, SITES_BYTES_MAX, SITES_MAX};
 use shoal_proto::wire::v1::{self, SiteSource};
 
@@ -14,8 +16,6 @@ use crate::admin::tokens::Target;
 use crate::admin::{ControlCall, ControlError};
 use crate::config::definition::{self, SiteFault};
 use crate::node::calls::{CallResult, TierCalls, check_count};
-use crate::policy::ownership::find_owner;
-use crate::policy::site::{SiteConfig, Sites};
 
 /// Most attempts at a change while others keep changing the table.
 const TRIES_MAX: usize = 8;

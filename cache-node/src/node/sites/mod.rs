@@ -24,18 +24,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use shoal_http::site::{SiteConfig, Sites};
 use shoal_proto::ErrorKind;
 use shoal_proto::wire::v1::{self, SiteSource};
 use tokio::sync::watch;
-
-use served::{ServedSites, SiteNotice};
 
 use crate::config::definition;
 use crate::current::Current;
 use crate::directory::{Directory, SitesHook};
 use crate::metrics::SiteMetrics;
-use crate::policy::site::{SiteConfig, Sites};
 use crate::tasks;
+use served::{ServedSites, SiteNotice};
 
 /// Interval between two attempts to add sites to the index, in milliseconds.
 const SEED_PAUSE_MS: u64 = 1_000;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use shoal_http::site::{SiteConfig, Sites};
 use shoal_proto::wire::v1;
 
 use crate::config::definition;
-use crate::policy::site::{SiteConfig, Sites};
 
 /// The served sites.
 #[derive(Debug)]

@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-use super::super::EdgeConfig;
 use super::rig::{EdgeRig, bind, until};
+use crate::edge::EdgeConfig;
 
 const DEADLINE: Duration = Duration::from_secs(30);
 /// More than the sockets between an origin and a client hold.

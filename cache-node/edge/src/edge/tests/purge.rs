@@ -1,7 +1,8 @@
 //! Tests of `PURGE`: who may use it, its responses, and that it does not reach the origin.
 
+use shoal_http::keys::key::legacy_key;
+
 use super::rig::*;
-use crate::policy::key::legacy_key;
 
 /// A raw origin whose responses are fresh for a minute.
 async fn origin() -> String {

@@ -15,18 +15,18 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
+use shoal_http::caching::freshness::{ExchangeTimes, freshness};
+use shoal_http::caching::storable::{RequestFacts, ResponseFacts, is_for_all_spellings, storable};
+use shoal_http::message::hop;
+use shoal_http::site::SiteConfig;
 use shoal_proto::{ChunkHash, Labels, Manifest, ObjectHead, ObjectKey};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::super::*;
 use crate::clock;
+use crate::edge::*;
 use crate::fetch::{BodyError, FetchError, FetchedObject, Lookup, OriginRequest};
 use crate::metrics::{Metrics, OriginMetrics, ResponseSource, SiteMetrics};
-use crate::policy::freshness::{ExchangeTimes, freshness};
-use crate::policy::hop;
-use crate::policy::site::SiteConfig;
-use crate::policy::storable::{RequestFacts, ResponseFacts, is_for_all_spellings, storable};
 use crate::tasks::Tasks;
 
 /// Memory and origin: no peers, no disk, no collapsing, no revalidation.

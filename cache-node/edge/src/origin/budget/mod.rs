@@ -21,16 +21,16 @@ use std::time::{Duration, Instant};
 
 use http::header::AUTHORIZATION;
 use parking_lot::Mutex;
+use shoal_http::site::{OriginUrl, Site};
+use shoal_http::upstream::throttling::is_anonymous_read;
 use shoal_tier::budget::Pauses;
 use tokio::sync::Notify;
 
-pub(super) use permit::BudgetPermit;
+pub(crate) use permit::BudgetPermit;
 
-use super::{OriginClient, OriginRequest, Result};
+use super::{OriginClient, OriginLimit, OriginRequest, Result};
 use crate::clock;
 use crate::directory::Directory;
-use crate::policy::budget::is_anonymous_read;
-use crate::policy::site::{OriginUrl, Site};
 use crate::tasks::Tasks;
 use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
 
@@ -38,34 +38,6 @@ use queue::{BudgetQueue, QueueTicket, REQUEST_COST};
 const WAITING_MAX: usize = 4_096;
 /// Interval at which a waiting request checks its priority and its deadline, in milliseconds.
 const CHECK_MS: u64 = 250;
-
-/// The limit that kept a request from being sent.
-#[derive(Clone, Copy, Debug, thiserror::Error, PartialEq, Eq)]
-pub enum OriginLimit {
-    /// The site's `budget.node_requests`.
-    #[error("this node has reached budget.node_requests; raise it if the origin can take more")]
-    Node,
-    /// The site's cluster-wide budget.
-    #[error("the site's budget is exhausted; raise it if the origin can take more")]
-    Budget,
-    /// A pause that the upstream has requested.
-    #[error("the origin has requested a pause with Retry-After")]
-    Pause,
-    /// All clients left while the request waited.
-    #[error("all clients left while it waited for the site's budget")]
-    Abandoned,
-}
-
-impl OriginLimit {
-    /// The `detail` in `Cache-Status`.
-    pub fn detail(self) -> &'static str {
-        match self {
-            Self::Node => "node request limit reached",
-            Self::Budget | Self::Abandoned => "origin budget exhausted",
-            Self::Pause => "origin paused",
-        }
-    }
-}
 
 /// Who needs the response to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +73,7 @@ impl std::fmt::Debug for PrioritySource {
 }
 
 /// The budgets that this node has used, by the labels of their sites.
-pub(super) struct SiteBudgets {
+pub(crate) struct SiteBudgets {
     directory: Arc<Directory>,
     tasks: Tasks,
     by_label: Mutex<HashMap<String, Arc<SiteBudget>>>,
@@ -287,7 +259,7 @@ impl OriginClient {
 
     /// Waits until the site's budget allows the request. The request is borrowed mutably only because
     /// its body is not `Sync`.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         &self,
         site: &Site,
         request: &mut OriginRequest,

@@ -11,12 +11,12 @@ use futures::{StreamExt, stream};
 use http::header::CONTENT_TYPE;
 use http::response::Parts;
 use http::{HeaderMap, StatusCode};
+use shoal_http::site::OriginUrl;
 use shoal_tier::budget::BYTE_RATE;
 
 use super::{BudgetEntry, SiteBudget, hash_upstream};
 use crate::clock;
 use crate::origin::{BodyPiece, BodyStream, Destination, OriginResponse};
-use crate::policy::site::OriginUrl;
 
 /// A body is throttled in pieces of at most this fraction of the budget's bytes per second.
 const PIECES_PER_S: u64 = 64;
@@ -25,7 +25,7 @@ const THROTTLE_CHECK_MS: u64 = 50;
 
 /// The permission to send one request. The default is that of a site without a budget.
 #[derive(Default)]
-pub(in crate::origin) struct BudgetPermit {
+pub(crate) struct BudgetPermit {
     pub(super) entry: Option<BudgetEntry>,
     /// The request is not sent to a paused upstream.
     pub(super) obeys_pauses: bool,
@@ -37,7 +37,7 @@ pub(in crate::origin) struct BudgetPermit {
 
 impl BudgetPermit {
     /// Removes paused origins from a list, unless all of them are paused.
-    pub(in crate::origin) fn skip_paused(&self, mut origins: Vec<OriginUrl>) -> Vec<OriginUrl> {
+    pub(crate) fn skip_paused(&self, mut origins: Vec<OriginUrl>) -> Vec<OriginUrl> {
         if let Some(BudgetEntry { budget, .. }) = self.entry.as_ref().filter(|_| self.obeys_pauses)
         {
             let (state, now_ms) = (budget.state.lock(), budget.now_ms());
@@ -51,7 +51,7 @@ impl BudgetPermit {
     }
 
     /// Pauses `origin` on all nodes if its response asks for that.
-    pub(in crate::origin) fn apply_retry_after(&self, to: Destination<'_>, head: &Parts) {
+    pub(crate) fn apply_retry_after(&self, to: Destination<'_>, head: &Parts) {
         let (Destination { site, origin }, status, headers) = (to, head.status, &head.headers);
         let Some(entry) = self.entry.as_ref().filter(|_| self.may_pause) else { return };
         let Some(pause_ms) = site.budget.pause_ms(status, headers, clock::wall_ms()) else {
@@ -68,7 +68,7 @@ impl BudgetPermit {
     }
 
     /// Ties the permit to the response's body.
-    pub(in crate::origin) fn attach(self, response: OriginResponse) -> OriginResponse {
+    pub(crate) fn attach(self, response: OriginResponse) -> OriginResponse {
         let is_empty = response.length == Some(0)
             || matches!(response.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         let Some(mut entry) = self.entry.filter(|_| self.has_body && !is_empty) else {

@@ -5,11 +5,11 @@ use http::header::WWW_AUTHENTICATE;
 use http::uri::Scheme;
 use http::{HeaderMap, Uri};
 use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
+use shoal_http::caching::directives::split_unquoted;
+use shoal_http::site::{OriginUrl, host_of};
 
 use super::s3::RESERVED;
 use crate::origin::Destination;
-use crate::policy::directives::split_unquoted;
-use crate::policy::site::{OriginUrl, host_of};
 
 /// Longest header with a challenge, in bytes.
 const CHALLENGE_BYTES_MAX: usize = 4_096;
@@ -137,8 +137,9 @@ pub(super) fn port(url: &OriginUrl) -> u16 {
 mod tests {
     use std::sync::Arc;
 
+    use shoal_http::site::{Site, Sites};
+
     use super::*;
-    use crate::policy::site::{Site, Sites};
 
     const DOCKER: &str = "Bearer realm=\"https://auth.docker.test/token\",service=\"registry.docker.test\",\
                           scope=\"repository:library/alpine:pull\"";

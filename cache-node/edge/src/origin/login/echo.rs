@@ -20,12 +20,11 @@ use http_body_util::{BodyExt, Full, Limited};
 use memchr::memmem::Finder;
 use percent_encoding::{percent_decode, utf8_percent_encode};
 use serde_json::{Value, json};
+use shoal_http::site::Site;
 
 use super::s3::{RESERVED, SESSION};
-use crate::origin::body::ReceivedBody;
-use crate::origin::connect::BoxError;
-use crate::origin::response::CheckedResponse;
-use crate::policy::site::Site;
+use crate::origin::message::body::{BoxError, ReceivedBody};
+use crate::origin::message::response::CheckedResponse;
 
 /// Shortest tokens that are searched for by themselves, in bytes. Shorter ones occur by chance.
 const IN_HEADER_BYTES_MIN: usize = 6;

@@ -1,7 +1,7 @@
 //! A site's own credentials, in requests to its own origins.
 //!
 //! Invariants: credentials are added at the last moment, to requests for an origin that the site
-//! names, and stand nowhere else; [`crate::policy::credentials`] decides which requests get them. A
+//! names, and stand nowhere else; [`shoal_http::config::credentials`] decides which requests get them. A
 //! secret that cannot be used is an error, never a request without credentials.
 //!
 //! | file | purpose |
@@ -28,21 +28,23 @@ use std::sync::Arc;
 use http::header::{AUTHORIZATION, DATE};
 use http::{HeaderMap, Request, StatusCode};
 use parking_lot::Mutex;
+use shoal_http::config::client_credentials::without_credentials;
+use shoal_http::config::credentials::{CloudIdentity, LoginFacts, Scheme};
+use shoal_http::message::date;
+use shoal_http::rights::secret_headers::headers_with_secret;
+use shoal_http::site::Site;
 
-use super::body::SendBody;
-use super::response::CheckedResponse;
+pub(crate) use identity::NodeIdentities;
+pub use identity::{IdentityConfig, IdentityHost};
+pub(crate) use secret::check_hosts_file;
+
+use super::message::body::SendBody;
+use super::message::response::CheckedResponse;
 use super::{Destination, OriginClient, OriginError, OriginRequest, Result};
 use crate::clock;
 use crate::generations::Generations;
-use crate::policy::credentials::{CloudIdentity, LoginFacts, Scheme, headers_with_secret};
-use crate::policy::date;
-use crate::policy::rights::credentials::without_credentials;
-use crate::policy::site::Site;
 use challenge::Challenge;
 use echo::SentSecret;
-pub(super) use identity::NodeIdentities;
-pub use identity::{IdentityConfig, IdentityHost};
-pub(super) use secret::check_hosts_file;
 use secret::{Login, SecretFolder};
 use tokens::RegistryTokens;
 
@@ -57,7 +59,7 @@ const REPORTS_MAX: usize = 1_024;
 const BUCKET_REGION: &str = "x-amz-bucket-region";
 
 /// Where the credentials for a request come from.
-pub(super) enum LoginSource {
+pub(crate) enum LoginSource {
     /// The site's secret, or a registry's anonymous tokens.
     Secret(Login),
     /// An identity of this node.
@@ -66,7 +68,7 @@ pub(super) enum LoginSource {
 
 /// Credential state shared by all requests.
 #[derive(Default)]
-pub(super) struct Logins {
+pub(crate) struct Logins {
     secrets: SecretFolder,
     tokens: RegistryTokens,
     /// When a problem of a site was last logged.
@@ -75,7 +77,7 @@ pub(super) struct Logins {
 
 impl Logins {
     /// The directory with the node's secrets.
-    pub(super) fn folder(&self) -> Option<&Path> {
+    pub(crate) fn folder(&self) -> Option<&Path> {
         self.secrets.folder.as_deref()
     }
 
@@ -86,7 +88,7 @@ impl Logins {
     }
 
     /// Logs why a site's credentials do not work, once in a while.
-    pub(super) fn report(&self, site: &Site, reason: &str) {
+    pub(crate) fn report(&self, site: &Site, reason: &str) {
         if site.credentials.is_guest {
             return tracing::debug!(site = site.name(), reason, "a guest gets no token");
         }
@@ -103,7 +105,7 @@ impl Logins {
 
 impl OriginRequest {
     /// The facts that decide whether the request gets the site's credentials.
-    pub(super) fn login_facts(&self) -> LoginFacts<'_> {
+    pub(crate) fn login_facts(&self) -> LoginFacts<'_> {
         LoginFacts {
             method: &self.method,
             target: &self.target,
@@ -124,7 +126,7 @@ impl OriginClient {
     }
 
     /// Prepares the request for the site's credentials and returns them; `None` if it gets none.
-    pub(super) async fn login(
+    pub(crate) async fn login(
         &self,
         site: &Site,
         request: &mut OriginRequest,
@@ -152,7 +154,7 @@ impl OriginClient {
     }
 
     /// Sends a request with the site's credentials, if it gets any.
-    pub(super) async fn send_as(
+    pub(crate) async fn send_as(
         &self,
         login: Option<&LoginSource>,
         to: Destination<'_>,
@@ -178,7 +180,7 @@ impl OriginClient {
         mut head: Request<()>,
         body: SendBody,
     ) -> Result<CheckedResponse> {
-        let target = super::follow::find_token_target(&head);
+        let target = super::routing::follow::find_token_target(&head);
         match login {
             Login::Fixed(value) => drop(head.headers_mut().insert(AUTHORIZATION, value.clone())),
             Login::Signed(key) => {
@@ -272,9 +274,9 @@ fn explain_refusal(
 #[cfg(test)]
 mod tests {
     use http::HeaderValue;
+    use shoal_http::site::Sites;
 
     use super::*;
-    use crate::policy::site::Sites;
 
     #[test]
     fn a_refused_signature_is_explained_by_the_clocks_or_the_region() {

@@ -7,8 +7,7 @@ use std::collections::HashMap;
 use data_encoding::BASE64;
 use http::HeaderValue;
 use serde_json::Value;
-
-use crate::policy::site::Site;
+use shoal_http::site::Site;
 
 /// The names that clients use for Docker Hub; the first is its host.
 const DOCKER_HUB: [&str; 3] = ["registry-1.docker.io", "index.docker.io", "docker.io"];
@@ -58,9 +57,9 @@ fn parse_user(entry: &Value) -> Option<HeaderValue> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use shoal_http::site::Sites;
 
     use super::*;
-    use crate::policy::site::Sites;
 
     #[test]
     fn each_registry_gets_its_own_entry() {

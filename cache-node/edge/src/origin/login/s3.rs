@@ -11,8 +11,7 @@ use reqsign_aws_v4::{Credential, RequestSigner};
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{Context, SignRequest};
 use ring::{digest, hmac};
-
-use crate::policy::hop;
+use shoal_http::message::hop;
 
 const CONTENT_HASH: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 const DATE: HeaderName = HeaderName::from_static("x-amz-date");
@@ -25,7 +24,7 @@ const RESERVED_IN_PATHS: &AsciiSet = &RESERVED.remove(b'/');
 
 /// An access key.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::origin) struct AccessKey {
+pub(crate) struct AccessKey {
     pub(super) id: String,
     pub(super) secret: String,
     /// The session token of temporary keys.

@@ -11,17 +11,16 @@ use data_encoding::BASE64;
 use http::HeaderValue;
 use parking_lot::Mutex;
 use shoal_base::input::{self, InputError};
+use shoal_http::config::credentials::{Credentials, Scheme};
+use shoal_http::config::hosts::HostList;
+use shoal_http::site::{OriginUrl, Site};
 
 use super::challenge::port;
 use super::pull_secret::PullSecret;
 use super::s3::AccessKey;
-use crate::clock;
 use crate::generations::Generations;
-use crate::policy::credentials::{Credentials, Scheme};
-use crate::policy::hosts::HostList;
-use crate::policy::site::{OriginUrl, Site};
 use crate::secrets::SecretFile;
-use crate::tasks;
+use crate::{clock, tasks};
 
 /// Time for which a file is not read again, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
@@ -34,7 +33,7 @@ const SECRETS_MAX: usize = 1_024;
 
 /// How requests of a site are authorised.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::origin) enum Login {
+pub(crate) enum Login {
     /// With this `Authorization`.
     Fixed(HeaderValue),
     /// With a registry's tokens, which are requested with this `Authorization`.
@@ -184,7 +183,7 @@ impl SecretFolder {
 }
 
 /// Checks that the file `NAME.hosts` beside a secret, if there is one, lists the server. Blocks.
-pub(in crate::origin) fn check_hosts_file(
+pub(crate) fn check_hosts_file(
     folder: &Path,
     secret: &str,
     server: &OriginUrl,
@@ -274,8 +273,9 @@ fn parse_login(file: &SecretFile, scheme: Scheme) -> Result<Login, String> {
 mod tests {
     use std::fs;
 
+    use shoal_http::site::Sites;
+
     use super::*;
-    use crate::policy::site::Sites;
 
     #[test]
     fn secrets_are_validated_and_never_quoted_in_errors() {

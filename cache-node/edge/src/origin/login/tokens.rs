@@ -13,14 +13,14 @@ use http::header::{ACCEPT, AUTHORIZATION, HOST};
 use http::{HeaderValue, Request, StatusCode};
 use parking_lot::Mutex;
 use serde_json::Value;
+use shoal_http::message::resume::is_transient;
+use shoal_http::uri::target::normalize_path;
 
 use super::challenge::{Challenge, Realm};
 use crate::clock;
 use crate::generations::Generations;
-use crate::origin::body::SendBody;
+use crate::origin::message::body::SendBody;
 use crate::origin::{Destination, OriginClient};
-use crate::policy::resume::is_transient;
-use crate::policy::target::normalize_path;
 
 /// Longest response body of a token server, in bytes.
 const RESPONSE_BYTES_MAX: usize = 256 * 1024;

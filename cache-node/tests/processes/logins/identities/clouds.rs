@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use data_encoding::BASE64;
 use serde_json::json;
 use shoal_base::clock::wall_ms;
-use shoal_http::date;
+use shoal_http::message::date;
 
 use super::super::signature::{compute_signature, hash_payload};
 use super::server::{CloudRequest, CloudResponse, start_server};

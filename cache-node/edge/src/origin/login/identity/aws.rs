@@ -12,11 +12,11 @@ use reqsign_aws_v4::{AssumeRoleWithWebIdentityCredentialProvider, ECSCredentialP
 use reqsign_core::{Context, ProvideCredential};
 use serde_json::Value;
 
-use super::super::s3::{self, AccessKey};
 use super::config::{AwsConfig, AwsKeySource, format_aws_endpoint};
 use super::endpoints::{EndpointClient, read_token_file};
 use super::{CloudCredential, IssuedCredential};
 use crate::clock;
+use crate::origin::login::s3::{self, AccessKey};
 
 /// The name of Shoal's sessions in AWS's audit logs.
 const SESSION_NAME: &str = "shoal";

@@ -7,11 +7,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use http::Uri;
+use shoal_http::config::credentials::CloudIdentity;
+use shoal_http::site::OriginUrl;
+use shoal_http::uri::address::may_be_origin;
 
-use super::super::secret::Recipient;
-use crate::policy::address::may_be_origin;
-use crate::policy::credentials::CloudIdentity;
-use crate::policy::site::OriginUrl;
+use crate::origin::login::secret::Recipient;
 
 const GOOGLE_METADATA_HOST: &str = "metadata.google.internal";
 const GOOGLE_TOKEN_PATH: &str = "/computeMetadata/v1/instance/service-accounts/default/token";

@@ -14,7 +14,7 @@ use hyper_util::client::legacy::Client;
 use reqsign_core::HttpSend;
 use serde_json::Value;
 
-use crate::origin::connect::{ConnectionExecutor, OriginConnector};
+use crate::origin::transport::connect::{ConnectionExecutor, OriginConnector};
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
 use crate::text;

@@ -22,18 +22,19 @@ use std::sync::Arc;
 use data_encoding::BASE64;
 use http::{HeaderValue, Request, StatusCode};
 use parking_lot::Mutex;
+use shoal_http::config::credentials::{CloudIdentity, Scheme};
+use shoal_http::message::{date, hop};
+use shoal_http::site::{OriginUrl, Site};
+
+pub use config::{IdentityConfig, IdentityHost};
 
 use super::s3::AccessKey;
 use super::secret::Login;
 use crate::clock;
 use crate::generations::Generations;
-use crate::origin::body::SendBody;
-use crate::origin::response::CheckedResponse;
+use crate::origin::message::body::SendBody;
+use crate::origin::message::response::CheckedResponse;
 use crate::origin::{Destination, OriginClient, OriginError};
-use crate::policy::credentials::{CloudIdentity, Scheme};
-use crate::policy::site::{OriginUrl, Site};
-use crate::policy::{date, hop};
-pub use config::{IdentityConfig, IdentityHost};
 use endpoints::EndpointClient;
 use renewal::CredentialSlot;
 
@@ -46,7 +47,7 @@ const AZURE_STORAGE_VERSION: &str = "2023-11-03";
 
 /// The node's identities, and their current credentials.
 #[derive(Default)]
-pub(in crate::origin) struct NodeIdentities {
+pub(crate) struct NodeIdentities {
     config: IdentityConfig,
     slots: Mutex<Generations<Audience, Arc<CredentialSlot>, CREDENTIALS_MAX>>,
 }

@@ -9,11 +9,11 @@ use http::{Request, StatusCode};
 use percent_encoding::utf8_percent_encode;
 use serde_json::Value;
 
-use super::super::s3::RESERVED;
 use super::config::AzureConfig;
 use super::endpoints::{EndpointClient, RESPONSE_BYTES_MAX, describe_refusal, read_token_file};
 use super::{CloudCredential, IssuedCredential};
-use crate::origin::body::SendBody;
+use crate::origin::login::s3::RESERVED;
+use crate::origin::message::body::SendBody;
 use crate::origin::{Destination, OriginClient, RequestBody, Trailers};
 
 /// The scopes of Entra's tokens. Each service refuses the tokens of the other.

@@ -1,0 +1,46 @@
+//! Reports to load balancers whether this node serves clients, on the port that clients use.
+//!
+//! Invariants: the answer does not depend on the requested host, which may be missing over
+//! HTTP/1.0. Neither site nor origin is involved. Only one path is answered, which no site can use.
+
+use std::sync::Arc;
+
+use http::header::HOST;
+use http::{Method, Request, Version};
+
+use crate::edge::Edge;
+use crate::edge::response::respond::Reply;
+
+/// The methods of health checks.
+const METHODS: [Method; 3] = [Method::GET, Method::HEAD, Method::OPTIONS];
+
+/// The path of health checks, and the node's state.
+#[derive(Clone)]
+pub struct HealthCheck {
+    path: String,
+    serves: Arc<dyn Fn() -> bool + Send + Sync>,
+}
+
+impl HealthCheck {
+    /// Answers requests for `path` with `200` while `serves` returns true.
+    pub fn new(path: String, serves: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self { path, serves: Arc::new(serves) }
+    }
+}
+
+/// Whether `target` is the path of health checks, with or without a query.
+pub(crate) fn is_check<R>(edge: &Edge<R>, target: &str) -> bool {
+    let path = target.split('?').next().unwrap_or_default();
+    edge.health.as_ref().is_some_and(|health| path == health.path)
+}
+
+/// The answer, if the request is a health check.
+pub(crate) fn reply<R, B>(edge: &Edge<R>, request: &Request<B>) -> Option<Reply> {
+    let health = edge.health.as_ref().filter(|health| request.uri().path() == health.path)?;
+    // RFC 9112 section 3.2 requires a 400, which is sent elsewhere.
+    let unnamed = request.version() == Version::HTTP_11 && !request.headers().contains_key(HOST);
+    (!unnamed).then(|| match METHODS.contains(request.method()) {
+        true => Reply::health((health.serves)()),
+        false => Reply::not_allowed(&METHODS),
+    })
+}

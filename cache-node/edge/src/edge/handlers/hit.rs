@@ -1,0 +1,195 @@
+//! The fast path for memory hits, which are most requests.
+//!
+//! The response is identical to that of the general path through [`crate::edge::pipeline`] and
+//! [`crate::edge::response::respond`]. `Age` and the `ttl` of `Cache-Status` count seconds, so headers are built
+//! once per second and object and then copied; [`crate::edge::fast_path`] gets them already serialised.
+//!
+//! Invariants: nothing waits, and locks are held only to copy a pointer or headers. [`find`] alone
+//! decides which hits take a fast path; anything unusual takes the general one.
+
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use futures::future::Either;
+use http::header::{
+    HeaderName, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, RANGE, UPGRADE,
+};
+use http::{HeaderMap, Method, Request};
+use http_body::Body;
+use parking_lot::RwLock;
+use shoal_http::site::Site;
+use shoal_proto::ObjectHead;
+
+use crate::clock;
+use crate::edge::request::client_request::ClientRequest;
+use crate::edge::request::route::{CacheRequest, RequestRoute};
+use crate::edge::response::filters;
+use crate::edge::response::respond::{self, Reply};
+use crate::edge::transport::connection::ClientConnection;
+use crate::edge::{Edge, ReadPath};
+use crate::fetch::{FetchedObject, Hit, HitQuery};
+
+/// With one of these headers, the response may differ from the whole object.
+pub(crate) const CONDITIONS: [HeaderName; 5] =
+    [IF_MATCH, IF_NONE_MATCH, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, RANGE];
+
+/// Returns the response if it is in memory; otherwise the request, for the general path.
+pub(crate) fn reply<R: ReadPath, B: Body>(
+    edge: &Edge<R>,
+    request: &Request<B>,
+    connection: &Arc<ClientConnection>,
+    address: RequestRoute<'_>,
+) -> Either<Reply, ClientRequest> {
+    let (method, headers) = (request.method(), request.headers());
+    let reads = *method == Method::GET || *method == Method::HEAD;
+    let plain = reads && request.body().is_end_stream() && !headers.contains_key(UPGRADE);
+    let now_ms = clock::unix_ms();
+    let hit = match plain.then(|| find(edge, &address, (method, headers), now_ms)) {
+        Some(Ok(hit)) => hit,
+        missed => {
+            let cached = missed.and_then(Result::err).flatten().map(CacheRequest::into_owned);
+            return Either::Right(address.into_request(request, connection, cached));
+        }
+    };
+    let wants_all = !CONDITIONS.iter().any(|name| headers.contains_key(name));
+    let reply = match hit.note(|_| CachedHeaders::default()).filter(|_| wants_all) {
+        Some(composed) => {
+            let headers = composed.headers(hit.manifest().head(), now_ms);
+            respond::whole(method, &hit, headers)
+        }
+        None => respond::object(method, headers, FetchedObject::from(hit), now_ms),
+    };
+    let RequestRoute { site, front, .. } = address;
+    Either::Left(reply.filtered(site, front))
+}
+
+/// The response to a plain `GET` for the whole object, if it is in memory: the head as it is sent over
+/// HTTP/1.1, without its empty line, the body, and the status.
+pub(crate) fn serialized_response<R: ReadPath>(
+    edge: &Edge<R>,
+    address: &RequestRoute<'_>,
+    headers: &HeaderMap,
+) -> Option<(Bytes, Bytes, u16)> {
+    let now_ms = clock::unix_ms();
+    let hit = find(edge, address, (&Method::GET, headers), now_ms).ok()?;
+    let head = hit.note(|_| CachedHeaders::default())?.text(address, &hit, now_ms)?;
+    Some((head, hit.body().clone(), hit.manifest().head().status))
+}
+
+/// Finds the response in memory if it qualifies for a fast path: it needs no authorisation, the
+/// read path would serve it immediately, and it is identical for all clients. Otherwise returns the
+/// computed cache request, if any.
+fn find<'a, R: ReadPath>(
+    edge: &Edge<R>,
+    address: &'a RequestRoute<'_>,
+    (method, headers): (&Method, &HeaderMap),
+    now_ms: u64,
+) -> Result<Hit, Option<CacheRequest<'a>>> {
+    let RequestRoute { site, front, target } = address;
+    if site.bypass || site.origin_authorizes() || !site.allows(method) {
+        return Err(None);
+    }
+    // Only private content is stored by its digest.
+    let cached = CacheRequest::new(&edge.secret, site, *front, (target, None), headers);
+    let query = HitQuery { key: cached.key, headers, client: &cached.client, now_ms };
+    let hit = edge.read_path.hit(&query);
+    hit.filter(|hit| filters::is_same_for_all(site, hit.manifest().head())).ok_or(Some(cached))
+}
+
+/// The age and the remaining lifetime that headers contain, in seconds.
+type Ages = (u64, u64);
+
+fn ages(head: &ObjectHead, now_ms: u64) -> Ages {
+    let age_ms = head.freshness.age_ms(now_ms);
+    (age_ms / 1_000, head.freshness.lifetime_ms.saturating_sub(age_ms) / 1_000)
+}
+
+/// The most recently built headers of an object.
+#[derive(Default)]
+struct CachedHeaders {
+    headers: RwLock<Option<(Ages, HeaderMap)>>,
+    /// The serialised HTTP/1.1 head, and the site whose filters were applied to it.
+    text: RwLock<Option<(Ages, Weak<Site>, Bytes)>>,
+}
+
+impl CachedHeaders {
+    /// Returns the headers of a hit at `now_ms` for a fresh object.
+    fn headers(&self, head: &ObjectHead, now_ms: u64) -> HeaderMap {
+        let ages = ages(head, now_ms);
+        if let Some((cached_ages, headers)) = &*self.headers.read()
+            && *cached_ages == ages
+        {
+            return headers.clone();
+        }
+        let headers = respond::hit_headers(head, now_ms);
+        *self.headers.write() = Some((ages, headers.clone()));
+        headers
+    }
+
+    /// Returns the serialised HTTP/1.1 head, after the site's filters.
+    fn text(&self, address: &RequestRoute<'_>, hit: &Hit, now_ms: u64) -> Option<Bytes> {
+        let RequestRoute { site, front, .. } = address;
+        let head = hit.manifest().head();
+        let ages = ages(head, now_ms);
+        if let Some((cached_ages, cached_site, text)) = &*self.text.read()
+            && *cached_ages == ages
+            && cached_site.as_ptr() == Arc::as_ptr(site)
+        {
+            return Some(text.clone());
+        }
+        let text = respond::serialize_hit_head((site, *front), head, hit.body().len(), now_ms)?;
+        *self.text.write() = Some((ages, Arc::downgrade(site), text.clone()));
+        Some(text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use shoal_proto::{Freshness, Header, Labels, ObjectKey};
+
+    use super::*;
+
+    fn head() -> ObjectHead {
+        let header =
+            |name: &str, value: &'static str| Header { name: name.into(), value: value.into() };
+        ObjectHead {
+            key: ObjectKey::new([1; 32]),
+            site: "a".into(),
+            status: 200,
+            headers: vec![
+                header("etag", "\"1\""),
+                header("cache-status", "above; hit"),
+                header("te", "trailers"),
+            ],
+            length: Some(5),
+            chunk_size: shoal_proto::limits::CHUNK_BYTES_MIN,
+            freshness: Freshness {
+                response_time_ms: 10_000,
+                lifetime_ms: 60_000,
+                ..Freshness::default()
+            },
+            fence_position: 0,
+            labels: Labels::default(),
+        }
+    }
+
+    /// Copied headers always equal newly composed ones.
+    #[test]
+    fn cached_headers_match_freshly_built_ones() {
+        let (head, composed) = (head(), CachedHeaders::default());
+        for now_ms in (10_000..70_000).step_by(250) {
+            let object = FetchedObject::new(
+                head.clone().into(),
+                crate::metrics::ResponseSource::Memory,
+                crate::fetch::Lookup::Hit,
+                |_| Box::pin(futures::stream::iter([Ok(Bytes::from_static(b"hello"))])),
+            );
+            let long = respond::object(&Method::GET, &HeaderMap::new(), object, now_ms);
+            assert_eq!(composed.headers(&head, now_ms), *long.response.headers(), "at {now_ms}");
+        }
+        let last = composed.headers(&head, 69_999);
+        assert_eq!((&last["age"], &last["content-length"]), (&"59".parse().unwrap(), &5.into()));
+        assert_eq!(last["cache-status"], "above; hit, shoal; hit; ttl=0; detail=memory");
+    }
+}

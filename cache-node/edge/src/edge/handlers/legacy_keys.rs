@@ -1,0 +1,32 @@
+//! Objects stored by release 0.1, which had a separate cache key per spelling of a URL. Objects
+//! under the spellings that common clients use are served until they are stale, and purges of the
+//! URL cover them.
+
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::serve::wants_origin;
+use shoal_http::keys::key::legacy_key;
+use shoal_proto::ObjectKey;
+
+use crate::edge::request::client_request::ClientRequest;
+use crate::edge::{Edge, ReadPath};
+use crate::fetch::FetchRequest;
+
+/// Returns the legacy key of the request's URL if this node has an object under that key but none
+/// under the current one.
+pub(crate) async fn find_legacy_key<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    fetch: &FetchRequest,
+) -> Option<ObjectKey> {
+    let ClientRequest { site, authority, headers, .. } = request;
+    let url = legacy_key(&edge.secret, site, authority, &fetch.target)?;
+    if wants_origin(&fetch.client) {
+        return None;
+    }
+    let key = site.key.key(&edge.secret, url, headers, request.secure);
+    let client = RequestDirectives { only_if_cached: true, ..fetch.client };
+    let current = FetchRequest { client, interims: None, ..fetch.clone() };
+    let legacy = FetchRequest { key, ..current.clone() };
+    let is_new = edge.read_path.get(current).await.is_err();
+    (is_new && edge.read_path.get(legacy).await.is_ok()).then_some(key)
+}

@@ -1,0 +1,17 @@
+//! The special cases of the request pipeline.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `hit` | hits in memory |
+//! | `health` | health checks of load balancers |
+//! | `purge` | the method `PURGE` |
+//! | `tunnel` | connections that switch to another protocol |
+//! | `fallback_timeouts` | time limits for clients that can fall back to the origin |
+//! | `legacy_keys` | finds objects that release 0.1 stored |
+
+pub(super) mod fallback_timeouts;
+pub(super) mod health;
+pub(super) mod hit;
+pub(super) mod legacy_keys;
+pub(super) mod purge;
+pub(super) mod tunnel;

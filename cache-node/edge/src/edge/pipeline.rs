@@ -1,0 +1,333 @@
+//! Handles a client request, with one function per step: receive, look up, pass to the origin,
+//! respond.
+//!
+//! Invariants: site, authority and target are known before any lookup; path and query stay as they
+//! arrived; only `GET` and `HEAD` without a body use the cache.
+
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::future::{BoxFuture, Either, join_all};
+use http::header::{AUTHORIZATION, CONNECTION, IF_RANGE, RANGE, TRANSFER_ENCODING, UPGRADE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
+use http_body::Body;
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use shoal_http::caching::serve;
+use shoal_http::keys::invalidate;
+use shoal_http::message::hop;
+use shoal_http::rewrite::links;
+use shoal_http::upstream;
+
+use super::handlers::fallback_timeouts::FallbackDeadline;
+use super::handlers::{health, hit, legacy_keys, purge, tunnel};
+use super::request::client_request::ClientRequest;
+use super::request::request_trace::RequestTrace;
+use super::request::route::{self, CacheRequest};
+use super::response::access_log::{PendingAccessEntry, millis};
+use super::response::body::{self, ClientBody};
+use super::response::filters;
+use super::response::respond::{self, Reply};
+use super::transport::connection::{ClientConnection, InFlightRequest};
+use super::{Edge, ReadPath};
+use crate::clock;
+use crate::fetch::{self, FetchRequest, Fetched, OriginRequest};
+use crate::origin::OriginError;
+
+type ServiceResult = Result<Response<ClientBody>, Infallible>;
+/// A ready or pending response. Ready responses are stored inline, without allocation.
+pub(crate) type ResponseFuture = Either<Ready<ServiceResult>, BoxFuture<'static, ServiceResult>>;
+
+/// Handles a request and never fails. Memory hits complete immediately.
+pub(crate) fn handle<R: ReadPath>(
+    edge: &Arc<Edge<R>>,
+    request: Request<Incoming>,
+    connection: &Arc<ClientConnection>,
+) -> ResponseFuture {
+    let mut finisher = ResponseFinisher::new(edge, &request, connection);
+    let address = match health::reply(edge, &request) {
+        Some(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
+        None => route::route_request(edge, &request, connection),
+    };
+    let found = match address {
+        Ok(address) => hit::reply(edge, &request, connection, address),
+        Err((status, detail)) => {
+            finisher.request_trace.ensure_span(edge, &request, connection.secure);
+            let mut reply = Reply::refused(status, detail);
+            if let Some(site) = route::find_site(edge, &request) {
+                reply.describe_error(&site);
+            }
+            Either::Left(reply)
+        }
+    };
+    let client_request = match found {
+        Either::Left(reply) => return Either::Left(ready(finisher.finish(edge, reply))),
+        Either::Right(client_request) => client_request,
+    };
+    let trace = finisher.request_trace.ensure_span(edge, &request, connection.secure);
+    let edge = Arc::clone(edge);
+    Either::Right(Box::pin(async move {
+        let reply = trace.carry(prepare_request(&edge, request, client_request)).await;
+        finisher.finish(&edge, reply)
+    }))
+}
+
+/// Per-request state needed to finish the response.
+struct ResponseFinisher {
+    start: Instant,
+    is_head: bool,
+    version: Version,
+    /// Whether to close the connection after this request. RFC 9112 section 6.1: a `Content-Length`
+    /// next to `Transfer-Encoding`, which hyper removes, may be an attempt at request smuggling.
+    closes: bool,
+    request_trace: RequestTrace,
+    log: Option<Box<PendingAccessEntry>>,
+    in_flight: InFlightRequest,
+}
+
+impl ResponseFinisher {
+    fn new<R>(
+        edge: &Edge<R>,
+        request: &Request<Incoming>,
+        connection: &Arc<ClientConnection>,
+    ) -> Self {
+        let (start, version) = (clock::monotonic(), request.version());
+        if version < Version::HTTP_2 {
+            connection.next_body.set(request.body().size_hint().exact());
+        }
+        let log = edge.access.as_ref();
+        Self {
+            start,
+            is_head: *request.method() == Method::HEAD,
+            version,
+            closes: request.headers().contains_key(TRANSFER_ENCODING),
+            request_trace: RequestTrace::new(edge, request, connection.secure),
+            log: log.map(|log| {
+                let mut pending =
+                    PendingAccessEntry::new(log, start, request, &edge.mark, connection.client);
+                edge.sites.with(|sites| pending.redact_for_site(sites));
+                Box::new(pending)
+            }),
+            in_flight: connection.begin_request(),
+        }
+    }
+
+    /// Counts, logs and sends a response.
+    fn finish<R>(mut self, edge: &Edge<R>, reply: Reply) -> ServiceResult {
+        let Reply { mut response, tier, failed, stale, site, .. } = reply;
+        let took = clock::since(self.start);
+        let label = site.as_ref().map(|site| site.label());
+        let sent = edge.metrics.record_response(label, tier, response.status().as_u16(), took);
+        if failed {
+            edge.metrics.errors.inc();
+        }
+        if let Some((label, reason)) = label.zip(stale) {
+            edge.metrics.count_stale(label, reason);
+        }
+        self.request_trace.record_response(&mut response, tier);
+        let is_leaving = self.version < Version::HTTP_2 && edge.leaving.load(Ordering::Relaxed);
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS && (self.closes || is_leaving) {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if self.is_head {
+            *response.body_mut() = ClientBody::empty();
+        }
+        let is_complete = response.body().is_end_stream();
+        self.in_flight.set_blocked(!is_complete);
+        if let Some(PendingAccessEntry { entry, .. }) = self.log.as_deref_mut() {
+            let cache_status = response.headers().get(respond::CACHE_STATUS);
+            entry.cache = cache_status
+                .map_or(String::new(), |it| String::from_utf8_lossy(it.as_bytes()).into_owned());
+            entry.status = response.status();
+            entry.tier = tier.name();
+            entry.request_id = self.request_trace.id;
+            entry.first_byte_ms = millis(took);
+            entry.whole = is_complete;
+        }
+        let body = response.body_mut();
+        body.sent = Some(sent);
+        body.resets = self.version == Version::HTTP_10 && body.size_hint().exact().is_none();
+        body.log = self.log;
+        body.in_flight = Some(self.in_flight);
+        body.span = self.request_trace.span;
+        Ok(response)
+    }
+}
+
+/// Moves the headers out of hyper's request, normalises them, and dispatches the request.
+async fn prepare_request<R: ReadPath>(
+    edge: &Edge<R>,
+    mut incoming: Request<Incoming>,
+    mut request: ClientRequest,
+) -> Reply {
+    let upgrade = incoming.headers().contains_key(UPGRADE);
+    // A tunnel counts as a request in flight for as long as it is open.
+    let upgrade =
+        upgrade.then(|| (hyper::upgrade::on(&mut incoming), request.connection.begin_request()));
+    let (parts, body) = incoming.into_parts();
+    request.headers = parts.headers;
+    links::withhold_credentials(&request.site, &request.target, &mut request.headers);
+    upstream::withhold_credentials(&request.site, &mut request.headers);
+    if request.version == Version::HTTP_2 && body.is_end_stream() {
+        hop::add_zero_length(&request.method, &mut request.headers);
+    }
+    let reply = dispatch(edge, &mut request, body, upgrade).await;
+    let reply =
+        edge.buffers.buffer_response(request.site.buffer, &edge.read_path.origin().tasks, reply);
+    reply.filtered(Arc::clone(&request.site), request.front())
+}
+
+/// Dispatches the request to a purge, a tunnel, the cache or the origin.
+async fn dispatch<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &mut ClientRequest,
+    body: Incoming,
+    upgrade: Option<(OnUpgrade, InFlightRequest)>,
+) -> Reply {
+    if purge::is_purge(request) {
+        return purge::handle(edge, request).await;
+    }
+    if !request.site.allows(&request.method) {
+        return Reply::not_allowed(request.site.methods());
+    }
+    if let Some(upgrade) = upgrade
+        && let Some(protocol) = tunnel::requested_protocol(request, &body)
+    {
+        return tunnel::open(edge, request, protocol, upgrade).await;
+    }
+    // A `GET` with a body means something only to its origin.
+    let reads = request.method == Method::GET || request.method == Method::HEAD;
+    if reads && !request.site.bypass && body.is_end_stream() {
+        let cached = request.cached.take();
+        return look_up(edge, request, cached).await;
+    }
+    pass(edge, request, body).await
+}
+
+/// Serves `GET` and `HEAD` through the cache.
+async fn look_up<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    cached: Option<CacheRequest<'static>>,
+) -> Reply {
+    let ClientRequest { site, policy, method, headers: client_headers, connection, .. } = request;
+    let cached = cached.unwrap_or_else(|| {
+        let front = request.front();
+        CacheRequest::new(
+            &edge.secret,
+            site,
+            front,
+            (&request.target, policy.shared_digest),
+            client_headers,
+        )
+        .into_owned()
+    });
+    let (target, interims) = (cached.target.into_owned(), request.interims());
+    // An origin that authorises each client may decide by the client's address.
+    let is_shared = !site.origin_authorizes();
+    let headers = site.forwarded.headers(
+        hop::fill_headers(client_headers),
+        client_headers,
+        request.front(),
+        is_shared,
+    );
+    let is_signed = !is_shared && policy.is_signed;
+    let mut ranges = client_headers.get_all(RANGE).iter();
+    let range = ranges.next().filter(|_| *method == Method::GET && ranges.next().is_none());
+    let authority = request.authority.clone();
+    let mut fetch = FetchRequest {
+        method: method.clone(),
+        headers,
+        conditions: hop::conditions(client_headers),
+        authorized: client_headers.contains_key(AUTHORIZATION),
+        client: cached.client,
+        range: range.cloned(),
+        interims: interims.clone(),
+        signed: is_signed.then(|| request.target.clone()),
+        ..FetchRequest::new((Arc::clone(site), Arc::clone(policy)), cached.key, target, authority)
+    };
+    let forwarded = if serve::wants_origin(&fetch.client) { "request" } else { "uri-miss" };
+    if let Some(key) = legacy_keys::find_legacy_key(edge, request, &fetch).await {
+        fetch.key = key;
+    }
+    let deadline = FallbackDeadline::for_request(edge, request, fetch.key);
+    let fetched = {
+        let answer = read(edge, fetch);
+        deadline.with_timeout(pin!(connection.interim_writer.relay(interims, answer))).await
+    };
+    let reply = match fetched {
+        Ok(fetched) => respond::fetched(request, fetched, forwarded),
+        Err(error) => Reply::failed(site, &error, forwarded),
+    };
+    deadline.watch(reply)
+}
+
+/// Reads a response. If the origin sends only the client's range of a body that a filter transforms,
+/// the whole body is read instead.
+async fn read<R: ReadPath>(edge: &Edge<R>, request: FetchRequest) -> fetch::Result<Fetched> {
+    let ranged = request.range.is_some().then(|| request.clone());
+    let fetched = edge.read_path.get(request).await?;
+    let (Some(mut whole), Fetched::Pass(part)) = (ranged, &fetched) else { return Ok(fetched) };
+    if part.status != StatusCode::PARTIAL_CONTENT
+        || !filters::transforms(&whole.site, 200, &part.headers)
+    {
+        return Ok(fetched);
+    }
+    (whole.range, whole.interims) = (None, None);
+    for name in [RANGE, IF_RANGE] {
+        whole.conditions.remove(name);
+    }
+    Box::pin(edge.read_path.get(whole)).await
+}
+
+/// Forwards a request to the origin, bypassing the cache.
+async fn pass<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest, upload: Incoming) -> Reply {
+    let ClientRequest { site, method, headers, .. } = request;
+    let forwarded = match *method {
+        _ if site.bypass => "bypass",
+        Method::GET | Method::HEAD => "request",
+        _ => "method",
+    };
+    let silence_max = Duration::from_millis(edge.config.upload_silence_ms);
+    let mut body = None;
+    if !upload.is_end_stream() {
+        let upload = body::upload(upload, headers, silence_max);
+        match edge.buffers.buffer_upload(site.buffer, headers, upload).await {
+            Ok(buffered) => body = Some(buffered),
+            Err(error) => {
+                let error = OriginError::Upload { reason: error.to_string() };
+                return Reply::failed(site, &error.into(), forwarded);
+            }
+        }
+    }
+    let interims = request.interims();
+    let sent = OriginRequest { body, interims: interims.clone(), ..request.for_origin() };
+    let answer = edge.read_path.origin().fetch(site, sent, false);
+    match request.connection.interim_writer.relay(interims, answer).await {
+        Ok(response) => {
+            if invalidate::is_unsafe(method) {
+                invalidate(edge, request, response.status, &response.headers).await;
+            }
+            respond::fetched(request, Fetched::Pass(response), forwarded)
+        }
+        Err(error) => Reply::failed(site, &error.into(), forwarded),
+    }
+}
+
+/// Invalidates what an unsafe request has changed, before its client learns of the success.
+async fn invalidate<R: ReadPath>(
+    edge: &Edge<R>,
+    request: &ClientRequest,
+    status: StatusCode,
+    headers: &HeaderMap,
+) {
+    let ClientRequest { site, authority, target, .. } = request;
+    for target in invalidate::targets(site, authority, target, status, headers) {
+        let keys = request.purged_keys(edge, &target).into_iter();
+        join_all(keys.map(|key| edge.read_path.invalidate(site, key))).await;
+    }
+}

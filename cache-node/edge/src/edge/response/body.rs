@@ -1,0 +1,214 @@
+//! Request and response bodies of client connections.
+//!
+//! Invariants: a body of known length fails unless exactly that many bytes are sent; bytes are
+//! counted as they are handed to the connection; an upload is read only as fast as it is buffered
+//! or forwarded, and has an idle timeout.
+
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::HeaderMap;
+use http::header::{CONTENT_LENGTH, TRAILER};
+use http_body::{Body, Frame, SizeHint};
+use hyper::body::Incoming;
+
+use super::access_log::PendingAccessEntry;
+use crate::edge::transport::connection::InFlightRequest;
+use crate::fetch::{BodyError, BodyStream, RequestBody, Trailers};
+use crate::metrics::BodyByteCounters;
+use crate::origin::IncomingBody;
+use crate::trace::Span;
+
+/// A response body. The optional fields are set when the response is sent.
+#[derive(Default)]
+pub(crate) struct ClientBody {
+    source: ClientBodySource,
+    /// Bytes that must still be sent, if known.
+    left: Option<u64>,
+    /// Counts what is sent.
+    pub(crate) sent: Option<BodyByteCounters>,
+    /// Only the connection's end delimits the body, so that a failure has to reset the connection.
+    pub(crate) resets: bool,
+    /// The response's line in the access log, written when the body ends or is dropped.
+    pub(crate) log: Option<Box<PendingAccessEntry>>,
+    /// Trailers to send after the body, if the client accepts them.
+    pub(crate) trailers: Option<Trailers>,
+    /// Marks the request as in flight until the body ends.
+    pub(crate) in_flight: Option<InFlightRequest>,
+    /// Ends with the body; reads for the body belong to its request.
+    pub(crate) span: Option<Span>,
+}
+
+enum ClientBodySource {
+    Whole(Bytes),
+    Stream(BodyStream),
+}
+
+impl Default for ClientBodySource {
+    fn default() -> Self {
+        Self::Whole(Bytes::new())
+    }
+}
+
+impl ClientBody {
+    /// All of a body at once.
+    pub(crate) fn whole(bytes: impl Into<Bytes>) -> Self {
+        let bytes = bytes.into();
+        Self {
+            left: Some(bytes.len() as u64),
+            source: ClientBodySource::Whole(bytes),
+            ..Self::default()
+        }
+    }
+
+    /// No body.
+    pub(crate) fn empty() -> Self {
+        Self::whole(Bytes::new())
+    }
+
+    /// A body of `length` bytes, or of unknown length.
+    pub(crate) fn stream(stream: BodyStream, length: Option<u64>) -> Self {
+        Self { source: ClientBodySource::Stream(stream), left: length, ..Self::default() }
+    }
+
+    /// Wraps the stream of a streaming body with `wrap`.
+    pub(crate) fn map_stream(mut self, wrap: impl FnOnce(BodyStream) -> BodyStream) -> Self {
+        if let ClientBodySource::Stream(stream) = self.source {
+            self.source = ClientBodySource::Stream(wrap(stream));
+        }
+        self
+    }
+
+    fn abort(&mut self, error: BodyError) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        self.source = ClientBodySource::default();
+        if let Some(in_flight) = self.in_flight.as_ref().filter(|_| self.resets) {
+            in_flight.connection.resets.store(true, Ordering::Relaxed);
+        }
+        tracing::info!(%error, "a response body failed; aborting the connection");
+        Poll::Ready(Some(Err(error)))
+    }
+
+    fn forward(&mut self, bytes: Bytes) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let length = bytes.len() as u64;
+        if let Some(left) = &mut self.left {
+            let Some(rest) = left.checked_sub(length) else {
+                return self.abort(BodyError::new("longer than announced"));
+            };
+            *left = rest;
+        }
+        if let Some(sent) = &self.sent {
+            sent.add(length);
+        }
+        if let Some(pending) = &mut self.log {
+            pending.entry.bytes += length;
+            pending.entry.whole = self.left == Some(0);
+        }
+        if let Some(in_flight) = &mut self.in_flight {
+            in_flight.set_blocked(true);
+            if in_flight.connection.is_http2 {
+                in_flight.connection.body_buffers.track(&bytes);
+            }
+        }
+        Poll::Ready(Some(Ok(Frame::data(bytes))))
+    }
+}
+
+impl Body for ClientBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = &mut *self;
+        if let Some(in_flight) = &mut this.in_flight {
+            in_flight.set_blocked(false);
+        }
+        let polled = match &mut this.source {
+            ClientBodySource::Whole(whole) => {
+                Some(std::mem::take(whole)).filter(|it| !it.is_empty()).map(Ok)
+            }
+            ClientBodySource::Stream(stream) => ready!(match &this.span {
+                Some(span) => span.trace().enter(|| stream.as_mut().poll_next(cx)),
+                None => stream.as_mut().poll_next(cx),
+            }),
+        };
+        match polled {
+            Some(Ok(bytes)) => this.forward(bytes),
+            Some(Err(error)) => this.abort(error),
+            None if this.left.is_some_and(|left| left > 0) => {
+                this.abort(BodyError::new("shorter than announced"))
+            }
+            None => {
+                if let Some(pending) = &mut this.log {
+                    pending.entry.whole = true;
+                }
+                let trailers = this.trailers.take().and_then(|trailers| trailers.take());
+                Poll::Ready(trailers.map(|trailers| Ok(Frame::trailers(trailers))))
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(&self.source, ClientBodySource::Whole(whole) if whole.is_empty())
+            || (self.left == Some(0) && self.trailers.is_none())
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+/// Wraps a client's request body for forwarding to the origin.
+pub(crate) fn upload(body: Incoming, headers: &HeaderMap, silence_max: Duration) -> RequestBody {
+    let length = headers.get(CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
+    let trailers = Trailers::new(headers.get(TRAILER).cloned());
+    let stream = IncomingBody::new(body, "client", silence_max, trailers.clone());
+    RequestBody { length, stream: Box::pin(stream), trailers }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, StreamExt};
+    use http_body_util::BodyExt;
+
+    use super::*;
+    use crate::metrics::{EdgeMetrics, Metrics, ResponseSource};
+
+    fn body(parts: &'static [&'static str], length: Option<u64>) -> ClientBody {
+        let parts =
+            futures::stream::iter(parts).map(|part| Ok(Bytes::from_static(part.as_bytes())));
+        ClientBody::stream(Box::pin(parts), length)
+    }
+
+    fn outcome(body: ClientBody) -> Result<Bytes, BodyError> {
+        body.collect().now_or_never().unwrap().map(|whole| whole.to_bytes())
+    }
+
+    #[test]
+    fn body_fails_unless_it_has_the_announced_length() {
+        for (length, is_complete) in
+            [(Some(5), true), (None, true), (Some(4), false), (Some(6), false)]
+        {
+            assert_eq!(outcome(body(&["hel", "lo"], length)).is_ok(), is_complete, "{length:?}");
+        }
+        assert!(outcome(body(&[], Some(1))).is_err());
+        assert_eq!(outcome(body(&[], Some(0))), Ok(Bytes::new()));
+    }
+
+    #[test]
+    fn sent_bytes_are_counted() {
+        let metrics = EdgeMetrics::new(&Metrics::new().unwrap()).unwrap();
+        let sent = metrics.response_bytes.get(ResponseSource::Disk);
+        let counted = metrics.record_response(None, ResponseSource::Disk, 200, Duration::ZERO);
+        let mut started = ClientBody { sent: Some(counted), ..body(&["hel", "lo"], Some(5)) };
+        started.frame().now_or_never().unwrap().unwrap().unwrap();
+        assert_eq!((sent.get(), started.is_end_stream()), (3, false));
+        started.frame().now_or_never().unwrap().unwrap().unwrap();
+        assert_eq!((sent.get(), started.is_end_stream()), (5, true));
+    }
+}

@@ -1,0 +1,17 @@
+//! Responses to clients.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `respond` | composes responses |
+//! | `filters` | the ordered list of changes to every response |
+//! | `multipart` | several ranges in one body |
+//! | `body` | bodies to and from clients |
+//! | `buffer` | buffers between slow clients and origins |
+//! | `access_log` | one line per response |
+
+pub(super) mod access_log;
+pub(super) mod body;
+pub(super) mod buffer;
+pub(super) mod filters;
+pub(super) mod multipart;
+pub(super) mod respond;

@@ -1,0 +1,420 @@
+//! Composes responses: the headers of the stored or forwarded response, `Age`, `Via`,
+//! `Cache-Status` (RFC 9211), and the responses created here (`304`, `412`, `416`, errors).
+//!
+//! Invariants: `Date`, `Expires` and unknown headers are sent as the origin sent them, hop-by-hop
+//! headers never. `Content-Length` is sent if and only if the length is known.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::header::{
+    AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, DATE, RANGE,
+    RETRY_AFTER, TRAILER, VIA,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version};
+use shoal_http::caching::conditional::{self, Preconditions};
+use shoal_http::config::client_features::accepts_trailers;
+use shoal_http::config::forwarded::ClientEndpoint;
+use shoal_http::message::hop;
+use shoal_http::message::range::{self, RangeSelection};
+use shoal_http::site::Site;
+use shoal_http::upstream;
+use shoal_proto::ObjectHead;
+
+use super::body::ClientBody;
+use super::{filters, multipart};
+use crate::clock;
+use crate::edge::request::client_request::ClientRequest;
+use crate::fetch::{FetchError, Fetched, FetchedObject, Hit, Lookup, OriginResponse};
+use crate::metrics::{ResponseSource, StaleReason};
+use crate::origin::{OriginError, append_member};
+use crate::trace::REQUEST_ID;
+
+pub(crate) const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
+/// Largest `ttl` in `Cache-Status`, in seconds: the limit of a Structured Field integer.
+const TTL_S_MAX: u64 = 999_999_999_999_999;
+
+/// A response and its labels for metrics.
+pub(crate) struct Reply {
+    pub(crate) response: Response<ClientBody>,
+    pub(crate) tier: ResponseSource,
+    /// Whether this is a locally generated 5xx error.
+    pub(crate) failed: bool,
+    /// Why the response is stale, if it is.
+    pub(crate) stale: Option<StaleReason>,
+    /// The reason given in a locally generated response.
+    detail: Option<&'static str>,
+    /// The site of the request; `None` if no site serves it.
+    pub(crate) site: Option<Arc<Site>>,
+}
+
+/// Why a request was forwarded to the origin (RFC 9211 section 2.2).
+pub(crate) type ForwardReason = &'static str;
+
+impl Reply {
+    fn new(status: StatusCode, headers: HeaderMap, body: ClientBody, tier: ResponseSource) -> Self {
+        let mut response = Response::new(body);
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
+        Self { response, tier, failed: false, stale: None, detail: None, site: None }
+    }
+
+    /// Sets the site of the request, and applies its filters to the head.
+    pub(crate) fn filtered(mut self, site: Arc<Site>, front: ClientEndpoint<'_>) -> Self {
+        self.describe_error(&site);
+        filters::edit(&site, front, self.response.headers_mut());
+        Self { site: Some(site), ..self }
+    }
+
+    /// Replaces the text of an error that was created here by the JSON that the site's clients expect.
+    pub(crate) fn describe_error(&mut self, site: &Site) {
+        let status = self.response.status();
+        let describe = |detail| upstream::describe_error(site, status, detail);
+        let Some(document) = self.detail.and_then(describe) else { return };
+        let headers = self.response.headers_mut();
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(document.len()));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        *self.response.body_mut() = ClientBody::whole(document);
+    }
+
+    /// Refuses a request without a lookup or a request to the origin.
+    pub(crate) fn refused(status: StatusCode, detail: &'static str) -> Self {
+        Self::local(status, &format!("detail=\"{detail}\""), detail)
+    }
+
+    /// Refuses a method that the site does not allow.
+    pub(crate) fn not_allowed(methods: &[Method]) -> Self {
+        let mut reply = Self::refused(StatusCode::METHOD_NOT_ALLOWED, "method");
+        let names: Vec<_> = methods.iter().map(Method::as_str).collect();
+        insert(reply.response.headers_mut(), ALLOW, &names.join(", "));
+        reply
+    }
+
+    /// The response after the origin has switched protocols.
+    pub(crate) fn switched(mut headers: HeaderMap) -> Self {
+        let cache_status = "shoal; fwd=bypass; fwd-status=101; detail=tunnel";
+        append_member(&mut headers, CACHE_STATUS, cache_status);
+        Self::new(
+            StatusCode::SWITCHING_PROTOCOLS,
+            headers,
+            ClientBody::empty(),
+            ResponseSource::Pass,
+        )
+    }
+
+    /// The answer to a health check.
+    pub(crate) fn health(is_ready: bool) -> Self {
+        let (status, detail) = match is_ready {
+            true => (StatusCode::OK, "ready"),
+            false => (StatusCode::SERVICE_UNAVAILABLE, "not ready"),
+        };
+        // Not a failed request, whatever the status.
+        Self { failed: false, ..Self::local(status, "detail=health", detail) }
+    }
+
+    /// The error response for a request that neither the cache nor the origin could serve.
+    pub(crate) fn failed(site: &Site, error: &FetchError, forwarded: ForwardReason) -> Self {
+        tracing::info!(site = site.name(), %error, "a request failed");
+        let (status, detail) = match error {
+            FetchError::NotCached => {
+                return Self::refused(StatusCode::GATEWAY_TIMEOUT, "only-if-cached");
+            }
+            FetchError::Origin(OriginError::Unreachable { .. }) => {
+                (StatusCode::BAD_GATEWAY, "origin unreachable")
+            }
+            FetchError::Origin(OriginError::Credentials { .. }) => {
+                (StatusCode::BAD_GATEWAY, "site credentials unusable")
+            }
+            FetchError::Origin(OriginError::Malformed { .. }) | FetchError::OtherVersion { .. } => {
+                (StatusCode::BAD_GATEWAY, "origin response malformed")
+            }
+            FetchError::Origin(OriginError::Upload { .. }) => {
+                (StatusCode::REQUEST_TIMEOUT, "request body incomplete")
+            }
+            FetchError::Origin(OriginError::Timeout { .. }) => {
+                (StatusCode::GATEWAY_TIMEOUT, "origin timed out")
+            }
+            FetchError::Origin(OriginError::Limited { limit, .. }) => {
+                (StatusCode::SERVICE_UNAVAILABLE, limit.detail())
+            }
+            FetchError::Closed => (StatusCode::SERVICE_UNAVAILABLE, "shutting down"),
+        };
+        let cache_status = format!("fwd={forwarded}; detail=\"{detail}\"");
+        let mut reply = Self::with_advice(status, &cache_status, detail, explain_failure(error));
+        if let FetchError::Origin(OriginError::Limited { retry_after_s, .. }) = error {
+            reply.response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(*retry_after_s));
+        }
+        reply
+    }
+
+    fn local(status: StatusCode, cache_status: &str, detail: &'static str) -> Self {
+        Self::with_advice(status, cache_status, detail, "")
+    }
+
+    fn with_advice(
+        status: StatusCode,
+        cache_status: &str,
+        detail: &'static str,
+        advice: &str,
+    ) -> Self {
+        let text = format!("{status}: {detail}{advice}\n");
+        let mut reply = Self::document(status, "text/plain; charset=utf-8", text, cache_status);
+        if status == StatusCode::METHOD_NOT_ALLOWED {
+            let allowed = "GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS";
+            insert(reply.response.headers_mut(), ALLOW, allowed);
+        }
+        Self { failed: status.is_server_error(), detail: Some(detail), ..reply }
+    }
+
+    /// A text created by the edge.
+    pub(crate) fn document(
+        status: StatusCode,
+        content_type: &'static str,
+        text: String,
+        cache_status: &str,
+    ) -> Self {
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(text.len()));
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+        headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        insert(&mut headers, CACHE_STATUS, &format!("shoal; {cache_status}"));
+        Self::new(status, headers, ClientBody::whole(text), ResponseSource::Edge)
+    }
+}
+
+/// Further lines for the body of an error. Clients are not trusted, so these name no address and no
+/// cause.
+fn explain_failure(error: &FetchError) -> &'static str {
+    match error {
+        FetchError::Origin(
+            OriginError::Unreachable { .. }
+            | OriginError::Timeout { .. }
+            | OriginError::Malformed { .. },
+        ) => {
+            "\nThe cache is running, but got no valid response from this site's origin. \
+             The node's log has the origin's address and the cause."
+        }
+        _ => "",
+    }
+}
+
+fn object_status(head: &ObjectHead) -> StatusCode {
+    StatusCode::from_u16(head.status).unwrap_or(StatusCode::BAD_GATEWAY)
+}
+
+/// Adds `Age`, `Via` and `Cache-Status`.
+fn add_cache_headers(
+    headers: &mut HeaderMap,
+    head: &ObjectHead,
+    found: (ResponseSource, Lookup),
+    now_ms: u64,
+) {
+    // `Age` means that a response was not generated or validated for this request (RFC 9111 section
+    // 5.1). A response that comes directly from the origin keeps its own `Age`, which grows.
+    let is_direct = match found {
+        (_, Lookup::Revalidated) => true,
+        (tier, Lookup::Miss | Lookup::Replaced | Lookup::NotStored) => {
+            tier == ResponseSource::Origin
+        }
+        (_, Lookup::Hit | Lookup::Stale(_) | Lookup::Collapsed) => false,
+    };
+    if !is_direct || headers.contains_key(AGE) {
+        headers.insert(AGE, HeaderValue::from(head.freshness.age_ms(now_ms) / 1_000));
+    }
+    // This id belongs to the request that the origin answered.
+    headers.remove(REQUEST_ID);
+    append_member(headers, VIA, "1.1 shoal");
+    append_member(headers, CACHE_STATUS, &cache_status(head, found, now_ms));
+}
+
+/// The headers of a whole hit in memory.
+pub(crate) fn hit_headers(head: &ObjectHead, now_ms: u64) -> HeaderMap {
+    let mut headers = hop::from_stored(&head.headers);
+    add_cache_headers(&mut headers, head, (ResponseSource::Memory, Lookup::Hit), now_ms);
+    set_content_length(&mut headers, object_status(head), head.length);
+    headers
+}
+
+/// The head of a whole hit in memory as it is sent over HTTP/1.1, without the empty line at its end.
+/// `None` if hyper has to complete it.
+pub(crate) fn serialize_hit_head(
+    (site, front): (&Site, ClientEndpoint<'_>),
+    head: &ObjectHead,
+    length: usize,
+    now_ms: u64,
+) -> Option<Bytes> {
+    let status = object_status(head);
+    let mut headers = hit_headers(head, now_ms);
+    filters::edit(site, front, &mut headers);
+    if !headers.contains_key(DATE) || is_bodyless(&Method::GET, status) {
+        return None;
+    }
+    headers.entry(CONTENT_LENGTH).or_insert_with(|| HeaderValue::from(length));
+    let reason = status.canonical_reason()?;
+    let mut text = format!("HTTP/1.1 {} {reason}\r\n", status.as_u16()).into_bytes();
+    for (name, value) in &headers {
+        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
+            text.extend_from_slice(part);
+        }
+    }
+    Some(text.into())
+}
+
+/// The response for a whole object in memory, with prepared `headers`.
+pub(crate) fn whole(method: &Method, hit: &Hit, headers: HeaderMap) -> Reply {
+    let status = object_status(hit.manifest().head());
+    let body = match is_bodyless(method, status) {
+        true => ClientBody::empty(),
+        false => ClientBody::whole(hit.body().clone()),
+    };
+    Reply::new(status, headers, body, ResponseSource::Memory)
+}
+
+/// The response for an object: whole, a range, or `304`.
+pub(crate) fn object(
+    method: &Method,
+    request_headers: &HeaderMap,
+    object: FetchedObject,
+    now_ms: u64,
+) -> Reply {
+    let head = Arc::clone(&object.head);
+    let found @ (tier, _) = (object.tier, object.lookup);
+    let without_body = |status| {
+        let mut headers = conditional::not_modified_headers(&head.headers);
+        add_cache_headers(&mut headers, &head, found, now_ms);
+        if status != StatusCode::NOT_MODIFIED {
+            headers.insert(CONTENT_LENGTH, HeaderValue::from(0));
+        }
+        Reply::new(status, headers, ClientBody::empty(), ResponseSource::Edge)
+    };
+    match conditional::preconditions(request_headers, &head) {
+        Preconditions::Hold => {}
+        Preconditions::NotModified => return without_body(StatusCode::NOT_MODIFIED),
+        Preconditions::Failed => return without_body(StatusCode::PRECONDITION_FAILED),
+    }
+    let mut headers = hop::from_stored(&head.headers);
+    add_cache_headers(&mut headers, &head, found, now_ms);
+    let (body, count) = match (requested_part(method, request_headers, &head), head.length) {
+        (RangeSelection::Bytes(wanted), Some(length)) => {
+            insert(&mut headers, CONTENT_RANGE, &range::content_range(&wanted, length));
+            let count = wanted.end - wanted.start;
+            (object.body(Some(wanted)), count)
+        }
+        (RangeSelection::Several(ranges), Some(length)) => {
+            let part_type = headers.get(CONTENT_TYPE).cloned();
+            let parts = multipart::body(object, ranges, length, part_type.as_ref());
+            let Some((content_type, count, body)) = parts else {
+                return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "no randomness");
+            };
+            insert(&mut headers, CONTENT_TYPE, &content_type);
+            (body, count)
+        }
+        (RangeSelection::Unsatisfiable, Some(length)) => {
+            let mut reply = without_body(StatusCode::RANGE_NOT_SATISFIABLE);
+            insert(reply.response.headers_mut(), CONTENT_RANGE, &range::unsatisfied(length));
+            return reply;
+        }
+        (_, length) => {
+            let status = object_status(&head);
+            set_content_length(&mut headers, status, length);
+            let body = match is_bodyless(method, status) {
+                true => ClientBody::empty(),
+                false => ClientBody::stream(object.body(None), length),
+            };
+            return Reply::new(status, headers, body, tier);
+        }
+    };
+    range::remove_digests(&mut headers);
+    headers.insert(CONTENT_LENGTH, HeaderValue::from(count));
+    let body = ClientBody::stream(body, Some(count));
+    Reply::new(StatusCode::PARTIAL_CONTENT, headers, body, tier)
+}
+
+/// The requested part. Ranges apply only to `GET` and `200`, after all other preconditions (RFC
+/// 9110 section 14.2).
+fn requested_part(method: &Method, headers: &HeaderMap, head: &ObjectHead) -> RangeSelection {
+    let mut ranges = headers.get_all(RANGE).iter();
+    let wanted = ranges.next().map(HeaderValue::as_bytes);
+    let ignored = *method != Method::GET
+        || head.status != 200
+        || ranges.next().is_some()
+        || !conditional::range_applies(headers, head);
+    if ignored { RangeSelection::Whole } else { range::select(wanted, head.length) }
+}
+
+/// Builds the response from the result of the read path or the origin.
+pub(crate) fn fetched(request: &ClientRequest, fetched: Fetched, why: ForwardReason) -> Reply {
+    match filters::transform(&request.site, request.front(), fetched) {
+        Fetched::Object(mut found) => {
+            let kernel_sends = request.version < Version::HTTP_2 && !request.connection.secure;
+            found.parts = kernel_sends.then(|| request.connection.parts.clone());
+            let stale = if let Lookup::Stale(reason) = found.lookup { Some(reason) } else { None };
+            Reply { stale, ..object(&request.method, &request.headers, found, clock::unix_ms()) }
+        }
+        Fetched::Pass(response) => passed(request, response, why),
+    }
+}
+
+/// The origin's response, forwarded.
+fn passed(request: &ClientRequest, response: OriginResponse, why: ForwardReason) -> Reply {
+    let OriginResponse { status, mut headers, length, body, trailers, .. } = response;
+    let code = status.as_u16();
+    let cache_status = format!("shoal; fwd={why}; fwd-status={code}; detail=pass");
+    append_member(&mut headers, VIA, "1.1 shoal");
+    append_member(&mut headers, CACHE_STATUS, &cache_status);
+    set_content_length(&mut headers, status, length);
+    if is_bodyless(&request.method, status) {
+        return Reply::new(status, headers, ClientBody::empty(), ResponseSource::Pass);
+    }
+    let mut body = ClientBody::stream(body, length);
+    if accepts_trailers(&request.headers) {
+        let names = trailers.declared.clone().filter(|_| length.is_none());
+        headers.extend(names.map(|names| (TRAILER, names)));
+        body.trailers = Some(trailers);
+    }
+    Reply::new(status, headers, body, ResponseSource::Pass)
+}
+
+fn is_bodyless(method: &Method, status: StatusCode) -> bool {
+    *method == Method::HEAD || [StatusCode::NO_CONTENT, StatusCode::NOT_MODIFIED].contains(&status)
+}
+
+/// Sets `Content-Length` if the response may have one (RFC 9110 section 8.6).
+fn set_content_length(headers: &mut HeaderMap, status: StatusCode, length: Option<u64>) {
+    headers.remove(CONTENT_LENGTH);
+    if let Some(length) = length.filter(|_| !is_bodyless(&Method::GET, status)) {
+        headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
+    }
+}
+
+fn cache_status(
+    head: &ObjectHead,
+    (tier, lookup): (ResponseSource, Lookup),
+    now_ms: u64,
+) -> String {
+    let status = head.status;
+    let found = match lookup {
+        Lookup::Hit | Lookup::Stale(_) => format!("hit; ttl={}", ttl_s(head, now_ms)),
+        Lookup::Miss => "fwd=uri-miss; stored".to_owned(),
+        Lookup::Collapsed => "fwd=uri-miss; collapsed".to_owned(),
+        Lookup::Revalidated => "fwd=stale; fwd-status=304".to_owned(),
+        Lookup::Replaced => format!("fwd=stale; fwd-status={status}; stored"),
+        Lookup::NotStored => "fwd=miss".to_owned(),
+    };
+    format!("shoal; {found}; detail={}", tier.name())
+}
+
+/// Seconds of freshness left; negative when stale.
+fn ttl_s(head: &ObjectHead, now_ms: u64) -> String {
+    let age_ms = head.freshness.age_ms(now_ms);
+    let lifetime_ms = head.freshness.lifetime_ms;
+    let seconds = lifetime_ms.abs_diff(age_ms) / 1_000;
+    let sign = if age_ms > lifetime_ms && seconds > 0 { "-" } else { "" };
+    format!("{sign}{}", seconds.min(TTL_S_MAX))
+}
+
+fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
+    if let Ok(value) = HeaderValue::from_str(value) {
+        headers.insert(name, value);
+    }
+}

@@ -1,0 +1,170 @@
+//! A client's HTTP/2 connection. [`Http2Socket::poll_out`] sends everything that h2 wrote during
+//! one poll as a batch.
+//!
+//! Invariants: a client that reads nothing or requests nothing is disconnected, even if it answers
+//! pings. The lock is held for a single non-blocking read or write.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+use super::batch::WriteBatch;
+use super::connection::ClientConnection;
+use super::http2_watchdog::{IdleWatchdog, WatchdogAction};
+use super::stream::ParkedConnection;
+use crate::clock;
+use crate::edge::EdgeConfig;
+use crate::idle_timer::IdleTimer;
+use crate::socket::Socket;
+
+/// The socket underneath h2, shared between h2 and the task that flushes it.
+pub(crate) struct Http2Socket {
+    state: Mutex<Http2SocketState>,
+    connection: Arc<ClientConnection>,
+}
+
+struct Http2SocketState {
+    socket: Socket,
+    /// The client's first bytes, which h2 has not received yet.
+    read: BytesMut,
+    batch: WriteBatch,
+    /// Bytes that h2 has written.
+    written: u64,
+    /// Runs while the client receives nothing.
+    stall: IdleTimer,
+}
+
+impl Http2SocketState {
+    /// Updates the stall timer with the result of a write.
+    fn watch<T>(
+        &mut self,
+        before: usize,
+        polled: Poll<io::Result<T>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<T>> {
+        if polled.is_ready() || self.batch.waiting() < before {
+            self.stall.reset();
+        }
+        match polled {
+            Poll::Pending => self.stall.poll(cx).map(|()| Err(ErrorKind::TimedOut.into())),
+            polled => polled,
+        }
+    }
+}
+
+impl Http2Socket {
+    /// Sends what h2 has written.
+    pub(crate) fn poll_out(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut state = self.state.lock();
+        let Http2SocketState { socket, batch, .. } = &mut *state;
+        let before = batch.waiting();
+        let polled = batch.poll_out(socket, cx);
+        if polled.is_ready() && self.connection.idle_since().is_some() {
+            self.connection.body_buffers.clear();
+        }
+        state.watch(before, polled, cx)
+    }
+}
+
+/// The stream that h2 reads from and writes to.
+pub(crate) struct Http2Stream {
+    pub(crate) socket: Arc<Http2Socket>,
+    watchdog: IdleWatchdog,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Http2Stream {
+    pub(crate) fn new(opened: ParkedConnection, config: &EdgeConfig) -> Self {
+        let ParkedConnection { socket, since, read } = opened;
+        let limit = Duration::from_millis(config.stall_ms);
+        let connection = ClientConnection::new(&socket, since, true);
+        let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
+        let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
+        let quiet = IdleWatchdog::new(since, limit);
+        let timer = Box::pin(tokio::time::sleep(quiet.check_interval()));
+        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: quiet, timer }
+    }
+
+    pub(crate) fn connection(&self) -> &Arc<ClientConnection> {
+        &self.socket.connection
+    }
+}
+
+impl AsyncRead for Http2Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Self { socket: wire, watchdog: quiet, timer } = &mut *self;
+        let mut state = wire.state.lock();
+        if !state.read.is_empty() {
+            let count = state.read.len().min(buf.remaining());
+            buf.put_slice(&state.read[..count]);
+            state.read.advance(count);
+            return Poll::Ready(Ok(()));
+        }
+        if let Poll::Ready(read) = Pin::new(&mut state.socket).poll_read(cx, buf) {
+            return Poll::Ready(read);
+        }
+        let written = state.written;
+        drop(state);
+        loop {
+            ready!(timer.as_mut().poll(cx));
+            let now = clock::monotonic();
+            match quiet.check(now, wire.connection.activity(written)) {
+                WatchdogAction::Keep => {}
+                WatchdogAction::Close => wire.connection.close_requested.notify_one(),
+                WatchdogAction::Abort => return Poll::Ready(Err(ErrorKind::TimedOut.into())),
+            }
+            timer.as_mut().reset((now + quiet.check_interval()).into());
+        }
+    }
+}
+
+impl AsyncWrite for Http2Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut state = self.socket.state.lock();
+        let Http2SocketState { socket, batch, .. } = &mut *state;
+        let before = batch.waiting();
+        let polled = batch.poll_write(socket, cx, pieces, &self.socket.connection.body_buffers);
+        let polled = state.watch(before, polled, cx);
+        if let Poll::Ready(Ok(count)) = &polled {
+            state.written += *count as u64;
+        }
+        polled
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    /// h2 flushes each frame; [`Http2Socket::poll_out`] sends them together.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.socket.poll_out(cx))?;
+        Pin::new(&mut self.socket.state.lock().socket).poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,119 @@
+//! Decides when to close an HTTP/2 connection whose client stops reading or sends no requests.
+//! Pings do not count as activity, so a client that only answers pings cannot keep responses in
+//! memory forever (CVE-2019-9517).
+//!
+//! PURE: time and events are arguments.
+
+use std::time::{Duration, Instant};
+
+/// Minimum number of sent bytes that counts as progress: more than ping replies add up to.
+const PROGRESS_BYTES_MIN: u64 = 4 * 1024;
+
+/// The state of a connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ConnectionActivity {
+    /// Sent bytes.
+    pub(crate) written: u64,
+    /// Number of requests, wrapping around.
+    pub(crate) begun: u32,
+    /// Whether requests are being answered.
+    pub(crate) busy: bool,
+    /// Whether responses wait for the client to receive data.
+    pub(crate) blocked: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WatchdogAction {
+    /// The connection stays open.
+    Keep,
+    /// No request for too long: the connection is closed gracefully.
+    Close,
+    /// The client receives nothing, or did not close the connection when asked.
+    Abort,
+}
+
+pub(crate) struct IdleWatchdog {
+    limit: Duration,
+    since: Instant,
+    written: u64,
+    begun: u32,
+    close_requested: bool,
+}
+
+impl IdleWatchdog {
+    pub(crate) fn new(now: Instant, limit: Duration) -> Self {
+        Self { limit, since: now, written: 0, begun: 0, close_requested: false }
+    }
+
+    /// Time until the next check.
+    pub(crate) fn check_interval(&self) -> Duration {
+        self.limit / 4
+    }
+
+    pub(crate) fn check(&mut self, now: Instant, activity: ConnectionActivity) -> WatchdogAction {
+        let has_progressed = activity.written.saturating_sub(self.written) >= PROGRESS_BYTES_MIN;
+        let waits_for_node = activity.busy && !activity.blocked;
+        if has_progressed || waits_for_node || activity.begun != self.begun {
+            (self.written, self.begun, self.since) = (activity.written, activity.begun, now);
+            return WatchdogAction::Keep;
+        }
+        if now.saturating_duration_since(self.since) < self.limit {
+            return WatchdogAction::Keep;
+        }
+        if activity.blocked || self.close_requested {
+            return WatchdogAction::Abort;
+        }
+        (self.close_requested, self.since) = (true, now);
+        WatchdogAction::Close
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock;
+
+    const IDLE: ConnectionActivity =
+        ConnectionActivity { written: 0, begun: 1, busy: false, blocked: false };
+
+    /// The verdicts of each second with a limit of ten seconds, while `rate` bytes per second are
+    /// sent.
+    fn verdicts(
+        activity: ConnectionActivity,
+        rate: u64,
+        seconds: u64,
+    ) -> Vec<(u64, WatchdogAction)> {
+        let start = clock::monotonic();
+        let mut watchdog = IdleWatchdog::new(start, Duration::from_secs(10));
+        let all = (1..=seconds).map(|second| {
+            let now = start + Duration::from_secs(second);
+            (second, watchdog.check(now, ConnectionActivity { written: second * rate, ..activity }))
+        });
+        all.filter(|(_, verdict)| *verdict != WatchdogAction::Keep).collect()
+    }
+
+    #[test]
+    fn idle_connection_is_closed_and_then_aborted() {
+        let told = verdicts(IDLE, 0, 22);
+        assert_eq!(
+            told,
+            [(11, WatchdogAction::Close), (21, WatchdogAction::Abort), (22, WatchdogAction::Abort)]
+        );
+    }
+
+    #[test]
+    fn blocked_connection_is_aborted_despite_pings() {
+        let blocked = ConnectionActivity { busy: true, blocked: true, ..IDLE };
+        assert_eq!(verdicts(blocked, 0, 11), [(11, WatchdogAction::Abort)]);
+        assert_eq!(verdicts(blocked, 34, 11), [(11, WatchdogAction::Abort)]);
+        // Data was handed to h2, and the client does not receive it.
+        assert_eq!(verdicts(IDLE, 34, 11), [(11, WatchdogAction::Close)]);
+    }
+
+    #[test]
+    fn slow_clients_and_slow_origins_are_not_disconnected() {
+        let blocked = ConnectionActivity { busy: true, blocked: true, ..IDLE };
+        assert_eq!(verdicts(blocked, 1_024, 100), []);
+        assert_eq!(verdicts(ConnectionActivity { busy: true, ..IDLE }, 0, 100), []);
+    }
+}

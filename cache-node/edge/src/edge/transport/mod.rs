@@ -1,0 +1,19 @@
+//! Client connections, below hyper: time limits, writes, and the state that requests share.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `connection` | the state that requests share with their connection |
+//! | `stream` | a connection over HTTP/1 |
+//! | `head_scanner` | passes HTTP/1 requests to hyper one head at a time |
+//! | `interim` | writes informational responses |
+//! | `http2` | a connection over HTTP/2 |
+//! | `http2_watchdog` | decides when an HTTP/2 connection is closed |
+//! | `batch` | combines HTTP/2 frames into one write |
+
+pub(super) mod batch;
+pub(super) mod connection;
+pub(super) mod head_scanner;
+pub(super) mod http2;
+pub(super) mod http2_watchdog;
+pub(super) mod interim;
+pub(super) mod stream;

@@ -1,0 +1,269 @@
+//! A client's connection over HTTP/1, with limits that hyper does not enforce:
+//!
+//! - A client that sends a request head slowly would hold the connection forever. hyper can limit
+//!   that, but creates a timer per request.
+//! - An idle connection would keep hyper's buffers of about 16 KiB. It is parked instead, and a new
+//!   hyper connection starts with the next request that [`crate::edge::fast_path`] does not answer.
+//! - A client that stops receiving would keep the response in memory forever.
+//! - Over HTTP/1.0, a body without a length ends with the connection: only a reset shows that it is
+//!   incomplete.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use bytes::BytesMut;
+use shoal_http::uri::raw_target::RawTargetMark;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Empty, ReadBuf};
+use tokio::time::Sleep;
+use tokio_util::either::Either;
+
+use super::connection::ClientConnection;
+use super::head_scanner::HeadScanner;
+use crate::clock;
+use crate::edge::EdgeConfig;
+use crate::idle_timer::IdleTimer;
+use crate::socket::{Socket, chose_http2, tcp};
+
+/// RFC 9113 section 3.4.
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Room for the first bytes of a client: most request heads fit.
+const FIRST_BYTES: usize = 4 * 1024;
+/// Interval between two checks whether a request is still being answered.
+const BUSY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The end of a request without a body.
+const HEAD_END: &[u8] = b"\r\n\r\n";
+
+/// A connection between two requests, or before the first one.
+pub(crate) struct ParkedConnection {
+    pub(crate) socket: Socket,
+    /// When the last request ended.
+    pub(crate) since: Instant,
+    /// What the client has sent since.
+    pub(crate) read: BytesMut,
+}
+
+impl ParkedConnection {
+    /// Reads a client's first bytes to detect the protocol, and returns whether it is HTTP/2.
+    ///
+    /// # Errors When the client does not send enough bytes within `limit`.
+    pub(crate) async fn open(mut socket: Socket, limit: Duration) -> io::Result<(Self, bool)> {
+        let (since, mut read) = (clock::monotonic(), BytesMut::new());
+        let is_http2 = chose_http2(&socket)
+            || tokio::time::timeout(limit, begins_http2(&mut socket, &mut read)).await??;
+        Ok((Self { socket, since, read }, is_http2))
+    }
+}
+
+pub(crate) struct ClientStream {
+    /// Empty once the connection is parked: hyper then reads as if the client had closed it.
+    socket: Either<Socket, Empty>,
+    pub(crate) connection: Arc<ClientConnection>,
+    head_max: Duration,
+    park_after: Duration,
+    /// One timer for all requests. It fires at or before the current deadline.
+    timer: Option<Pin<Box<Sleep>>>,
+    /// Bytes from the client that hyper has not received yet.
+    heads: HeadScanner,
+    /// When a request was last seen being answered.
+    busy_at: Option<Instant>,
+    /// hyper has written something, and a flush has not completed since.
+    unflushed: bool,
+    /// The last received bytes ended a head: hyper has nothing left to read of it.
+    at_end: bool,
+    /// Runs while the client receives nothing.
+    stall: IdleTimer,
+}
+
+impl ClientStream {
+    /// Continues a connection with hyper.
+    pub(crate) fn new(parked: ParkedConnection, config: &EdgeConfig, mark: &RawTargetMark) -> Self {
+        let ParkedConnection { socket, since, read } = parked;
+        let mut heads = HeadScanner::new(mark.clone());
+        heads.keep(&read);
+        Self {
+            connection: ClientConnection::new(&socket, since, false),
+            socket: Either::Left(socket),
+            head_max: Duration::from_millis(config.head_ms),
+            park_after: Duration::from_millis(config.park_ms),
+            timer: None,
+            heads,
+            busy_at: None,
+            unflushed: false,
+            at_end: read.ends_with(HEAD_END),
+            stall: IdleTimer::new(Duration::from_millis(config.stall_ms)),
+        }
+    }
+
+    /// Reads what hyper may receive next: one head at a time.
+    fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let next_body = &self.connection.next_body;
+        loop {
+            if self.heads.copy_ready(buf, next_body) {
+                return Poll::Ready(Ok(()));
+            }
+            if self.heads.is_waiting() {
+                // The rest of a head that arrives in pieces.
+                let read = ready!(self.heads.poll_fill(&mut self.socket, cx))?;
+                self.at_end = read.ends_with(HEAD_END);
+                continue;
+            }
+            let before = buf.filled().len();
+            ready!(Pin::new(&mut self.socket).poll_read(cx, buf))?;
+            let read = &buf.filled()[before..];
+            self.at_end = read.ends_with(HEAD_END);
+            let passes = self.heads.pass(read, next_body);
+            self.heads.keep(&read[passes..]);
+            if passes > 0 || read.is_empty() {
+                buf.set_filled(before + passes);
+                return Poll::Ready(Ok(()));
+            }
+            buf.set_filled(before);
+        }
+    }
+
+    /// Waits for the client's next bytes. An idle connection is parked, which hyper sees as
+    /// closed by the client; an incomplete head times out. This must also be polled while a request is
+    /// being answered, since hyper does not always poll again afterwards.
+    fn poll_idle(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let parks = self.at_end && self.park_after < self.head_max;
+        let limit = if parks { self.park_after } else { self.head_max };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(limit)));
+        let idle_since = self.connection.idle_since().filter(|_| !self.unflushed);
+        let idle_since = idle_since.max(idle_since.and(self.busy_at));
+        if let Some(since) = idle_since.filter(|since| timer.deadline().into_std() > *since + limit)
+        {
+            timer.as_mut().reset((since + limit).into());
+        }
+        while timer.as_mut().poll(cx).is_ready() {
+            let Some(since) = idle_since else {
+                let now = clock::monotonic();
+                self.busy_at = Some(now);
+                timer.as_mut().reset((now + BUSY_CHECK_INTERVAL.min(self.head_max)).into());
+                continue;
+            };
+            let due = since + limit;
+            if timer.deadline().into_std() < due {
+                timer.as_mut().reset(due.into());
+                continue;
+            }
+            if !parks {
+                return Poll::Ready(Err(ErrorKind::TimedOut.into()));
+            }
+            let socket = std::mem::replace(&mut self.socket, Either::Right(tokio::io::empty()));
+            if let Either::Left(socket) = socket {
+                *self.connection.parked.lock() =
+                    Some(ParkedConnection { socket, since, read: BytesMut::new() });
+            }
+            return Poll::Ready(Ok(()));
+        }
+        Poll::Pending
+    }
+
+    /// Writes pieces, replacing placeholders by their zero-copy parts.
+    fn poll_write_pieces(
+        &mut self,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let parts = &self.connection.parts;
+        let before = match (parts.find(pieces), &self.socket) {
+            (Some(0), Either::Left(Socket::Left(tcp))) => {
+                return parts.poll_send(tcp, cx, pieces[0].len());
+            }
+            (Some(0), _) => return Poll::Ready(Err(ErrorKind::BrokenPipe.into())),
+            (before, _) => before.unwrap_or(pieces.len()),
+        };
+        Pin::new(&mut self.socket).poll_write_vectored(cx, &pieces[..before])
+    }
+
+    fn poll_stalled(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        self.stall.poll(cx).map(|()| ErrorKind::TimedOut.into())
+    }
+}
+
+/// Whether the client begins with HTTP/2's preface. Reads into `read` until that is clear.
+async fn begins_http2(socket: &mut Socket, read: &mut BytesMut) -> io::Result<bool> {
+    read.reserve(FIRST_BYTES);
+    while read.len() < PREFACE.len() && PREFACE.starts_with(read) {
+        if socket.read_buf(read).await? == 0 {
+            break;
+        }
+    }
+    Ok(read.starts_with(PREFACE))
+}
+
+impl AsyncRead for ClientStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.poll_bytes(cx, buf) {
+            Poll::Pending => self.poll_idle(cx),
+            polled => polled,
+        }
+    }
+}
+
+impl AsyncWrite for ClientStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let polled = self.poll_write_pieces(cx, pieces);
+        self.unflushed = true;
+        if polled.is_pending() {
+            return self.poll_stalled(cx).map(Err);
+        }
+        self.stall.reset();
+        polled
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    /// hyper flushes after it has written everything, so informational responses can be written
+    /// now.
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        if this.connection.interim_writer.poll_write_to(&mut this.socket, cx)?.is_pending() {
+            return this.poll_stalled(cx).map(Err);
+        }
+        let flushed = Pin::new(&mut this.socket).poll_flush(cx);
+        this.unflushed &= !matches!(flushed, Poll::Ready(Ok(())));
+        flushed
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+impl Drop for ClientStream {
+    fn drop(&mut self) {
+        if self.connection.resets.load(Ordering::Relaxed)
+            && let Either::Left(socket) = &self.socket
+        {
+            // Closing then resets the connection.
+            let _ = tcp(socket).set_zero_linger();
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "stream_tests.rs"]
+mod tests;

@@ -1,0 +1,290 @@
+//! The state of one flight, and the operations that all sources share. [`crate::fetch::read`] runs its
+//! steps.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use parking_lot::Mutex;
+use shoal_proto::{LeaseId, NodeId, ObjectKey};
+use shoal_swarm::{CopyRequest, FillEntry, Live};
+use tokio::sync::{OwnedMutexGuard, oneshot, watch};
+
+use super::flight::{Flight, FlightOutcome, wait_for_outcome};
+use super::holders::{ObjectHolders, RemoteFill, SlowHolders};
+use crate::directory::{AcquireHints, FenceVerdict, GrantedLease};
+use crate::fetch::FetcherState;
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
+use crate::fetch::response::found::FoundObject;
+use crate::metrics::ResponseSource;
+use crate::origin::OriginError;
+use crate::store::{StoreError, StoredObject};
+use crate::{clock, trace};
+
+/// The next step of a flight.
+pub(crate) enum FlightStep {
+    /// Find out which node holds or is filling the object.
+    Locate,
+    /// Take a copy that another node requested.
+    Copy(Box<CopyRequest>),
+    /// Pull the object from nodes that have it.
+    Pull(ObjectHolders),
+    /// Follow the fill that runs on another node.
+    Follow(RemoteFill),
+    /// Fetch it from its origin, under a lease if the key's home gave one.
+    Fill(Option<GrantedLease>),
+    /// Fetch the rest from the origin for the current readers, because the disk rejects writes.
+    FetchRest(Arc<Live>),
+    /// Find another source: this one could not help.
+    NextSource,
+    /// The flight has its outcome.
+    Landed,
+}
+
+/// On whose behalf a flight fetches.
+pub(crate) enum FlightPurpose {
+    /// The client that started it. A response that may not be stored is sent to it.
+    Client(oneshot::Sender<OriginResponse>),
+    /// The store: no client waits for a validation in the background, or for a part of a response.
+    Store,
+    /// Another node, which asked this one to take a copy.
+    Copy(Box<CopyRequest>),
+}
+
+/// A running flight and its state.
+pub(crate) struct FlightJob {
+    /// The entry through which other nodes follow this fill.
+    pub(crate) entry: FillEntry,
+    pub(crate) inner: Arc<FetcherState>,
+    pub(crate) request: FetchRequest,
+    pub(crate) flight: Flight,
+    pub(crate) purpose: FlightPurpose,
+    /// The right to fill, while this node fills.
+    pub(crate) lease: Option<GrantedLease>,
+    /// A stored object that may be validated, or served when the origin fails.
+    pub(crate) stale: Option<Arc<StoredObject>>,
+    /// The growing object, once others may read it.
+    pub(crate) live: Option<Arc<Live>>,
+    /// The object is stale: it is stored, but does not answer requests that wait.
+    pub(crate) hidden: bool,
+    /// A client has begun to read an object that this flight followed without one.
+    pub(crate) gained_reader: bool,
+    /// The flight begins by looking for a stale copy on other nodes.
+    pub(crate) seeks_stale: bool,
+    /// The flight is pulling that stale copy.
+    pub(crate) takes_stale: bool,
+    pub(crate) known: AcquireHints,
+    pub(crate) slow_holders: SlowHolders,
+    /// No super-node answers: nothing is served before the origin has confirmed it.
+    pub(crate) tierless: bool,
+    /// The origin's response, if the origin was contacted before it was clear which node fills.
+    /// Never locked: the mutex only makes the job `Sync`, which a streaming body is not.
+    answer: Mutex<Option<ClassifiedResponse>>,
+    /// The key's validation lock, held from before the origin request until its result is visible.
+    pub(crate) validation_lock: Option<OwnedMutexGuard<()>>,
+    /// The range that this node chose to request, as opposed to the client's.
+    pub(crate) requested: Option<Range<u64>>,
+    /// The position up to which the index has checked the holders' object.
+    pub(crate) checked_position: u64,
+    /// When the flight began, in Unix milliseconds.
+    pub(crate) started_ms: u64,
+    /// The first followed fill whose response was not shared, and how often this flight has met one.
+    pub(crate) unshared_fill: Option<(LeaseId, u32)>,
+}
+
+impl FetcherState {
+    /// Fetches an object for the store, unless a flight for it is under way.
+    pub(crate) fn start_flight(self: &Arc<Self>, name: &'static str, request: FetchRequest) {
+        if let (_, Some(flight)) = self.flights.join(request.key, true) {
+            FlightJob::new(self, request.in_background(), flight).spawn(name);
+        }
+    }
+}
+
+impl FlightJob {
+    pub(crate) fn new(inner: &Arc<FetcherState>, request: FetchRequest, flight: Flight) -> Self {
+        Self {
+            entry: inner.fills.expect(request.key),
+            inner: Arc::clone(inner),
+            request,
+            flight,
+            purpose: FlightPurpose::Store,
+            lease: None,
+            stale: None,
+            live: None,
+            hidden: false,
+            gained_reader: false,
+            seeks_stale: false,
+            takes_stale: false,
+            known: AcquireHints::default(),
+            slow_holders: SlowHolders::default(),
+            tierless: false,
+            answer: Mutex::default(),
+            validation_lock: None,
+            requested: None,
+            checked_position: 0,
+            started_ms: clock::unix_ms(),
+            unshared_fill: None,
+        }
+    }
+
+    /// Runs the flight in a task of its own, so that it outlives the request that started it.
+    pub(crate) fn spawn(self, name: &'static str) {
+        let tasks = self.inner.tasks.clone();
+        // Boxed: a flight may start flights, so that its type would contain itself.
+        tasks.spawn(name, trace::carried(self.run().boxed()));
+    }
+
+    /// Stores an origin response in a new task. Returns the outcome, and the response for this
+    /// client if it is not shared.
+    pub(crate) async fn store(
+        mut self,
+        answer: ClassifiedResponse,
+        outcome: &mut watch::Receiver<FlightOutcome>,
+    ) -> (FlightOutcome, Option<OriginResponse>) {
+        *self.pending_response() = Some(answer);
+        let mut own = self.begin_serving();
+        self.spawn_fill();
+        let outcome = wait_for_outcome(outcome).await;
+        (outcome, own.try_recv().ok())
+    }
+
+    fn spawn_fill(mut self) {
+        let tasks = self.inner.tasks.clone();
+        let fill = async move {
+            // Without an outcome, requests that wait start a flight of their own.
+            let _ = self.fill(None).await;
+        };
+        tasks.spawn("flight", trace::carried(fill));
+    }
+
+    pub(crate) fn key(&self) -> ObjectKey {
+        self.request.key
+    }
+
+    /// The origin's response, if one has already been received.
+    pub(crate) fn pending_response(&mut self) -> &mut Option<ClassifiedResponse> {
+        self.answer.get_mut()
+    }
+
+    /// Marks the flight as serving a client. The returned receiver gets the response if it cannot
+    /// be stored.
+    pub(crate) fn begin_serving(&mut self) -> oneshot::Receiver<OriginResponse> {
+        let (client, response) = oneshot::channel();
+        self.purpose = FlightPurpose::Client(client);
+        response
+    }
+
+    /// Sends a response to the client that started the flight; drops it if the client is gone.
+    pub(crate) fn send_to_client(&mut self, response: OriginResponse) {
+        match std::mem::replace(&mut self.purpose, FlightPurpose::Store) {
+            FlightPurpose::Client(client) => drop(client.send(response)),
+            other => self.purpose = other,
+        }
+    }
+
+    /// Whether a client started the flight.
+    pub(crate) fn serves_client(&self) -> bool {
+        matches!(self.purpose, FlightPurpose::Client(_))
+    }
+
+    /// Whether another flight has stored the object since the request looked in the store.
+    pub(crate) async fn has_arrived_meanwhile(&mut self) -> bool {
+        let Some(found) = self.inner.store.get(&self.key()).await else { return false };
+        if self.request.avoid == Some(found.manifest_id()) {
+            self.known.stale = self.request.avoid;
+            return false;
+        }
+        if self.inner.may_serve(&found) {
+            self.flight.set(FlightOutcome::Found(FoundObject::stored(found, Lookup::Hit)));
+            return true;
+        }
+        let head = found.manifest().head();
+        // Another variant's validator says nothing about this one.
+        if self.inner.directory.verdict(head) != FenceVerdict::Gone && self.selects(head) {
+            self.known.stale = Some(found.manifest_id());
+            self.stale = Some(found);
+        }
+        false
+    }
+
+    /// Ends the flight with an error, and fails the growing object if there is one.
+    pub(crate) fn fail(&self, error: FetchError) -> FlightStep {
+        self.flight.land_unfilled();
+        match &self.live {
+            Some(live) => live.fail(error.to_string()),
+            None => self.flight.set(FlightOutcome::Failed(error)),
+        }
+        FlightStep::Landed
+    }
+
+    /// The error of an origin that cannot be reached.
+    pub(crate) fn unreachable(&self, reason: String) -> FetchError {
+        OriginError::Unreachable { origin: self.request.site.origin(), reason }.into()
+    }
+
+    /// Ends the flight when the received data cannot be continued; its readers get an error.
+    pub(crate) fn abort(&self, reason: &str) -> FlightStep {
+        self.flight.land_unfilled();
+        if let Some(live) = &self.live {
+            live.fail(reason);
+        }
+        FlightStep::Landed
+    }
+
+    /// The lookup result for an object that is being fetched: a miss, or the replacement of a stale
+    /// object.
+    pub(crate) fn lookup(&self) -> Lookup {
+        if self.stale.is_some() { Lookup::Replaced } else { Lookup::Miss }
+    }
+
+    /// Lets clients read the growing object from now on.
+    pub(crate) fn expose_to_readers(&mut self, live: Arc<Live>, tier: ResponseSource) {
+        self.live = Some(live.clone());
+        self.flight.register_growing(&live, tier);
+        self.flight.set(FlightOutcome::Found(FoundObject::growing_from(tier, live, self.lookup())));
+        self.validation_lock = None;
+    }
+
+    /// Ends the flight with a stored object; later requests find it in the store.
+    pub(crate) fn land_with(&mut self, found: FoundObject) {
+        self.flight.set(FlightOutcome::Found(found));
+        self.flight.land();
+        self.validation_lock = None;
+    }
+
+    /// Completes a growing object of `length` bytes; `None` when purges keep it out of the store.
+    /// `checked_position` is the position up to which the index has checked it.
+    pub(crate) async fn store_whole(
+        &self,
+        live: &Live,
+        length: u64,
+        vouched: u64,
+    ) -> Option<Result<Arc<StoredObject>, StoreError>> {
+        let admission = self.inner.admit(live.head(), vouched).await;
+        if live.is_storing() && admission.is_none() {
+            self.abort("it is older than the purges that this node remembers");
+            return None;
+        }
+        let finished = live.finish(length).await;
+        drop(admission);
+        if let Ok(stored) = &finished {
+            self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id());
+        }
+        Some(finished)
+    }
+
+    /// Excludes these holders and tries another source.
+    pub(crate) fn exclude_holders(
+        &mut self,
+        holders: impl IntoIterator<Item = NodeId>,
+    ) -> FlightStep {
+        for holder in holders {
+            if !self.known.failed.contains(&holder) {
+                self.known.failed.push(holder);
+            }
+        }
+        FlightStep::NextSource
+    }
+}

@@ -1,0 +1,13 @@
+//! Flights: the one fetch per key and node that concurrent requests wait for.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `flight` | starts and joins flights |
+//! | `job` | the state of a flight, and the operations that all sources use |
+//! | `holders` | the nodes from which a flight can read |
+//! | `priority` | a flight's priority while it waits for its site's budget |
+
+pub(super) mod flight;
+pub(super) mod holders;
+pub(super) mod job;
+pub(super) mod priority;

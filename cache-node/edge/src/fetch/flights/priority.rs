@@ -1,0 +1,62 @@
+//! A flight's priority while it waits for its site's budget, and how it ends if its request is
+//! never sent.
+//!
+//! Invariants: a background flight that a client joins gets that client's priority. A flight is
+//! abandoned only before its request is sent, and a request that joins at that moment starts a new
+//! flight.
+
+use std::borrow::Cow;
+
+use shoal_proto::wire::v1::follow_failed::Reason;
+
+use super::job::{FlightJob, FlightStep};
+use crate::fetch::request::types::{FetchError, FetchRequest};
+use crate::origin::{OriginError, OriginLimit, PrioritySource, RequestPriority};
+
+impl FetchRequest {
+    /// The same request, for a prefetch, a copy or a refresh.
+    pub(crate) fn in_background(self) -> Self {
+        Self { priority: PrioritySource::new(|| RequestPriority::Background), ..self }
+    }
+}
+
+impl FetchError {
+    /// Whether the request was dropped because its clients had left.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        matches!(self, Self::Origin(OriginError::Limited { limit: OriginLimit::Abandoned, .. }))
+    }
+}
+
+impl FlightJob {
+    /// The flight's request, with a priority that follows the requests that wait for the flight.
+    pub(crate) fn prioritised_request(&self) -> Cow<'_, FetchRequest> {
+        if !self.request.site.budget.is_cluster_wide() {
+            return Cow::Borrowed(&self.request);
+        }
+        let (waiter_count, has_starter) = (self.flight.waiter_count(), self.serves_client());
+        let own = self.request.priority.current();
+        // Clients that left with a stale copy still need it to be refreshed.
+        let refreshes = self.stale.is_some() && self.request.site.ttl.stale_after_ms.is_some();
+        let priority = PrioritySource::new(move || match waiter_count() {
+            0 if refreshes => RequestPriority::Background,
+            0 if has_starter => RequestPriority::Abandoned,
+            waiters if waiters > usize::from(has_starter) => RequestPriority::Client,
+            _ => own,
+        });
+        Cow::Owned(FetchRequest { priority, ..self.request.clone() })
+    }
+
+    /// Ends a flight whose clients have left. Followers on other nodes fetch the object themselves.
+    pub(crate) fn end_abandoned(&mut self) -> FlightStep {
+        const REASON: &str = "the clients of this fill have left";
+        self.entry.ended(Reason::Gone, REASON);
+        self.abort(REASON)
+    }
+
+    /// Ends a flight whose followed fill was rejected by a limit on the filling node.
+    pub(crate) fn end_limited_at_filler(&mut self) -> FlightStep {
+        let retry_after_s = self.request.site.budget.wait_limit_ms().div_ceil(1_000);
+        let error = OriginError::Limited { limit: OriginLimit::Budget, retry_after_s };
+        self.end_with_origin_error(error.into())
+    }
+}

@@ -1,0 +1,218 @@
+//! Obtains a client's permission from the origin, and keeps it while the client's request is
+//! served.
+//!
+//! Invariants: a permission comes only from the final response to a request with the client's own
+//! URL and credentials. Requests of one identity that arrive together share one probe; for those
+//! that arrive after it was sent, its permission counts as remembered. A refusal goes to the client
+//! as the origin sent it.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::config::access::OutagePolicy;
+use shoal_http::rights::{AuthProbe, Permission, PermissionBasis, ProbeResult, shared_basis};
+
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::fetch::request::grant::{Authorization, HeldPermission};
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::origin::OriginError;
+
+/// How long a permission stays valid during an origin outage, if the site allows that.
+const OUTAGE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+
+/// The result of a probe and the time from its request to its response, for the requests that
+/// waited for it.
+pub(crate) type SharedProbe = Option<(Range<Instant>, ProbeOutcome)>;
+
+/// How a probe ended.
+#[derive(Clone)]
+pub(crate) enum ProbeOutcome {
+    Allowed(Arc<Permission>),
+    Refused,
+    /// The origin answered that it cannot decide now.
+    Unavailable,
+    Failed(FetchError),
+}
+
+impl FetchRequest {
+    /// The latest permission of the request's client.
+    pub(crate) fn grant(&self) -> Option<HeldPermission> {
+        self.authorization.as_ref()?.grant()
+    }
+
+    /// Takes the probe's response, if it has the body that the client wants.
+    pub(crate) fn take_probe_response(&self) -> Option<ClassifiedResponse> {
+        let authorization = self.authorization.as_ref().filter(|_| self.part().is_none())?;
+        let ClassifiedResponse { response, times, position, .. } =
+            authorization.probe_response.lock().take()?;
+        Some(self.classify(response, times, position))
+    }
+}
+
+impl FetcherState {
+    /// Records the origin's response to a request with the client's own credentials and with
+    /// `conditions` as that client's permission.
+    pub(crate) fn record_permission(
+        &self,
+        request: &FetchRequest,
+        (conditions, sent): (&HeaderMap, Instant),
+        response: &OriginResponse,
+    ) -> Arc<Permission> {
+        let (permission, once) =
+            Permission::from_response(response.head(), response.source, conditions);
+        let permission = Arc::new(permission);
+        let Some(authorization) = &request.authorization else { return permission };
+        let mut grant = authorization.grant.lock();
+        // A blob response may lack the length that its probe reported.
+        let adds_nothing =
+            request.policy.digest.is_some() && !permission.covers_any(&request.policy);
+        if !adds_nothing || grant.is_none() {
+            let period = Duration::from_secs(request.site.rights.remember_s);
+            self.permissions.grant(&authorization.claim, &permission, (sent, period));
+            *grant = Some(HeldPermission {
+                permission: Arc::clone(&permission),
+                basis: PermissionBasis::Current,
+                once,
+            });
+        }
+        permission
+    }
+
+    /// Applies the origin's response to any request with the client's own credentials: content
+    /// renews the permission, and a refusal revokes it.
+    pub(crate) fn update_permission(
+        &self,
+        request: &FetchRequest,
+        sent: Instant,
+        response: &OriginResponse,
+    ) {
+        let Some(authorization) = &request.authorization else { return };
+        match response.status {
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT if request.part().is_none() => {
+                self.record_permission(request, (&HeaderMap::new(), sent), response);
+            }
+            StatusCode::PRECONDITION_FAILED => {}
+            status if ProbeResult::from_status(status) == ProbeResult::Refused => {
+                self.permissions.revoke(&authorization.claim, status);
+            }
+            _ => {}
+        }
+    }
+
+    /// Asks the origin for the client's permission. Returns the origin's response if it should be
+    /// sent to the client. Otherwise the request now holds a permission, unless the origin gave
+    /// none.
+    ///
+    /// # Errors When the origin gives no usable response and no earlier permission applies.
+    pub(crate) async fn authorize(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> Result<Option<OriginResponse>> {
+        // If the request already holds a permission, that was a remembered one and proved
+        // insufficient.
+        let may_remember = authorization.grant().is_none() && request.site.rights.remember_s > 0;
+        authorization.set_permission(None, PermissionBasis::Current);
+        let probe_lock = self.probes.lock_for(authorization.claim.own);
+        let mut shared = probe_lock.lock().await;
+        let reused = shared.clone().and_then(|(time, outcome)| {
+            let may_precede = may_remember || !matches!(outcome, ProbeOutcome::Allowed(_));
+            Some((outcome, shared_basis(&time, &authorization.arrived, may_precede)?))
+        });
+        let (outcome, response, basis) = match reused {
+            Some((outcome, basis)) => (outcome, None, basis),
+            None => {
+                let sent = clock::monotonic();
+                let (outcome, response) = self.probe(request, authorization).await;
+                *shared = Some((sent..clock::monotonic(), outcome.clone()));
+                (outcome, response, PermissionBasis::Current)
+            }
+        };
+        drop(shared);
+        let is_outage = match &outcome {
+            ProbeOutcome::Allowed(permission) if authorization.grant().is_none() => {
+                authorization.set_permission(Some(Arc::clone(permission)), basis);
+                false
+            }
+            ProbeOutcome::Unavailable
+            | ProbeOutcome::Failed(FetchError::Origin(
+                OriginError::Unreachable { .. }
+                | OriginError::Timeout { .. }
+                | OriginError::Limited { .. },
+            )) => true,
+            _ => false,
+        };
+        if is_outage && let Some(earlier) = self.find_earlier_permission(request, authorization) {
+            tracing::debug!(site = request.site.name(), "using a permission from before an outage");
+            authorization.set_permission(Some(earlier), PermissionBasis::Outage);
+            return Ok(None);
+        }
+        match outcome {
+            ProbeOutcome::Failed(error) => Err(error),
+            _ => Ok(response),
+        }
+    }
+
+    /// The client's permission from before an outage, if the site accepts those.
+    pub(crate) fn find_earlier_permission(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> Option<Arc<Permission>> {
+        if request.site.rights.unreachable != OutagePolicy::Allow {
+            return None;
+        }
+        let claim = (&authorization.claim, &*request.policy);
+        let earlier = self.permissions.find(claim, OUTAGE_PERIOD, clock::monotonic());
+        earlier.filter(|earlier| earlier.covers_any(&request.policy))
+    }
+
+    /// Sends the probes. Also returns the last response if it answers the client's request.
+    async fn probe(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> (ProbeOutcome, Option<OriginResponse>) {
+        let stored = self.store.get(&request.key).await;
+        let stored = stored.as_ref().map(|stored| stored.manifest().head());
+        let client_request = (&request.method, request.target.as_str(), &request.conditions);
+        let mut refusal = None;
+        for probe in AuthProbe::plan(&request.policy, client_request, stored) {
+            let sent = clock::monotonic();
+            let probing = FetchRequest { is_probe: !probe.is_unchanged, ..request.clone() };
+            let answer =
+                self.fetch_as_client(probe.method.clone(), &probing, probe.conditions.clone());
+            let answer = match answer.await {
+                Ok(answer) => answer,
+                Err(error) => return (ProbeOutcome::Failed(error), None),
+            };
+            let status = answer.response.status;
+            let fits = probe.answers_client(status, &answer.response.headers);
+            match ProbeResult::from_status(status) {
+                ProbeResult::Refused => refusal = fits.then_some(answer.response),
+                ProbeResult::Unavailable => {
+                    return (ProbeOutcome::Unavailable, fits.then_some(answer.response));
+                }
+                ProbeResult::Allowed => {
+                    let permission = self.record_permission(
+                        request,
+                        (&probe.conditions, sent),
+                        &answer.response,
+                    );
+                    let outcome = ProbeOutcome::Allowed(permission);
+                    // The body may be stored, if the cluster turns out not to have it.
+                    if fits && status.is_success() && probe.method == Method::GET {
+                        *authorization.probe_response.lock() = Some(answer);
+                        return (outcome, None);
+                    }
+                    return (outcome, fits.then_some(answer.response));
+                }
+            }
+        }
+        (ProbeOutcome::Refused, refusal)
+    }
+}

@@ -1,0 +1,223 @@
+//! The read path for sites whose origin authorises each client.
+//!
+//! A request obtains a permission and reads as usual, but gets the object only if the permission
+//! covers it. Otherwise the permission is renewed or the outdated object is replaced. As a last
+//! resort, the request is passed to the origin.
+//!
+//! Invariant: every object, whether stored, growing or from a peer, is returned through
+//! [`FetchRequest::release`].
+
+use std::sync::Arc;
+
+use http::Method;
+use http::header::SET_COOKIE;
+use shoal_http::caching::serve;
+use shoal_http::config::options::SetCookie;
+use shoal_http::keys::key::{object_key, redirected_key};
+use shoal_http::rights::{AccessDecision, ContentLocator, Permission, PermissionBasis, may_serve};
+use shoal_proto::{ManifestId, ObjectHead};
+
+use crate::fetch::Fetcher;
+use crate::fetch::request::grant::{Authorization, HeldPermission};
+use crate::fetch::request::types::{FetchError, FetchRequest, Result};
+use crate::fetch::response::fetched::{Fetched, FetchedObject};
+use crate::fetch::response::found::LookupResult;
+use crate::origin::OriginError;
+
+/// Maximum reads per request: with a remembered permission, with a new one, skipping an outdated
+/// local object, and skipping an outdated object on peers.
+const READS_MAX: u32 = 4;
+
+/// The next step after a read that did not produce a response.
+enum Retry {
+    /// Ask the origin for a new permission.
+    Probe,
+    /// Read again, skipping the object with this manifest.
+    Avoid(ManifestId),
+    /// Send the client's own request.
+    Origin,
+}
+
+impl FetchRequest {
+    /// Releases an object to the client, with the client's own headers, if the client's permission
+    /// covers it.
+    fn release(&self, mut object: FetchedObject) -> Result<FetchedObject, AccessDecision> {
+        let HeldPermission { permission, basis, mut once } =
+            self.grant().ok_or(AccessDecision::Probe)?;
+        match may_serve(&self.policy, (&permission, basis), (&object.head, self.locator)) {
+            AccessDecision::Serve => {}
+            refused => return Err(refused),
+        }
+        if self.site.rules.set_cookie == SetCookie::Strip {
+            once.retain(|header| header.name != SET_COOKIE.as_str());
+        }
+        object.head = Arc::new(permission.head(&self.policy, &object.head, once));
+        Ok(object)
+    }
+
+    /// Whether the origin has just confirmed a different version to this client than `head`.
+    pub(crate) fn origin_confirmed_other_version(&self, head: &ObjectHead) -> bool {
+        // A part has no version of its own, and content with a digest has only one.
+        let has_versions = self.part().is_none() && self.policy.digest.is_none();
+        self.grant().is_some_and(|HeldPermission { permission, basis, .. }| {
+            let decision = may_serve(&self.policy, (&permission, basis), (head, self.locator));
+            has_versions
+                && basis == PermissionBasis::Current
+                && decision == AccessDecision::OtherBytes
+        })
+    }
+
+    /// The same request, with a key derived from the content's locator.
+    pub(crate) fn with_locator(&self, secret: &[u8; 32], locator: Option<ContentLocator>) -> Self {
+        let key = match (locator, &self.policy.digest_group) {
+            (Some(ContentLocator::Redirect(target)), _) => {
+                redirected_key(secret, &self.key, &target)
+            }
+            (Some(ContentLocator::Digest(digest)), Some(group)) => {
+                let group = object_key(secret, &self.site, &self.client_authority, &group.prefix);
+                redirected_key(secret, &group, &digest)
+            }
+            _ => self.key,
+        };
+        Self { key, locator, ..self.clone() }
+    }
+}
+
+impl Fetcher {
+    /// The response to a request for private content.
+    ///
+    /// # Errors
+    /// As [`Fetcher::get`].
+    pub(crate) async fn get_private(
+        &self,
+        mut request: FetchRequest,
+        authorization: Arc<Authorization>,
+    ) -> Result<Fetched> {
+        request.authorization = Some(Arc::clone(&authorization));
+        let fetched = if serve::wants_origin(&request.client) {
+            Ok(None)
+        } else if request.is_signed_range() {
+            let fetched = Box::pin(self.get_signed_range(request.clone())).await;
+            fetched.map(|fetched| release_if_permitted(&request, fetched))
+        } else {
+            Box::pin(self.read_private(&request, &authorization)).await
+        };
+        let fetched = match fetched {
+            Ok(Some(fetched)) => Ok(fetched),
+            Ok(None) => self.pass_request(&request).await.map(Fetched::Pass),
+            Err(error) => Err(error),
+        };
+        // Bodies keep the request, and must not keep an unused connection to the origin with it.
+        drop(request.take_probe_response());
+        fetched
+    }
+
+    /// Reads until the permission covers the object found; `None` if the request has to pass
+    /// through.
+    async fn read_private(
+        &self,
+        request: &FetchRequest,
+        authorization: &Authorization,
+    ) -> Result<Option<Fetched>> {
+        let (mut needs_probe, mut avoid) = (authorization.grant().is_none(), None);
+        for _ in 0..READS_MAX {
+            if std::mem::take(&mut needs_probe)
+                && let Some(response) = self.inner.authorize(request, authorization).await?
+            {
+                return Ok(Some(Fetched::Pass(response)));
+            }
+            let Some(grant) = authorization.grant() else { return Ok(None) };
+            if !grant.permission.covers_any(&request.policy) {
+                break;
+            }
+            match self.read_permitted(request, &grant, avoid).await? {
+                Ok(fetched) => return Ok(Some(fetched)),
+                Err(Retry::Probe) => needs_probe = true,
+                Err(Retry::Avoid(outdated)) => avoid = Some(outdated),
+                // No other response can replace content that was verified against its URL.
+                Err(Retry::Origin) if request.policy.digest.is_some() => return Ok(None),
+                Err(Retry::Origin) => break,
+            }
+        }
+        if request.has_signed_conditions() {
+            return Ok(None);
+        }
+        let locator =
+            authorization.grant().and_then(|grant| grant.permission.locator(&request.policy));
+        let request = request.with_locator(&self.inner.secret, locator);
+        Ok(match self.fetch_individually(&request, None).await? {
+            LookupResult::Origin(response) => Some(Fetched::Pass(response)),
+            LookupResult::Object(found) if found.is_outline() => None,
+            LookupResult::Object(found) => release_if_permitted(
+                &request,
+                Fetched::Object(found.with_body(&self.inner, request.clone(), true)),
+            ),
+        })
+    }
+
+    /// Reads once under a permission that the origin gave to an earlier request.
+    pub(crate) async fn read_with_earlier_permission(
+        &self,
+        request: &FetchRequest,
+        permission: Arc<Permission>,
+    ) -> Option<Fetched> {
+        let authorization = Arc::new(Authorization::new(&self.inner, request));
+        authorization.set_permission(Some(permission), PermissionBasis::Outage);
+        let grant = authorization.grant()?;
+        let request = FetchRequest { authorization: Some(authorization), ..request.clone() };
+        self.read_permitted(&request, &grant, None).await.ok()?.ok()
+    }
+
+    /// Reads once under a permission.
+    async fn read_permitted(
+        &self,
+        request: &FetchRequest,
+        grant: &HeldPermission,
+        avoid: Option<ManifestId>,
+    ) -> Result<Result<Fetched, Retry>> {
+        let mut read =
+            request.with_locator(&self.inner.secret, grant.permission.locator(&request.policy));
+        read.avoid = avoid;
+        // A fill is a `GET`, for which the credentials of a `HEAD` may not be valid.
+        read.client.only_if_cached |= request.method == Method::HEAD;
+        let unserved =
+            if grant.basis == PermissionBasis::Remembered { Retry::Probe } else { Retry::Origin };
+        let object = match self.read(read.clone()).await {
+            Ok(Fetched::Object(object)) => object,
+            Ok(passed) => return Ok(Ok(passed)),
+            Err(FetchError::NotCached) if !request.client.only_if_cached => {
+                return Ok(Err(unserved));
+            }
+            // These errors may be specific to the client whose fill this request waited for.
+            Err(
+                FetchError::OtherVersion { .. } | FetchError::Origin(OriginError::Malformed { .. }),
+            ) => {
+                return Ok(Err(unserved));
+            }
+            Err(error) => return Err(error),
+        };
+        let head = Arc::clone(&object.head);
+        Ok(match read.release(object) {
+            Ok(object) => Ok(Fetched::Object(object)),
+            Err(AccessDecision::Probe) => Err(Retry::Probe),
+            Err(_) if grant.basis == PermissionBasis::Outage || request.policy.digest.is_some() => {
+                Err(Retry::Origin)
+            }
+            Err(_) => Err(self.find_manifest(&head).await.map_or(Retry::Origin, Retry::Avoid)),
+        })
+    }
+
+    /// The manifest of the object with this head, if it is stored here.
+    async fn find_manifest(&self, head: &ObjectHead) -> Option<ManifestId> {
+        let stored = self.inner.store.get(&head.key).await?;
+        (stored.manifest().head().freshness == head.freshness).then(|| stored.manifest_id())
+    }
+}
+
+/// The response, unless it is an object that the client may not get.
+fn release_if_permitted(request: &FetchRequest, fetched: Fetched) -> Option<Fetched> {
+    match fetched {
+        Fetched::Object(object) => request.release(object).ok().map(Fetched::Object),
+        passed @ Fetched::Pass(_) => Some(passed),
+    }
+}

@@ -1,0 +1,187 @@
+//! Caches the permissions that origins have granted to this node's clients, for sites with `access
+//! = "origin"`.
+//!
+//! Invariants: a permission's age counts from when its request was sent, and the first refusal
+//! revokes it. Clients and URLs are identified only by keyed hashes. The number and size of
+//! permissions are bounded, and they never leave this node.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use parking_lot::Mutex;
+use shoal_http::rights::{AccessClaim, Permission, PermissionKey};
+use shoal_http::upstream::RequestPolicy;
+
+use crate::generations::Generations;
+
+/// Maximum number of permissions per generation. A typical one takes less than a kilobyte.
+const PERMISSIONS_MAX: usize = 32_768;
+/// A permission with more bytes of headers is not remembered.
+const HEADER_BYTES_MAX: usize = 4_096;
+
+/// A permission, the time of its request, and the period that its site had then.
+type PermissionEntry = (Instant, Arc<Permission>, Duration);
+
+/// The remembered permissions.
+#[derive(Default)]
+pub(crate) struct Permissions(Mutex<Generations<PermissionKey, PermissionEntry, PERMISSIONS_MAX>>);
+
+impl Permissions {
+    /// Finds a permission for the claim that is younger than `period`.
+    pub(crate) fn find(
+        &self,
+        (claim, policy): (&AccessClaim, &RequestPolicy),
+        period: Duration,
+        now: Instant,
+    ) -> Option<Arc<Permission>> {
+        let granted = self.0.lock();
+        let valid = |key: &PermissionKey| {
+            let (at, permission, _) = granted.get(key)?;
+            (now.saturating_duration_since(*at) < period).then_some(permission)
+        };
+        if let Some(own) = valid(&claim.own) {
+            return Some(Arc::clone(own));
+        }
+        let scope = claim.scope.as_ref()?;
+        let is_reader = scope.readers.iter().any(|right| valid(right).is_some());
+        let other = match &scope.presence {
+            Some(presence) => valid(presence).filter(|_| is_reader),
+            None => valid(&scope.anonymous),
+        };
+        other?.for_readers(policy).map(Arc::new)
+    }
+
+    /// Remembers the permission from a request that was sent at `sent`. Permissions last for
+    /// `period`.
+    pub(crate) fn grant(
+        &self,
+        claim: &AccessClaim,
+        permission: &Arc<Permission>,
+        (sent, period): (Instant, Duration),
+    ) {
+        let mut granted = self.0.lock();
+        if permission.header_bytes() > HEADER_BYTES_MAX {
+            return granted.remove(&claim.own);
+        }
+        let scope = claim.scope.as_ref();
+        let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
+        // A success for an unknown client may be a login page, so only a known reader proves what
+        // the scope contains.
+        let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
+        let is_reader = reader.is_some()
+            || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);
+        let presence = scope.and_then(|scope| scope.presence).filter(|_| is_reader);
+        granted.sweep(|(at, _, period)| sent.saturating_duration_since(*at) < *period);
+        for key in [Some(claim.own), reader, presence].into_iter().flatten() {
+            granted.insert(key, (sent, Arc::clone(permission), period));
+        }
+    }
+
+    /// Removes every permission that would let the client read, after the origin refused it with
+    /// `status`.
+    pub(crate) fn revoke(&self, claim: &AccessClaim, status: StatusCode) {
+        let mut granted = self.0.lock();
+        granted.remove(&claim.own);
+        let Some(scope) = &claim.scope else { return };
+        // A missing tag says nothing about the permission for its repository.
+        let readers = scope.readers.iter().filter(|_| status != StatusCode::NOT_FOUND);
+        for key in readers.chain([&scope.anonymous]).chain(&scope.presence) {
+            granted.remove(key);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderMap;
+    use shoal_http::rewrite::follow::ContentSource;
+    use shoal_http::rights::ScopeClaim;
+
+    use super::*;
+    use crate::clock;
+
+    const MINUTE: Duration = Duration::from_secs(60);
+
+    /// The claim of a client, anonymous if it is 0, for a URL of one repository. URL 1 is a tag.
+    fn claim(client: u8, url: u8) -> AccessClaim {
+        let key = |kind, client, url| *blake3::hash(&[kind, client, url]).as_bytes();
+        let scope = ScopeClaim {
+            anonymous: key(0, 0, url),
+            readers: [key(1, client, 0), key(1, 0, 0)],
+            presence: (url > 1).then(|| key(2, 0, url)),
+        };
+        AccessClaim { own: key(0, client, url), scope: Some(scope) }
+    }
+
+    fn permission(name: &'static str, value: &str) -> Arc<Permission> {
+        let mut headers = HeaderMap::new();
+        headers.insert(name, value.parse().unwrap());
+        let answer = (StatusCode::OK, &headers, Some(1));
+        Arc::new(Permission::from_response(answer, ContentSource::Requested, &HeaderMap::new()).0)
+    }
+
+    fn has(permissions: &Permissions, claim: &AccessClaim, now: Instant) -> bool {
+        permissions.find((claim, &RequestPolicy::default()), MINUTE, now).is_some()
+    }
+
+    #[test]
+    fn permissions_expire_and_are_revoked_by_a_refusal() {
+        let (permissions, start) = (Permissions::default(), clock::monotonic());
+        let tagged = permission("etag", "\"1\"");
+        permissions.grant(&claim(1, 1), &tagged, (start, MINUTE));
+        assert!(has(&permissions, &claim(1, 1), start + MINUTE / 2));
+        assert!(!has(&permissions, &claim(1, 1), start + MINUTE));
+        assert!(!has(&permissions, &claim(2, 1), start), "another client");
+        permissions.revoke(&claim(1, 1), StatusCode::FORBIDDEN);
+        assert!(!has(&permissions, &claim(1, 1), start));
+        permissions.grant(&claim(0, 1), &tagged, (start, MINUTE));
+        assert!(
+            has(&permissions, &claim(2, 1), start),
+            "an anonymous permission covers every client"
+        );
+        permissions.revoke(&claim(2, 1), StatusCode::FORBIDDEN);
+        assert!(
+            !has(&permissions, &claim(1, 1), start),
+            "any refusal revokes the anonymous permission"
+        );
+        permissions.grant(
+            &claim(1, 1),
+            &permission("link", &"a".repeat(HEADER_BYTES_MAX)),
+            (start, MINUTE),
+        );
+        assert!(!has(&permissions, &claim(1, 1), start), "too large");
+    }
+
+    #[test]
+    fn expired_permissions_are_freed() {
+        let (permissions, start) = (Permissions::default(), clock::monotonic());
+        let (old, new) = (permission("etag", "\"1\""), permission("etag", "\"2\""));
+        permissions.grant(&claim(1, 1), &old, (start, MINUTE));
+        for _ in 0..300 {
+            permissions.grant(&claim(2, 1), &new, (start + MINUTE, MINUTE));
+        }
+        assert_eq!(Arc::strong_count(&old), 1);
+    }
+
+    #[test]
+    fn readers_of_a_scope_get_only_what_is_known_to_be_in_it() {
+        let (permissions, now) = (Permissions::default(), clock::monotonic());
+        let digest = permission("docker-content-digest", &format!("sha256:{}", "ab".repeat(32)));
+        permissions.grant(&claim(1, 1), &digest, (now, MINUTE));
+        assert!(!has(&permissions, &claim(1, 5), now), "not known to be there");
+        permissions.grant(&claim(2, 5), &digest, (now, MINUTE));
+        assert!(has(&permissions, &claim(1, 5), now));
+        permissions.grant(&claim(3, 1), &permission("content-type", "text/html"), (now, MINUTE));
+        assert!(!has(&permissions, &claim(3, 5), now), "a login page opens no scope");
+        permissions.grant(&claim(3, 7), &permission("etag", "\"1\""), (now, MINUTE));
+        assert!(
+            !has(&permissions, &claim(1, 7), now),
+            "only a client without access to the scope has seen it"
+        );
+        permissions.revoke(&claim(1, 6), StatusCode::NOT_FOUND);
+        assert!(has(&permissions, &claim(1, 5), now), "a 404 for another URL revokes nothing else");
+        permissions.revoke(&claim(1, 6), StatusCode::UNAUTHORIZED);
+        assert!(!has(&permissions, &claim(1, 5), now));
+    }
+}

@@ -1,0 +1,15 @@
+//! Range requests, and large objects that are stored in parts.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `outline` | decides what is stored of the response to a range |
+//! | `range_fill` | fills many parts from one response of the origin |
+//! | `parts` | assembles responses from parts |
+//! | `signed_range` | ranges that only their clients can request |
+//! | `partial_parts` | the ends of such ranges, which fill no whole part |
+
+pub(super) mod outline;
+pub(super) mod partial_parts;
+pub(super) mod parts;
+pub(super) mod range_fill;
+pub(super) mod signed_range;

@@ -1,0 +1,383 @@
+//! Stores responses to range requests. For a large object, it stores an outline under the URL's key
+//! and every complete part in the response. For a small object, it fetches the rest and stores the
+//! whole. A client's own range goes to the origin unchanged, and the client gets the response
+//! whether or not it can be stored.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::StreamExt;
+use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH, SET_COOKIE};
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::parts::{self, ObjectPart, PARTS_FROM_BYTES};
+use shoal_http::config::options::{InParts, SetCookie};
+use shoal_http::message::resume;
+use shoal_http::upstream::AllowedConditions;
+use shoal_proto::limits::CHUNK_BYTES_MIN;
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{ChunkHash, ObjectHead};
+use tokio::sync::watch;
+
+use super::partial_parts::store_cuts;
+use super::parts::Assembly;
+use super::range_fill::{PartSource, RangeFill};
+use crate::fetch::Fetcher;
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::sharing_history::Sharing;
+use crate::fetch::request::types::{
+    BodyStream, Extent, FetchError, FetchRequest, OriginResponse, ReadProgress,
+};
+use crate::fetch::response::found::FoundObject;
+use crate::metrics::ResponseSource;
+use crate::store::StoredObject;
+
+/// Parts after a missing one that are looked up before a range of them is requested from the origin.
+const CHECKED_PARTS_MAX: u32 = 1024;
+
+impl FlightJob {
+    /// The headers that request a range from the origin; none for the whole.
+    pub(crate) fn choose_range(&mut self) -> HeaderMap {
+        if let Extent::Part { part, reads } = &self.request.extent {
+            let range = self.missing_from(part, reads.as_ref());
+            let headers = resume::headers(&part.whole(self.part_head(part, 0, 0)), &range);
+            self.requested = Some(range);
+            return headers;
+        }
+        let FetchRequest { site, extent, range, conditions, .. } = &self.request;
+        let range = range.as_ref();
+        self.requested = match site.parts {
+            _ if matches!(extent, Extent::Whole) => None,
+            _ if self.request.policy.conditions == AllowedConditions::Slice => None,
+            InParts::Off => None,
+            _ if range.is_some_and(|range| !range.as_bytes().contains(&b',')) => {
+                let mut own = conditions.clone();
+                if self.stale.is_some() {
+                    // The stored response is validated, and not the client's copy.
+                    own.remove(IF_NONE_MATCH);
+                    own.remove(IF_MODIFIED_SINCE);
+                }
+                return own;
+            }
+            InParts::All if range.is_none() => Some(0..parts::PART_BYTES),
+            InParts::Ranges | InParts::All => parts::first_range_to_request(range),
+        };
+        self.requested.as_ref().map(parts::range_header).unwrap_or_default()
+    }
+
+    /// The range, starting at `part`, that the client wants and this node lacks.
+    fn missing_from(&self, part: &ObjectPart, reads: Option<&ReadProgress>) -> Range<u64> {
+        let Some(reads) = reads else { return part.range() };
+        let is_held = |number: &u32| {
+            let part = ObjectPart { number: *number, ..part.clone() };
+            let key = part.key(&self.inner.secret, &reads.whole);
+            self.inner.has_part(&key) || self.inner.flights.has(&key)
+        };
+        let next = part.number + 1;
+        let mut checked = next..reads.end.min(next + CHECKED_PARTS_MAX).max(next);
+        let end = checked.find(is_held).unwrap_or(reads.end.max(next));
+        part.range().start..(u64::from(end) * parts::PART_BYTES).min(part.total)
+    }
+
+    fn part_head(&self, part: &ObjectPart, fence_position: u64, response_ms: u64) -> ObjectHead {
+        let range = part.range();
+        ObjectHead {
+            key: self.key(),
+            site: self.request.site.name().to_owned(),
+            status: StatusCode::OK.as_u16(),
+            headers: part.headers(),
+            length: Some(range.end - range.start),
+            chunk_size: CHUNK_BYTES_MIN,
+            freshness: ObjectPart::freshness(response_ms),
+            fence_position,
+            labels: self.labels(&HeaderMap::new()),
+        }
+    }
+
+    /// Stores a part from the response to a request for it, which may contain later parts too.
+    pub(crate) async fn fill_part(
+        &mut self,
+        classified: ClassifiedResponse,
+        part: &ObjectPart,
+    ) -> FlightStep {
+        let status = classified.response.status;
+        let mut head = self.part_head(part, classified.position, classified.times.response_ms);
+        let range = self.requested.take().unwrap_or_else(|| part.range());
+        let is_requested_range =
+            parts::is_response_for((part, &range), classified.response.head(), head.clone());
+        // Purges match parts by the tags of the response too.
+        head.labels = self.labels(&classified.response.headers);
+        let other_version = FetchError::OtherVersion { origin: self.request.site.origin() };
+        if !is_requested_range || classified.headers_of_whole(&self.request, head.length).is_none()
+        {
+            let error = match resume::is_transient(status) {
+                true => self.unreachable(format!("status {status}")),
+                false => other_version,
+            };
+            self.entry.ended(Reason::Origin, error.to_string());
+            return self.fail(error);
+        }
+        let begun = match self.inner.store.begin(head.clone()).await {
+            // An earlier part of the same response may be stored: this one passes through memory.
+            Err(error) if error.is_disk_error() => self.inner.store.begin_unstored(head, &error),
+            begun => begun,
+        };
+        match begun {
+            Ok(partial) => {
+                let body = self.split_first_part(part, range, classified).await;
+                self.store_body(partial, body).await
+            }
+            Err(error) => {
+                tracing::debug!(%error, "no room for a part");
+                self.entry.ended(Reason::Origin, "no room for a part");
+                self.fail(other_version)
+            }
+        }
+    }
+
+    /// The first part of a response that contains the bytes `range`; the other parts are filled too.
+    async fn split_first_part(
+        &self,
+        part: &ObjectPart,
+        range: Range<u64>,
+        classified: ClassifiedResponse,
+    ) -> BodyStream {
+        let Extent::Part { reads: Some(reads), .. } = &self.request.extent else {
+            return classified.response.body;
+        };
+        if range == part.range() {
+            return classified.response.body;
+        }
+        let whole =
+            part.whole(self.part_head(part, classified.position, classified.times.response_ms));
+        let mut rest = RemainingRange::new(&self.inner, &self.request, whole, range);
+        (rest.request.key, rest.request.extent) = (reads.whole, Extent::Wanted);
+        let mut range_fill = RangeFill::new(rest, classified, reads.at.clone());
+        let first = range_fill.take_first();
+        range_fill.start().await;
+        first
+    }
+
+    /// Stores the response to the first range request for an object whose length was unknown.
+    pub(crate) async fn fill_first(
+        &mut self,
+        classified: ClassifiedResponse,
+        requested: Range<u64>,
+    ) -> FlightStep {
+        let Some((part, total)) =
+            parts::check_first_response(&requested, classified.response.head())
+        else {
+            return self.retry_whole("not the requested range");
+        };
+        let Some(headers) = classified.headers_of_whole(&self.request, Some(total)) else {
+            return self.retry_whole("it may not be stored");
+        };
+        if self.request.has_digest(&headers) {
+            return self.retry_whole("only the whole can be verified");
+        }
+        let facts = classified.facts(StatusCode::OK, &headers, Some(total));
+        let head = self.build_head(facts, classified.position);
+        if total >= PARTS_FROM_BYTES {
+            return match self.store_outline(head, &part).await {
+                Ok((outline, part)) => {
+                    // Start this before the outline becomes visible, so that requests for the part
+                    // join this flight.
+                    let own = self.request.for_part(&self.inner, part, None);
+                    self.inner.start_part(own, || classified);
+                    self.publish_outline(outline).await
+                }
+                Err(reason) => self.retry_whole(&reason),
+            };
+        }
+        // The object is small: the rest is fetched too, each byte once.
+        let Ok(partial) = self.inner.store.begin(head).await else {
+            return self.retry_whole("no room in the store");
+        };
+        let live = self.expose_growing(partial);
+        let mut poured = self.write_body(&live, classified.response.body, part.clone()).await;
+        if poured.as_ref().is_ok_and(|end| *end != part.end) {
+            poured = Err("the origin sent fewer bytes than it announced".to_owned());
+        }
+        for hole in [0..part.start, part.end..total] {
+            if poured.is_ok() {
+                poured = self.fetch_range(&live, hole).await;
+            }
+        }
+        self.finish_fill(&live, poured.map(|_| total)).await
+    }
+
+    fn retry_whole(&mut self, reason: &str) -> FlightStep {
+        tracing::debug!(reason, "the partial response is unusable; requesting the whole object");
+        self.request.extent = Extent::Whole;
+        FlightStep::NextSource
+    }
+
+    /// Stores the outline of an object that is kept in parts, of which `range` was received. Returns it
+    /// with the first part in that range.
+    async fn store_outline(
+        &self,
+        head: ObjectHead,
+        range: &Range<u64>,
+    ) -> Result<(Arc<StoredObject>, ObjectPart), String> {
+        let part = ObjectPart::from_head(&head, parts::covering(range).start)
+            .ok_or("it has no strong validator for storing parts")?;
+        let body = parts::outline(part.total, &part.tag);
+        let (length, hash) = (body.len() as u64, ChunkHash::from_chunk(&body));
+        let outline = ObjectHead {
+            headers: parts::marked(head.headers, Some(part.total)),
+            length: Some(length),
+            chunk_size: CHUNK_BYTES_MIN,
+            ..head
+        };
+        let Some(_admission) = self.inner.admit(&outline, 0).await else {
+            return Err("it is older than the purges that this node remembers".to_owned());
+        };
+        let stored = async {
+            let partial = self.inner.store.begin(outline).await?;
+            partial.put_chunk(0, body, hash).await?;
+            partial.finish(length).await
+        };
+        stored.await.map(|stored| (stored, part)).map_err(|error| error.to_string())
+    }
+
+    /// Lets requests find a stored outline, here and on other nodes.
+    async fn publish_outline(&mut self, outline: Arc<StoredObject>) -> FlightStep {
+        self.land_with(FoundObject::fetched_from(
+            ResponseSource::Origin,
+            outline.clone(),
+            self.lookup(),
+        ));
+        self.publish(outline.manifest()).await;
+        if self.lease.is_some() {
+            self.request_copies(Some(outline.object_id()));
+        }
+        FlightStep::Landed
+    }
+
+    /// Stores what can be stored of the `206` to the client's own range.
+    pub(crate) async fn fill_range(&mut self, classified: ClassifiedResponse) -> FlightStep {
+        let (status, headers, length) = classified.response.head();
+        // An origin that sends another range than the client's cannot be relied on for the others.
+        let received = parts::received_range(headers, length).filter(|(range, total)| {
+            self.request.range.is_some() && self.request.ranges(*total) == [range.clone()]
+        });
+        let total = received.as_ref().map(|(_, total)| *total);
+        let headers = classified.headers_of_whole(&self.request, total);
+        let (Some((range, total)), Some(headers)) = (received, headers) else {
+            self.inner.record_sharing(&self.request, status, classified.sharing);
+            let reason = "a part that may not be stored";
+            return self.pass_response(classified.response, classified.sharing, reason).await;
+        };
+        let facts = classified.facts(StatusCode::OK, &headers, Some(total));
+        let head = self.build_head(facts, classified.position);
+        // The rest of an object cannot be fetched with the signature of a range.
+        let can_complete = self.request.signed_range.is_none() || range == (0..total);
+        let kept_whole = (total < PARTS_FROM_BYTES && can_complete)
+            || self.request.site.parts == InParts::Off
+            || self.request.has_digest(&headers);
+        if !kept_whole && parts::has_strong_tag(&headers) {
+            return self.fill_parts(head, range, classified).await;
+        }
+        if range == (0..total) {
+            return match self.inner.store.begin(head).await {
+                Ok(partial) => self.store_body(partial, classified.response.body).await,
+                Err(error) => self.pass_range(classified.response, &error.to_string()).await,
+            };
+        }
+        if !kept_whole {
+            let reason = "parts cannot be combined without a strong validator";
+            return self.pass_range(classified.response, reason).await;
+        }
+        self.send_range_to_client(classified.response);
+        self.fetch_whole().await
+    }
+
+    /// Passes a response through, and records that other ranges of this key will not be shared
+    /// either.
+    async fn pass_range(&mut self, response: OriginResponse, reason: &str) -> FlightStep {
+        let sharing = Some(Sharing::Unshared);
+        self.inner.record_sharing(&self.request, response.status, sharing);
+        self.pass_response(response, sharing, reason).await
+    }
+
+    /// Sends the response to the client that started the flight, without cookies where the site strips
+    /// them: later clients get it without them too.
+    fn send_range_to_client(&mut self, mut response: OriginResponse) {
+        if self.request.site.rules.set_cookie == SetCookie::Strip {
+            response.headers.remove(SET_COOKIE);
+        }
+        self.send_to_client(response);
+    }
+
+    /// Fetches all of a small object, for later requests.
+    async fn fetch_whole(&mut self) -> FlightStep {
+        self.entry.ended(Reason::Gone, "the whole is fetched anew");
+        self.inner.directory.release(self.key(), self.lease, 0).await;
+        self.flight.land();
+        self.validation_lock = None;
+        let request = FetchRequest {
+            method: Method::GET,
+            range: None,
+            extent: Extent::Whole,
+            ..self.request.clone().without_client()
+        };
+        self.inner.start_flight("whole", request);
+        self.flight.set(FlightOutcome::Retry);
+        FlightStep::Landed
+    }
+
+    /// Stores the parts that a response contains, while its client gets the whole response.
+    async fn fill_parts(
+        &mut self,
+        head: ObjectHead,
+        range: Range<u64>,
+        classified: ClassifiedResponse,
+    ) -> FlightStep {
+        let outline = match self.store_outline(head, &range).await {
+            Ok((outline, _)) => outline,
+            Err(reason) => return self.pass_range(classified.response, &reason).await,
+        };
+        let whole = parts::whole(outline.manifest().head());
+        let rest = RemainingRange::new(&self.inner, &self.request, whole, range);
+        let response = store_parts(rest, classified).await;
+        self.send_range_to_client(response);
+        self.publish_outline(outline).await
+    }
+}
+
+/// Stores the parts that the response to a request for `rest` contains, while its client gets all of it.
+pub(crate) async fn store_parts(
+    rest: RemainingRange,
+    classified: ClassifiedResponse,
+) -> OriginResponse {
+    let (status, headers, length) = classified.response.head();
+    let (headers, trailers) = (headers.clone(), classified.response.trailers.clone());
+    let source = classified.response.source;
+    let has_parts = !parts::within(&rest.range, rest.whole.length.unwrap_or(0)).is_empty();
+    let cuts = rest.request.signed_range.is_some().then(|| PartSource::new(&classified));
+    let body = if has_parts {
+        split_into_parts(&rest, classified).await
+    } else {
+        classified.response.body
+    };
+    let mut body = rest.clone().resumable(body, None);
+    if let Some(cuts) = cuts {
+        body = store_cuts(rest, cuts, body);
+    }
+    OriginResponse { status, headers, length, body, trailers, source }
+}
+
+/// Cuts a response, whose body is the range `rest`, into parts; returns the same bytes for its client.
+async fn split_into_parts(rest: &RemainingRange, classified: ClassifiedResponse) -> BodyStream {
+    let at = Arc::new(watch::Sender::new(parts::covering(&rest.range).start));
+    let mut range_fill = RangeFill::new(rest.clone(), classified, at.subscribe());
+    let (before, after) = range_fill.take_borders();
+    let complete = range_fill.complete();
+    range_fill.start().await;
+    let RemainingRange { inner, request, whole, .. } = rest.clone();
+    let whole =
+        Assembly { fetcher: Fetcher { inner }, request, head: Arc::new(whole), current_part: at };
+    Box::pin(before.chain(whole.stream(complete)).chain(after))
+}

@@ -1,0 +1,253 @@
+//! Assembles responses from parts. For a large object, the URL's key may hold only an outline
+//! ([`parts`]); each part is looked up, pulled, followed or filled like any other object.
+//!
+//! If the first part belongs to another version, the response restarts before the client has
+//! received anything. If a later part does, the response is aborted.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use futures::future::{BoxFuture, ready};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use http::Method;
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::parts::{self, ObjectPart};
+use shoal_http::config::options::InParts;
+use shoal_http::message::range;
+use shoal_proto::ObjectHead;
+use tokio::sync::watch;
+
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::types::{
+    ATTEMPTS_MAX, BodyError, BodyStream, Extent, FetchError, FetchRequest, Lookup, ReadProgress,
+    Result,
+};
+use crate::fetch::response::fetched::{Fetched, FetchedObject};
+use crate::fetch::response::found::{FoundObject, LookupResult};
+use crate::fetch::{FetchParts, Fetcher, FetcherState};
+use crate::membership::placement;
+use crate::trace;
+
+/// Parts that are looked up ahead of the client.
+pub(crate) const PARTS_AHEAD: usize = 4;
+/// How many of the parts assigned to this node it fetches concurrently.
+const OWN_PARTS_AT_ONCE: usize = 2;
+
+impl FetchRequest {
+    /// The ranges that the client wants of an object of that length; `None` for the whole.
+    pub(crate) fn requested_ranges(&self, length: u64) -> Option<Vec<Range<u64>>> {
+        let header = self.range.as_ref().map(|range| range.as_bytes());
+        match range::select(header, Some(length)) {
+            range::RangeSelection::Whole => None,
+            range::RangeSelection::Bytes(range) if range == (0..length) => None,
+            range::RangeSelection::Bytes(range) => Some(vec![range]),
+            range::RangeSelection::Several(ranges) => Some(ranges),
+            range::RangeSelection::Unsatisfiable => Some(Vec::new()),
+        }
+    }
+
+    /// The requested ranges, or a single range for the whole object.
+    pub(crate) fn ranges(&self, length: u64) -> Vec<Range<u64>> {
+        self.requested_ranges(length).unwrap_or_else(|| vec![0..length; 1])
+    }
+
+    /// A request for one part of the object.
+    pub(crate) fn for_part(
+        &self,
+        inner: &FetcherState,
+        part: ObjectPart,
+        reads: Option<ReadProgress>,
+    ) -> Self {
+        let only_if_cached = self.client.only_if_cached;
+        Self {
+            key: part.key(&inner.secret, &self.key),
+            method: Method::GET,
+            range: None,
+            extent: Extent::Part { part: Arc::new(part), reads },
+            avoid: None,
+            // The client's other directives were applied to the outline.
+            client: RequestDirectives { only_if_cached, ..RequestDirectives::default() },
+            ..self.clone().without_client()
+        }
+    }
+}
+
+/// Assembles an object from its parts for one client.
+#[derive(Clone)]
+pub(crate) struct Assembly {
+    pub(crate) fetcher: Fetcher,
+    /// The request for the whole.
+    pub(crate) request: FetchRequest,
+    /// The head of the whole object.
+    pub(crate) head: Arc<ObjectHead>,
+    /// The part that the client is currently reading.
+    pub(crate) current_part: Arc<watch::Sender<u32>>,
+}
+
+impl Fetcher {
+    /// Assembles the response for an outline.
+    ///
+    /// # Errors [`FetchError::OtherVersion`] when the first part that the client wants is no longer
+    /// available.
+    pub(crate) async fn assemble(
+        &self,
+        outline: &FoundObject,
+        request: &FetchRequest,
+    ) -> Result<Fetched> {
+        if request.has_digest(outline.head()) {
+            // Release 0.1 stored such content in parts without verifying it.
+            return Err(FetchError::OtherVersion { origin: request.site.origin() });
+        }
+        let head = Arc::new(parts::whole(outline.head()));
+        let length = head.length.unwrap_or(0);
+        let (mut tier, mut lookup) = (outline.tier, outline.lookup);
+        let whole = Assembly::new(self, request, head.clone());
+        if let (Some(first), &Method::GET) = (request.ranges(length).first(), &request.method) {
+            let numbers = parts::covering(first);
+            whole.current_part.send_replace(numbers.start);
+            let (_, part) =
+                whole.find_part(numbers.start, first, whole.read_progress(numbers.end)).await?;
+            if lookup == Lookup::Hit {
+                (tier, lookup) = (part.tier, part.lookup);
+            }
+        }
+        let body = move |range: Option<_>| whole.clone().stream(range.unwrap_or(0..length));
+        Ok(Fetched::Object(FetchedObject::new(head, tier, lookup, body)))
+    }
+}
+
+impl Assembly {
+    /// Creates an assembly for a client that has not read any part yet.
+    pub(crate) fn new(fetcher: &Fetcher, request: &FetchRequest, head: Arc<ObjectHead>) -> Self {
+        let (fetcher, request) = (fetcher.clone(), request.clone());
+        Self { fetcher, request, head, current_part: Arc::default() }
+    }
+
+    /// How far the client reads; `end` is one past its last part. Returns `None` if nodes fill the
+    /// object together, since each part is then requested separately.
+    fn read_progress(&self, end: u32) -> Option<ReadProgress> {
+        let together = self.request.site.parts == InParts::All;
+        (!together).then(|| ReadProgress {
+            whole: self.request.key,
+            end,
+            at: self.current_part.subscribe(),
+        })
+    }
+
+    /// Whether the part with this number is stored here, whole or cut to `wanted`.
+    pub(crate) fn has_part(&self, number: u32, wanted: &Range<u64>) -> bool {
+        ObjectPart::from_head(&self.head, number).is_some_and(|part| {
+            self.is_stored(&part) || part.cut_to(wanted).is_some_and(|cut| self.is_stored(&cut))
+        })
+    }
+
+    fn is_stored(&self, part: &ObjectPart) -> bool {
+        let inner = &self.fetcher.inner;
+        inner.has_part(&part.key(&inner.secret, &self.request.key))
+    }
+
+    /// The part with this number, stored or growing. For a signed range it may be cut to `wanted`.
+    pub(crate) async fn find_part(
+        &self,
+        number: u32,
+        wanted: &Range<u64>,
+        reads: Option<ReadProgress>,
+    ) -> Result<(ObjectPart, FoundObject)> {
+        let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
+        let part = ObjectPart::from_head(&self.head, number).ok_or_else(other)?;
+        if self.request.signed_range.is_some()
+            && let Some(cut) = part.cut_to(wanted).filter(|_| !self.is_stored(&part))
+            && let Ok(found) = self.find_exactly(cut, None).await
+        {
+            return Ok(found);
+        }
+        self.find_exactly(part, reads).await
+    }
+
+    async fn find_exactly(
+        &self,
+        part: ObjectPart,
+        reads: Option<ReadProgress>,
+    ) -> Result<(ObjectPart, FoundObject)> {
+        let other = || FetchError::OtherVersion { origin: self.request.site.origin() };
+        let length = part.range().end - part.range().start;
+        let mut request = self.request.for_part(&self.fetcher.inner, part.clone(), reads);
+        match self.fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await? {
+            // Nothing else is ever stored under a part's key.
+            LookupResult::Object(found) if found.head().length == Some(length) => Ok((part, found)),
+            LookupResult::Object(_) | LookupResult::Origin(_) => Err(other()),
+        }
+    }
+
+    /// The bytes `range` of the whole. If a part is not available, the rest comes from the origin
+    /// directly.
+    pub(crate) fn stream(self, range: Range<u64>) -> BodyStream {
+        let numbers = parts::covering(&range);
+        let (inner, whole) = (self.fetcher.inner.clone(), ObjectHead::clone(&self.head));
+        let rest = RemainingRange::new(&inner, &self.request, whole, range.clone());
+        // Dropped with the stream.
+        let read = Arc::new(());
+        let together = self.request.site.parts == InParts::All;
+        if together && numbers.len() > 2 * PARTS_AHEAD {
+            let ahead = self.clone().fetch_own_parts(numbers.clone(), Arc::downgrade(&read));
+            inner.tasks.spawn("parts-ahead", trace::carried(ahead));
+        }
+        let reads = self.read_progress(numbers.end);
+        let body_of = move |number| {
+            let _read = &read;
+            self.current_part.send_replace(number);
+            let (whole, reads, range) = (self.clone(), reads.clone(), range.clone());
+            async move { whole.part_body(number, reads, range).await }
+        };
+        let bodies: BoxStream<'static, _> = match together {
+            true => stream::iter(numbers).map(body_of).buffered(PARTS_AHEAD).boxed(),
+            // Sequential, because the request for the first missing part also fetches the following
+            // ones.
+            false => stream::iter(numbers).then(body_of).map(ready).buffered(2).boxed(),
+        };
+        rest.resumable(Box::pin(bodies.try_flatten()), None)
+    }
+
+    /// The bytes of a part that lie within `range` of the whole.
+    async fn part_body(
+        &self,
+        number: u32,
+        reads: Option<ReadProgress>,
+        range: Range<u64>,
+    ) -> Result<BodyStream, BodyError> {
+        let (part, found) = self.find_part(number, &range, reads).await.map_err(BodyError::new)?;
+        let bytes = part.range();
+        let within = |at: u64| at.clamp(bytes.start, bytes.end) - bytes.start;
+        let request = self.request.for_part(&self.fetcher.inner, part, None);
+        let object = found.with_body(&self.fetcher.inner, request, true);
+        Ok(object.body(Some(within(range.start)..within(range.end))))
+    }
+
+    /// Fetches the parts assigned to this node ahead of the reader, for as long as it keeps
+    /// reading.
+    fn fetch_own_parts(self, numbers: Range<u32>, read: Weak<()>) -> BoxFuture<'static, ()> {
+        let FetchParts { directory, secret, .. } = &self.fetcher.inner.parts;
+        let me = directory.node_id();
+        let nodes: Vec<_> = directory.view().nodes_up().map(|member| member.id).collect();
+        let (secret, whole) = (*secret, self.clone());
+        // Looked up as the download goes on, since large clusters have many nodes for each part.
+        let own = numbers.filter(move |number| {
+            ObjectPart::from_head(&whole.head, *number).is_some_and(|part| {
+                let key = part.key(&secret, &whole.request.key);
+                placement::first(&key, nodes.iter().copied()) == Some(me)
+            })
+        });
+        let fetched = stream::iter(own).map(move |number| {
+            let (whole, read) = (self.clone(), read.clone());
+            async move {
+                // The reader handles errors when it reaches the part.
+                if read.strong_count() > 0
+                    && let Ok((_, found)) = whole.find_part(number, &(0..u64::MAX), None).await
+                {
+                    drop(found.wait_until_stored().await);
+                }
+            }
+        });
+        Box::pin(fetched.buffer_unordered(OWN_PARTS_AT_ONCE).for_each(|()| async {}))
+    }
+}

@@ -1,0 +1,15 @@
+//! A request to the read path, and its exchange with the origin.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `types` | the request, the result of its lookup, and errors |
+//! | `grant` | the permission that the request holds |
+//! | `origin_response` | sends the request to the origin, and decides how the response may be used |
+//! | `remaining_range` | requests the rest of an interrupted body |
+//! | `sharing_history` | the keys whose responses could not be shared recently |
+
+pub(super) mod grant;
+pub(super) mod origin_response;
+pub(super) mod remaining_range;
+pub(super) mod sharing_history;
+pub(super) mod types;

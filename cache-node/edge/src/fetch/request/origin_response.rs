@@ -1,0 +1,336 @@
+//! Sends origin requests and classifies each response once, on arrival: whether it may be stored,
+//! and whether requests for its key can share a response.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::header::COOKIE;
+use http::{HeaderMap, Method, StatusCode};
+use shoal_http::caching::conditional::allows_not_modified;
+use shoal_http::caching::freshness::ExchangeTimes;
+use shoal_http::caching::parts;
+use shoal_http::caching::storable::{
+    NotStorable, RequestFacts, ResponseFacts, is_for_all_spellings, names_content, storable,
+};
+use shoal_http::config::rules::{CachingRules, LifetimeMode};
+use shoal_http::message::resume::{ResponseHead, is_transient};
+use shoal_http::rewrite::follow;
+use shoal_http::rights::{self, ContentLocator};
+use shoal_proto::ObjectHead;
+
+use super::sharing_history::{Sharing, UserHash};
+use super::types::{FetchError, FetchRequest, OriginRequest, OriginResponse, Result};
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::origin::OriginError;
+
+impl OriginResponse {
+    /// Status, headers and length.
+    pub(crate) fn head(&self) -> ResponseHead<'_> {
+        (self.status, &self.headers, self.length)
+    }
+
+    /// The locator of the content in this response to `request`.
+    fn locator(&self, request: &FetchRequest) -> Option<ContentLocator> {
+        self.source.locator(&request.policy, &self.headers)
+    }
+}
+
+/// Whether a response may be stored, or the first reason not to.
+type Storable = Result<(), NotStorable>;
+
+/// An origin response with its timing and classification.
+pub(crate) struct ClassifiedResponse {
+    pub(crate) response: OriginResponse,
+    pub(crate) times: ExchangeTimes,
+    /// The last fence position known before the origin request was sent.
+    pub(crate) position: u64,
+    /// Whether it may be stored as it is.
+    pub(crate) storable: Storable,
+    /// Whether the next requests for its key can share a response; `None` where that stays unknown.
+    pub(crate) sharing: Option<Sharing>,
+}
+
+impl ClassifiedResponse {
+    /// The headers of the whole object, of which the response is a part, if that object may be stored.
+    pub(crate) fn headers_of_whole(
+        &self,
+        request: &FetchRequest,
+        length: Option<u64>,
+    ) -> Option<HeaderMap> {
+        let headers = parts::whole_headers(&self.response.headers);
+        let whole = self.facts(StatusCode::OK, &headers, length);
+        (request.matches_locator(&self.response) && request.may_store(whole).is_ok())
+            .then_some(headers)
+    }
+
+    /// The facts of an object that the response completes or confirms.
+    pub(crate) fn facts<'a>(
+        &self,
+        status: StatusCode,
+        headers: &'a HeaderMap,
+        length: Option<u64>,
+    ) -> ResponseFacts<'a> {
+        ResponseFacts { status, headers, length, times: self.times }
+    }
+}
+
+impl FetchRequest {
+    /// The user whom the request may name by cookies or credentials, as a hash.
+    pub(crate) fn user(&self) -> Option<UserHash> {
+        self.site.identity.user(&self.headers)
+    }
+
+    /// Whether an unstored response to this request proves the stored copy outdated. Transient
+    /// failures and private responses do not.
+    pub(crate) fn invalidates_stored_copy(&self, status: StatusCode, reason: NotStorable) -> bool {
+        let is_gone = matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE);
+        let is_about_request = matches!(status.as_u16(), 304 | 400 | 412 | 416 | 431);
+        !is_transient(status)
+            && !is_about_request
+            && reason != NotStorable::Refused
+            && (is_gone || self.user().is_none())
+    }
+
+    /// The site's rules for a stored object.
+    pub(crate) fn rules_of(&self, head: &ObjectHead) -> Cow<'_, CachingRules> {
+        self.rules_for(StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK))
+    }
+
+    /// The rules for an object with this status. Content under its digest never changes.
+    pub(crate) fn rules_for(&self, status: StatusCode) -> Cow<'_, CachingRules> {
+        let mut rules = self.site.rules.for_status(status);
+        if matches!(self.locator, Some(ContentLocator::Digest(_))) {
+            rules.to_mut().lifetimes = LifetimeMode::Immutable;
+        }
+        rules
+    }
+
+    /// Whether a response to this request may be stored.
+    ///
+    /// # Errors
+    /// The first reason not to.
+    pub(crate) fn may_store(&self, response: ResponseFacts<'_>) -> Storable {
+        let conditional_errors =
+            [StatusCode::PRECONDITION_FAILED, StatusCode::RANGE_NOT_SATISFIABLE];
+        if !self.conditions.is_empty() && conditional_errors.contains(&response.status) {
+            return Err(NotStorable::Status);
+        }
+        is_for_all_spellings(&self.target, response.status, response.headers)?;
+        let cookies = self.headers.contains_key(COOKIE);
+        let request = RequestFacts { method: &Method::GET, authorized: self.authorized, cookies };
+        storable(request, response, &self.site)
+    }
+
+    /// Whether the response has the locator that the request's key was derived from.
+    fn matches_locator(&self, response: &OriginResponse) -> bool {
+        let is_content =
+            response.status.is_success() || response.status == StatusCode::NOT_MODIFIED;
+        !self.site.origin_authorizes() || !is_content || response.locator(self) == self.locator
+    }
+
+    /// Classifies the response to this request. `position` is the last fence known before the
+    /// request.
+    pub(crate) fn classify(
+        &self,
+        response: OriginResponse,
+        times: ExchangeTimes,
+        position: u64,
+    ) -> ClassifiedResponse {
+        let (storable, used) = match self.matches_locator(&response) {
+            true => self.classify_sharing(&response, times),
+            false => (Err(NotStorable::Refused), None),
+        };
+        ClassifiedResponse { response, times, position, storable, sharing: used }
+    }
+
+    /// Whether a response may be stored, and whether the next requests for its key can share a response.
+    fn classify_sharing(
+        &self,
+        response: &OriginResponse,
+        times: ExchangeTimes,
+    ) -> (Storable, Option<Sharing>) {
+        let (status, headers, length) = response.head();
+        let storable = self.may_store(ResponseFacts { status, headers, length, times });
+        let whole_storable = match status {
+            // An error says nothing about how the next response is shared.
+            _ if status.is_client_error() || status.is_server_error() => return (storable, None),
+            // Nor does a login page that is returned instead of protected content.
+            _ if self.site.origin_authorizes() && !names_content(&self.site, headers) => {
+                return (storable, None);
+            }
+            // The whole would have the same headers, except for its length.
+            StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
+                let (status, headers) = (StatusCode::OK, &parts::whole_headers(headers));
+                self.may_store(ResponseFacts { status, headers, length: None, times })
+            }
+            _ => storable,
+        };
+        let used = match whole_storable {
+            // Another spelling of the URL, or another client, may still get a shareable response.
+            Ok(()) | Err(NotStorable::Spelling | NotStorable::Refused) => Sharing::Shared,
+            Err(NotStorable::TooLarge) => Sharing::Unshared,
+            Err(_) => self.user().map_or(Sharing::Unshared, Sharing::Personal),
+        };
+        (storable, Some(used))
+    }
+}
+
+impl FetcherState {
+    /// Sends a request with `extra` beside its own headers, and follows redirects to hosts that the site
+    /// lists. With `as_site`, the site's credentials replace the client's.
+    async fn send(
+        &self,
+        (method, as_site): (Method, bool),
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<OriginResponse> {
+        let has_body = method == Method::GET;
+        let is_conditional = allows_not_modified(&extra);
+        let mut headers = request.headers.clone();
+        headers.extend(extra);
+        let sent = OriginRequest {
+            method,
+            target: if as_site { &request.target } else { request.own_target() }.to_owned(),
+            client_authority: request.client_authority.clone(),
+            headers,
+            body: None,
+            interims: request.interims.clone(),
+            confirmed: as_site,
+            is_probe: request.is_probe,
+            policy: Arc::clone(&request.policy),
+            priority: request.priority.clone(),
+        };
+        // Boxed, because this future and its callers' together would overflow the stack.
+        let response = self.origin.fetch(&request.site, sent, true).boxed().await?;
+        self.slow_origins.clear(&request.site, response.status);
+        if response.status == StatusCode::NOT_MODIFIED && !is_conditional {
+            let reason = "304 answers a request without a condition".to_owned();
+            return Err(OriginError::Malformed { origin: request.site.origin(), reason }.into());
+        }
+        if has_body {
+            request.verify_if_empty(&response)?;
+        }
+        Ok(response)
+    }
+
+    /// Sends a request with the client's own credentials. Its response may go to that client.
+    pub(crate) async fn send_as_client(
+        &self,
+        method: Method,
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<OriginResponse> {
+        let sent = clock::monotonic();
+        let response = self.send((method, false), request, extra).await?;
+        self.update_permission(request, sent, &response);
+        Ok(response)
+    }
+
+    /// Requests content for the store.
+    ///
+    /// # Errors
+    /// [`FetchError::OtherVersion`] when the content does not belong under the request's key, or
+    /// the site's credentials return other bytes than the client's permission covers.
+    pub(crate) async fn send_fill(
+        &self,
+        request: &FetchRequest,
+        mut extra: HeaderMap,
+    ) -> Result<OriginResponse> {
+        let FetchRequest { site, policy, .. } = request;
+        let other_version = || FetchError::OtherVersion { origin: site.origin() };
+        let permission =
+            request.grant().map(|grant| grant.permission).filter(|shown| shown.covers_any(policy));
+        let response = match permission.filter(|_| request.fills_as_site()) {
+            Some(shown) => {
+                shown.restrict(policy, &mut extra);
+                let mut response = self.send((Method::GET, true), request, extra.clone()).await?;
+                if !shown.covers_response(policy, response.head(), &extra) {
+                    return Err(other_version());
+                }
+                rights::headers::keep_stored(site, &mut response.headers);
+                response
+            }
+            // A prefetch or a copy, whose response reaches no client without a permission.
+            None if request.authorization.is_none() && request.fills_as_site() => {
+                let mut response = self.send((Method::GET, true), request, extra).await?;
+                rights::headers::keep_stored(site, &mut response.headers);
+                response
+            }
+            None => self.send_as_client(Method::GET, request, extra).await?,
+        };
+        if request.matches_locator(&response) { Ok(response) } else { Err(other_version()) }
+    }
+
+    /// Finds the locator of a prefetch by following its redirects, if the locator is part of its
+    /// key.
+    pub(crate) async fn find_locator(
+        &self,
+        request: &FetchRequest,
+    ) -> Result<Option<ContentLocator>> {
+        if !request.site.origin_authorizes() || !follow::is_enabled(&request.site) {
+            return Ok(None);
+        }
+        let sender = (Method::GET, request.fills_as_site());
+        let response = self.send(sender, request, parts::range_header(&(0..1))).await?;
+        Ok(response.locator(request))
+    }
+
+    /// Sends a fill request like [`FetcherState::send_fill`], and classifies the response.
+    pub(crate) async fn fetch_for_fill(
+        &self,
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<ClassifiedResponse> {
+        self.await_and_classify(request, self.send_fill(request, extra).boxed()).await
+    }
+
+    /// Sends a request like [`FetcherState::send_as_client`], and classifies the response.
+    pub(crate) async fn fetch_as_client(
+        &self,
+        method: Method,
+        request: &FetchRequest,
+        extra: HeaderMap,
+    ) -> Result<ClassifiedResponse> {
+        self.await_and_classify(request, self.send_as_client(method, request, extra).boxed()).await
+    }
+
+    async fn await_and_classify(
+        &self,
+        request: &FetchRequest,
+        response: BoxFuture<'_, Result<OriginResponse>>,
+    ) -> Result<ClassifiedResponse> {
+        let position = self.directory.fence_position();
+        let request_ms = clock::unix_ms();
+        let response = response.await?;
+        Ok(request.classify(
+            response,
+            ExchangeTimes { request_ms, response_ms: clock::unix_ms() },
+            position,
+        ))
+    }
+
+    /// Whether the response to a request is known to be for that request alone.
+    pub(crate) fn is_unshared(&self, request: &FetchRequest) -> bool {
+        let now_ms = clock::unix_ms();
+        request.part().is_none()
+            && self.recent.lock().is_unshared(now_ms, &request.key, request.user())
+    }
+
+    /// Remembers whether the next requests for the key can share a response.
+    pub(crate) fn record_sharing(
+        &self,
+        request: &FetchRequest,
+        status: StatusCode,
+        used: Option<Sharing>,
+    ) {
+        let Some(used) = used.filter(|_| request.part().is_none()) else { return };
+        let for_one = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
+        match used {
+            Sharing::Shared if !for_one => self.recent.lock().forget(&request.key),
+            used => self.recent.lock().record(clock::unix_ms(), request.key, used),
+        }
+    }
+}

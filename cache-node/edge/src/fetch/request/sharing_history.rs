@@ -1,0 +1,107 @@
+//! PURE. Remembers per key whether recent responses were shareable, so that requests for
+//! unshareable ones go to the origin in parallel instead of waiting for each other.
+//!
+//! Invariants: an entry only avoids waiting; each response alone decides whether it may be stored
+//! or served. The number of entries is bounded.
+
+use shoal_proto::ObjectKey;
+
+use crate::generations::Generations;
+
+/// Maximum number of keys per generation.
+const KEYS_MAX: usize = 32_768;
+/// How long a key is remembered at most, in milliseconds.
+const REMEMBERED_MS: u64 = 120_000;
+
+/// A hash of a request's cookies and credentials.
+pub(crate) type UserHash = [u8; 32];
+
+/// Stands for all users, after two different users in a row got private responses.
+const ALL_USERS: UserHash = [0; 32];
+
+/// Whether a key's last origin response could be shared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sharing {
+    /// No other request can use it.
+    Unshared,
+    /// It was for this user alone.
+    Personal(UserHash),
+    /// It can be shared, but the client had a copy already: the next request fetches all of it.
+    Shared,
+}
+
+/// The last response of each key.
+#[derive(Default)]
+pub(crate) struct SharingHistory(Generations<ObjectKey, (Sharing, u64), KEYS_MAX>);
+
+impl SharingHistory {
+    /// Records whether a response could be shared.
+    pub(crate) fn record(&mut self, now_ms: u64, key: ObjectKey, sharing: Sharing) {
+        // One user's response says nothing about others: an editor may be among many visitors with
+        // cookies.
+        let used = match (sharing, self.get(now_ms, &key)) {
+            (Sharing::Personal(user), Some(Sharing::Personal(other))) if other != user => {
+                Sharing::Personal(ALL_USERS)
+            }
+            (Sharing::Personal(_), Some(Sharing::Unshared)) => Sharing::Unshared,
+            _ => sharing,
+        };
+        self.0.sweep(|(_, until_ms)| now_ms < *until_ms);
+        self.0.insert(key, (used, now_ms + REMEMBERED_MS));
+    }
+
+    /// Forgets a key once its response is stored.
+    pub(crate) fn forget(&mut self, key: &ObjectKey) {
+        self.0.remove(key);
+    }
+
+    /// Whether a request gets a response that is for it alone, as far as is known.
+    pub(crate) fn is_unshared(&self, now_ms: u64, key: &ObjectKey, user: Option<UserHash>) -> bool {
+        match self.get(now_ms, key) {
+            Some(Sharing::Unshared) => true,
+            Some(Sharing::Personal(known)) => {
+                user.is_some_and(|user| [user, ALL_USERS].contains(&known))
+            }
+            Some(Sharing::Shared) | None => false,
+        }
+    }
+
+    /// Whether the key's response can be shared, and is to be fetched whole although the client has it.
+    pub(crate) fn is_shared(&self, now_ms: u64, key: &ObjectKey) -> bool {
+        self.get(now_ms, key) == Some(Sharing::Shared)
+    }
+
+    fn get(&self, now_ms: u64, key: &ObjectKey) -> Option<Sharing> {
+        let known = self.0.get(key);
+        known.filter(|(_, until_ms)| now_ms < *until_ms).map(|(used, _)| *used)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(n: u64) -> ObjectKey {
+        ObjectKey::new(*blake3::hash(&n.to_le_bytes()).as_bytes())
+    }
+
+    #[test]
+    fn private_response_affects_only_its_user() {
+        let mut recent = SharingHistory::default();
+        let [ann, bob, dan] = [[1; 32], [2; 32], [3; 32]];
+        let unshared = |recent: &SharingHistory, now_ms| {
+            [Some(ann), Some(dan), None].map(|user| recent.is_unshared(now_ms, &key(1), user))
+        };
+        recent.record(0, key(1), Sharing::Personal(ann));
+        assert_eq!(unshared(&recent, 1), [true, false, false]);
+        recent.record(0, key(1), Sharing::Personal(bob));
+        assert_eq!(unshared(&recent, 1), [true, true, false]);
+        recent.record(0, key(1), Sharing::Unshared);
+        assert_eq!(unshared(&recent, REMEMBERED_MS - 1), [true; 3]);
+        assert_eq!(unshared(&recent, REMEMBERED_MS), [false; 3], "forgotten in time");
+        recent.record(0, key(1), Sharing::Shared);
+        assert!(recent.is_shared(1, &key(1)) && unshared(&recent, 1) == [false; 3]);
+        recent.forget(&key(1));
+        assert!(!recent.is_shared(1, &key(1)));
+    }
+}

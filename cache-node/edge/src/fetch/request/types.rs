@@ -1,0 +1,239 @@
+//! Requests to [`crate::fetch::Fetcher`] and their errors.
+
+use std::sync::Arc;
+
+use http::header::COOKIE;
+use http::{HeaderMap, HeaderValue, Method};
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::parts::ObjectPart;
+use shoal_http::caching::vary;
+use shoal_http::rights::ContentLocator;
+use shoal_http::site::Site;
+use shoal_http::upstream::{AllowedConditions, RequestPolicy};
+use shoal_proto::{ManifestId, ObjectHead, ObjectKey};
+use tokio::sync::watch;
+
+pub use crate::metrics::StaleReason;
+pub use crate::origin::{
+    BodyError, BodyPiece, BodyStream, Duplex, Interim, Interims, OriginRequest, OriginResponse,
+    RequestBody, Trailers, UpgradeOutcome,
+};
+
+use super::grant::Authorization;
+use crate::origin::{OriginError, PrioritySource};
+use crate::store::Hit;
+
+/// Maximum store lookups and flight waits per request, across all variants and versions, before it
+/// is passed to the origin.
+pub(crate) const ATTEMPTS_MAX: u32 = 12;
+
+/// A request for a cacheable response (always answered from a `GET`; `HEAD` differs at the edge).
+#[derive(Clone, Debug)]
+pub struct FetchRequest {
+    /// The site that the host selected.
+    pub site: Arc<Site>,
+    /// How the request is treated.
+    pub policy: Arc<RequestPolicy>,
+    /// The key.
+    pub key: ObjectKey,
+    /// `GET` or `HEAD`.
+    pub method: Method,
+    /// Path and query, exactly as the client sent them.
+    pub target: String,
+    /// The authority in the client's request, for `Host` where the site passes it on.
+    pub client_authority: String,
+    /// End-to-end request headers for the origin, without conditionals and `Range`.
+    pub headers: HeaderMap,
+    /// The client's conditional headers and `Range`, unchanged: they go to the origin with a request
+    /// whose response may be for this client alone.
+    pub conditions: HeaderMap,
+    /// The client's `Authorization` was present (RFC 9111 section 3.5).
+    pub authorized: bool,
+    /// The client's `Cache-Control` directives that the site honours.
+    pub client: RequestDirectives,
+    /// The client's `Range`, if the request has exactly one.
+    pub range: Option<HeaderValue>,
+    /// How much of the object is fetched.
+    pub extent: Extent,
+    /// Skip the object with this manifest, because the origin has another version.
+    pub avoid: Option<ManifestId>,
+    /// Where the origin's informational responses go, if the client can receive them.
+    pub interims: Option<Interims>,
+    /// Path and query as the client sent them, if it signed them or added a token. They are only
+    /// sent to the origin.
+    pub signed: Option<String>,
+    /// The client's authorisation state, if the origin authorises each client.
+    pub(crate) authorization: Option<Arc<Authorization>>,
+    /// The content locator that the key was derived from. Only content with this locator is stored
+    /// under the key.
+    pub(crate) locator: Option<ContentLocator>,
+    /// The request only asks for a permission.
+    pub(crate) is_probe: bool,
+    /// The client's range and conditions, if the origin accepts no others. What is missing in the cluster
+    /// cannot be filled then.
+    pub(crate) signed_range: Option<Arc<HeaderMap>>,
+    /// Its priority while it waits for the site's budget.
+    pub(crate) priority: PrioritySource,
+}
+
+/// How much of an object a request fetches.
+#[derive(Clone, Debug, Default)]
+pub enum Extent {
+    /// What the client requested: of a large object, the client's range alone.
+    #[default]
+    Wanted,
+    /// The whole object, whatever range the client requested.
+    Whole,
+    /// One part of what the URL names; the request's key is that of the part.
+    Part {
+        /// The part.
+        part: Arc<ObjectPart>,
+        /// How far the client will read.
+        reads: Option<ReadProgress>,
+    },
+}
+
+impl FetchRequest {
+    /// Creates an internal `GET` without headers.
+    pub fn new(
+        (site, policy): (Arc<Site>, Arc<RequestPolicy>),
+        key: ObjectKey,
+        target: String,
+        client_authority: String,
+    ) -> Self {
+        Self {
+            site,
+            policy,
+            key,
+            method: Method::GET,
+            target,
+            client_authority,
+            headers: HeaderMap::new(),
+            conditions: HeaderMap::new(),
+            authorized: false,
+            client: RequestDirectives::default(),
+            range: None,
+            extent: Extent::Wanted,
+            avoid: None,
+            interims: None,
+            signed: None,
+            authorization: None,
+            locator: None,
+            is_probe: false,
+            signed_range: None,
+            priority: PrioritySource::default(),
+        }
+    }
+
+    /// The same request without the client's conditions and informational responses.
+    pub(crate) fn without_client(self) -> Self {
+        Self { conditions: HeaderMap::new(), interims: None, ..self }
+    }
+
+    /// The request that refreshes `stored` in the background. The visitor who happened to cause it must
+    /// not make the response private, so it has only the cookies that select `stored`.
+    pub(crate) fn for_refresh(&self, stored: &ObjectHead) -> Self {
+        let mut request = self.clone().without_client();
+        if !self.site.origin_authorizes() && !vary::varies_by(stored, &COOKIE) {
+            self.site.key.keep_keyed_cookies(&mut request.headers);
+        }
+        request
+    }
+
+    /// The target of requests with the client's own credentials.
+    pub(crate) fn own_target(&self) -> &str {
+        self.signed.as_deref().unwrap_or(&self.target)
+    }
+
+    /// Whether fills use the site's credentials instead of the client's.
+    pub(crate) fn fills_as_site(&self) -> bool {
+        let credentials = &self.site.credentials;
+        credentials.replaces_client_credentials()
+            && credentials.may_read(&self.target, self.policy.resource)
+    }
+
+    /// Whether a fill would break the client's signature, which covers the range or the conditions.
+    pub(crate) fn has_signed_conditions(&self) -> bool {
+        let is_covered = match self.policy.conditions {
+            AllowedConditions::Free => false,
+            // Requests for parts have none of the client's conditions.
+            AllowedConditions::Signed | AllowedConditions::Slice => !self.conditions.is_empty(),
+            AllowedConditions::Fixed => true,
+        };
+        is_covered && !self.fills_as_site()
+    }
+
+    /// The part, if the request is for one.
+    pub(crate) fn part(&self) -> Option<&Arc<ObjectPart>> {
+        match &self.extent {
+            Extent::Part { part, .. } => Some(part),
+            Extent::Wanted | Extent::Whole => None,
+        }
+    }
+}
+
+/// How far a client reads an object that is kept in parts.
+#[derive(Clone, Debug)]
+pub struct ReadProgress {
+    /// The key of the whole object.
+    pub whole: ObjectKey,
+    /// One past the number of the last part that the client reads.
+    pub end: u32,
+    /// The part that the client has reached; closed once the client has left.
+    pub at: watch::Receiver<u32>,
+}
+
+/// A request for an object in memory, with the headers as the client sent them.
+#[derive(Clone, Copy, Debug)]
+pub struct HitQuery<'a> {
+    /// The key.
+    pub key: ObjectKey,
+    /// The client's headers.
+    pub headers: &'a HeaderMap,
+    /// The client's `Cache-Control` directives that the site honours.
+    pub client: &'a RequestDirectives,
+    /// Unix time in milliseconds.
+    pub now_ms: u64,
+}
+
+/// How the object was found, in the terms of RFC 9211.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Lookup {
+    /// Fresh here: `hit`.
+    Hit,
+    /// Stale, served under `stale-if-error` or a similar rule: `hit` with a negative `ttl`.
+    Stale(StaleReason),
+    /// Not here, found elsewhere in the cluster or at the origin: `fwd=uri-miss`.
+    Miss,
+    /// As [`Lookup::Miss`], waiting with others for one fill: `fwd=uri-miss; collapsed`.
+    Collapsed,
+    /// Stale here, validated: `fwd=stale; fwd-status=304`.
+    Revalidated,
+    /// Stale here, replaced: `fwd=stale`.
+    Replaced,
+    /// Fetched without being stored, because the disk rejects writes: `fwd=miss`.
+    NotStored,
+}
+
+/// A result, or why there is no response.
+pub type Result<T, E = FetchError> = std::result::Result<T, E>;
+
+/// Why there is no response.
+#[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
+pub enum FetchError {
+    /// The origin gave no usable response: 502, or 504 when it took too long.
+    #[error(transparent)]
+    Origin(#[from] OriginError),
+    /// The origin no longer has the version of which a part is needed: 502.
+    #[error("origin {origin} has changed the object or does not serve ranges of it")]
+    OtherVersion {
+        /// The origin's base URL.
+        origin: String,
+    },
+    /// No stored response answers the request, and the client accepts no other: 504.
+    #[error("the response is not cached, and the client sent only-if-cached")]
+    NotCached,
+    /// The node is shutting down: 503.
+    #[error("the node is shutting down")]
+    Closed,
+}

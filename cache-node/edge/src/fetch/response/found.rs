@@ -1,0 +1,169 @@
+//! The result of a lookup: a stored or growing object, or an origin response for a single request.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use shoal_http::caching::directives::RequestDirectives;
+use shoal_http::caching::{parts, serve};
+use shoal_proto::ObjectHead;
+use shoal_swarm::{Live, LiveEnd};
+
+use super::body::{self, StoredBody};
+use super::fetched::{BodySource, FetchedObject};
+use super::missing_chunks::ChunkFetcher;
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse, Result};
+use crate::metrics::ResponseSource;
+use crate::store::StoredObject;
+
+/// The result of a lookup for one request.
+pub(crate) enum LookupResult {
+    /// A cached object.
+    Object(FoundObject),
+    /// The origin's response, which passes through.
+    Origin(OriginResponse),
+}
+
+/// An object that can serve requests.
+#[derive(Clone)]
+pub(crate) struct FoundObject {
+    object: ObjectState,
+    /// Where it comes from.
+    pub(crate) tier: ResponseSource,
+    /// How it was found.
+    pub(crate) lookup: Lookup,
+    /// The revalidated head, which replaces the object's own for one request.
+    confirmed: Option<Arc<ObjectHead>>,
+}
+
+#[derive(Clone)]
+enum ObjectState {
+    Stored(Arc<StoredObject>),
+    Growing(Arc<Live>),
+}
+
+impl FoundObject {
+    /// An object of this node's store.
+    pub(crate) fn stored(object: Arc<StoredObject>, lookup: Lookup) -> Self {
+        let tier = object.tier();
+        Self { object: ObjectState::Stored(object), tier, lookup, confirmed: None }
+    }
+
+    /// An object that has just been stored, and came from `tier`.
+    pub(crate) fn fetched_from(
+        tier: ResponseSource,
+        object: Arc<StoredObject>,
+        lookup: Lookup,
+    ) -> Self {
+        Self { tier, ..Self::stored(object, lookup) }
+    }
+
+    /// An object that grows, and comes from `tier`.
+    pub(crate) fn growing_from(tier: ResponseSource, live: Arc<Live>, lookup: Lookup) -> Self {
+        Self { object: ObjectState::Growing(live), tier, lookup, confirmed: None }
+    }
+
+    /// Marks the object as revalidated. `head`, if given, applies to this request only.
+    pub(crate) fn confirmed(self, head: Option<ObjectHead>) -> Self {
+        Self { lookup: Lookup::Revalidated, confirmed: head.map(Arc::new), ..self }
+    }
+
+    /// The object's head.
+    pub(crate) fn head(&self) -> &ObjectHead {
+        match (&self.confirmed, &self.object) {
+            (Some(head), _) => head,
+            (None, ObjectState::Stored(object)) => object.manifest().head(),
+            (None, ObjectState::Growing(live)) => live.head(),
+        }
+    }
+
+    /// The object if it grows.
+    pub(crate) fn growing(&self) -> Option<&Arc<Live>> {
+        match &self.object {
+            ObjectState::Growing(live) => Some(live),
+            ObjectState::Stored(_) => None,
+        }
+    }
+
+    /// Whether this is the outline of an object that is stored in parts.
+    pub(crate) fn is_outline(&self) -> bool {
+        parts::total(self.head()).is_some()
+    }
+
+    /// Whether it is served although it is stale.
+    pub(crate) fn is_stale(&self) -> bool {
+        matches!(self.lookup, Lookup::Stale(_))
+    }
+
+    /// Whether the object may serve requests other than the one it was fetched for; see
+    /// [`serve::may_answer_other_request`] for `waited`. An object that is served stale may serve
+    /// all of them.
+    pub(crate) fn may_serve_other_requests(&self, waited: bool) -> bool {
+        self.is_stale() || serve::may_answer_other_request(self.head(), waited, clock::unix_ms())
+    }
+
+    /// The chunks of these ranges that a stored object lacks on this node.
+    pub(crate) fn missing_chunks(&self, ranges: &[Range<u64>]) -> Vec<u32> {
+        let ObjectState::Stored(object) = &self.object else { return Vec::new() };
+        let size = u64::from(object.manifest().head().chunk_size);
+        let chunks = ranges.iter().flat_map(|range| range.start / size..range.end.div_ceil(size));
+        let chunks = chunks.filter_map(|chunk| u32::try_from(chunk).ok());
+        chunks.filter(|chunk| !object.has_chunk(*chunk)).collect()
+    }
+
+    /// The object if it is stored.
+    pub(crate) fn into_stored(self) -> Option<Arc<StoredObject>> {
+        match self.object {
+            ObjectState::Stored(object) => Some(object),
+            ObjectState::Growing(_) => None,
+        }
+    }
+
+    /// The object once it is stored.
+    pub(crate) async fn wait_until_stored(&self) -> Result<Arc<StoredObject>> {
+        let live = match &self.object {
+            ObjectState::Stored(object) => return Ok(Arc::clone(object)),
+            ObjectState::Growing(live) => live,
+        };
+        let mut watched = live.watch();
+        let ended = watched.wait_for(|progress| progress.end.is_some()).await;
+        match ended.ok().and_then(|progress| progress.end.clone()) {
+            Some(LiveEnd::Done(stored)) => Ok(stored),
+            Some(LiveEnd::Passed(_) | LiveEnd::Failed(_)) | None => Err(FetchError::Closed),
+        }
+    }
+
+    /// Attaches the body. Missing chunks are fetched on behalf of `request`, and so are damaged
+    /// ones if `repairs_damage` is set.
+    pub(crate) fn with_body(
+        self,
+        inner: &Arc<FetcherState>,
+        request: FetchRequest,
+        repairs_damage: bool,
+    ) -> FetchedObject {
+        let Self { object, tier, lookup, confirmed } = self;
+        match object {
+            ObjectState::Stored(object) => {
+                let head = confirmed.unwrap_or_else(|| object.manifest().shared_head());
+                // The client's cache directives do not apply to fetching chunks.
+                let client = RequestDirectives::default();
+                let request = FetchRequest { client, ..request.without_client() };
+                let backup = ChunkFetcher::new(inner.clone(), request, repairs_damage);
+                let body =
+                    BodySource::Stored(Arc::new(StoredBody { object, chunk_fetcher: backup }));
+                FetchedObject { head, tier, lookup, body, parts: None }
+            }
+            ObjectState::Growing(live) => {
+                if request.can_continue_copy() {
+                    inner.flights.lend_request(&request);
+                }
+                let head = confirmed.unwrap_or_else(|| live.head().clone());
+                let lookup = if live.is_storing() { lookup } else { Lookup::NotStored };
+                FetchedObject::new(head, tier, lookup, move |range| {
+                    body::stream_growing(live.clone(), range)
+                })
+            }
+        }
+    }
+}

@@ -1,0 +1,304 @@
+//! Fetches chunks that a response needs and this node lacks. Missing chunks are fetched in batches
+//! when a reader needs them, from peers or else from the origin, and are stored. If a chunk is
+//! damaged on disk, the store drops its object; the object is then fetched again, and the response
+//! continues from the new copy.
+//!
+//! Invariants: a chunk is used only if it matches the hash in the manifest of the object being
+//! sent, whatever its source. Only one batch per object is fetched at a time, so concurrent readers
+//! share it. A response uses at most [`BATCH_BYTES_MAX`] of memory for this.
+//!
+//! Limitation: if two nodes miss a chunk that no other node has, both request it from the origin.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures::StreamExt;
+use http::StatusCode;
+use parking_lot::Mutex;
+use shoal_http::message::resume::Continuation;
+use shoal_proto::{ChunkHash, Manifest, ObjectId, ObjectKey, RpcError};
+use shoal_swarm::ChunkTarget;
+
+use super::found::LookupResult;
+use crate::directory::{ChunkHolder, HoldingChange};
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::types::{ATTEMPTS_MAX, BodyError, BodyPiece, Extent, FetchRequest};
+use crate::fetch::{Fetcher, FetcherState};
+use crate::store::{StoreError, StoredObject};
+
+/// Maximum bytes of chunks fetched in one batch.
+const BATCH_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Holders that are tried for a batch of chunks before the origin.
+const HOLDERS_MAX: usize = 4;
+
+/// Fetches the chunks of one response that this node does not have.
+pub(crate) struct ChunkFetcher {
+    inner: Arc<FetcherState>,
+    request: FetchRequest,
+    /// Whether damaged chunks are replaced.
+    repairs_damage: bool,
+    /// The object that gained chunks. The tier is notified on drop.
+    stored: Mutex<Option<(ObjectKey, ObjectId)>>,
+}
+
+/// A batch of consecutive chunks being fetched.
+struct ChunkBatch<'a> {
+    object: &'a StoredObject,
+    /// The chunks that are still missing.
+    missing: Vec<u32>,
+    /// The chunk that the reader waits for.
+    first: u32,
+    data: Option<Bytes>,
+}
+
+impl ChunkFetcher {
+    pub(crate) fn new(
+        inner: Arc<FetcherState>,
+        request: FetchRequest,
+        repairs_damage: bool,
+    ) -> Self {
+        Self { inner, request, repairs_damage, stored: Mutex::default() }
+    }
+
+    /// Replaces a chunk that was damaged on disk.
+    ///
+    /// # Errors When repair is off, or the object cannot be fetched again or has changed.
+    pub(crate) async fn replace_chunk(
+        &self,
+        manifest: &Manifest,
+        index: u32,
+        damage: StoreError,
+    ) -> BodyPiece {
+        let Some(hash) = manifest.hash(index).filter(|_| self.repairs_damage) else {
+            return Err(BodyError::new(damage));
+        };
+        let start = u64::from(index) * u64::from(manifest.head().chunk_size);
+        let length = manifest.chunk_length(index) as usize;
+        let chunk = self.fetch_again(start..start + length as u64).await?;
+        if ChunkHash::from_chunk(&chunk) == hash { Ok(chunk) } else { Err(other_version()) }
+    }
+
+    /// Fetches the object again like any other, and returns this range of it; slightly more if the
+    /// object is another version.
+    async fn fetch_again(&self, range: Range<u64>) -> BodyPiece {
+        let length = (range.end - range.start) as usize;
+        let mut request = FetchRequest { range: None, ..self.request.clone() };
+        if request.part().is_none() {
+            // The object was stored whole, not in parts.
+            request.extent = Extent::Whole;
+        }
+        let fetcher = Fetcher { inner: self.inner.clone() };
+        let found = fetcher.find(&mut request, &mut (0..ATTEMPTS_MAX)).await;
+        let LookupResult::Object(found) = found.map_err(BodyError::new)? else {
+            return Err(other_version());
+        };
+        // Damage in the new object is not repaired: a disk that damages data twice is broken.
+        let mut body = found.with_body(&self.inner, request, false).body(Some(range));
+        let mut chunk = BytesMut::with_capacity(length);
+        while chunk.len() <= length
+            && let Some(piece) = body.next().await
+        {
+            chunk.extend_from_slice(&piece?);
+        }
+        Ok(chunk.freeze())
+    }
+
+    /// Fetches the first chunk of `wanted`. The rest of the range is how far the reader may
+    /// continue.
+    ///
+    /// # Errors When neither a peer nor the origin has the chunk any more.
+    pub(crate) async fn fetch_chunk(&self, object: &StoredObject, wanted: Range<u32>) -> BodyPiece {
+        let index = wanted.start;
+        let chunk_lock = self.inner.chunk_locks.lock_for(object.object_id());
+        let _guard = chunk_lock.lock().await;
+        // The reader that held the lock before may have fetched it.
+        match object.read_chunk(index).await {
+            Ok((data, _)) => return Ok(data),
+            Err(StoreError::NoChunk { .. }) if index < object.manifest().chunk_count() => {}
+            Err(error) => return Err(BodyError::new(error)),
+        }
+        let batch_chunks =
+            (BATCH_BYTES_MAX / u64::from(object.manifest().head().chunk_size)).max(1) as u32;
+        let end = wanted.end.min(index.saturating_add(batch_chunks)).max(index + 1);
+        let missing = (index..end).take_while(|chunk| !object.has_chunk(*chunk)).collect();
+        let mut batch = ChunkBatch { object, missing, first: index, data: None };
+        let slow = self.fetch_from_holders(&mut batch).await;
+        if batch.missing.contains(&index)
+            && let Err(error) = self.fetch_from_origin(&mut batch).await
+        {
+            // A slow holder is better than none.
+            for holder in &slow {
+                self.note_failure(holder, self.fetch_from(&mut batch, holder).await);
+            }
+            if batch.data.is_none() {
+                return Err(error);
+            }
+        }
+        *self.stored.lock() = Some((object.manifest().head().key, object.object_id()));
+        batch.data.ok_or_else(|| BodyError::new("a missing chunk could not be fetched"))
+    }
+
+    /// Fetches the chunks that holders have. Returns the holders that were abandoned as too slow.
+    async fn fetch_from_holders(&self, batch: &mut ChunkBatch<'_>) -> Vec<ChunkHolder> {
+        let (key, object) = (batch.object.manifest().head().key, batch.object.object_id());
+        let mut holders = self.inner.directory.find_chunk_holders(&key, &object).await;
+        let zone = self.inner.gatherer.zone();
+        // Every node and chunk begins with another holder, so that the load is spread over them.
+        let spread = self.inner.gatherer.me.0.wrapping_add(u64::from(batch.first));
+        let first = spread.checked_rem(holders.len() as u64).unwrap_or(0);
+        holders.rotate_left(first as usize);
+        holders.sort_by_key(|holder| zone.is_empty() || holder.member.zone != zone);
+        let mut slow = Vec::new();
+        for holder in holders.into_iter().take(HOLDERS_MAX) {
+            let fetched = tokio::select! {
+                fetched = self.fetch_from(batch, &holder) => Some(fetched),
+                () = self.inner.wait_until_slow(holder.member.id) => None,
+            };
+            match fetched {
+                Some(fetched) => self.note_failure(&holder, fetched),
+                None => slow.push(holder),
+            }
+        }
+        slow
+    }
+
+    fn note_failure(&self, holder: &ChunkHolder, fetched: Result<(), RpcError>) {
+        if let Err(error) = fetched {
+            self.inner.peers.metrics().failures.inc();
+            tracing::debug!(holder = holder.member.name, %error, "fetching chunks from a holder failed");
+        }
+    }
+
+    async fn fetch_from(
+        &self,
+        batch: &mut ChunkBatch<'_>,
+        holder: &ChunkHolder,
+    ) -> Result<(), RpcError> {
+        let wanted: Vec<u32> = batch.missing.iter().copied().filter(|c| holder.has(*c)).collect();
+        if wanted.is_empty() {
+            return Ok(());
+        }
+        let (key, object) = (batch.object.manifest().head().key, Some(batch.object.object_id()));
+        let object_ref = ChunkTarget { key, object, growth: 0 };
+        let (peers, peer) = (&self.inner.peers, &holder.member);
+        let mut pieces = std::pin::pin!(peers.chunks(peer, object_ref, &wanted).await?);
+        while let Some(piece) = pieces.next().await {
+            let (index, data) = piece?;
+            if !batch.accept_chunk(index, &data).await {
+                peers.metrics().bad_chunks.inc();
+                tracing::warn!(
+                    peer = peer.name,
+                    index,
+                    "a peer sent an unexpected or corrupt chunk"
+                );
+                return Ok(());
+            }
+            peers.received(peer, data.len() as u64);
+        }
+        Ok(())
+    }
+
+    async fn fetch_from_origin(&self, batch: &mut ChunkBatch<'_>) -> Result<(), BodyError> {
+        let manifest = Arc::clone(batch.object.manifest());
+        let size = u64::from(manifest.head().chunk_size);
+        let end = batch.missing.iter().copied().max().unwrap_or(batch.first) + 1;
+        let range = u64::from(batch.first) * size..(u64::from(end) * size).min(manifest.length());
+        let rest =
+            |range| RemainingRange::new(&self.inner, &self.request, manifest.head().clone(), range);
+        let result = rest(range.clone()).request_with_retries().await;
+        let (continues, response) = result.map_err(BodyError::new)?;
+        let (from, range) = match continues {
+            Continuation::AtOffset => (batch.first, range),
+            Continuation::FromStart => {
+                // The origin sends the whole body anyway: all missing chunks of it are stored.
+                let all = 0..manifest.chunk_count();
+                batch.missing = all.filter(|chunk| !batch.object.has_chunk(*chunk)).collect();
+                (0, 0..manifest.length())
+            }
+            // This client may not read it any more, or not now.
+            Continuation::Mismatch if !describes_content(response.status) => {
+                let status = response.status;
+                return Err(BodyError::new(format!("the origin answers {status} for the rest")));
+            }
+            Continuation::Mismatch => return Err(self.remove_outdated(batch.object).await),
+        };
+        self.inner.metrics.fills.inc();
+        let mut body = rest(range).resumable(response.body, None);
+        let mut received = BytesMut::new();
+        for index in from..manifest.chunk_count() {
+            let length = manifest.chunk_length(index) as usize;
+            while received.len() < length {
+                let Some(piece) = body.next().await else { return Ok(()) };
+                received.extend_from_slice(&piece?);
+            }
+            let data = received.split_to(length).freeze();
+            if batch.missing.contains(&index) && !batch.accept_chunk(index, &data).await {
+                // The validator matches, but the bytes differ.
+                return Err(self.remove_outdated(batch.object).await);
+            }
+            if batch.missing.is_empty() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes an object whose missing chunks the origin has replaced by another version.
+    async fn remove_outdated(&self, object: &StoredObject) -> BodyError {
+        let key = object.manifest().head().key;
+        if self.inner.store.locate(&key) == Some(object.object_id())
+            && let Err(error) = self.inner.store.remove(&key).await
+        {
+            tracing::warn!(%error, "an outdated object could not be removed");
+        }
+        BodyError::new("the rest of the object is gone: the origin has another version now")
+    }
+}
+
+impl Drop for ChunkFetcher {
+    fn drop(&mut self) {
+        if let Some((key, object)) = self.stored.get_mut().take() {
+            let inner = Arc::clone(&self.inner);
+            self.inner
+                .tasks
+                .spawn("announce-chunks", async move { inner.announce(key, object).await });
+        }
+    }
+}
+
+/// Whether a status describes the origin's current content, or its absence.
+fn describes_content(status: StatusCode) -> bool {
+    status.is_success() || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
+}
+
+fn other_version() -> BodyError {
+    BodyError::new("the object was damaged on disk and has changed since")
+}
+
+impl ChunkBatch<'_> {
+    /// Stores a chunk if it is missing and matches its hash; returns whether it did.
+    async fn accept_chunk(&mut self, index: u32, data: &Bytes) -> bool {
+        let Some(at) = self.missing.iter().position(|chunk| *chunk == index) else { return false };
+        if self.object.manifest().hash(index) != Some(ChunkHash::from_chunk(data)) {
+            return false;
+        }
+        self.missing.swap_remove(at);
+        if index == self.first {
+            self.data = Some(data.clone());
+        }
+        if let Err(error) = self.object.put_chunk(index, data.clone()).await {
+            tracing::debug!(%error, index, "a chunk was served but could not be stored");
+        }
+        true
+    }
+}
+
+impl FetcherState {
+    /// Reports to the tier which chunks of the object this node holds.
+    pub(crate) async fn announce(&self, key: ObjectKey, object: ObjectId) {
+        self.directory
+            .announce(HoldingChange::from_stored(key, object, self.store.holding(&key)))
+            .await;
+    }
+}

@@ -1,0 +1,271 @@
+//! Replicates objects: requests copies on other nodes, takes copies for them, and hands copies off
+//! before this node leaves.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use http::{HeaderMap, Method};
+use shoal_http::caching::parts::ObjectPart;
+use shoal_http::caching::serve::is_ever_fresh;
+use shoal_http::upstream;
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{NodeId, ObjectId, ObjectKey};
+use shoal_swarm::{CopyRequest, FOLLOWED_WHOLE_CHUNKS, Live, Source, SourcePart};
+use tokio::sync::{Semaphore, mpsc};
+
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::holders::{ObjectHolders, RemoteFill};
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::request::types::{Extent, FetchRequest};
+use crate::fetch::{FetchParts, Fetcher, FetcherState};
+use crate::membership::placement;
+
+/// Maximum number of copies taken concurrently.
+const COPIES_MAX: usize = 8;
+/// An object that grows more slowly than this is copied during its fill: there is spare capacity,
+/// and losing this node would cost the origin a long transfer.
+const SLOW_BYTES_PER_S: u64 = 32 * 1024 * 1024;
+/// The interval over which the fill rate is measured.
+const PACE_TIME: Duration = Duration::from_secs(10);
+/// How long a complete object waits for its readers before it is copied.
+const READERS_WAIT: Duration = Duration::from_secs(120);
+
+/// The result of handing off a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoffResult {
+    /// The node accepted the request and copies this many bytes.
+    Taken(u64),
+    /// The node declined the request, or could not be reached.
+    Refused,
+    /// There is nothing to hand off: the object is gone, or a purge covers it.
+    Gone,
+}
+
+impl Fetcher {
+    /// Takes the copies that other nodes request, for as long as it is polled.
+    pub async fn take_copies(self, mut requests: mpsc::Receiver<CopyRequest>) {
+        let slots = Arc::new(Semaphore::new(COPIES_MAX));
+        while let Some(copy) = requests.recv().await {
+            let Ok(slot) = slots.clone().acquire_owned().await else { return };
+            let (_, Some(flight)) = self.inner.flights.join(copy.key, true) else { continue };
+            let site = self.inner.sites.with(|sites| sites.get(&copy.source.site));
+            let Some(site) = site.map(|site| site.for_target(&copy.source.target)) else {
+                continue;
+            };
+            let Source { authority, target, part, .. } = copy.source.clone();
+            let policy = upstream::classify(&site, &target, &HeaderMap::new());
+            let mut request = FetchRequest::new((site, policy.into()), copy.key, target, authority);
+            if let Some(SourcePart { number, total, tag, modified }) = part {
+                let part = Arc::new(ObjectPart { number, total, tag, modified, cut: None });
+                request.extent = Extent::Part { part, reads: None };
+            }
+            let mut job = FlightJob::new(&self.inner, request.in_background(), flight);
+            job.purpose = FlightPurpose::Copy(Box::new(copy));
+            self.inner.tasks.spawn("copy", async move {
+                job.run().await;
+                drop(slot);
+            });
+        }
+    }
+
+    /// Asks a node to take a copy of a stored object.
+    pub async fn hand_off_copy(
+        &self,
+        key: ObjectKey,
+        object: ObjectId,
+        to: NodeId,
+    ) -> HandoffResult {
+        let stored = self.inner.store.get(&key).await.filter(|it| it.object_id() == object);
+        let Some(stored) = stored else { return HandoffResult::Gone };
+        let head = stored.manifest().head();
+        if self.inner.directory.is_purged(head) {
+            return HandoffResult::Gone;
+        }
+        let view = self.inner.directory.view();
+        let Some(member) = view.member(to) else { return HandoffResult::Refused };
+        // The store knows an object's site, but not its URL.
+        let site = head.site.to_string();
+        let (authority, target) = (String::new(), String::new());
+        let source = Source { site, authority, target, part: None, secure: false };
+        let holder = self.inner.directory.node_id();
+        let copy = CopyRequest { key, object: Some(object), holder, lease: None, source };
+        match self.inner.peers.take_copy(member, copy).await {
+            Ok(true) => HandoffResult::Taken(stored.manifest().length()),
+            Ok(false) => HandoffResult::Refused,
+            Err(error) => {
+                tracing::debug!(peer = member.name, %error, "a copy was not taken");
+                HandoffResult::Refused
+            }
+        }
+    }
+}
+
+impl FetchRequest {
+    /// Whether the rest of a copy may be requested from the origin with this client's headers.
+    pub(crate) fn can_continue_copy(&self) -> bool {
+        self.method == Method::GET
+            && !self.client.only_if_cached
+            && self.signed_range.is_none()
+            && !self.has_signed_conditions()
+    }
+
+    /// Whether the origin may refuse this request without the client's credentials.
+    fn needs_client_credentials(&self) -> bool {
+        let is_personal =
+            self.site.origin_authorizes() || self.user().is_some() || self.signed.is_some();
+        is_personal && !self.fills_as_site()
+    }
+}
+
+impl FlightJob {
+    /// Takes a copy that another node requested. If that fails, the flight continues like any
+    /// other.
+    pub(crate) async fn take_copy(&mut self, copy: CopyRequest) -> FlightStep {
+        // No client waits for a copy: requests for the object start a flight of their own.
+        self.flight.mark_decided();
+        self.flight.mark_as_copy();
+        self.entry.ended(Reason::Gone, "this node takes a copy");
+        let view = self.inner.directory.view();
+        // The origin can be asked only if the other node knew the URL, and if the key is made of the
+        // URL alone: the request for a copy carries no client headers.
+        let lacks_origin_request =
+            copy.source.target.is_empty() || !self.request.site.key.depends_only_on_url();
+        let Some(node) = view.member(copy.holder).cloned() else {
+            self.flight.set(FlightOutcome::Retry);
+            return FlightStep::Landed;
+        };
+        let step = match (copy.lease, copy.object) {
+            (Some(lease), _) => self.follow(RemoteFill { node, lease }).await,
+            (None, Some(object)) => {
+                self.pull(ObjectHolders {
+                    object,
+                    manifest: None,
+                    chunk_count: 0,
+                    nodes: vec![node],
+                })
+                .await
+            }
+            (None, None) => FlightStep::NextSource,
+        };
+        if matches!(step, FlightStep::NextSource) {
+            // Only a partly received copy is worth another request to the origin.
+            if self.live.is_none() {
+                self.flight.set(FlightOutcome::Retry);
+                return FlightStep::Landed;
+            }
+            if let Some(request) = self.flight.take_reader_request() {
+                self.request = FetchRequest { range: None, ..*request };
+            } else if lacks_origin_request {
+                return self.abort("the node that offered this copy was lost");
+            }
+        }
+        if self.live.is_some() || self.hidden {
+            self.inner.peers.metrics().copies_taken.inc();
+        }
+        step
+    }
+
+    /// Asks other nodes to copy a growing object while it grows, if that costs its clients nothing:
+    /// small objects, and those that the origin sends slowly.
+    pub(crate) fn request_early_copies(&self, live: &Arc<Live>) {
+        if is_small(live) {
+            return self.request_copies(None);
+        }
+        let (inner, copy) = (Arc::clone(&self.inner), self.copy_request(None));
+        let (mut progress, live) = (live.watch(), Arc::downgrade(live));
+        self.inner.tasks.spawn_until_stopped("early-copy", async move {
+            let ended = async {
+                let _ = progress.wait_for(|progress| progress.end.is_some()).await;
+            };
+            tokio::select! {
+                // Copies of a complete object are requested separately.
+                () = ended => {}
+                () = wait_until_slow(&live) => inner.request_copies(&copy),
+            }
+        });
+    }
+
+    /// Asks other nodes to copy a filled and published object. Waits until its readers have
+    /// finished, because a copy uses as much CPU, disk and network as a reader.
+    pub(crate) fn request_late_copies(&self, live: &Arc<Live>, object: ObjectId) {
+        if is_small(live) || live.lease().is_none() || !is_ever_fresh(&live.head().freshness) {
+            return;
+        }
+        let (inner, live) = (Arc::clone(&self.inner), Arc::clone(live));
+        let copy = self.copy_request(Some(object));
+        self.inner.tasks.spawn_until_stopped("late-copy", async move {
+            // Readers that take longer are so slow that a copy does not affect them.
+            let _ = tokio::time::timeout(READERS_WAIT, live.wait_for_readers(false)).await;
+            drop(live);
+            inner.request_copies(&copy);
+        });
+    }
+
+    /// Asks the nodes that rank first for the key to copy `object`, or the running fill.
+    pub(crate) fn request_copies(&self, object: Option<ObjectId>) {
+        self.inner.request_copies(&self.copy_request(object));
+    }
+
+    fn copy_request(&self, object: Option<ObjectId>) -> CopyRequest {
+        // A cut part has no description on the wire, so the other node must not ask the origin for it.
+        let is_cut = self.request.part().is_some_and(|part| part.cut.is_some());
+        let part = self.request.part().filter(|_| !is_cut).map(|part| SourcePart {
+            number: part.number,
+            total: part.total,
+            tag: part.tag.clone(),
+            modified: part.modified.clone(),
+        });
+        // Credentials never leave this node. A copy that took over the fill without them would fail, and
+        // cut the responses of all its followers.
+        let hides_target = is_cut || self.request.needs_client_credentials();
+        let source = Source {
+            site: self.request.site.name().to_owned(),
+            authority: self.request.client_authority.clone(),
+            target: if hides_target { String::new() } else { self.request.target.clone() },
+            part,
+            // Only needed to derive a key, and the request already carries the key.
+            secure: false,
+        };
+        let lease = self.lease.filter(|_| object.is_none()).map(|lease| lease.id);
+        let holder = self.inner.directory.node_id();
+        CopyRequest { key: self.key(), object, holder, lease, source }
+    }
+}
+
+impl FetcherState {
+    fn request_copies(&self, copy: &CopyRequest) {
+        let FetchParts { directory, copies, .. } = &self.parts;
+        let view = directory.view();
+        let others = view.nodes_staying().map(|member| member.id).filter(|id| *id != copy.holder);
+        let chosen = placement::rank(&copy.key, others);
+        for id in chosen.into_iter().take(copies.saturating_sub(1)) {
+            let Some(member) = view.member(id).cloned() else { continue };
+            let (peers, copy) = (self.peers.clone(), copy.clone());
+            self.tasks.spawn("request-copy", async move {
+                if let Err(error) = peers.take_copy(&member, copy).await {
+                    tracing::debug!(peer = member.name, %error, "a copy was not taken");
+                }
+            });
+        }
+    }
+}
+
+/// Whether the object is small enough for followers to receive it inline with the fill's events.
+fn is_small(live: &Live) -> bool {
+    live.chunk_count().is_none_or(|count| u64::from(count) <= FOLLOWED_WHOLE_CHUNKS)
+}
+
+/// Waits until the fill rate has been low for one interval. Never returns once the object is
+/// dropped.
+async fn wait_until_slow(live: &Weak<Live>) {
+    let mut before = 0;
+    loop {
+        tokio::time::sleep(PACE_TIME).await;
+        let Some(live) = live.upgrade() else { return std::future::pending().await };
+        let received = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+        if received - before < SLOW_BYTES_PER_S * PACE_TIME.as_secs() {
+            return;
+        }
+        before = received;
+    }
+}

@@ -1,0 +1,164 @@
+//! Streams a body from the origin into a growing object: readers get the bytes as they arrive, and
+//! the store gets whole chunks. A large fill stops when its last reader leaves, unless it is nearly
+//! complete.
+//!
+//! Readers are this node's clients, and nodes that follow the fill for their own clients. A node
+//! that takes a copy counts as a reader only once it has a client. Fills that no client started,
+//! such as background validations, always continue.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use http::Method;
+use shoal_http::message::resume::is_nearly_complete;
+use shoal_proto::ChunkHash;
+use shoal_proto::limits::UNKNOWN_LENGTH_BYTES_MAX;
+use shoal_swarm::{Live, Tail};
+
+use crate::fetch::flights::job::{FlightJob, FlightPurpose, FlightStep};
+use crate::fetch::request::types::{BodyStream, FetchRequest};
+
+/// How long a fill waits for readers who found it just before it ended.
+const LATE_READER_WAIT: Duration = Duration::from_millis(100);
+/// The error of a fill that is stopped for lack of readers.
+const UNREAD: &str = "the last reader has left";
+
+/// The offset at which a body ended, or why it failed.
+pub(crate) type BodyEnd = Result<u64, String>;
+
+impl FetchRequest {
+    /// Whether the client can read its range of a growing object now or soon.
+    pub(crate) async fn is_within_reach(&self, live: Option<&Arc<Live>>) -> bool {
+        let Some(live) = live else { return true };
+        let length = live.head().length.filter(|_| self.method == Method::GET);
+        let wanted = length.and_then(|length| self.requested_ranges(length));
+        let Some(first) = wanted.as_ref().and_then(|wanted| wanted.first()) else { return true };
+        let chunk = (first.start / u64::from(live.head().chunk_size)) as u32;
+        let _reading = live.read();
+        let mut progress = live.watch();
+        let reached = progress.wait_for(|progress| {
+            progress.end.is_some() || live.has_chunk(chunk) || live.tail_from(chunk, 0).is_some()
+        });
+        tokio::time::timeout(self.policy.range_wait, reached).await.is_ok()
+    }
+}
+
+impl FlightJob {
+    /// Streams a body that begins at `part.start` into the growing object. Returns the offset at
+    /// which it ended, at most `part.end`.
+    pub(crate) async fn write_body(
+        &self,
+        live: &Arc<Live>,
+        mut body: BodyStream,
+        part: Range<u64>,
+    ) -> BodyEnd {
+        let size = live.head().chunk_size as usize;
+        let (live, tail) = (live.clone(), live.open_tail());
+        let mut writer = ChunkWriter { live, tail, size, position: part.start };
+        while let Some(piece) = body.next().await {
+            writer.write(piece.map_err(|error| error.to_string())?).await?;
+            if writer.position > part.end {
+                return Err("the origin sent more than was requested".to_owned());
+            }
+            if !self.should_continue(&writer.live, writer.position).await {
+                self.abandon_unread(&writer.live);
+                return Err(UNREAD.to_owned());
+            }
+        }
+        // Readers first: on a busy processor, storing the last bytes would delay the response.
+        tokio::task::yield_now().await;
+        writer.flush().await?;
+        Ok(writer.position)
+    }
+
+    /// Whether the fill should continue. If it has no reader, waits a grace period for one.
+    async fn should_continue(&self, live: &Live, received: u64) -> bool {
+        let is_read_copy = self.gained_reader && matches!(self.purpose, FlightPurpose::Copy(_));
+        if live.readers() > 0
+            || !(self.serves_client() || is_read_copy)
+            || is_nearly_complete(received, live.head().length)
+        {
+            return true;
+        }
+        // The origin's body is not read meanwhile.
+        let grace = self.request.policy.reader_wait;
+        if tokio::time::timeout(grace, live.wait_for_readers(true)).await.is_ok() {
+            return true;
+        }
+        self.flight.land();
+        tokio::time::timeout(LATE_READER_WAIT, live.wait_for_readers(true)).await.is_ok()
+    }
+
+    /// Waits until an object that another node fills has had no reader here for a while.
+    pub(crate) async fn wait_until_unread(&self, live: &Live) {
+        loop {
+            live.wait_for_readers(false).await;
+            let received = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+            if !self.should_continue(live, received).await {
+                return;
+            }
+            // It is nearly complete, or no client started it.
+            if live.readers() == 0 {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Ends a growing object that has no reader.
+    pub(crate) fn abandon_unread(&self, live: &Live) -> FlightStep {
+        self.flight.land_unfilled();
+        live.give_up(UNREAD);
+        FlightStep::Landed
+    }
+}
+
+struct ChunkWriter {
+    live: Arc<Live>,
+    tail: Tail,
+    size: usize,
+    position: u64,
+}
+
+impl ChunkWriter {
+    async fn write(&mut self, mut piece: Bytes) -> Result<(), String> {
+        while !piece.is_empty() {
+            let chunk = u32::try_from(self.position / self.size as u64)
+                .map_err(|_| "longer than an object may be".to_owned())?;
+            let room = self.size - (self.position % self.size as u64) as usize;
+            let part = piece.split_to(room.min(piece.len()));
+            self.position += part.len() as u64;
+            if self.position > UNKNOWN_LENGTH_BYTES_MAX.max(self.live.head().length.unwrap_or(0)) {
+                return Err("longer than an object may be".to_owned());
+            }
+            self.tail.push(chunk, &part);
+            if part.len() == room {
+                self.store(chunk).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), String> {
+        let rest = self.position % self.size as u64;
+        if rest == 0 {
+            return Ok(());
+        }
+        self.store((self.position / self.size as u64) as u32).await
+    }
+
+    async fn store(&self, chunk: u32) -> Result<(), String> {
+        let data = self.tail.bytes(chunk);
+        let hash = ChunkHash::from_chunk(&data);
+        // A previous filler, now lost, may have announced this chunk's hash.
+        if self.live.known_hash(chunk).is_some_and(|known| known != hash) {
+            return Err("the origin has another version of the object now".to_owned());
+        }
+        if self.live.has_chunk(chunk) {
+            return Ok(());
+        }
+        self.live.pass_chunk(chunk, data, hash).await.map_err(|error| error.to_string())
+    }
+}

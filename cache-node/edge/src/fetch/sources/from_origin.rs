@@ -1,0 +1,276 @@
+//! Fills an object from the origin, or revalidates the stored one. Readers get the bytes as they
+//! arrive; the store gets whole chunks.
+
+use std::sync::Arc;
+
+use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
+use http::{HeaderMap, StatusCode};
+use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::serve::is_ever_fresh;
+use shoal_http::caching::storable::ResponseFacts;
+use shoal_http::caching::{conditional, parts};
+use shoal_http::message::hop;
+use shoal_proto::manifest::chunk_size_for;
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{Manifest, ObjectHead};
+use shoal_swarm::Live;
+
+use super::fill_body::BodyEnd;
+use crate::clock;
+use crate::directory::{FenceVerdict, GrantedLease};
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::sharing_history::Sharing;
+use crate::fetch::request::types::{BodyStream, OriginResponse};
+use crate::metrics::ResponseSource;
+use crate::store::PartialObject;
+
+/// How long request collapsing is off for a key after an uncacheable response, in milliseconds.
+const PASS_MS: u32 = 5_000;
+/// Maximum attempts to publish an object. If all fail, the tier does not learn of it.
+const PUBLISH_TRIES: u32 = 3;
+
+impl FlightJob {
+    /// Fetches the object from its origin, or the rest of it, under a lease if the key's home gave one.
+    pub(crate) async fn fill(&mut self, lease: Option<GrantedLease>) -> FlightStep {
+        self.lease = lease;
+        if self.request.signed_range.is_some() && self.pending_response().is_none() {
+            return self.leave_unfilled().await;
+        }
+        self.entry.begin(lease.map(|lease| lease.id));
+        self.inner.metrics.fills.inc();
+        let step = match self.live.clone() {
+            Some(live) if !self.selects(live.head()) => {
+                self.abort("the rest of another variant cannot be requested")
+            }
+            Some(live) => self.continue_at_origin(live).await,
+            None => self.fill_from_start().await,
+        };
+        if let Some(lease) = self.lease.take()
+            // Publishing would have ended the lease.
+            && self.inner.directory.holds_lease(self.key(), lease)
+        {
+            self.inner.directory.release(self.key(), Some(lease), 0).await;
+        }
+        step
+    }
+
+    /// Ends a lookup-only flight that found nothing in the cluster.
+    async fn leave_unfilled(&mut self) -> FlightStep {
+        const REASON: &str = "the cluster does not have it";
+        self.entry.ended(Reason::Gone, REASON);
+        self.inner.directory.release(self.key(), self.lease.take(), 0).await;
+        if self.live.is_none() {
+            self.flight.set(FlightOutcome::Personal);
+        }
+        self.validation_lock = None;
+        self.abort(REASON)
+    }
+
+    async fn fill_from_start(&mut self) -> FlightStep {
+        let classified = match self.pending_response().take() {
+            // Keep the fence position from before the origin request, regardless of the lease.
+            Some(answer) => answer,
+            None => {
+                let mut extra = self.choose_headers();
+                // A passed-through response must satisfy the client's preconditions.
+                for name in [IF_MATCH, IF_UNMODIFIED_SINCE] {
+                    if let Some(condition) = self.request.conditions.get(&name) {
+                        extra.insert(name, condition.clone());
+                    }
+                }
+                match self.fetch_for_fill(extra).await {
+                    // Only later fences cover the response: every fence known to this node or to
+                    // the lease's grantor predates the origin request.
+                    Ok(answer) => {
+                        let lease_position = self.lease.map_or(0, |lease| lease.fence_position);
+                        ClassifiedResponse {
+                            position: answer.position.max(lease_position),
+                            ..answer
+                        }
+                    }
+                    Err(error) => return self.end_with_origin_error(error),
+                }
+            }
+        };
+        let status = classified.response.status;
+        if status == StatusCode::NOT_MODIFIED && self.stale.is_some() {
+            return self.refresh_stale(classified).await;
+        }
+        if self.serves_stale_for(status) {
+            return FlightStep::Landed;
+        }
+        if let Some(part) = self.request.part().cloned() {
+            return self.fill_part(classified, &part).await;
+        }
+        let range_statuses = [StatusCode::PARTIAL_CONTENT, StatusCode::RANGE_NOT_SATISFIABLE];
+        if let Some(requested) = self.requested.take().filter(|_| range_statuses.contains(&status))
+        {
+            return self.fill_first(classified, requested).await;
+        }
+        if status == StatusCode::PARTIAL_CONTENT {
+            return self.fill_range(classified).await;
+        }
+        self.inner.record_sharing(&self.request, status, classified.sharing);
+        if let Err(reason) = classified.storable {
+            if self.request.invalidates_stored_copy(status, reason) {
+                self.remove_stale().await;
+            }
+            return self
+                .pass_response(classified.response, classified.sharing, &reason.to_string())
+                .await;
+        }
+        if self.would_replace_content(status.as_u16()).await {
+            return self.store_error(classified).await;
+        }
+        let (status, headers, length) = classified.response.head();
+        let head = self.build_head(classified.facts(status, headers, length), classified.position);
+        match self.inner.store.begin(head).await {
+            Ok(partial) => self.store_body(partial, classified.response.body).await,
+            Err(error) => {
+                tracing::debug!(%error, "no room for an object, passing it through");
+                let sharing = Some(Sharing::Unshared);
+                self.pass_response(classified.response, sharing, "no room in the store").await
+            }
+        }
+    }
+
+    /// The headers that are sent to the origin beside the request's own: the validators of the stale
+    /// object, or the client's conditions and `Range`, so that a response for this client alone is the
+    /// one that the client requested.
+    fn choose_headers(&mut self) -> HeaderMap {
+        if let Some(stale) = &self.stale {
+            let mut headers = conditional::validators(&parts::whole(stale.manifest().head()));
+            headers.extend(self.choose_range());
+            return headers;
+        }
+        // Content with a digest is fetched whole, whatever range or version the client wants.
+        let shared = self.request.policy.digest.is_some()
+            || self.inner.recent.lock().is_shared(clock::unix_ms(), &self.request.key);
+        match shared || self.request.conditions.is_empty() {
+            true => self.choose_range(),
+            false => self.request.conditions.clone(),
+        }
+    }
+
+    /// Streams a whole body into the store.
+    pub(crate) async fn store_body(
+        &mut self,
+        partial: Arc<PartialObject>,
+        body: BodyStream,
+    ) -> FlightStep {
+        let live = self.expose_growing(partial);
+        let body = self.remaining_range(&live, 0..u64::MAX).resumable(body, Some(&live));
+        let body = self.request.verified(body, live.head());
+        let body_end = self.write_body(&live, body, 0..u64::MAX).await;
+        self.finish_fill(&live, body_end).await
+    }
+
+    /// Makes a body from the origin available to readers on this and other nodes.
+    pub(crate) fn expose_growing(&mut self, partial: Arc<PartialObject>) -> Arc<Live> {
+        let live = Live::new(partial, self.lease.map(|lease| lease.id));
+        self.inner.fills.register_growing(&live);
+        self.expose_to_readers(live.clone(), ResponseSource::Origin);
+        self.entry.live(live.clone());
+        // Other nodes follow the fill, so that no byte is lost with this node.
+        if is_ever_fresh(&live.head().freshness) && live.lease().is_some() {
+            self.request_early_copies(&live);
+        }
+        live
+    }
+
+    /// The head under which a response is stored.
+    pub(crate) fn build_head(
+        &self,
+        response: ResponseFacts<'_>,
+        fence_position: u64,
+    ) -> ObjectHead {
+        let ResponseFacts { status, headers, length, times } = response;
+        ObjectHead {
+            key: self.key(),
+            site: self.request.site.name().to_owned(),
+            status: status.as_u16(),
+            headers: self.headers_to_store(hop::to_stored(headers)),
+            length,
+            chunk_size: chunk_size_for(length),
+            freshness: freshness(headers, times, &self.request.rules_for(status)),
+            fence_position,
+            labels: self.labels(headers),
+        }
+    }
+
+    /// Completes a fill: checks its length, then stores and publishes the object.
+    pub(crate) async fn finish_fill(&mut self, live: &Arc<Live>, body_end: BodyEnd) -> FlightStep {
+        let length = match body_end {
+            Ok(length) if live.head().length.is_none_or(|announced| announced == length) => length,
+            Ok(_) => return self.abort("the origin's body differs from its announced length"),
+            Err(reason) => {
+                tracing::info!(reason, "a fill was interrupted");
+                return self.abort(&reason);
+            }
+        };
+        match self.store_whole(live, length, 0).await {
+            Some(Ok(stored)) => {
+                // New requests find the object in the store from here on.
+                self.flight.land();
+                self.publish(stored.manifest()).await;
+                self.request_late_copies(live, stored.object_id());
+            }
+            Some(Err(error)) if live.is_storing() => {
+                tracing::warn!(%error, "a filled object could not be stored");
+            }
+            // The store itself reports a disk that rejects writes.
+            Some(Err(_)) | None => {}
+        }
+        FlightStep::Landed
+    }
+
+    /// Publishes a stored object to the tier, which ends the lease. Removes the object again if a
+    /// purge covers it.
+    pub(crate) async fn publish(&self, manifest: &Manifest) {
+        for _ in 0..PUBLISH_TRIES {
+            let refused = match self.inner.directory.publish(self.lease, manifest).await {
+                Ok(published) => !published,
+                Err(error) => {
+                    tracing::warn!(%error, "an object was not published");
+                    continue;
+                }
+            };
+            if refused {
+                tracing::info!("a purge arrived while the object was filled");
+                if self.inner.directory.verdict(manifest.head()) != FenceVerdict::Stale {
+                    let position = manifest.head().fence_position;
+                    let as_old = move |head: &ObjectHead| head.fence_position <= position;
+                    self.inner.remove(self.key(), as_old).await;
+                }
+            }
+            return;
+        }
+    }
+
+    /// Sends a response that is not stored to its client. `sharing` decides whether other requests
+    /// go to the origin themselves.
+    pub(crate) async fn pass_response(
+        &mut self,
+        response: OriginResponse,
+        sharing: Option<Sharing>,
+        reason: &str,
+    ) -> FlightStep {
+        tracing::debug!(reason, "a response is passed through");
+        self.entry.ended(Reason::NotStorable, reason);
+        self.flight.land_unfilled();
+        self.send_to_client(response);
+        let (outcome, pass_ms) = match sharing {
+            Some(Sharing::Unshared) => (FlightOutcome::Pass, PASS_MS),
+            None => (FlightOutcome::Error, 0),
+            Some(Sharing::Personal(_)) => (FlightOutcome::Personal, 0),
+            // The client already had a copy; the next request fetches the whole object.
+            Some(Sharing::Shared) => (FlightOutcome::Retry, 0),
+        };
+        self.flight.set(outcome);
+        self.validation_lock = None;
+        self.inner.directory.release(self.key(), self.lease, pass_ms).await;
+        FlightStep::Landed
+    }
+}

@@ -1,0 +1,190 @@
+//! The store as a source: finds a response of the right variant, and decides whether it may be served:
+//! fresh or, where the origin or the client allows it, stale.
+//!
+//! Invariants: a request is answered only by a response that it selects (RFC 9111 section 4.1); a purge
+//! overrides every permission to serve a stale response.
+
+use http::HeaderMap;
+use shoal_http::caching::serve::{OnHit, is_accepted, is_ever_fresh, on_hit, wants_origin};
+use shoal_http::caching::{parts, vary};
+use shoal_http::config::options::SetCookie;
+use shoal_http::keys::key::keys_of_all_versions;
+use shoal_http::keys::label;
+use shoal_http::message::hop;
+use shoal_http::rights;
+use shoal_proto::{Header, Labels, ObjectHead, ObjectKey};
+
+use crate::clock;
+use crate::directory::FenceVerdict;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::types::{FetchRequest, HitQuery, Lookup, StaleReason};
+use crate::fetch::response::found::FoundObject;
+use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
+use crate::store::StoredObject;
+
+/// Keys that are tried for one request in memory: the URL's, its variant's, and more where the headers
+/// that a response varies by have changed.
+const VARIANTS_MAX: u32 = 4;
+
+/// The result of looking a request up in the local store.
+pub(crate) enum LocalLookup {
+    /// A response that may be served, or another variant.
+    Found(FoundObject),
+    /// A stale response that may be served while it is validated in the background (RFC 5861 section
+    /// 3).
+    Stale(FoundObject),
+    /// A response that has to be validated for every use.
+    Unconfirmed(FoundObject),
+    /// No response that could be served now.
+    Nothing,
+}
+
+impl Fetcher {
+    /// The response to a request if it is whole in memory and fresh, found without waiting. For `None`,
+    /// call [`Fetcher::get`].
+    pub fn hit(&self, query: &HitQuery<'_>) -> Option<Hit> {
+        if wants_origin(query.client) {
+            return None;
+        }
+        let FetchParts { store, secret, .. } = &self.inner.parts;
+        let mut filled = None;
+        let mut key = query.key;
+        for _ in 0..VARIANTS_MAX {
+            let mut variant = None;
+            let hit = store.hit(&key, |head| {
+                let answers = self.inner.can_serve_now(head, query);
+                if !answers || head.header("vary").is_none() {
+                    return answers;
+                }
+                let headers = filled.get_or_insert_with(|| hop::fill_headers(query.headers));
+                let selected = vary::selects(head, secret, headers);
+                if !selected {
+                    variant = vary::key(secret, &query.key, head, headers);
+                }
+                selected
+            });
+            match (hit, variant) {
+                (None, Some(variant)) if variant != key => key = variant,
+                (hit, _) => return hit,
+            }
+        }
+        None
+    }
+
+    /// Finds what is stored under the request's key.
+    pub(crate) async fn find_stored(&self, request: &FetchRequest) -> LocalLookup {
+        let Some(stored) = self.inner.store.get(&request.key).await else {
+            return LocalLookup::Nothing;
+        };
+        if request.avoid == Some(stored.manifest_id()) {
+            return LocalLookup::Nothing;
+        }
+        let head = stored.manifest().head();
+        let verdict = self.inner.directory.verdict(head);
+        if verdict != FenceVerdict::Gone && !self.inner.selects(head, request) {
+            return LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit));
+        }
+        if verdict != FenceVerdict::Gone && !is_ever_fresh(&head.freshness) {
+            let error = self.inner.find_error(request).await;
+            return error.map_or_else(
+                || LocalLookup::Unconfirmed(FoundObject::stored(stored, Lookup::Hit)),
+                LocalLookup::Found,
+            );
+        }
+        if verdict != FenceVerdict::Clear || !self.inner.directory.has_session_lease() {
+            return LocalLookup::Nothing;
+        }
+        match on_hit(&head.freshness, &request.client, clock::unix_ms()) {
+            OnHit::Serve => LocalLookup::Found(FoundObject::stored(stored, Lookup::Hit)),
+            OnHit::ServeStale => {
+                LocalLookup::Found(FoundObject::stored(stored, Lookup::Stale(StaleReason::Client)))
+            }
+            OnHit::ServeAndRefresh => LocalLookup::Stale(FoundObject::stored(
+                stored,
+                Lookup::Stale(StaleReason::Revalidating),
+            )),
+            OnHit::Validate => self
+                .inner
+                .find_error(request)
+                .await
+                .map_or(LocalLookup::Nothing, LocalLookup::Found),
+        }
+    }
+}
+
+impl FetcherState {
+    /// Whether a stored object may be served without a request to another node or the origin.
+    pub(crate) fn may_serve(&self, object: &StoredObject) -> bool {
+        let head = object.manifest().head();
+        head.freshness.is_fresh(clock::unix_ms())
+            && self.directory.has_session_lease()
+            && self.directory.verdict(head) == FenceVerdict::Clear
+    }
+
+    /// Whether a stored response may be served at once, provided that the request selects it.
+    fn can_serve_now(&self, head: &ObjectHead, query: &HitQuery<'_>) -> bool {
+        let HitQuery { client, headers, now_ms, .. } = *query;
+        on_hit(&head.freshness, client, now_ms) == OnHit::Serve
+            && is_accepted(head, (client, headers), now_ms)
+            && parts::total(head).is_none()
+            && self.directory.verdict(head) == FenceVerdict::Clear
+            && self.directory.has_session_lease()
+    }
+
+    /// Whether the request selects a response, by `Vary`.
+    pub(crate) fn selects(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
+        vary::selects(head, &self.secret, &request.headers)
+    }
+
+    /// Whether the origin may confirm a stored response for the request: the request selects it,
+    /// and no purge covers it.
+    pub(crate) fn is_usable(&self, head: &ObjectHead, request: &FetchRequest) -> bool {
+        self.selects(head, request) && !self.directory.is_purged(head)
+    }
+
+    /// The key of the variant for a request that `other` does not answer.
+    pub(crate) fn variant_key(
+        &self,
+        url: &ObjectKey,
+        other: &ObjectHead,
+        request: &FetchRequest,
+    ) -> Option<ObjectKey> {
+        vary::key(&self.secret, url, other, &request.headers)
+            .filter(|variant| *variant != request.key)
+    }
+}
+
+impl FlightJob {
+    /// The headers of a response to this flight's request, as they are stored.
+    pub(crate) fn headers_to_store(&self, headers: Vec<Header>) -> Vec<Header> {
+        let rules = &self.request.site.rules;
+        let mut headers = parts::marked(label::without_tags(headers, &rules.tags), None);
+        if rules.set_cookie != SetCookie::Store {
+            headers.retain(|header| header.name != "set-cookie");
+        }
+        let FetchRequest { site, policy, .. } = &self.request;
+        if site.origin_authorizes() {
+            // Content addressed by a digest has no variants.
+            let is_variant = |name: &str| name == "vary" && policy.digest.is_some();
+            headers
+                .retain(|it| rights::headers::is_stored(site, &it.name) && !is_variant(&it.name));
+        }
+        vary::marked(headers, &self.inner.secret, &self.request.headers)
+    }
+
+    /// The labels by which purges match an object of this flight.
+    pub(crate) fn labels(&self, headers: &HeaderMap) -> Labels {
+        let (secret, site) = (&self.inner.secret, &self.request.site);
+        let target = &self.request.target;
+        let labels = label::labels(secret, site.name(), target, (headers, &site.rules.tags));
+        let mut urls = keys_of_all_versions(secret, site, &self.request.client_authority, target);
+        urls.retain(|url| *url != self.key());
+        label::add_aliases(labels, secret, site.name(), (target, &urls))
+    }
+
+    /// Whether the flight's request selects the object: only then may the rest of it be requested from
+    /// the origin.
+    pub(crate) fn selects(&self, head: &ObjectHead) -> bool {
+        self.inner.selects(head, &self.request)
+    }
+}

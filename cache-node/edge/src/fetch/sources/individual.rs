@@ -1,0 +1,124 @@
+//! Handles requests that cannot share a response. Each goes to the origin immediately, with its own
+//! headers.
+//!
+//! There are two cases. A response that must be validated on every use: the stored or growing copy
+//! is confirmed for this request only. And a response that cannot be stored.
+//!
+//! Invariants: no request waits for another; a `304` about the client's own copy goes to the
+//! client; a response that turns out to be shareable is stored while it is sent.
+
+use bytes::Bytes;
+use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE, SET_COOKIE};
+use http::{Method, StatusCode};
+use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::validation::{ConfirmedCopy, Validation};
+use shoal_http::caching::{conditional, parts};
+use shoal_http::message::hop;
+use shoal_proto::{Header, ObjectHead};
+
+use crate::fetch::Fetcher;
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::types::{FetchError, FetchRequest, OriginResponse, Result};
+use crate::fetch::response::found::{FoundObject, LookupResult};
+
+impl Fetcher {
+    /// Fetches a response for this request only. `known` is the local object under its key.
+    ///
+    /// # Errors
+    /// When the origin gives no usable response.
+    pub(crate) async fn fetch_individually(
+        &self,
+        request: &FetchRequest,
+        known: Option<FoundObject>,
+    ) -> Result<LookupResult> {
+        if request.part().is_some() {
+            // Parts are usable only if they can be shared.
+            return Err(FetchError::OtherVersion { origin: request.site.origin() });
+        }
+        let known = known.filter(|known| self.inner.is_usable(known.head(), request));
+        let head = known.as_ref().map(|known| parts::whole(known.head()));
+        let validation = Validation::new(&request.conditions, head.as_ref());
+        let headers = validation.headers.clone();
+        let classified = match request.take_probe_response() {
+            Some(answer) => answer,
+            None => self.inner.fetch_as_client(request.method.clone(), request, headers).await?,
+        };
+        let (Some(head), StatusCode::NOT_MODIFIED) = (head, classified.response.status) else {
+            return self.store_or_pass(request, known, classified).await;
+        };
+        match (validation.confirms(&head, &classified.response.headers), known) {
+            (ConfirmedCopy::Stored, Some(known)) => {
+                let head = confirmed_head(&known, head, &classified, request);
+                Ok(LookupResult::Object(known.confirmed(head)))
+            }
+            (ConfirmedCopy::Unclear, _) => {
+                let own = self.inner.fetch_as_client(
+                    request.method.clone(),
+                    request,
+                    request.conditions.clone(),
+                );
+                self.store_or_pass(request, None, own.await?).await
+            }
+            _ => self.store_or_pass(request, None, classified).await,
+        }
+    }
+
+    /// Stores a response that others can use, while its client gets it; any other passes through.
+    async fn store_or_pass(
+        &self,
+        request: &FetchRequest,
+        known: Option<FoundObject>,
+        classified: ClassifiedResponse,
+    ) -> Result<LookupResult> {
+        self.inner.record_sharing(request, classified.response.status, classified.sharing);
+        // The origin has evaluated these conditions, so the edge must not evaluate them again.
+        let has_preconditions = [IF_MATCH, IF_UNMODIFIED_SINCE]
+            .iter()
+            .any(|name| request.conditions.contains_key(name));
+        if request.method != Method::GET || classified.storable.is_err() || has_preconditions {
+            return Ok(LookupResult::Origin(classified.response));
+        }
+        let (mut outcome, flight) = self.inner.flights.join(request.key, true);
+        let Some(flight) = flight else { return Ok(LookupResult::Origin(classified.response)) };
+        let mut job = FlightJob::new(&self.inner, request.clone(), flight);
+        job.stale = known.and_then(FoundObject::into_stored);
+        match job.store(classified, &mut outcome).await {
+            (_, Some(response)) => Ok(LookupResult::Origin(response)),
+            (FlightOutcome::Found(found), None) => Ok(LookupResult::Object(found)),
+            (FlightOutcome::Failed(error), None) => Err(error),
+            _ => self.pass_request(request).await.map(LookupResult::Origin),
+        }
+    }
+
+    /// Sends the client's own request to the origin, or reuses the response to its probe.
+    pub(crate) async fn pass_request(&self, request: &FetchRequest) -> Result<OriginResponse> {
+        if let Some(answer) = request.take_probe_response() {
+            return Ok(answer.response);
+        }
+        self.inner.send_as_client(request.method.clone(), request, request.conditions.clone()).await
+    }
+}
+
+/// The head of `known`, updated by the `304` that confirmed it for this request; `None` if it stays
+/// unchanged.
+fn confirmed_head(
+    known: &FoundObject,
+    head: ObjectHead,
+    classified: &ClassifiedResponse,
+    request: &FetchRequest,
+) -> Option<ObjectHead> {
+    if known.is_outline() {
+        return None;
+    }
+    let mut headers = conditional::merge_not_modified(&head.headers, &classified.response.headers)?;
+    let cookies = classified.response.headers.get_all(SET_COOKIE).iter();
+    headers.extend(cookies.map(|cookie| Header {
+        name: SET_COOKIE.as_str().to_owned(),
+        value: Bytes::copy_from_slice(cookie.as_bytes()),
+    }));
+    let rules = request.rules_of(&head);
+    let freshness = freshness(&hop::from_stored(&headers), classified.times, &rules);
+    Some(ObjectHead { headers, freshness, ..head })
+}

@@ -1,0 +1,29 @@
+//! The sources of an object. Each takes a flight one step further.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `from_store` | objects on this node, including variants and stale ones |
+//! | `from_peers` | whole objects on other nodes, and fills that run there |
+//! | `stale_copies` | stale objects on other nodes, for validations and outages |
+//! | `slow_peers` | leaves holders that are silent or slow |
+//! | `copies` | requests, takes and hands off copies |
+//! | `from_origin` | the origin |
+//! | `validate` | asks the origin whether an object is still current |
+//! | `individual` | requests that cannot share a response |
+//! | `failure` | what clients get while the origin fails or is slow |
+//! | `fill_body` | moves a body from the origin into a growing object |
+//! | `resume_fill` | completes an object whose filler was lost |
+//! | `verify` | compares bodies with their digests |
+
+pub(super) mod copies;
+pub(super) mod failure;
+pub(super) mod fill_body;
+pub(super) mod from_origin;
+pub(super) mod from_peers;
+pub(super) mod from_store;
+pub(super) mod individual;
+pub(super) mod resume_fill;
+pub(super) mod slow_peers;
+pub(super) mod stale_copies;
+pub(super) mod validate;
+pub(super) mod verify;

@@ -1,0 +1,105 @@
+//! Completes an object whose fill on another node was lost, with range requests to the origin.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use shoal_http::message::resume::Continuation;
+use shoal_proto::ObjectHead;
+use shoal_swarm::Live;
+
+use super::fill_body::BodyEnd;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::remaining_range::RemainingRange;
+use crate::fetch::request::types::Result;
+
+impl FlightJob {
+    /// Converts a range of a growing object into a range of the representation that it belongs to.
+    pub(crate) fn remaining_range(&self, live: &Live, range: Range<u64>) -> RemainingRange {
+        let head = ObjectHead::clone(live.head());
+        let (whole, range) = match self.request.part() {
+            None => (head, range),
+            Some(part) => {
+                let bytes = part.range();
+                let end = bytes.start.saturating_add(range.end).min(bytes.end);
+                (part.whole(head), bytes.start + range.start..end)
+            }
+        };
+        RemainingRange::new(&self.inner, &self.request, whole, range)
+    }
+
+    /// Continues an object whose filler was lost. The origin sends the bytes after the last chunk
+    /// that the filler announced. Missing chunks before that come from other nodes that followed
+    /// the filler or, if none of them has a chunk, from the origin too.
+    pub(crate) async fn resume(&mut self, live: Arc<Live>) -> FlightStep {
+        self.inner.metrics.fills_resumed.inc();
+        live.take_over(self.lease.map(|lease| lease.id));
+        let end = live.head().length.unwrap_or(u64::MAX);
+        let known = u64::from(live.known_in_order()) * u64::from(live.head().chunk_size);
+        let known = known.min(end);
+        self.entry.live(live.clone());
+        let (body_end, holes_filled) =
+            futures::join!(self.fetch_range(&live, known..end), self.fill_holes(&live, known));
+        let poured = match holes_filled.and(body_end) {
+            Ok(length) => self.verify(&live, length).await.map(|()| length),
+            Err(reason) => Err(reason),
+        };
+        self.finish_fill(&live, poured).await
+    }
+
+    /// Fetches the bytes after the leading chunks that this node has. They pass through memory
+    /// without being stored.
+    pub(crate) async fn fetch_rest(&mut self, live: &Arc<Live>) -> FlightStep {
+        let stored_end = (0..).take_while(|chunk| live.has_chunk(*chunk)).count() as u64;
+        let end = live.head().length.unwrap_or(u64::MAX);
+        let here = (stored_end * u64::from(live.head().chunk_size)).min(end);
+        let body_end = self.fetch_range(live, here..end).await;
+        self.finish_fill(live, body_end).await
+    }
+
+    /// Fetches the missing chunks before the offset `known`.
+    async fn fill_holes(&self, live: &Arc<Live>, known: u64) -> Result<(), String> {
+        let size = u64::from(live.head().chunk_size);
+        let chunks = u32::try_from(known.div_ceil(size)).unwrap_or(u32::MAX);
+        if holes(live, chunks).is_empty() {
+            return Ok(());
+        }
+        if let Err(error) = self.inner.gatherer.mend(live, chunks).await {
+            tracing::debug!(%error, "no other follower has the lost filler's chunks");
+        }
+        for hole in holes(live, chunks) {
+            let part = u64::from(hole.start) * size..(u64::from(hole.end) * size).min(known);
+            self.fetch_range(live, part).await?;
+        }
+        Ok(())
+    }
+
+    /// Fetches a range of the object from the origin; returns where the body ended.
+    pub(crate) async fn fetch_range(&self, live: &Arc<Live>, range: Range<u64>) -> BodyEnd {
+        if range.is_empty() {
+            return Ok(range.end);
+        }
+        let (continues, response) =
+            self.remaining_range(live, range.clone()).request_with_retries().await?;
+        let from = match continues {
+            Continuation::AtOffset => range,
+            Continuation::FromStart if self.request.part().is_none() => 0..u64::MAX,
+            Continuation::FromStart | Continuation::Mismatch => {
+                return Err("the origin has another version of the object now".to_owned());
+            }
+        };
+        let body = self.remaining_range(live, from.clone()).resumable(response.body, Some(live));
+        self.write_body(live, body, from).await
+    }
+}
+
+/// The ranges of chunks below `count` that this node lacks.
+fn holes(live: &Live, count: u32) -> Vec<Range<u32>> {
+    let mut holes: Vec<Range<u32>> = Vec::new();
+    for chunk in (0..count).filter(|chunk| !live.has_chunk(*chunk)) {
+        match holes.last_mut() {
+            Some(last) if last.end == chunk => last.end += 1,
+            _ => holes.push(chunk..chunk + 1),
+        }
+    }
+    holes
+}

@@ -1,0 +1,141 @@
+//! Abandons slow or unresponsive holders in favour of other holders or the origin.
+//!
+//! Invariant: a response that has begun is never aborted because its holders are slow. The origin
+//! continues it only with the same strong entity-tag; otherwise the flight returns to the holders.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use shoal_http::message::resume::{self, Continuation};
+use shoal_proto::wire::v1::follow_failed::Reason;
+use shoal_proto::{Manifest, NodeId, ObjectHead};
+use shoal_swarm::{Live, Pace};
+
+use crate::clock;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::holders::{ObjectHolders, SlowHolders};
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::membership::Member;
+
+/// How long a holder has to send a manifest before the next holder is asked too.
+const NEXT_HOLDER_AFTER: Duration = Duration::from_millis(500);
+/// A client waits for a manifest for this many times [`NEXT_HOLDER_AFTER`].
+const MANIFEST_WAITS_MAX: u32 = 6;
+/// The manifest of an object with more chunks is so large that it may take longer.
+const SMALL_MANIFEST_CHUNKS_MAX: u32 = 4_096;
+/// How long the origin has to respond before the flight returns to the slow holders.
+const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);
+
+impl FetcherState {
+    /// Returns when `peer` sends too slowly.
+    pub(crate) async fn wait_until_slow(&self, peer: NodeId) {
+        let mut pace = Pace::default();
+        while !pace.is_slow(self.peers.received_from([peer]), 0) {
+            tokio::time::sleep(Pace::TICK).await;
+        }
+    }
+}
+
+impl FlightJob {
+    /// Whether a client waits, and the origin may be a faster source for it.
+    fn may_leave_holders(&self) -> bool {
+        let stays = matches!(self.slow_holders, SlowHolders::Stay);
+        self.serves_client() && self.request.signed_range.is_none() && !stays
+    }
+
+    /// The pace that the holders of this object must keep, if any.
+    pub(crate) fn pace_for(&self, head: &ObjectHead) -> Option<Pace> {
+        (self.may_leave_holders() && resume::strong_tag(head).is_some()).then(Pace::default)
+    }
+
+    /// Requests the manifest from the holders in order, and returns the first usable one. A holder that
+    /// is late is not waited for: the next one is asked as well.
+    pub(crate) async fn fetch_first_manifest(
+        &mut self,
+        order: Vec<&Member>,
+        holders: &ObjectHolders,
+    ) -> Option<(Manifest, Option<Bytes>)> {
+        let ObjectHolders { object, chunk_count, .. } = *holders;
+        let (peers, key) = (self.inner.peers.clone(), self.key());
+        let is_limited = self.may_leave_holders() && chunk_count <= SMALL_MANIFEST_CHUNKS_MAX;
+        let (mut order, mut requests) = (order.into_iter(), FuturesUnordered::new());
+        let (mut unanswered, mut waits) = (Vec::new(), 0);
+        while !is_limited || waits < MANIFEST_WAITS_MAX {
+            if let Some(holder) = order.next() {
+                let peers = &peers;
+                unanswered.push(holder.id);
+                requests.push(async move { (holder, peers.manifest(holder, key, object).await) });
+            }
+            let Ok(next) = tokio::time::timeout(NEXT_HOLDER_AFTER, requests.next()).await else {
+                waits += 1;
+                continue;
+            };
+            let (holder, result) = next?;
+            match result {
+                Ok((manifest, _)) if self.is_outdated(manifest.head()) => {
+                    // The home then names the fill of the new version, or grants the lease for it.
+                    if holders.manifest == Some(manifest.id()) {
+                        self.known.stale = holders.manifest;
+                        return None;
+                    }
+                }
+                Ok((manifest, body)) if self.is_acceptable(manifest.head(), clock::unix_ms()) => {
+                    return Some((manifest, body));
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::debug!(holder = holder.name, %error, "no manifest");
+                    peers.metrics().failures.inc();
+                }
+            }
+            unanswered.retain(|id| *id != holder.id);
+            self.exclude_holders([holder.id]);
+        }
+        peers.metrics().failures.inc_by(unanswered.len() as u64);
+        self.exclude_holders(unanswered);
+        None
+    }
+
+    /// Looks for a source other than these slow holders.
+    pub(crate) fn leave_slow_holders(&mut self, holders: ObjectHolders) -> FlightStep {
+        let names: Vec<&str> = holders.nodes.iter().map(|node| node.name.as_str()).collect();
+        tracing::info!(holders = names.join(", "), "the holders are slow; trying another source");
+        self.inner.peers.metrics().failures.inc();
+        let step = self.exclude_holders(holders.ids());
+        self.slow_holders = SlowHolders::Left(holders);
+        step
+    }
+
+    /// Fetches the rest of an object from the origin. If the flight has left slow holders, it returns to
+    /// them unless the origin promptly sends the same version.
+    pub(crate) async fn continue_at_origin(&mut self, live: Arc<Live>) -> FlightStep {
+        let before = std::mem::replace(&mut self.slow_holders, SlowHolders::Stay);
+        let SlowHolders::Left(holders) = before else { return self.resume(live).await };
+        let end = live.head().length.unwrap_or(u64::MAX);
+        let stored_bytes = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
+        let rest = self.remaining_range(&live, stored_bytes.min(end)..end);
+        let result = tokio::time::timeout(ORIGIN_DEADLINE, rest.request()).await;
+        let (from, body) = match result {
+            Ok(Ok((Continuation::AtOffset, response))) => (stored_bytes..end, response.body),
+            Ok(Ok((Continuation::FromStart, response))) if self.request.part().is_none() => {
+                (0..u64::MAX, response.body)
+            }
+            _ => {
+                self.entry.ended(Reason::Gone, "this node returns to the object's holders");
+                return FlightStep::Pull(holders);
+            }
+        };
+        self.inner.metrics.fills_resumed.inc();
+        live.take_over(self.lease.map(|lease| lease.id));
+        self.entry.live(live.clone());
+        let body = self.remaining_range(&live, from.clone()).resumable(body, Some(&live));
+        let body_end = match self.write_body(&live, body, from).await {
+            Ok(length) => self.verify(&live, length).await.map(|()| length),
+            Err(reason) => Err(reason),
+        };
+        self.finish_fill(&live, body_end).await
+    }
+}

@@ -1,0 +1,94 @@
+//! Pulls a stale copy from other nodes before the request to the origin, at sites with
+//! `ttl.stale_if_error_s`. The origin then only has to confirm the copy, and every node can serve
+//! it if the origin fails.
+//!
+//! Invariant: this module serves no request from the copy. Waiting requests look in the store
+//! again.
+
+use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
+use shoal_http::site::Site;
+use shoal_proto::wire::v1::IndexHead;
+use shoal_proto::{ObjectHead, ObjectKey};
+
+use crate::clock;
+use crate::directory::AcquireOutcome;
+use crate::fetch::FetcherState;
+use crate::fetch::flights::holders::ObjectHolders;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::types::FetchRequest;
+
+/// Largest stale object worth pulling while a client waits, given that it may be outdated or only
+/// its head may be needed.
+const COPY_BYTES_MAX: u64 = 512 * 1024 * 1024;
+
+fn is_usable_in_outage(head: &ObjectHead, now_ms: u64) -> bool {
+    may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, now_ms)
+}
+
+impl FetchRequest {
+    /// Whether stale copies on other nodes are of use to this request.
+    pub(crate) fn wants_stale_copies(&self) -> bool {
+        self.site.ttl.stale_if_error_s.is_some_and(|seconds| seconds > 0)
+            && self.part().is_none()
+            && self.avoid.is_none()
+            && self.signed_range.is_none()
+            && !(self.policy.digest.is_some() && self.site.origin_authorizes())
+    }
+}
+
+impl FetcherState {
+    /// The other nodes that hold a key's object, fresh or not, and the position up to which the index
+    /// has checked it.
+    pub(crate) async fn find_holders(
+        &self,
+        site: &Site,
+        key: ObjectKey,
+    ) -> Option<(IndexHead, ObjectHolders, u64)> {
+        if !self.directory.has_session_lease() {
+            return None;
+        }
+        let AcquireOutcome::Have { head, holders, fence_position } =
+            self.directory.lookup(key, site.name()).await?
+        else {
+            return None;
+        };
+        let holders = ObjectHolders::new(&head, holders)?;
+        (head.length <= COPY_BYTES_MAX).then_some((head, holders, fence_position))
+    }
+}
+
+impl FlightJob {
+    /// Pulls the cluster's stale copy, unless this node's copy is at least as recent; true if that
+    /// ends the flight.
+    pub(crate) async fn take_stale_copy(&mut self) -> bool {
+        let Some((head, holders, checked_position)) =
+            self.inner.find_holders(&self.request.site, self.key()).await
+        else {
+            return false;
+        };
+        let now_ms = clock::unix_ms();
+        let has_recent_copy = self.inner.store.get(&self.key()).await.is_some_and(|own| {
+            let own_head = own.manifest().head();
+            own_head.freshness.fresh_until_ms() >= head.fresh_until_ms
+                || (own.object_id() == holders.object && is_usable_in_outage(own_head, now_ms))
+        });
+        if has_recent_copy || now_ms < head.fresh_until_ms {
+            return false;
+        }
+        (self.takes_stale, self.checked_position) = (true, checked_position);
+        let step = self.pull(holders).await;
+        (self.takes_stale, self.hidden, self.checked_position) = (false, false, 0);
+        // These holders may have a fresh copy soon.
+        self.known.failed.clear();
+        matches!(step, FlightStep::Landed)
+    }
+
+    /// Whether a holder's copy is one that [`FlightJob::take_stale_copy`] should pull. A copy that
+    /// looks fresh was made stale by a soft purge.
+    pub(crate) fn is_wanted_stale(&self, head: &ObjectHead, now_ms: u64) -> bool {
+        let is_newer = self.stale.as_ref().is_none_or(|own| {
+            own.manifest().head().freshness.response_time_ms < head.freshness.response_time_ms
+        });
+        is_newer && !head.freshness.is_fresh(now_ms) && is_usable_in_outage(head, now_ms)
+    }
+}

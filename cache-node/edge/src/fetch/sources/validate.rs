@@ -1,0 +1,298 @@
+//! Revalidation: asks the origin whether a local object, or one that a peer offers, is still
+//! current.
+//!
+//! While no super-node responds, no object counts as fresh, because this node may have missed a
+//! purge. A request is then served only after the origin has confirmed the object to a validation
+//! sent after the request arrived, so no request joins a flight once it has contacted the origin.
+//! The bytes come from the local store, a local growing object, peers or running fills, in that
+//! order. Validations of one key are serialised, so that waiting requests share the next one.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, StatusCode};
+use shoal_http::caching::freshness::freshness;
+use shoal_http::caching::serve::{OriginFailure, may_serve_stale_on_error};
+use shoal_http::caching::storable::NotStorable;
+use shoal_http::caching::{conditional, parts};
+use shoal_http::keys::label;
+use shoal_http::message::{hop, resume};
+use shoal_proto::{Header, Manifest, ObjectHead, Refresh};
+
+use crate::clock;
+use crate::fetch::flights::flight::FlightOutcome;
+use crate::fetch::flights::job::{FlightJob, FlightStep};
+use crate::fetch::request::origin_response::ClassifiedResponse;
+use crate::fetch::request::types::{FetchError, Lookup, Result, StaleReason};
+use crate::fetch::response::found::FoundObject;
+use crate::store::StoredObject;
+
+/// Whether an object is current.
+enum Validity {
+    /// The origin confirms the object.
+    Current(ClassifiedResponse),
+    /// The origin does not confirm it; the response may contain another version.
+    Changed(ClassifiedResponse),
+    /// The request to the origin failed.
+    Unknown(FetchError),
+}
+
+/// Whether an object may be served although the origin is unreachable.
+fn may_serve_unconfirmed(head: &ObjectHead) -> bool {
+    may_serve_stale_on_error(&head.freshness, OriginFailure::Unreachable, clock::unix_ms())
+}
+
+impl FlightJob {
+    /// Serves the local object, growing or stored, if the origin confirms it; `None` if another
+    /// node has to be queried.
+    pub(crate) async fn validate_local(&mut self) -> Option<FlightStep> {
+        if self.live.is_some() || self.pending_response().is_some() {
+            return None;
+        }
+        if self.validation_lock.is_none() {
+            let lock = self.inner.flights.validation_locks.lock_for(self.key());
+            self.validation_lock = Some(lock.lock_owned().await);
+        }
+        if self.inner.is_unshared(&self.request) {
+            return Some(self.pass_through());
+        }
+        let Some((live, tier)) = self.inner.flights.growing(&self.key()) else {
+            return self.validate_stored().await;
+        };
+        if self.inner.directory.is_purged(live.head()) {
+            return Some(self.pass_through());
+        }
+        Some(match self.confirm(live.head()).await {
+            Ok(confirmed) => {
+                let lookup = if confirmed {
+                    Lookup::Collapsed
+                } else {
+                    Lookup::Stale(StaleReason::OriginError)
+                };
+                self.flight
+                    .set(FlightOutcome::Found(FoundObject::growing_from(tier, live, lookup)));
+                FlightStep::Landed
+            }
+            Err(step) => step,
+        })
+    }
+
+    async fn validate_stored(&mut self) -> Option<FlightStep> {
+        let stored = self.inner.store.get(&self.key()).await?;
+        if self.request.avoid == Some(stored.manifest_id()) {
+            return None;
+        }
+        let head = stored.manifest().head();
+        if !self.inner.is_usable(head, &self.request) {
+            self.stale = None;
+            return None;
+        }
+        let head = parts::whole(head);
+        self.known.stale = Some(stored.manifest_id());
+        self.stale = Some(stored);
+        match self.check_validity(&head).await {
+            Validity::Current(answer) => Some(self.refresh_stale(answer).await),
+            Validity::Changed(answer) if self.serves_stale_for(answer.response.status) => {
+                Some(FlightStep::Landed)
+            }
+            Validity::Changed(answer) => {
+                *self.pending_response() = Some(answer);
+                None
+            }
+            Validity::Unknown(error) => Some(self.end_with_origin_error(error)),
+        }
+    }
+
+    /// Requests the object from the origin. While the tier is unreachable, no further request joins
+    /// the flight.
+    pub(crate) async fn fetch_for_fill(&mut self, extra: HeaderMap) -> Result<ClassifiedResponse> {
+        if self.tierless {
+            self.flight.land();
+        }
+        let request = self.prioritised_request();
+        self.inner.fetch_for_fill(&request, extra).await
+    }
+
+    /// Checks whether an object is current, using the pending origin response or a new one.
+    async fn check_validity(&mut self, head: &ObjectHead) -> Validity {
+        let answer = match self.pending_response().take() {
+            Some(answer) => Ok(answer),
+            None => self.fetch_for_fill(conditional::validators(head)).await,
+        };
+        let is_about_other = |answer: &ClassifiedResponse| {
+            answer.response.status == StatusCode::NOT_MODIFIED
+                && conditional::merge_not_modified(&head.headers, &answer.response.headers)
+                    .is_none()
+        };
+        let answer = match answer {
+            Ok(answer) if is_about_other(&answer) => self.fetch_for_fill(HeaderMap::new()).await,
+            answer => answer,
+        };
+        match answer {
+            Err(error) => Validity::Unknown(error),
+            Ok(answer)
+                if answer.response.status == StatusCode::NOT_MODIFIED
+                    || resume::same_version(head, answer.response.head()) =>
+            {
+                Validity::Current(answer)
+            }
+            Ok(answer) => Validity::Changed(answer),
+        }
+    }
+
+    /// Checks whether a growing object, here or on another node, may be served. Returns true if the
+    /// origin confirms it, and false if the origin cannot confirm it but the policy allows serving
+    /// it stale. Otherwise returns the step that ends this attempt.
+    pub(crate) async fn confirm(&mut self, head: &ObjectHead) -> Result<bool, FlightStep> {
+        match self.check_validity(head).await {
+            Validity::Current(_) => Ok(true),
+            Validity::Changed(answer) => {
+                let failure = OriginFailure::Status(answer.response.status.as_u16());
+                if may_serve_stale_on_error(&head.freshness, failure, clock::unix_ms()) {
+                    return Ok(false);
+                }
+                *self.pending_response() = Some(answer);
+                Err(self.pass_through())
+            }
+            Validity::Unknown(_) if may_serve_unconfirmed(head) => Ok(false),
+            Validity::Unknown(error) => Err(self.fail(error)),
+        }
+    }
+
+    /// A holder's manifest, renewed by the origin's response; unchanged if the origin is
+    /// unreachable and the policy allows serving the object stale. `None` when the origin has
+    /// another version.
+    pub(crate) async fn confirm_manifest(
+        &mut self,
+        manifest: Manifest,
+    ) -> Result<Option<Manifest>, FlightStep> {
+        let head = parts::whole(manifest.head());
+        if !self.selects(&head) {
+            return Ok(None);
+        }
+        let answer = match self.check_validity(&head).await {
+            Validity::Current(answer) => answer,
+            Validity::Changed(answer) => {
+                *self.pending_response() = Some(answer);
+                return Ok(None);
+            }
+            Validity::Unknown(_) if may_serve_unconfirmed(&head) => return Ok(Some(manifest)),
+            Validity::Unknown(error) => return Err(self.fail(error)),
+        };
+        let headers = match answer.response.status {
+            StatusCode::NOT_MODIFIED => {
+                conditional::merge_not_modified(&head.headers, &answer.response.headers)
+            }
+            _ => Some(hop::to_stored(&answer.response.headers)),
+        };
+        Ok(headers
+            .map(|headers| manifest.refreshed(self.refresh(manifest.head(), headers, &answer))))
+    }
+
+    /// Continues when responses for this key are currently not stored. This node contacts the
+    /// origin itself if that can complete a growing object or confirm a stale one.
+    pub(crate) fn pass_or_fill(&mut self) -> FlightStep {
+        match self.live.is_some() || self.stale.is_some() {
+            true => FlightStep::Fill(None),
+            false => self.pass_through(),
+        }
+    }
+
+    /// Lets every request go to the origin itself. The pending response, if any, goes to the first
+    /// client.
+    pub(crate) fn pass_through(&mut self) -> FlightStep {
+        self.flight.land();
+        // A `304` answers this node's conditions and not the client's.
+        let answer = self.pending_response().take().map(|answer| answer.response);
+        if let Some(response) = answer.filter(|it| it.status != StatusCode::NOT_MODIFIED) {
+            self.send_to_client(response);
+        }
+        self.flight.set(FlightOutcome::Pass);
+        self.validation_lock = None;
+        FlightStep::Landed
+    }
+
+    /// The changes to an object that the origin has confirmed; `headers` are the object's, as
+    /// updated by the response.
+    fn refresh(
+        &self,
+        head: &ObjectHead,
+        headers: Vec<Header>,
+        classified: &ClassifiedResponse,
+    ) -> Refresh {
+        let rules = self.request.rules_of(head);
+        let tagged = (&classified.response.headers, &self.request.site.rules.tags[..]);
+        Refresh {
+            freshness: freshness(&hop::from_stored(&headers), classified.times, &rules),
+            headers: parts::marked(self.headers_to_store(headers), parts::total(head)),
+            fence_position: classified.position,
+            labels: label::validated(&head.labels, &self.inner.secret, &head.site, tagged),
+        }
+    }
+
+    /// Gives the stored object, which the origin has confirmed, the headers and the freshness of the
+    /// `304`.
+    pub(crate) async fn refresh_stale(&mut self, classified: ClassifiedResponse) -> FlightStep {
+        let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
+        let manifest = stale.manifest();
+        let head = manifest.head();
+        let headers = conditional::merge_not_modified(&head.headers, &classified.response.headers);
+        let Some(headers) = headers else {
+            return self.continue_without_stale("the origin validated another version");
+        };
+        let renewed = hop::from_stored(&headers);
+        let status = StatusCode::from_u16(head.status).unwrap_or(StatusCode::OK);
+        let storable = self.request.may_store(classified.facts(status, &renewed, head.length));
+        if let Err(reason) = storable {
+            return self.confirm_once(stale, reason).await;
+        }
+        let manifest = manifest.refreshed(self.refresh(head, headers, &classified));
+        let refreshed = match self.inner.admit(manifest.head(), 0).await {
+            Some(_admission) => self.inner.store.refresh(manifest).await,
+            None => return self.continue_without_stale("a purge arrived in the meantime"),
+        };
+        match refreshed {
+            Ok(stored) => {
+                if let Some(lease) = self.lease {
+                    self.inner.fills.record_grown(self.key(), lease.id.0, stored.object_id());
+                }
+                self.land_with(FoundObject::stored(stored.clone(), Lookup::Revalidated));
+                self.publish(stored.manifest()).await;
+                if !stored.is_whole() {
+                    // The tier assumes that a publisher has all chunks.
+                    self.inner.announce(self.key(), stored.object_id()).await;
+                }
+                FlightStep::Landed
+            }
+            Err(error) => self.continue_without_stale(&error.to_string()),
+        }
+    }
+
+    /// Answers this request with the confirmed object, which may no longer be stored, or not for
+    /// requests like this one.
+    async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> FlightStep {
+        tracing::debug!(%reason, "a response was confirmed for one request");
+        let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
+        if self.request.user().is_none() {
+            self.stale = Some(stale);
+            self.remove_stale().await;
+        }
+        self.flight.land_unfilled();
+        self.land_with(found);
+        self.inner.directory.release(self.key(), self.lease, 0).await;
+        FlightStep::Landed
+    }
+
+    fn continue_without_stale(&mut self, reason: &str) -> FlightStep {
+        tracing::info!(reason, "the stale object is unusable; fetching it again");
+        self.stale = None;
+        self.known.stale = None;
+        FlightStep::NextSource
+    }
+
+    /// Removes the stale object: the origin's newer response replaces it, although that is not stored.
+    pub(crate) async fn remove_stale(&mut self) {
+        let Some(stale) = self.stale.take() else { return };
+        let freshness = stale.manifest().head().freshness;
+        self.inner.remove(self.key(), move |head| head.freshness == freshness).await;
+    }
+}

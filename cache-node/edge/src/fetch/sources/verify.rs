@@ -1,0 +1,232 @@
+//! Verifies origin bodies against the SHA-256 digests in their URLs and headers.
+//!
+//! Invariants: the last bytes of a body are forwarded only after the whole body has been verified,
+//! so a wrong body is never stored, published or delivered completely. Parts cannot be verified, so
+//! content with a digest is never stored in parts.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use futures::{StreamExt, stream};
+use ring::digest::{Context, SHA256};
+use shoal_http::message::digest::{self, Sha256};
+use shoal_http::message::hop::HeaderLookup;
+use shoal_http::site::Site;
+use shoal_http::upstream::RequestPolicy;
+use shoal_proto::ObjectHead;
+use shoal_swarm::Live;
+
+use crate::fetch::flights::job::FlightJob;
+use crate::fetch::request::types::{BodyError, BodyStream, FetchRequest, OriginResponse};
+use crate::fetch::response::body;
+use crate::origin::OriginError;
+
+struct VerifyingBody {
+    body: BodyStream,
+    digests: Vec<Sha256>,
+    site: String,
+    /// `None` once the body was compared.
+    hash: Option<Context>,
+    /// Bytes that have yet to come, if that is known.
+    left: Option<u64>,
+    /// The most recent piece, held back because it may be the last.
+    held: Option<Bytes>,
+}
+
+/// The digests that the whole body of such a response must have.
+fn expected_digests(policy: &RequestPolicy, status: u16, head: &impl HeaderLookup) -> Vec<Sha256> {
+    if status != 200 || !policy.verifies_headers {
+        return Vec::new();
+    }
+    let named = policy.digest.filter(|_| !digest::is_encoded(head));
+    named.into_iter().chain(digest::stated(head)).collect()
+}
+
+/// Wraps a whole body so that it fails before its end if it does not match `digests`.
+fn verified(site: &Site, digests: Vec<Sha256>, body: BodyStream, left: Option<u64>) -> BodyStream {
+    if digests.is_empty() {
+        return body;
+    }
+    let (site, hash) = (site.name().to_owned(), Some(Context::new(&SHA256)));
+    let verified = VerifyingBody { body, digests, site, hash, left, held: None };
+    Box::pin(stream::try_unfold(verified, |mut verified| async move {
+        Ok(verified.next().await?.map(|piece| (piece, verified)))
+    }))
+}
+
+/// Verifies the response to a `GET` that passes through.
+pub(crate) fn verify_passed(
+    (site, policy): (&Site, &RequestPolicy),
+    response: OriginResponse,
+) -> OriginResponse {
+    let digests = expected_digests(policy, response.status.as_u16(), &response.headers);
+    OriginResponse { body: verified(site, digests, response.body, response.length), ..response }
+}
+
+impl FetchRequest {
+    /// The digests that a whole body with this head must have.
+    fn digests(&self, head: &ObjectHead) -> Vec<Sha256> {
+        if self.part().is_some() {
+            Vec::new()
+        } else {
+            expected_digests(&self.policy, head.status, head)
+        }
+    }
+
+    /// Whether content with these headers must be verified, and so be stored whole.
+    pub(crate) fn has_digest(&self, head: &impl HeaderLookup) -> bool {
+        !expected_digests(&self.policy, 200, head).is_empty()
+    }
+
+    /// Wraps a whole body so that it fails before its end if it does not match the digests in the
+    /// URL and the head.
+    pub(crate) fn verified(&self, body: BodyStream, head: &ObjectHead) -> BodyStream {
+        verified(&self.site, self.digests(head), body, head.length)
+    }
+
+    /// Verifies an empty body at once: its head alone would be a complete response.
+    pub(crate) fn verify_if_empty(&self, response: &OriginResponse) -> Result<(), OriginError> {
+        if response.length != Some(0) {
+            return Ok(());
+        }
+        let digests = expected_digests(&self.policy, response.status.as_u16(), &response.headers);
+        check(&digests, self.site.name(), Context::new(&SHA256))
+            .map_err(|error| OriginError::Malformed { origin: self.site.origin(), reason: error.0 })
+    }
+}
+
+impl VerifyingBody {
+    async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            // With a known length the last piece is verified without waiting for the end after it.
+            let piece = match self.left {
+                Some(0) if self.held.is_some() => None,
+                _ => self.body.next().await.transpose()?,
+            };
+            let Some(piece) = piece else {
+                let Some(hash) = self.hash.take() else { return Ok(None) };
+                check(&self.digests, &self.site, hash)?;
+                return Ok(Some(self.held.take().unwrap_or_default()));
+            };
+            if piece.is_empty() {
+                continue;
+            }
+            if let Some(hash) = &mut self.hash {
+                hash.update(&piece);
+            }
+            self.left = self.left.map(|left| left.saturating_sub(piece.len() as u64));
+            let before = self.held.replace(piece);
+            if before.is_some() {
+                return Ok(before);
+            }
+            if self.left.is_some_and(|left| left > 0) {
+                return Ok(self.held.take());
+            }
+        }
+    }
+}
+
+fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError> {
+    let found = hash.finish();
+    let Some(expected) = digests.iter().find(|digest| found.as_ref() != *digest) else {
+        return Ok(());
+    };
+    let (expected, found) = (HEXLOWER.encode(expected), HEXLOWER.encode(found.as_ref()));
+    tracing::warn!(
+        site,
+        expected,
+        found,
+        "the origin sent other bytes than the SHA-256 digest in its URL or headers names; nothing is stored"
+    );
+    Err(BodyError::new("the content does not have the digest that its URL or headers name"))
+}
+
+impl FlightJob {
+    /// Verifies a growing object that came from several sources.
+    pub(crate) async fn verify(&self, live: &Arc<Live>, length: u64) -> Result<(), String> {
+        let digests = self.request.digests(live.head());
+        if digests.is_empty() {
+            return Ok(());
+        }
+        let mut hash = Context::new(&SHA256);
+        let mut body = body::stream_growing(Arc::clone(live), Some(0..length));
+        while let Some(piece) = body.next().await {
+            hash.update(&piece.map_err(|error| error.to_string())?);
+        }
+        check(&digests, self.request.site.name(), hash).map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_http::site::Sites;
+    use shoal_http::upstream::classify;
+    use shoal_proto::{Freshness, Header, Labels, ObjectKey};
+
+    use super::*;
+
+    /// The SHA-256 of `hello`.
+    const HELLO: &str = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
+
+    #[tokio::test]
+    async fn body_with_a_wrong_digest_fails_before_its_end() {
+        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\ndigests = true";
+        let site = Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap();
+        let key = ObjectKey::new([1; 32]);
+        let request = |target: &str| {
+            let policy = classify(&site, target, &http::HeaderMap::new()).into();
+            FetchRequest::new(
+                (Arc::clone(&site), policy),
+                key,
+                target.to_owned(),
+                "a.test".to_owned(),
+            )
+        };
+        let head = |length, digest: &str| ObjectHead {
+            key,
+            site: "a".to_owned(),
+            status: 200,
+            headers: vec![Header {
+                name: "docker-content-digest".to_owned(),
+                value: digest.to_owned().into(),
+            }],
+            length,
+            chunk_size: shoal_proto::limits::CHUNK_BYTES_MIN,
+            freshness: Freshness::default(),
+            fence_position: 0,
+            labels: Labels::default(),
+        };
+        let digest = format!("sha256:{HELLO}");
+        let by_url = (request(&format!("/v2/a/blobs/{digest}")), "");
+        let by_header = (request("/v2/a/manifests/latest"), digest.as_str());
+        for (pieces, length, is_valid) in [
+            (&["hello"][..], Some(5), true),
+            (&["hello"], None, true),
+            (&["he", "", "l", "lo"], Some(5), true),
+            (&["he", "l", "lo", ""], None, true),
+            (&["hullo"], Some(5), false),
+            (&["hullo"], None, false),
+            (&["he", "llo", "!"], None, false),
+            (&["he", "ll"], Some(4), false),
+            (&[""], Some(0), false),
+        ] {
+            for (request, digest) in [&by_url, &by_header] {
+                let piece = |text: &&'static str| Ok(Bytes::from_static(text.as_bytes()));
+                let owned: Vec<_> = pieces.iter().map(piece).collect();
+                let body: BodyStream = Box::pin(stream::iter(owned));
+                let (mut sent, mut failed) = (0, false);
+                let mut verified = request.verified(body, &head(length, digest));
+                while let Some(piece) = verified.next().await {
+                    match piece {
+                        Ok(piece) => sent += piece.len(),
+                        Err(_) => failed = true,
+                    }
+                }
+                let whole: usize = pieces.iter().map(|piece| piece.len()).sum();
+                assert_eq!(failed, !is_valid, "{pieces:?} {length:?} {digest}");
+                assert_eq!(sent == whole, is_valid || whole == 0, "{pieces:?} {length:?} {digest}");
+            }
+        }
+    }
+}

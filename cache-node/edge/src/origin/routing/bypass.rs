@@ -1,0 +1,40 @@
+//! Reports redirects to hosts that a site does not follow. Clients download from those hosts directly,
+//! and no other metric shows these bytes.
+//!
+//! Invariant: only scheme, host and port are logged, since the rest of the URL may be signed.
+
+use parking_lot::Mutex;
+use shoal_http::rewrite::follow;
+use shoal_http::site::Site;
+
+use crate::generations::Generations;
+use crate::origin::{OriginClient, OriginResponse};
+
+/// Maximum number of site and host pairs per generation.
+const REPORTED_MAX: usize = 1_024;
+
+/// The sites and hosts that were logged.
+#[derive(Default)]
+pub(crate) struct Bypasses(Mutex<Generations<(String, String), (), REPORTED_MAX>>);
+
+impl OriginClient {
+    /// Counts a response to a `GET` if it sends the client past the cache, and logs each host once.
+    pub(crate) fn report_bypass(&self, site: &Site, response: &OriginResponse) {
+        let Some(origin) = follow::find_bypass(site, response.status, &response.headers) else {
+            return;
+        };
+        self.metrics.for_site(site.label()).count_unfollowed_redirect();
+        let (mut reported, pair) =
+            (self.bypasses.0.lock(), (site.name().into(), origin.to_string()));
+        if reported.get(&pair).is_some() {
+            return;
+        }
+        reported.insert(pair, ());
+        let host = origin.authority.host();
+        let remedy = match site.follow.contains(host) {
+            true => "a redirect from https to http is never followed".to_owned(),
+            false => format!("to cache this content, add {host:?} to the site's `follow`"),
+        };
+        tracing::warn!(site = site.name(), "redirects to {origin} bypass the cache; {remedy}");
+    }
+}

@@ -1,0 +1,140 @@
+//! Requests over HTTP/1.1, on pooled connections or new ones.
+//!
+//! Invariants: a malformed header line is left out of a response, as nginx and browsers do, unless the
+//! line says how long the body is ([`super::framing`]).
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use http::header::PROXY_AUTHORIZATION;
+use http::{Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_util::client::legacy::Client;
+use hyper_util::client::legacy::connect::capture_connection;
+use hyper_util::rt::TokioTimer;
+use shoal_http::site::Site;
+use shoal_http::uri::raw_target::RawTargetMark;
+
+use super::connect::{ConnectionExecutor, OriginConnector};
+use super::proxy;
+use super::tracked::ConnectionState;
+use crate::origin::message::body::{ReceivedBody, SendBody};
+use crate::origin::message::failure::{SendFailure, sleep_in_steps, wait_for_head};
+use crate::origin::{IDLE_MS, OriginClient};
+use crate::tasks::Tasks;
+
+/// Idle connections kept to one origin.
+const IDLE_CONNECTIONS_MAX: usize = 64;
+/// Longest response head, which is also the read buffer, in bytes.
+const HEAD_BYTES_MAX: usize = 256 * 1024;
+/// Most response headers accepted.
+const RESPONSE_HEADERS_MAX: usize = 256;
+
+type Pool = Client<OriginConnector, SendBody>;
+
+/// The connections of all origins.
+#[derive(Clone, Debug)]
+pub(crate) struct Http1 {
+    pooled: Pool,
+    /// Each request on a connection of its own.
+    fresh: Pool,
+    /// For hidden targets.
+    raw: Pool,
+}
+
+/// Which connections a request may take.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Reuse {
+    Pooled,
+    Fresh,
+}
+
+impl Http1 {
+    pub(crate) fn new(connector: OriginConnector, mark: &RawTargetMark, tasks: Tasks) -> Self {
+        let mut builder = Client::builder(ConnectionExecutor(tasks));
+        builder
+            .pool_timer(TokioTimer::new())
+            .timer(TokioTimer::new())
+            .pool_idle_timeout(Duration::from_millis(IDLE_MS))
+            .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
+            .http1_ignore_invalid_headers_in_responses(true)
+            .http1_max_buf_size(HEAD_BYTES_MAX)
+            .http1_max_headers(RESPONSE_HEADERS_MAX);
+        let revealing = connector.with_mark(mark);
+        let pooled = builder.build(connector);
+        let raw = builder.build(revealing.clone());
+        let fresh = builder.pool_max_idle_per_host(0).build(revealing);
+        Self { pooled, fresh, raw }
+    }
+}
+
+impl OriginClient {
+    /// Whether a request's target is hidden: only HTTP/1.1 can send it.
+    pub(crate) fn has_hidden_target(&self, head: &Request<()>) -> bool {
+        self.mark.find(head.uri().path().as_bytes()) == Some(0)
+    }
+
+    /// Sends a request once, and waits for the response head.
+    pub(crate) async fn attempt(
+        &self,
+        reuse: Reuse,
+        site: &Site,
+        mut head: Request<()>,
+        body: SendBody,
+    ) -> Result<Response<Incoming>, SendFailure> {
+        let pools = self.select_pools(site, head.uri()).await?;
+        let proxy = pools.connector.find_plain_proxy(head.uri());
+        let login = proxy.and_then(proxy::authorization);
+        head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
+        self.metrics.for_site(site.label()).count_request();
+        let client = match reuse {
+            Reuse::Pooled if self.has_hidden_target(&head) => &pools.http1.raw,
+            Reuse::Pooled => &pools.http1.pooled,
+            Reuse::Fresh => &pools.http1.fresh,
+        };
+        let progress = body.progress.clone();
+        let mut request = head.map(|()| body);
+        let mut captured = capture_connection(&mut request);
+        let mut response_future = std::pin::pin!(client.request(request));
+        let connected = tokio::select! {
+            biased;
+            answered = &mut response_future => Some(answered),
+            _ = captured.wait_for_connection_metadata() => None,
+            () = sleep_in_steps(site.connect_timeout) => {
+                return Err(SendFailure::Connect(site.connect_timeout));
+            }
+        };
+        let answered = match connected {
+            None => wait_for_head(response_future, &progress, site.first_byte_timeout).await,
+            answered => answered,
+        };
+        let answered = answered.ok_or(SendFailure::HeadTimeout)?;
+        let mut extras = http::Extensions::new();
+        if let Some(connected) = &*captured.connection_metadata() {
+            connected.get_extras(&mut extras);
+        }
+        let facts = extras.remove::<Arc<ConnectionState>>().unwrap_or_default();
+        facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
+        if let (Some(proxy), Ok(response)) = (proxy, &answered)
+            && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
+        {
+            return Err(SendFailure::Connection(proxy::refusal(proxy, 407).into()));
+        }
+        answered.map_err(|error| {
+            if facts.bad_framing.load(Ordering::Relaxed) {
+                SendFailure::Framing
+            } else if facts.lost_the_race() {
+                SendFailure::Race
+            } else {
+                SendFailure::Client(error)
+            }
+        })
+    }
+}
+
+/// Converts a hyper body into the protocol-independent body type.
+pub(crate) fn box_body(incoming: Incoming) -> ReceivedBody {
+    incoming.map_err(Into::into).boxed_unsync()
+}

@@ -1,0 +1,19 @@
+//! Connections to origins.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `http1` | requests over HTTP/1.1, the default |
+//! | `http2` | requests over HTTP/2, for sites that enable it |
+//! | `connect` | opens TCP and TLS connections |
+//! | `proxy` | tunnels through an egress proxy |
+//! | `tracked` | a connection, and what is known about it |
+//! | `framing` | detects malformed header lines |
+//! | `targets` | writes targets that the URI parser refuses |
+
+pub(super) mod connect;
+pub(super) mod framing;
+pub(super) mod http1;
+pub(super) mod http2;
+pub(super) mod proxy;
+pub(super) mod targets;
+pub(super) mod tracked;

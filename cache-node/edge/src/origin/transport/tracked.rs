@@ -1,0 +1,300 @@
+//! Tracks the state of each origin connection: whether its close raced with a request, whether
+//! bytes arrive, and whether a response head has malformed framing.
+//!
+//! Origins close idle connections, sometimes just as a request is written. That request was never
+//! read, so it can be retried. If an origin reads a request and then closes, a retry would be a
+//! duplicate and would hide a failure that may allow a stale response. The two cases look alike,
+//! except for two facts:
+//! - a reset means that bytes arrived after the socket was closed, even shortly after an end of
+//!   stream;
+//! - an end of stream that arrives within one round trip of the request's first byte was sent
+//!   before that byte arrived.
+
+use std::io::{self, ErrorKind, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use hyper_util::client::legacy::connect::{Connected, Connection};
+use parking_lot::Mutex;
+use shoal_http::uri::raw_target::RawTargetMark;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::framing::HeadWatch;
+use super::targets::Revealer;
+use crate::clock;
+use crate::idle_timer::IdleTimer;
+use crate::socket::{Socket, chose_http2, tcp};
+
+/// Upper bound on the round-trip estimate. A slower handshake reflects local delays rather than the
+/// network.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
+/// What this machine's own delays may have added to a handshake.
+const NOISE: Duration = Duration::from_millis(2);
+/// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
+/// hundreds of slow clients that is most of a node's memory.
+const READ_BYTES_MAX: usize = 32 * 1024;
+/// How long a reset may take beyond a round trip.
+const RESET_WAIT: Duration = Duration::from_millis(10);
+
+/// The observed state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct ConnectionState {
+    /// How long the connection's handshake took.
+    pub(crate) round_trip: Duration,
+    pub(crate) is_http2: bool,
+    /// Whether a response head has arrived: from then on, the connection is reused.
+    pub(crate) answered: AtomicBool,
+    /// Whether a malformed header line about the length of a body has arrived.
+    pub(crate) bad_framing: AtomicBool,
+    /// Number of reads that returned bytes. If it is unchanged, nothing has arrived.
+    reads: AtomicU64,
+    /// When the first byte was written since something was last read; `None` since a read.
+    first_write_at: Mutex<Option<Instant>>,
+    ended: Mutex<Option<(CloseKind, Instant)>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum CloseKind {
+    /// A normal close, or any error other than a reset.
+    Closed,
+    /// A reset, or a write to a closed socket.
+    Reset,
+}
+
+impl ConnectionState {
+    pub(crate) fn reads(&self) -> u64 {
+        self.reads.load(Ordering::Relaxed)
+    }
+
+    /// Whether the connection was used before, and nothing has arrived since a request was written.
+    fn is_unanswered(&self) -> bool {
+        !self.is_http2
+            && self.answered.load(Ordering::Relaxed)
+            && self.first_write_at.lock().is_some()
+    }
+
+    /// Whether the connection, once used before, ended without a byte in answer to the last
+    /// request, and the origin cannot have read that request.
+    pub(crate) fn lost_the_race(&self) -> bool {
+        let (asked, ended) = (*self.first_write_at.lock(), *self.ended.lock());
+        let (Some(asked), Some((end, at))) = (asked, ended) else { return false };
+        let limit = self.round_trip.min(ROUND_TRIP_MAX).saturating_sub(NOISE);
+        let is_crossing = end == CloseKind::Reset || at.saturating_duration_since(asked) < limit;
+        is_crossing && self.is_unanswered()
+    }
+
+    fn record_read(&self) {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        *self.first_write_at.lock() = None;
+    }
+
+    fn record_close(&self, end: CloseKind) {
+        self.ended.lock().get_or_insert_with(|| (end, clock::monotonic()));
+    }
+
+    fn record_error(&self, error: &io::Error) {
+        use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset};
+        let resets = [ConnectionReset, ConnectionAborted, BrokenPipe];
+        self.record_close(if resets.contains(&error.kind()) {
+            CloseKind::Reset
+        } else {
+            CloseKind::Closed
+        });
+    }
+}
+
+/// A connection that maintains a [`ConnectionState`].
+pub(crate) struct TrackedConnection {
+    socket: Socket,
+    pub(crate) state: Arc<ConnectionState>,
+    /// Requests are sent to a proxy, so they need absolute URLs.
+    pub(crate) ends_at_proxy: bool,
+    heads: HeadWatch,
+    targets: Revealer,
+    /// Runs at the end of the stream, while a reset may follow.
+    reset_wait: IdleTimer,
+}
+
+impl TrackedConnection {
+    /// A connection whose handshake took `round_trip`. Targets are hidden by `mark`, if any.
+    pub(crate) fn new(socket: Socket, round_trip: Duration, mark: Option<RawTargetMark>) -> Self {
+        let is_http2 = chose_http2(&socket);
+        let wait = (round_trip * 2 + RESET_WAIT).min(ROUND_TRIP_MAX);
+        Self {
+            socket,
+            state: Arc::new(ConnectionState { round_trip, is_http2, ..ConnectionState::default() }),
+            ends_at_proxy: false,
+            heads: HeadWatch::default(),
+            targets: Revealer::new(mark),
+            reset_wait: IdleTimer::new(wait),
+        }
+    }
+
+    /// Records the end of the stream. If a request may have crossed the close, waits for the reset
+    /// that a closed socket would send.
+    fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.state.record_close(CloseKind::Closed);
+        if self.state.is_unanswered() {
+            ready!(self.reset_wait.poll(cx));
+            if let (Ok(Some(_)), Some((end, _))) =
+                (tcp(&self.socket).take_error(), &mut *self.state.ended.lock())
+            {
+                *end = CloseKind::Reset;
+            }
+        }
+        Poll::Ready(())
+    }
+}
+
+impl Connection for TrackedConnection {
+    fn connected(&self) -> Connected {
+        Connected::new().proxy(self.ends_at_proxy).extra(Arc::clone(&self.state))
+    }
+}
+
+impl AsyncRead for TrackedConnection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let (room, filled) = (buf.remaining(), buf.filled().len());
+        let mut part = ReadBuf::new(buf.initialize_unfilled_to(room.min(READ_BYTES_MAX)));
+        let read = ready!(Pin::new(&mut self.socket).poll_read(cx, &mut part));
+        let count = part.filled().len();
+        buf.advance(count);
+        if let Err(error) = read {
+            self.state.record_error(&error);
+            return Poll::Ready(Err(error));
+        }
+        if count == 0 {
+            return if room > 0 { self.poll_end(cx).map(Ok) } else { Poll::Ready(Ok(())) };
+        }
+        self.state.record_read();
+        if !self.state.is_http2 && self.heads.on_read(&buf.filled()[filled..]) {
+            self.state.bad_framing.store(true, Ordering::Relaxed);
+            let reason = "a malformed line about framing";
+            return Poll::Ready(Err(io::Error::new(ErrorKind::InvalidData, reason)));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for TrackedConnection {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(buf)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let this = &mut *self;
+        this.heads.on_write(bufs.iter().find(|buf| !buf.is_empty()).map_or(&[], |buf| buf));
+        let written = ready!(this.targets.poll_write(&mut this.socket, cx, bufs));
+        this.state.first_write_at.lock().get_or_insert_with(clock::monotonic);
+        Poll::Ready(written.inspect_err(|error| this.state.record_error(error)))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.targets.mark.is_none() && self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = &mut *self;
+        ready!(this.targets.poll_target(&mut this.socket, cx))?;
+        Pin::new(&mut this.socket).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.as_mut().poll_flush(cx))?;
+        Pin::new(&mut self.socket).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn request_that_crossed_a_close_counts_as_unread() {
+        for was_read in [false, true] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+            let (mut origin, _) = listener.accept().await.unwrap();
+            let mut tracked = TrackedConnection::new(Socket::Left(tcp), Duration::ZERO, None);
+            tracked.state.answered.store(true, Ordering::Relaxed);
+            if was_read {
+                tracked.write_all(b"GET").await.unwrap();
+                origin.read_exact(&mut [0; 3]).await.unwrap();
+                drop(origin);
+            } else {
+                drop(origin);
+                tracked.write_all(b"GET").await.unwrap();
+            }
+            assert_eq!(tracked.read(&mut [0]).await.unwrap_or(0), 0);
+            assert_eq!(tracked.state.lost_the_race(), !was_read);
+        }
+    }
+
+    /// A connection whose last request was written at `start` and which then ended.
+    fn closed_connection(end: CloseKind, after_ms: u64, round_trip_ms: u64) -> ConnectionState {
+        let start = clock::monotonic();
+        ConnectionState {
+            round_trip: Duration::from_millis(round_trip_ms),
+            answered: AtomicBool::new(true),
+            first_write_at: Mutex::new(Some(start)),
+            ended: Mutex::new(Some((end, start + Duration::from_millis(after_ms)))),
+            ..ConnectionState::default()
+        }
+    }
+
+    #[test]
+    fn close_within_a_round_trip_is_a_race() {
+        assert!(closed_connection(CloseKind::Closed, 17, 20).lost_the_race());
+        assert!(!closed_connection(CloseKind::Closed, 18, 20).lost_the_race());
+        assert!(
+            !closed_connection(CloseKind::Closed, 0, 1).lost_the_race(),
+            "the round trip is too short to tell"
+        );
+        assert!(
+            !closed_connection(CloseKind::Closed, 260, 5_000).lost_the_race(),
+            "a slow handshake proves little"
+        );
+    }
+
+    #[test]
+    fn reset_is_a_race() {
+        assert!(closed_connection(CloseKind::Reset, 500, 20).lost_the_race());
+    }
+
+    #[test]
+    fn other_closes_are_failures() {
+        let unused = closed_connection(CloseKind::Reset, 0, 20);
+        unused.answered.store(false, Ordering::Relaxed);
+        assert!(!unused.lost_the_race(), "its first request");
+        let answering = closed_connection(CloseKind::Reset, 0, 20);
+        answering.record_read();
+        assert!(!answering.lost_the_race(), "bytes of a response arrived");
+        assert!(
+            !ConnectionState { is_http2: true, ..closed_connection(CloseKind::Reset, 0, 20) }
+                .lost_the_race()
+        );
+        let alive = ConnectionState {
+            ended: Mutex::default(),
+            ..closed_connection(CloseKind::Reset, 0, 20)
+        };
+        assert!(!alive.lost_the_race());
+    }
+}

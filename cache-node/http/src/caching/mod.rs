@@ -1,0 +1,28 @@
+//! PURE. The rules of a shared cache (RFC 9111).
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `storable` | decides which responses may be stored |
+//! | `serve` | decides how a stored response may be used |
+//! | `directives`, `surrogate` | parse `Cache-Control`, targeted fields and `Surrogate-Control` |
+//! | `freshness` | lifetime and age |
+//! | `ttl_bounds` | keeps lifetimes between a site's `ttl.min_s` and `ttl.max_s` |
+//! | `explain` | explains where a lifetime comes from |
+//! | `conditional` | preconditions, validators, and updates by `304` |
+//! | `validation` | validates a stored response with a client's own request |
+//! | `version` | identifies a version of the content |
+//! | `vary` | selects among the variants of a response |
+//! | `parts` | large objects that are stored in parts |
+
+pub mod conditional;
+pub mod directives;
+pub mod explain;
+pub mod freshness;
+pub mod parts;
+pub mod serve;
+pub mod storable;
+pub mod surrogate;
+pub mod ttl_bounds;
+pub mod validation;
+pub mod vary;
+pub mod version;

@@ -1,0 +1,66 @@
+//! PURE. Identifies the version of the content that a response describes.
+
+use http::header::{IF_MODIFIED_SINCE, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderValue, StatusCode};
+
+use super::parts;
+use crate::message::digest::{self, Sha256};
+use crate::message::hop::HeaderLookup;
+use crate::message::resume::ResponseHead;
+
+/// The validators that identify the bytes of a response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ContentVersion {
+    /// The strong entity-tag, without its quotes: some servers send none.
+    pub(crate) tag: Option<Vec<u8>>,
+    pub(crate) digest: Option<Sha256>,
+    /// The length of the whole body.
+    pub(crate) length: Option<u64>,
+    /// The response is HTML, so it may be a login page.
+    pub(crate) is_html: bool,
+}
+
+fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
+    let opaque = value.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\"")).unwrap_or(value);
+    let is_one = !opaque.is_empty() && !opaque.contains(&b'"') && opaque != b"*";
+    (is_one && !value.starts_with(b"W/")).then(|| opaque.to_vec())
+}
+
+impl ContentVersion {
+    pub(crate) fn new(head: &impl HeaderLookup, length: Option<u64>) -> Self {
+        let kind = head.value("content-type").unwrap_or_default().to_ascii_lowercase();
+        Self {
+            tag: head.value("etag").and_then(strong_tag),
+            digest: digest::stated(head).first().copied(),
+            length,
+            is_html: kind.starts_with(b"text/html"),
+        }
+    }
+
+    /// Whether these headers identify the body by a strong entity-tag or a digest.
+    pub fn is_named_in(headers: &HeaderMap) -> bool {
+        let version = Self::new(headers, None);
+        version.tag.is_some() || version.digest.is_some()
+    }
+
+    /// The version that a response identifies; `sent` are the conditions of its request.
+    pub(crate) fn from_response(
+        (status, headers, length): ResponseHead<'_>,
+        sent: &HeaderMap,
+    ) -> Self {
+        match status {
+            StatusCode::OK => Self::new(headers, length),
+            StatusCode::PARTIAL_CONTENT => parts::received_range(headers, length)
+                .map_or_else(Self::default, |(_, total)| Self::new(headers, Some(total))),
+            // A registry repeats the digest of the request in a `304` without checking it.
+            StatusCode::NOT_MODIFIED => {
+                let only_tag =
+                    sent.get(IF_NONE_MATCH).filter(|_| !sent.contains_key(IF_MODIFIED_SINCE));
+                let tag = headers.value("etag").or(only_tag.map(HeaderValue::as_bytes));
+                let tag = tag.and_then(strong_tag).filter(|tag| !tag.starts_with(b"sha256:"));
+                Self { tag, ..Self::default() }
+            }
+            _ => Self::default(),
+        }
+    }
+}

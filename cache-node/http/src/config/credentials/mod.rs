@@ -1,0 +1,497 @@
+//! PURE. A site's own credentials for its origin, and which requests get them.
+//!
+//! Invariants: a site names a secret, never a path: the secret is the file of that name in the
+//! directory that each node's own configuration allows. Whoever may change sites can therefore use
+//! these files as credentials, and cannot read any file. Only requests that read get credentials.
+
+mod identity;
+mod paths;
+pub(crate) mod request;
+
+use std::collections::BTreeMap;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, Method};
+use percent_encoding::percent_decode_str;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use identity::CloudIdentity;
+pub(crate) use identity::check_identity_routing;
+
+use super::access::Access;
+use super::client_credentials::without_credentials;
+use super::hosts::HostList;
+use super::options::InvalidSetting;
+use super::registry_routes::DOCKER_HUB;
+use super::site_config::SiteConfig;
+use crate::uri::address::OriginUrl;
+use crate::uri::resource::ResourceKind;
+use paths::AllowedPaths;
+
+/// Longest name of a secret, in bytes.
+const SECRET_NAME_BYTES_MAX: usize = 63;
+/// Longest region or service, in bytes.
+const SCOPE_BYTES_MAX: usize = 64;
+
+/// The token server of Docker Hub.
+const DOCKER_HUB_TOKEN_HOST: &str = "auth.docker.io";
+/// The only key of a Kubernetes secret for image pulls, and so the name of its file.
+const PULL_SECRET: &str = ".dockerconfigjson";
+
+/// How a site logs in at its origin.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Deserialize, JsonSchema, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Scheme {
+    /// The site does not log in.
+    #[default]
+    None,
+    /// User and password, as `user:password` in the secret.
+    Basic,
+    /// A fixed token in the secret.
+    Bearer,
+    /// A registry's tokens, requested with `user:password` from the secret, or anonymously.
+    Registry,
+    /// AWS signature version 4, with `KEY_ID:SECRET_KEY` in the secret.
+    S3,
+}
+
+/// A site's credentials as configured.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CredentialsConfig {
+    /// How the site logs in: `none`, `basic`, `bearer`, `registry` or `s3`.
+    pub scheme: Scheme,
+    /// The name of the secret: a file in the directory `node.secrets_dir` of every node.
+    pub secret: String,
+    /// The node's cloud identity that is used instead of a secret: `aws`, `google` or `azure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub identity: Option<CloudIdentity>,
+    /// Whether every client of this site may read the content that the credentials give access to.
+    pub everyone_may_read: bool,
+    /// Whether the credentials also read listings of objects, tags and repositories.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub listings: bool,
+    /// The region in signatures, for `s3`.
+    pub region: String,
+    /// The service in signatures, for `s3`.
+    pub service: String,
+    /// Hosts other than the origin's that may issue a registry's tokens.
+    pub token_hosts: Vec<String>,
+    /// Secrets with `user:password` for the site's `registries`, by the registry's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registries: BTreeMap<String, String>,
+    /// Cloud identities for the site's `registries`, by the registry's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub registry_identities: BTreeMap<String, CloudIdentity>,
+    /// Globs of the paths for which the credentials are used; all paths if empty.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+}
+
+impl Default for CredentialsConfig {
+    fn default() -> Self {
+        Self {
+            scheme: Scheme::None,
+            secret: String::new(),
+            identity: None,
+            everyone_may_read: false,
+            listings: false,
+            region: "us-east-1".to_owned(),
+            service: "s3".to_owned(),
+            token_hosts: Vec::new(),
+            registries: BTreeMap::new(),
+            registry_identities: BTreeMap::new(),
+            paths: Vec::new(),
+        }
+    }
+}
+
+/// A site's validated credentials.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Credentials {
+    /// How the site logs in.
+    pub scheme: Scheme,
+    /// The name of the secret; empty with an identity, and for anonymous tokens of a registry.
+    pub secret: String,
+    /// The node's identity that is used instead of a secret.
+    pub identity: Option<CloudIdentity>,
+    /// The credentials also read listings.
+    pub listings: bool,
+    /// The region in signatures.
+    pub region: String,
+    /// The service in signatures.
+    pub service: String,
+    /// Hosts other than the origin's that may issue tokens.
+    pub token_hosts: HostList,
+    /// Clients choose the host, so the secret must name the hosts that it is for.
+    pub is_for_wildcard: bool,
+    /// The name of the secret, or the identity, for each registry that clients select.
+    registries: BTreeMap<String, (String, Option<CloudIdentity>)>,
+    paths: AllowedPaths,
+    /// These credentials only test whether content is public, so a refusal is not an error.
+    pub is_guest: bool,
+    /// Clients need no permission of their own.
+    is_open: bool,
+}
+
+/// The relevant facts of a request to an origin.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginFacts<'a> {
+    /// Its method.
+    pub method: &'a Method,
+    /// Path and query.
+    pub target: &'a str,
+    /// Its headers.
+    pub headers: &'a HeaderMap,
+    /// What the target stands for.
+    pub resource: ResourceKind,
+    /// It has a body.
+    pub has_body: bool,
+    /// The origin has confirmed that the client may read the target.
+    pub confirmed: bool,
+}
+
+impl Credentials {
+    /// The credentials for the registry `name`, which the site lists as `pattern`. With `is_own`, it is
+    /// at the site's own origin.
+    pub(crate) fn for_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
+        let registries = BTreeMap::new();
+        let exact = self.registries.get(name);
+        match exact.or_else(|| self.registries.get(pattern)) {
+            Some((secret, identity)) => Self {
+                scheme: Scheme::Registry,
+                secret: secret.clone(),
+                identity: *identity,
+                registries,
+                is_for_wildcard: exact.is_none(),
+                ..self.clone()
+            },
+            // Anonymous tokens give access to nothing private, so they apply to all registries.
+            None if is_own || self.is_anonymous() => Self { registries, ..self.clone() },
+            None => Self { token_hosts: self.token_hosts.clone(), ..Self::default() },
+        }
+    }
+
+    /// The credentials for clients that cannot bring their own: anonymous tokens, unless everybody may use
+    /// the secret.
+    pub(crate) fn for_anonymous_clients(&self) -> Self {
+        if self.is_open_to_all() || self.is_anonymous() {
+            return self.clone();
+        }
+        Self { scheme: Scheme::Registry, token_hosts: self.token_hosts.clone(), ..Self::default() }
+    }
+
+    /// Whether `host` may issue tokens for the registry at `origin`, although it is another server.
+    pub fn allows_token_host(&self, origin: &OriginUrl, host: &str) -> bool {
+        let is_docker_hubs = origin.to_string() == DOCKER_HUB.1 && host == DOCKER_HUB_TOKEN_HOST;
+        self.token_hosts.contains(host) || (is_docker_hubs && self.is_anonymous())
+    }
+
+    /// Credentials for anonymous registry tokens, from the token servers that the site lists.
+    pub fn for_guest(site: &SiteConfig) -> Self {
+        let token_hosts = HostList::read(&site.credentials.token_hosts).unwrap_or_default();
+        Self { scheme: Scheme::Registry, token_hosts, is_guest: true, ..Self::default() }
+    }
+
+    /// Whether these credentials request anonymous registry tokens.
+    pub fn is_anonymous(&self) -> bool {
+        self.scheme == Scheme::Registry && self.secret.is_empty() && self.identity.is_none()
+    }
+
+    /// Whether every client may read the content that the secret gives access to.
+    pub fn is_open_to_all(&self) -> bool {
+        self.scheme != Scheme::None && self.is_open && !self.is_anonymous()
+    }
+
+    /// Whether these credentials may read a target, within `credentials.paths`. A secret reads content only: tokens, settings and
+    /// listings are made for the account that requests them.
+    pub fn may_read(&self, target: &str, resource: ResourceKind) -> bool {
+        let is_content = match resource {
+            ResourceKind::Content => true,
+            ResourceKind::Listing => self.listings,
+            ResourceKind::Control | ResourceKind::Other => false,
+        };
+        // Registry clients begin with this request, and fetch a token of their own if it is
+        // refused.
+        let is_ping = self.scheme == Scheme::Registry && target.split('?').next() == Some("/v2/");
+        // The keys of objects are UTF-8, and no other target can be signed.
+        let is_signable =
+            self.scheme != Scheme::S3 || percent_decode_str(target).decode_utf8().is_ok();
+        (is_content || self.is_anonymous())
+            && is_signable
+            && (is_ping || self.paths.contains(target))
+    }
+
+    /// The registries that have credentials.
+    pub(crate) fn registries(&self) -> impl Iterator<Item = &str> {
+        self.registries.keys().map(String::as_str)
+    }
+
+    /// Whether these credentials replace a client's own after the origin has authorised the client.
+    pub fn replaces_client_credentials(&self) -> bool {
+        self.scheme != Scheme::None && !self.is_open && !self.is_anonymous()
+    }
+
+    /// Whether a request to the site's origin gets these credentials.
+    ///
+    /// With `everyone_may_read`, a client's own credentials are left alone. With `access =
+    /// "origin"`, only requests of authorised clients get the site's credentials, instead of the
+    /// client's. Anonymous tokens give access to nothing private, so clients without credentials
+    /// get them.
+    pub fn applies_to(&self, login: LoginFacts<'_>) -> bool {
+        if self.scheme == Scheme::None || !self.may_read(login.target, login.resource) {
+            return false;
+        }
+        let reads = [Method::GET, Method::HEAD].contains(login.method)
+            && !login.has_body
+            && !request::overrides_method(login.target, login.headers)
+            && !request::impersonates(login.target);
+        let presigned = without_credentials(login.target).len() < login.target.len();
+        let has_own = login.headers.contains_key(AUTHORIZATION) || presigned;
+        let allowed = match self.replaces_client_credentials() {
+            true => login.confirmed,
+            false => !has_own,
+        };
+        reads && allowed
+    }
+}
+
+pub(crate) fn read_credentials(
+    config: &CredentialsConfig,
+    access: Access,
+) -> Result<Credentials, InvalidSetting> {
+    let CredentialsConfig { scheme, secret, region, service, .. } = config;
+    let refuse = |value: &str, remedy| Err((value.to_owned(), remedy));
+    identity::check_identities(config)?;
+    let has_registries = !config.registries.is_empty() || !config.registry_identities.is_empty();
+    match (*scheme == Scheme::None, secret.is_empty()) {
+        (true, true) if !has_registries && !config.paths.is_empty() => {
+            return refuse(
+                "paths",
+                "credentials.paths limits credentials: write scheme and secret too",
+            );
+        }
+        (true, true) if !has_registries => {
+            let token_hosts = HostList::read(&config.token_hosts)?;
+            return Ok(Credentials { token_hosts, ..Credentials::default() });
+        }
+        (true, false) => {
+            return refuse("scheme = \"none\"", "write the scheme: basic, bearer, registry or s3");
+        }
+        _ => {}
+    }
+    let has_no_account = secret.is_empty() && config.identity.is_none();
+    let is_anonymous = has_no_account && matches!(scheme, Scheme::Registry | Scheme::None);
+    if has_no_account && !is_anonymous {
+        let remedy = "name the secret: a file in node.secrets_dir of every node; or set \
+                      credentials.identity";
+        return refuse("secret = \"\"", remedy);
+    }
+    let names = config.registries.values().chain((!secret.is_empty()).then_some(secret));
+    if names.into_iter().any(|name| !is_plain_name(name)) {
+        // Not shown: it may be the secret itself.
+        return refuse(
+            "secret",
+            "write the name of a file in node.secrets_dir, not a path and not the secret itself: 1 \
+             to 63 letters, digits, '-', '_' or '.', not beginning with '.'",
+        );
+    }
+    let is_scope = |text: &str| {
+        let plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+        (1..=SCOPE_BYTES_MAX).contains(&text.len()) && text.chars().all(plain)
+    };
+    if let Some(wrong) = [region, service].into_iter().find(|text| !is_scope(text)) {
+        return refuse(wrong, "write region and service as in \"us-east-1\" and \"s3\"");
+    }
+    check_readers(config, access, !is_anonymous || has_registries)?;
+    let secrets = config.registries.iter().map(|(name, secret)| (name, (secret.clone(), None)));
+    let identities = config.registry_identities.iter();
+    let logins = secrets.chain(identities.map(|(name, it)| (name, (String::new(), Some(*it)))));
+    Ok(Credentials {
+        scheme: *scheme,
+        secret: secret.clone(),
+        identity: config.identity,
+        listings: config.listings,
+        region: region.clone(),
+        service: service.clone(),
+        token_hosts: HostList::read(&config.token_hosts)?,
+        registries: logins.map(|(name, login)| (name.to_ascii_lowercase(), login)).collect(),
+        paths: AllowedPaths::read(&config.paths)?,
+        is_open: access == Access::Shared,
+        ..Credentials::default()
+    })
+}
+
+/// Checks that a site with an account states who may read, in exactly one way.
+fn check_readers(
+    config: &CredentialsConfig,
+    access: Access,
+    has_account: bool,
+) -> Result<(), InvalidSetting> {
+    let remedy = match (access, config.everyone_may_read) {
+        (Access::Shared, false) if has_account => {
+            "say who may read what these credentials open: access = \"origin\" (clients whom the \
+             origin allows it by credentials of their own), or credentials.everyone_may_read = true \
+             (everybody who reaches this site)"
+        }
+        (Access::Origin, true) => {
+            "choose one: access = \"origin\" lets the origin decide for each client, everyone_may_read \
+             with access = \"shared\" lets everybody read"
+        }
+        _ => return Ok(()),
+    };
+    Err((format!("everyone_may_read = {}", config.everyone_may_read), remedy))
+}
+
+/// Whether a name is a plain file name: not a path, and not one of the hidden files that Kubernetes
+/// keeps beside mounted secrets.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    (1..=SECRET_NAME_BYTES_MAX).contains(&name.len())
+        && (!name.starts_with('.') || name == PULL_SECRET)
+        && name.chars().all(plain)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(scheme: Scheme, secret: &str, everyone_may_read: bool) -> CredentialsConfig {
+        CredentialsConfig {
+            scheme,
+            secret: secret.to_owned(),
+            everyone_may_read,
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn credentials_require_exactly_one_access_setting() {
+        use Scheme::{Basic, Registry};
+        let read =
+            |scheme, secret, access, open| read_credentials(&config(scheme, secret, open), access);
+        let neither = read(Basic, "hub", Access::Shared, false).unwrap_err().1;
+        assert!(neither.contains("access = \"origin\"") && neither.contains("everyone_may_read"));
+        assert!(read(Basic, "hub", Access::Origin, true).unwrap_err().1.contains("choose one"));
+        assert!(read(Basic, "hub", Access::Origin, false).is_ok());
+        assert!(read(Basic, "hub", Access::Shared, true).is_ok());
+        assert!(read(Registry, "", Access::Shared, false).is_ok(), "anonymous: nothing private");
+        assert!(read(Basic, "", Access::Shared, true).is_err());
+        assert!(read(Scheme::None, "hub", Access::Shared, true).is_err());
+    }
+
+    #[test]
+    fn registries_have_credentials_of_their_own() {
+        let read = |registries: &str, more: &str| {
+            let text = format!(
+                "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://o.test\"\n{more}\n\
+                 registries = [\"ghcr.io\", \"own.test:5000\"]\n[credentials]\n\
+                 token_hosts = [\"auth.test\"]\nregistries = {{ {registries} }}"
+            );
+            let sites = crate::site::Sites::new(vec![toml::from_str(&text).unwrap()]);
+            sites.map(|sites| sites.get("a").unwrap())
+        };
+        let origin_access = "access = \"origin\"";
+        let site = read("\"GHCR.io\" = \"hub\"", origin_access).unwrap();
+        for (target, scheme, secret) in [
+            ("/v2/", Scheme::None, ""),
+            ("/v2/?ns=ghcr.io", Scheme::Registry, "hub"),
+            ("/v2/?ns=own.test:5000", Scheme::None, ""),
+        ] {
+            let routed = site.clone().for_target(target);
+            assert_eq!((routed.credentials.scheme, &*routed.credentials.secret), (scheme, secret));
+            assert_eq!(
+                routed.credentials.replaces_client_credentials(),
+                scheme == Scheme::Registry,
+                "{target}"
+            );
+        }
+        for (registries, more, part) in [
+            ("\"ghcr.io\" = \"hub\"", "", "say who may read"),
+            ("\"quay.io\" = \"hub\"", origin_access, "that the site's registries list"),
+            ("\"ghcr.io\" = \"../hub\"", origin_access, "not a path"),
+        ] {
+            let refused = format!("{:?}", read(registries, more).unwrap_err());
+            assert!(refused.contains(part), "{refused}");
+        }
+    }
+
+    /// Members of earlier versions refuse unknown keys.
+    #[test]
+    fn paths_are_written_only_if_set_and_need_credentials() {
+        let mut config = CredentialsConfig::default();
+        assert!(!serde_json::to_string(&config).unwrap().contains("paths"));
+        config.paths.push("/a/*".to_owned());
+        assert!(serde_json::to_string(&config).unwrap().contains("paths"));
+        assert!(read_credentials(&config, Access::Origin).unwrap_err().1.contains("scheme"));
+    }
+
+    #[test]
+    fn secrets_are_named_without_a_path_and_never_shown() {
+        for wrong in ["/etc/passwd", "../x", "..", ".", "..data", "a/b", "a b", "me:pass"] {
+            let refused = read_credentials(&config(Scheme::S3, wrong, true), Access::Shared);
+            let (shown, _) = refused.unwrap_err();
+            assert_eq!(shown, "secret", "{wrong}");
+        }
+        let long = "a".repeat(SECRET_NAME_BYTES_MAX + 1);
+        assert!(read_credentials(&config(Scheme::S3, &long, true), Access::Shared).is_err());
+        for right in ["hub", "aws-key.txt", "A_1", PULL_SECRET] {
+            assert!(read_credentials(&config(Scheme::S3, right, true), Access::Shared).is_ok());
+        }
+    }
+
+    /// Read access must not allow writes or deletes with the site's credentials, and a request with
+    /// its own credentials keeps them.
+    #[test]
+    fn site_credentials_apply_only_to_permitted_reads() {
+        let open = read_credentials(&config(Scheme::S3, "key", true), Access::Shared).unwrap();
+        let origin_access =
+            read_credentials(&config(Scheme::S3, "key", false), Access::Origin).unwrap();
+        let anonymous =
+            read_credentials(&config(Scheme::Registry, "", false), Access::Origin).unwrap();
+        let (plain, mut own) = (HeaderMap::new(), HeaderMap::new());
+        own.insert(AUTHORIZATION, "Basic eA==".parse().unwrap());
+        let signed = "/a?X-Amz-Signature=12&X-Amz-Expires=9";
+        // Method, target, headers, body, confirmed; then the result for an open site and for
+        // `access = "origin"`.
+        for (
+            method,
+            target,
+            headers,
+            has_body,
+            confirmed,
+            applies_if_open,
+            applies_if_origin_access,
+        ) in [
+            (Method::GET, "/a", &plain, false, false, true, false),
+            (Method::HEAD, "/a", &plain, false, false, true, false),
+            (Method::GET, "/%e9", &plain, false, true, false, false),
+            (Method::GET, "/a", &plain, true, true, false, false),
+            (Method::PUT, "/a", &plain, false, true, false, false),
+            (Method::DELETE, "/a", &plain, false, true, false, false),
+            (Method::POST, "/a", &plain, false, true, false, false),
+            (Method::GET, "/a", &own, false, false, false, false),
+            (Method::GET, "/a", &own, false, true, false, true),
+            (Method::GET, signed, &plain, false, false, false, false),
+            (Method::GET, signed, &plain, false, true, false, true),
+        ] {
+            let login = LoginFacts {
+                method: &method,
+                target,
+                headers,
+                resource: ResourceKind::Content,
+                has_body,
+                confirmed,
+            };
+            assert_eq!(open.applies_to(login), applies_if_open, "{login:?}");
+            assert_eq!(origin_access.applies_to(login), applies_if_origin_access, "{login:?}");
+            assert!(!Credentials::default().applies_to(login));
+            // Requests without credentials get anonymous tokens, and so do their authorisation
+            // checks.
+            let reads = !has_body && [Method::GET, Method::HEAD].contains(&method);
+            let has_own = std::ptr::eq(headers, &own) || target == signed;
+            assert_eq!(anonymous.applies_to(login), reads && !has_own, "{login:?}");
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! PURE. Tells origins how clients reached a site, if the site wants that: `X-Forwarded-For`,
+//! `-Proto` and `-Host`, or `Forwarded` (RFC 7239).
+//!
+//! Invariants: disabled by default. Scheme and host are those of the client's own connection,
+//! whatever it claims, unless the site trusts its address as a proxy. Requests whose response may
+//! be shared do not contain the client's address, unless the site enables that.
+
+use std::net::IpAddr;
+
+use http::uri::Authority;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::client_features::{IpRange, read_ranges};
+use super::options::InvalidSetting;
+use crate::message::hop;
+
+const FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED: HeaderName = http::header::FORWARDED;
+
+/// The headers that tell an origin how clients reached the site.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ForwardedHeaders {
+    /// None.
+    #[default]
+    None,
+    /// `X-Forwarded-For`, `X-Forwarded-Proto` and `X-Forwarded-Host`.
+    XForwarded,
+    /// `Forwarded`.
+    Forwarded,
+}
+
+/// How a site tells its origins about clients.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ForwardedConfig {
+    /// The headers to send: `none`, `x-forwarded` or `forwarded`.
+    pub send: ForwardedHeaders,
+    /// Address ranges of trusted proxies, whose `X-Forwarded-Proto` and `-Host` are honoured.
+    pub trust: Vec<String>,
+    /// Whether requests with a shareable response contain the client's address too.
+    pub shared_address: bool,
+}
+
+/// The validated form of [`ForwardedConfig`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ForwardedRules {
+    send: ForwardedHeaders,
+    trust: Vec<IpRange>,
+    shared_address: bool,
+}
+
+pub(crate) fn read_forwarded(config: &ForwardedConfig) -> Result<ForwardedRules, InvalidSetting> {
+    let trust = read_ranges(&config.trust)?;
+    Ok(ForwardedRules { send: config.send, trust, shared_address: config.shared_address })
+}
+
+/// How a client reached a site.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClientEndpoint<'a> {
+    /// The address of the client's connection.
+    pub address: Option<IpAddr>,
+    /// The client used `https`.
+    pub secure: bool,
+    /// The requested host with its port; empty if the request has none.
+    pub authority: &'a str,
+}
+
+impl ClientEndpoint<'_> {
+    /// `http` or `https`.
+    pub fn scheme(&self) -> &'static str {
+        if self.secure { "https" } else { "http" }
+    }
+}
+
+impl ForwardedRules {
+    /// Whether the origin learns scheme and host from these headers, so that both belong to the
+    /// cache key.
+    pub fn is_enabled(&self) -> bool {
+        self.send != ForwardedHeaders::None
+    }
+
+    /// How the client reached the site: as observed on its connection, or as stated by a trusted
+    /// proxy.
+    pub fn client_endpoint<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        observed: ClientEndpoint<'a>,
+    ) -> ClientEndpoint<'a> {
+        let trusts = |address| self.trust.iter().any(|range| range.contains(address));
+        if self.trust.is_empty() || !observed.address.is_some_and(trusts) {
+            return observed;
+        }
+        let secure = match first(headers, &PROTO) {
+            Some(scheme) if scheme.eq_ignore_ascii_case("https") => true,
+            Some(scheme) if scheme.eq_ignore_ascii_case("http") => false,
+            _ => observed.secure,
+        };
+        let named = first(headers, &HOST).filter(|host| is_authority(host));
+        ClientEndpoint { secure, authority: named.unwrap_or(observed.authority), ..observed }
+    }
+
+    /// Adds the site's headers about the client to a request for an origin. `client` are the
+    /// client's own headers; the response to a `shared` request may be served to other clients.
+    #[must_use]
+    pub fn headers(
+        &self,
+        mut headers: HeaderMap,
+        client: &HeaderMap,
+        front: ClientEndpoint<'_>,
+        shared: bool,
+    ) -> HeaderMap {
+        if !self.is_enabled() {
+            return headers;
+        }
+        for name in [FOR, PROTO, HOST, FORWARDED] {
+            headers.remove(name);
+        }
+        let names_client = !shared || self.shared_address;
+        let address = front.address.filter(|_| names_client).map(|address| address.to_canonical());
+        match self.send {
+            ForwardedHeaders::None => {}
+            ForwardedHeaders::XForwarded => {
+                if let Some(address) = address {
+                    hop::set(&mut headers, FOR, appended(client, &FOR, &address.to_string()));
+                }
+                hop::set(&mut headers, PROTO, front.scheme());
+                if !front.authority.is_empty() {
+                    hop::set(&mut headers, HOST, front.authority);
+                }
+            }
+            ForwardedHeaders::Forwarded => {
+                let element = element(address, front);
+                let before = if names_client { client } else { &HeaderMap::new() };
+                hop::set(&mut headers, FORWARDED, appended(before, &FORWARDED, &element));
+            }
+        }
+        headers
+    }
+
+    /// Restores the headers written by [`ForwardedRules::headers`], so that a client cannot
+    /// override them.
+    pub fn restore(&self, from: &HeaderMap, to: &mut HeaderMap) {
+        let names: &[HeaderName] = match self.send {
+            ForwardedHeaders::None => &[],
+            ForwardedHeaders::XForwarded => &[FOR, PROTO, HOST],
+            ForwardedHeaders::Forwarded => &[FORWARDED],
+        };
+        for (name, value) in names.iter().filter_map(|name| Some((name, from.get(name)?))) {
+            to.insert(name, value.clone());
+        }
+    }
+}
+
+/// The first member of a list, which the proxy nearest to the client added.
+fn first<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+    headers.get(name)?.to_str().ok()?.split(',').next().map(str::trim)
+}
+
+fn is_authority(text: &str) -> bool {
+    let parsed = text.parse::<Authority>().ok();
+    parsed.is_some_and(|parsed| !parsed.host().is_empty() && !text.contains('@'))
+}
+
+/// Appends a member to the client's list.
+fn appended(client: &HeaderMap, name: &HeaderName, member: &str) -> Vec<u8> {
+    let lines = client.get_all(name).iter().map(HeaderValue::as_bytes);
+    let all: Vec<_> = lines.filter(|line| !line.is_empty()).chain([member.as_bytes()]).collect();
+    all.join(&b", "[..])
+}
+
+/// Formats a `Forwarded` element; values that are not tokens are quoted (RFC 7239 section 4).
+fn element(address: Option<IpAddr>, front: ClientEndpoint<'_>) -> String {
+    let mut pairs = Vec::with_capacity(3);
+    match address {
+        Some(IpAddr::V4(address)) => pairs.push(format!("for={address}")),
+        Some(IpAddr::V6(address)) => pairs.push(format!("for=\"[{address}]\"")),
+        None => {}
+    }
+    pairs.push(format!("proto={}", front.scheme()));
+    if !front.authority.is_empty() {
+        pairs.push(format!("host=\"{}\"", front.authority));
+    }
+    pairs.join(";")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::headers_tests::headers;
+
+    fn rules(text: &str) -> ForwardedRules {
+        read_forwarded(&toml::from_str(text).unwrap()).unwrap()
+    }
+
+    fn front(address: &str) -> ClientEndpoint<'static> {
+        ClientEndpoint { address: address.parse().ok(), secure: false, authority: "a.test:8080" }
+    }
+
+    /// The headers that the origin receives for a client's headers, as `name: value` lines.
+    fn sent(rules: &ForwardedRules, client: &str, address: &str, shared: bool) -> Vec<String> {
+        let client = headers(client);
+        let front = rules.client_endpoint(&client, front(address));
+        let sent = rules.headers(client.clone(), &client, front, shared);
+        let mut lines: Vec<_> = sent
+            .iter()
+            .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()))
+            .collect();
+        lines.sort_unstable();
+        lines
+    }
+
+    #[test]
+    fn headers_are_unchanged_by_default() {
+        let client = "x-forwarded-for: 1.1.1.1 | accept: a/b";
+        let lines = sent(&ForwardedRules::default(), client, "192.0.2.7", false);
+        assert_eq!(lines, ["accept: a/b", "x-forwarded-for: 1.1.1.1"]);
+    }
+
+    #[test]
+    fn x_forwarded_appends_the_address_and_replaces_scheme_and_host() {
+        let rules = rules("send = \"x-forwarded\"");
+        let client = "x-forwarded-for: 1.1.1.1 | x-forwarded-proto: https | \
+                      x-forwarded-host: evil.test | forwarded: for=2.2.2.2";
+        let known = ["x-forwarded-host: a.test:8080", "x-forwarded-proto: http"];
+        let lines = sent(&rules, client, "::ffff:192.0.2.7", false);
+        assert_eq!(lines, ["x-forwarded-for: 1.1.1.1, 192.0.2.7", known[0], known[1]]);
+        assert_eq!(sent(&rules, client, "192.0.2.7", true), known, "others may get the response");
+    }
+
+    #[test]
+    fn shared_address_adds_the_client_to_shared_requests() {
+        let rules = rules("send = \"x-forwarded\"\nshared_address = true");
+        let lines = sent(&rules, "x-forwarded-for: 1.1.1.1", "192.0.2.7", true);
+        assert_eq!(lines[0], "x-forwarded-for: 1.1.1.1, 192.0.2.7");
+    }
+
+    #[test]
+    fn forwarded_header_gets_one_more_element() {
+        let rules = rules("send = \"forwarded\"");
+        let client = "forwarded: for=1.1.1.1 | x-forwarded-for: 2.2.2.2";
+        let own = "proto=http;host=\"a.test:8080\"";
+        assert_eq!(
+            sent(&rules, client, "2001:db8::7", false),
+            [format!("forwarded: for=1.1.1.1, for=\"[2001:db8::7]\";{own}")]
+        );
+        assert_eq!(sent(&rules, client, "192.0.2.7", true), [format!("forwarded: {own}")]);
+    }
+
+    #[test]
+    fn only_trusted_proxies_can_set_scheme_and_host() {
+        let rules = rules("trust = [\"10.0.0.0/8\"]");
+        let claimed = headers("x-forwarded-proto: HTTPS, http | x-forwarded-host: www.test, x");
+        let scheme_and_host = |headers: &HeaderMap, address| {
+            let found = rules.client_endpoint(headers, front(address));
+            (found.scheme(), found.authority.to_owned())
+        };
+        assert_eq!(scheme_and_host(&claimed, "10.1.2.3"), ("https", "www.test".to_owned()));
+        assert_eq!(scheme_and_host(&claimed, "192.0.2.7"), ("http", "a.test:8080".to_owned()));
+        let nonsense = headers("x-forwarded-proto: gopher | x-forwarded-host: a/b");
+        assert_eq!(scheme_and_host(&nonsense, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
+        let user = headers("x-forwarded-host: u@www.test");
+        assert_eq!(scheme_and_host(&user, "10.1.2.3"), ("http", "a.test:8080".to_owned()));
+    }
+
+    #[test]
+    fn connection_header_cannot_remove_forwarded_headers() {
+        let rules = rules("send = \"x-forwarded\"");
+        let client = headers("connection: x-forwarded-for, x-forwarded-proto");
+        let with_forwarded = rules.headers(client.clone(), &client, front("192.0.2.7"), false);
+        let mut sent = hop::pass_headers(&with_forwarded);
+        rules.restore(&with_forwarded, &mut sent);
+        assert_eq!(
+            (&sent[&FOR], &sent[&PROTO]),
+            (&"192.0.2.7".parse().unwrap(), &"http".parse().unwrap())
+        );
+    }
+}

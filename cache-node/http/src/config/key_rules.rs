@@ -1,0 +1,203 @@
+//! PURE. Selects the parts of a request that belong to its cache key, by a site's `key` setting.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use http::header::COOKIE;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use shoal_proto::ObjectKey;
+
+use super::client_credentials::IdentityRules;
+use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
+use super::query::{QueryConfig, QueryWord};
+use crate::hash::{add_part, to_key};
+use crate::message::hop;
+use crate::uri::glob::glob_matches;
+use crate::uri::target;
+
+/// The parts of a request, besides the path, that belong to the cache key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyRules {
+    /// The only query parameters in the key; `None` for all.
+    pub(crate) query: Option<BTreeSet<String>>,
+    pub(crate) ignore: Vec<String>,
+    pub(crate) sort: bool,
+    pub(crate) headers: Vec<HeaderName>,
+    pub(crate) cookies: Vec<String>,
+    pub(crate) scheme: bool,
+    /// The credentials to leave out, if clients with different ones read the same content.
+    pub(crate) bare: Option<IdentityRules>,
+}
+
+impl KeyRules {
+    /// Removes query parameters that are not part of the key. The origin is requested with the same
+    /// target, so these parameters cannot change what other clients receive.
+    pub fn target<'a>(&self, target: &'a str) -> Cow<'a, str> {
+        match self.bare.as_ref().map(|rules| rules.resource(target)) {
+            Some(Cow::Owned(bare)) => Cow::Owned(self.filter_query(&bare).into_owned()),
+            Some(Cow::Borrowed(bare)) => self.filter_query(bare),
+            None => self.filter_query(target),
+        }
+    }
+
+    fn filter_query<'a>(&self, target: &'a str) -> Cow<'a, str> {
+        let plain = self.query.is_none() && self.ignore.is_empty() && !self.sort;
+        let Some((path, query)) = target.split_once('?').filter(|_| !plain) else {
+            return Cow::Borrowed(target);
+        };
+        let is_in_key = |pair: &&str| {
+            let name = parameter(pair);
+            let named = self.query.as_ref().is_none_or(|names| names.contains(&*name));
+            named && !self.ignore.iter().any(|glob| glob_matches(glob, &name))
+        };
+        let mut pairs: Vec<&str> = query.split('&').filter(is_in_key).collect();
+        if self.sort {
+            pairs.sort_by_cached_key(|pair| parameter(pair).into_owned());
+        }
+        target::with_parameters(path, &pairs)
+    }
+
+    /// Removes the cookies that are not part of the key.
+    pub fn keep_keyed_cookies(&self, headers: &mut HeaderMap) {
+        if self.headers.contains(&COOKIE) {
+            return;
+        }
+        let pair = |name: &String| Some([name.as_bytes(), b"=", cookie(headers, name)?].concat());
+        let kept = self.cookies.iter().filter_map(pair).collect::<Vec<_>>().join(&b"; "[..]);
+        match kept.is_empty() {
+            true => drop(headers.remove(COOKIE)),
+            false => hop::set(headers, COOKIE, kept),
+        }
+    }
+
+    /// Whether all requests for a URL have the same key.
+    pub fn depends_only_on_url(&self) -> bool {
+        self.headers.is_empty() && self.cookies.is_empty() && !self.scheme
+    }
+
+    /// The key of a request for the URL whose own key is `url`. They differ if headers, cookies or
+    /// the scheme belong to the key. A purge of the URL covers all of these keys, as it does
+    /// variants.
+    pub fn key(
+        &self,
+        secret: &[u8; 32],
+        url: ObjectKey,
+        headers: &HeaderMap,
+        secure: bool,
+    ) -> ObjectKey {
+        if self.depends_only_on_url() {
+            return url;
+        }
+        let mut hasher = blake3::Hasher::new_keyed(secret);
+        hasher.update(b"shoal keyed v1").update(url.as_bytes());
+        let mut part = |found: Option<&[u8]>| {
+            hasher.update(&[u8::from(found.is_some())]);
+            add_part(&mut hasher, found.unwrap_or_default());
+        };
+        for name in &self.headers {
+            let lines: Vec<_> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
+            let joined = (!lines.is_empty()).then(|| lines.join(&b", "[..]));
+            part(joined.as_deref());
+        }
+        for name in &self.cookies {
+            part(cookie(headers, name));
+        }
+        part(self.scheme.then_some(&[u8::from(secure)]));
+        to_key(&hasher)
+    }
+}
+
+/// The normalised name of a query parameter.
+fn parameter(pair: &str) -> Cow<'_, str> {
+    target::normalize(pair.split('=').next().unwrap_or(pair))
+}
+
+/// The value of the first cookie with this name.
+fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
+    let lines = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+    let pairs = lines.flat_map(|line| line.split(|byte| *byte == b';')).map(<[u8]>::trim_ascii);
+    pairs.filter_map(|pair| pair.strip_prefix(name.as_bytes())?.strip_prefix(b"=")).next()
+}
+
+pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
+    const WRITE: &str = "write at most 64 names each, without '&' and '='";
+    let KeyConfig { query, ignore, sort, headers, cookies, scheme } = config;
+    let is_plain = |name: &str| !name.is_empty() && !name.contains(['&', '=', '#', ' ', ';']);
+    for list in [query.names(), ignore, headers, cookies] {
+        read_list(list, (LIST_MAX, "names"), WRITE, |name| is_plain(name).then_some(()))?;
+    }
+    let mut headers = read_list(headers, (LIST_MAX, "names"), WRITE, header_name)?;
+    headers.sort_unstable_by(|one, other| one.as_str().cmp(other.as_str()));
+    headers.dedup();
+    let normal = |name: &String| target::normalize(name).into_owned();
+    let query = match query {
+        QueryConfig::Word(QueryWord::All) => None,
+        QueryConfig::Word(QueryWord::None) => Some(BTreeSet::new()),
+        QueryConfig::Names(names) => Some(names.iter().map(normal).collect()),
+    };
+    Ok(KeyRules {
+        query,
+        ignore: ignore.iter().map(normal).collect(),
+        sort: *sort,
+        headers,
+        cookies: cookies.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect(),
+        scheme: *scheme,
+        bare: None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRET: [u8; 32] = [7; 32];
+
+    fn rules(text: &str) -> KeyRules {
+        read_key(&toml::from_str(text).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn parameters_outside_the_key_are_removed_from_the_target() {
+        let filtered = |text: &str, target: &str| rules(text).target(target).into_owned();
+        assert_eq!(filtered("", "/a?b=1&a=2&"), "/a?b=1&a=2&");
+        assert_eq!(filtered("query = \"none\"", "/a?b=1"), "/a");
+        assert_eq!(filtered("query = [\"v\", \"w\"]", "/a?x=1&v=2&v=1&w"), "/a?v=2&v=1&w");
+        assert_eq!(filtered("query = [\"v\"]", "/a?x=1"), "/a");
+        let ignore = "ignore = [\"utm_*\", \"fbclid\"]\nsort = true";
+        assert_eq!(filtered(ignore, "/a?utm_source=x&b=2&a=9&a=1&fbclid=z"), "/a?a=9&a=1&b=2");
+        assert_eq!(filtered(ignore, "/a"), "/a");
+        assert_eq!(
+            filtered(ignore, "/a?%75tm_source=x&%62=2&a=9"),
+            "/a?a=9&%62=2",
+            "as it was sent"
+        );
+        assert_eq!(
+            filtered("query = [\"größe\"]", "/a?gr%c3%b6%c3%9fe=1&x=2"),
+            "/a?gr%c3%b6%c3%9fe=1"
+        );
+    }
+
+    #[test]
+    fn key_includes_only_configured_headers_cookies_and_scheme() {
+        let mut headers = HeaderMap::new();
+        headers.insert("x-tenant", HeaderValue::from_static("a"));
+        headers.insert(COOKIE, HeaderValue::from_static("lang=de; theme=dark"));
+        let url = ObjectKey::new([1; 32]);
+        let key = |text: &str, headers: &HeaderMap, secure| {
+            rules(text).key(&SECRET, url, headers, secure)
+        };
+        assert_eq!(key("", &headers, true), url);
+        let tenant = "headers = [\"X-Tenant\"]";
+        let mut other = headers.clone();
+        other.insert("x-tenant", HeaderValue::from_static("b"));
+        assert_ne!(key(tenant, &headers, true), key(tenant, &other, true));
+        assert_ne!(key(tenant, &headers, true), key(tenant, &HeaderMap::new(), true));
+        assert_eq!(key(tenant, &headers, true), key(tenant, &headers, false));
+        let cookie = "cookies = [\"lang\"]";
+        other.insert(COOKIE, HeaderValue::from_static("theme=light; lang=de"));
+        assert_eq!(key(cookie, &headers, true), key(cookie, &other, true));
+        other.insert(COOKIE, HeaderValue::from_static("xlang=de; lang=en"));
+        assert_ne!(key(cookie, &headers, true), key(cookie, &other, true));
+        assert_ne!(key("scheme = true", &headers, true), key("scheme = true", &headers, false));
+    }
+}

@@ -1,0 +1,104 @@
+//! PURE. Finds settings that are valid but have no effect, or not the intended one. They are
+//! refused in new input; sites that are already stored keep working.
+
+use super::errors::SiteError;
+use super::options::{KeyConfig, PathConfig, PathPattern, read_paths};
+use super::site_config::SiteConfig;
+
+/// What is wrong with a value, and what to write instead.
+type Lint = (String, &'static str);
+
+/// Returns an error for each ineffective setting of a site.
+pub fn lint_site(config: &SiteConfig) -> Vec<SiteError> {
+    let error = |field, (value, remedy): Lint| SiteError {
+        site: config.name.clone(),
+        field,
+        value,
+        remedy,
+    };
+    let own = key_faults(&config.key).into_iter().map(|fault| error("key", fault));
+    let keys = config.path.iter().filter_map(|rule| rule.key.as_ref()).flat_map(key_faults);
+    let rules = config.path.iter().filter_map(prefix_fault).chain(hidden_rules(&config.path));
+    own.chain(keys.chain(rules).map(|fault| error("path", fault))).collect()
+}
+
+fn key_faults(key: &KeyConfig) -> Vec<Lint> {
+    const LIST: &str = "write each name in quotes of its own: [\"v\", \"lang\"]";
+    const NAMES: &str = "write whole names; only `ignore` has patterns with '*'";
+    const MARK: &str = "write the name without '?'";
+    let query = key.query.names();
+    let all = [query, &key.ignore, &key.headers, &key.cookies].into_iter().flatten();
+    let lists = all.filter(|name| name.contains(',')).map(|name| (name, LIST));
+    let exact = [query, &key.headers, &key.cookies].into_iter().flatten();
+    let patterns = exact.filter(|name| name.contains('*')).map(|name| (name, NAMES));
+    let parameters = query.iter().chain(&key.ignore);
+    let marks = parameters.filter(|name| name.starts_with('?')).map(|name| (name, MARK));
+    let found = lists.chain(patterns).chain(marks);
+    found.map(|(name, remedy)| (name.clone(), remedy)).collect()
+}
+
+/// A prefix with an asterisk matches only paths that contain one.
+fn prefix_fault(rule: &PathConfig) -> Option<Lint> {
+    let prefix = rule.prefix.as_ref().filter(|prefix| prefix.contains('*'))?;
+    Some((prefix.clone(), "write the prefix without '*', or `glob` for a pattern"))
+}
+
+/// Rules for paths that an earlier rule covers: the first that matches applies.
+fn hidden_rules(rules: &[PathConfig]) -> Vec<Lint> {
+    const REMEDY: &str = "an earlier rule applies to all of these paths; put this one before it";
+    let mut earlier: Vec<PathPattern> = Vec::with_capacity(rules.len());
+    let mut hidden = Vec::new();
+    // Rules with other faults are reported elsewhere.
+    for paths in rules.iter().filter_map(|rule| read_paths(rule).ok()) {
+        if earlier.iter().any(|before| before.covers(&paths)) {
+            hidden.push((paths.pattern().to_owned(), REMEDY));
+        }
+        earlier.push(paths);
+    }
+    hidden
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn faults(more: &str) -> Vec<(&'static str, String)> {
+        let text = format!("name = \"a\"\nhosts = [\"a\"]\norigin = \"http://o\"\n{more}");
+        let found = lint_site(&toml::from_str(&text).unwrap());
+        assert!(found.iter().all(|fault| fault.site == "a" && !fault.remedy.is_empty()));
+        found.into_iter().map(|fault| (fault.field, fault.value)).collect()
+    }
+
+    #[test]
+    fn ineffective_settings_are_reported() {
+        for (more, field, value) in [
+            ("key = { query = [\"v,lang\"] }", "key", "v,lang"),
+            ("key = { query = [\"v\", \"utm_*\"] }", "key", "utm_*"),
+            ("key = { query = [\"?v\"] }", "key", "?v"),
+            ("key = { ignore = [\"utm_*,fbclid\"] }", "key", "utm_*,fbclid"),
+            ("key = { headers = [\"x-*\"] }", "key", "x-*"),
+            ("key = { cookies = [\"a, b\"] }", "key", "a, b"),
+            ("path = [{ prefix = \"/a\", key = { query = [\"v,w\"] } }]", "path", "v,w"),
+            ("path = [{ prefix = \"/o/1*\" }]", "path", "/o/1*"),
+            ("path = [{ prefix = \"/\" }, { prefix = \"/private/\" }]", "path", "/private/"),
+            ("path = [{ glob = \"*\" }, { glob = \"*.iso\" }]", "path", "*.iso"),
+            ("path = [{ glob = \"/a*\" }, { prefix = \"/ab\" }]", "path", "/ab"),
+            ("path = [{ prefix = \"/a\" }, { prefix = \"/%61b\" }]", "path", "/ab"),
+        ] {
+            assert_eq!(faults(more), [(field, value.to_owned())], "{more}");
+        }
+    }
+
+    #[test]
+    fn effective_settings_are_accepted() {
+        for more in [
+            "",
+            "key = { query = [\"v\", \"lang\"], ignore = [\"utm_*\"], cookies = [\"a\"] }",
+            "path = [{ prefix = \"/private/\" }, { prefix = \"/\" }]",
+            "path = [{ glob = \"/a*.js\" }, { prefix = \"/ab\" }, { glob = \"/a*\" }]",
+            "path = [{ glob = \"/a\" }, { prefix = \"/a\" }]",
+        ] {
+            assert_eq!(faults(more), [], "{more}");
+        }
+    }
+}

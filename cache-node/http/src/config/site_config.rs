@@ -1,0 +1,212 @@
+//! The settings of a site, as they are written in files and sent by the API.
+//!
+//! [`SiteConfig`] and the types of its fields are the only definition of these settings. Their doc
+//! comments are user documentation: `make docs` copies them to the manual, the OpenAPI document and
+//! the CacheSite CRD. [`super::schema`] explains the `x-` attributes.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use shoal_proto::limits::OBJECT_BYTES_MAX;
+
+use super::access::{Access, RightsConfig};
+use super::amounts;
+use super::budget::BudgetConfig;
+use super::client_features::{PurgeConfig, UpgradeConfig};
+use super::credentials::CredentialsConfig;
+use super::forwarded::ForwardedConfig;
+use super::options::{
+    HeadersConfig, HealthConfig, InParts, KeyConfig, PathConfig, SetCookie, TtlConfig,
+};
+use super::origins::{self, Balance, BufferConfig};
+use super::rules::{self, ClientDirectives, UnclearAge};
+use super::tls::OriginTls;
+
+/// The host in `Host` headers for the origin.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HostHeader {
+    /// The origin's own, from its URL.
+    #[default]
+    Origin,
+    /// The host that the client requested.
+    Client,
+}
+
+/// An origin with its host names and cache policy.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct SiteConfig {
+    /// The site's name: up to 128 letters, digits, `-`, `_` and `.`.
+    pub name: String,
+    /// The kind of upstream, such as `registry` or `pypi`. Its settings fill in unset keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-manual" = "upstreams.md"))]
+    pub preset: Option<String>,
+    /// Host names: exact, `*.example.com` for all subdomains, or `*`. With a preset, the default is
+    /// the site's name and the origin's host.
+    pub hosts: Vec<String>,
+    /// The origin's `http://` or `https://` URL, without a path. Most presets have a default.
+    pub origin: String,
+    /// Up to 7 further origins with the same content.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
+    pub more_origins: Vec<String>,
+    /// Whether origins stand in for each other (`failover`) or share the load (`round-robin`).
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("default" = Balance::default(), "x-manual" = "#origins"))]
+    pub balance: Balance,
+    /// Buffers for the uploads and uncached responses of slow clients.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#slow-clients"))]
+    pub buffer: BufferConfig,
+    /// The `Host` sent to the origin: its own (`origin`) or the client's (`client`).
+    #[serde(default)]
+    pub host_header: HostHeader,
+    /// Use HTTP/2 with origins that offer it.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
+    pub http2: bool,
+    /// CA, server name and client certificate for the origin. The files are in `node.secrets_dir`.
+    #[serde(default, skip_serializing_if = "origins::is_default")]
+    #[schemars(extend("x-manual" = "#tls-to-the-origin", "x-uses-secrets" = true))]
+    pub origin_tls: OriginTls,
+    /// Timeout for connecting to the origin.
+    #[serde(default = "number::<3_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
+    pub connect_timeout_ms: u64,
+    /// Timeout for the origin's response head.
+    #[serde(default = "number::<60_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
+    pub first_byte_timeout_ms: u64,
+    /// Longest pause within the origin's response body.
+    #[serde(default = "number::<30_000>", deserialize_with = "amounts::millis")]
+    #[schemars(range(min = 1, max = 600_000))]
+    pub between_bytes_timeout_ms: u64,
+    /// Largest body that is cached.
+    #[serde(default = "number::<OBJECT_BYTES_MAX>", deserialize_with = "amounts::bytes")]
+    #[schemars(range(min = 1))]
+    pub max_object_bytes: u64,
+    /// Headers that replace `Cache-Control` and `Expires`. The first valid one applies.
+    #[serde(default = "rules::targeted")]
+    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
+    pub targeted: Vec<String>,
+    /// For an `Age` that is not a single number: use the first value of a list and ignore invalid
+    /// ones (`ignore`), or treat the response as `stale`.
+    #[serde(default)]
+    pub unclear_age: UnclearAge,
+    /// Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and
+    /// `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`),
+    /// which lets any client bypass the cache.
+    #[serde(default)]
+    pub client_directives: ClientDirectives,
+    /// Which large objects are stored in parts: none (`off`), those first requested by range
+    /// (`ranges`), or `all`.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#large-objects-and-ranges"))]
+    pub parts: InParts,
+    /// Allowed methods; others get 405. Empty allows all except `CONNECT` and `TRACE`.
+    #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 32)))]
+    pub methods: Vec<String>,
+    /// Cache nothing.
+    #[serde(default)]
+    pub bypass: bool,
+    /// Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`),
+    /// or shared with them (`store`).
+    #[serde(default)]
+    pub set_cookie: SetCookie,
+    /// Response headers that carry tags for purges.
+    #[serde(default = "rules::tags")]
+    #[schemars(length(max = 8), inner(length(min = 1, max = 64)))]
+    pub tags: Vec<String>,
+    /// The parts of a request that form the cache key.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#which-requests-share-a-response"))]
+    pub key: KeyConfig,
+    /// How long responses are fresh, and may be served stale.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#set-lifetimes"))]
+    pub ttl: TtlConfig,
+    /// Headers to `set` and `remove` in requests to the origin, except framing, hop-by-hop, `Range`
+    /// and conditional headers.
+    #[serde(default)]
+    pub request_headers: HeadersConfig,
+    /// Headers to `set` and `remove` in responses to clients, with the same exceptions as in
+    /// requests.
+    #[serde(default)]
+    pub response_headers: HeadersConfig,
+    /// When one of several origins is marked down.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#origins"))]
+    pub health: HealthConfig,
+    /// Limits for the requests of all nodes together to the origin.
+    #[serde(default, skip_serializing_if = "BudgetConfig::is_unset")]
+    #[schemars(extend("x-manual" = "#limit-the-load-on-the-origin"))]
+    pub budget: BudgetConfig,
+    /// Who may use the method `PURGE`; nobody by default.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#purge"))]
+    pub purge: PurgeConfig,
+    /// Protocols that connections may switch to, such as WebSocket.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#websockets"))]
+    pub upgrade: UpgradeConfig,
+    /// Rewrite redirects to the origin so that they point to the cache.
+    #[serde(default = "rewrite_redirects")]
+    #[schemars(extend("x-manual" = "#redirects"))]
+    pub rewrite_redirects: bool,
+    /// Forwarding headers for the origin; none by default.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#what-the-origin-learns-of-clients"))]
+    pub forwarded: ForwardedConfig,
+    /// Store only what HTTP allows to share (`shared`), or also private content, for which the
+    /// origin authorises each client (`origin`).
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#private-content"))]
+    pub access: Access,
+    /// How clients are identified and permissions are remembered, with `access = "origin"`.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#private-content"))]
+    pub rights: RightsConfig,
+    /// Verify content against the SHA-256 digest in its URL or headers.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#digests"))]
+    pub digests: bool,
+    /// Hosts to follow redirects to: exact, or `*.example.com`.
+    #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
+    #[schemars(extend("x-manual" = "#redirects"))]
+    pub follow: Vec<String>,
+    /// Registries that clients may select: host names, patterns, or `NAME=URL`.
+    #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 512)))]
+    #[schemars(extend("x-manual" = "#a-mirror-for-all-registries"))]
+    pub registries: Vec<String>,
+    /// Hosts whose links in documents are rewritten to point to the cache.
+    #[serde(default)]
+    #[schemars(length(max = 64), inner(length(min = 1, max = 259)))]
+    #[schemars(extend("x-manual" = "#links-to-other-hosts"))]
+    pub links: Vec<String>,
+    /// Adapt to the API of Hugging Face.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#a-model-hub"))]
+    pub model_hub: bool,
+    /// How the site authenticates to its origin.
+    #[serde(default)]
+    #[schemars(extend("x-manual" = "#credentials-for-the-origin", "x-uses-secrets" = true))]
+    pub credentials: CredentialsConfig,
+    /// Rules with a `prefix` or `glob` that override `bypass`, `ttl` and `key`. The first match
+    /// applies.
+    #[serde(default)]
+    #[schemars(length(max = 64))]
+    pub path: Vec<PathConfig>,
+}
+
+fn rewrite_redirects() -> bool {
+    true
+}
+
+/// A constant default value for serde.
+fn number<const NUMBER: u64>() -> u64 {
+    NUMBER
+}

@@ -1,0 +1,135 @@
+//! Finds the targets that a successful unsafe request invalidates (RFC 9111 section 4.4): its own,
+//! and those in `Location` and `Content-Location` if they have the same origin.
+
+use http::header::{CONTENT_LOCATION, LOCATION};
+use http::uri::Scheme;
+use http::{HeaderMap, Method, StatusCode};
+
+use crate::site::Site;
+use crate::uri::reference::{relative, split_reference, without_default_port};
+use crate::uri::target;
+
+/// Whether a request method may change a resource (RFC 9110 section 9.2.1); unknown methods may.
+pub fn is_unsafe(method: &Method) -> bool {
+    ![Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE].contains(method)
+}
+
+/// The targets (path and query) to invalidate after an unsafe request for `target`.
+/// `client_authority` is the host that the client requested.
+pub fn targets(
+    site: &Site,
+    client_authority: &str,
+    target: &str,
+    status: StatusCode,
+    headers: &HeaderMap,
+) -> Vec<String> {
+    if !status.is_success() && !status.is_redirection() {
+        return Vec::new();
+    }
+    let mut targets = vec![target.to_owned()];
+    for name in [LOCATION, CONTENT_LOCATION] {
+        let Some(value) = headers.get(name).and_then(|value| value.to_str().ok()) else { continue };
+        let found = resolve(value, site, client_authority, target);
+        targets.extend(found.filter(|found| found != target));
+    }
+    targets.dedup();
+    targets
+}
+
+/// Resolves a reference (RFC 3986 section 5.2) to path and query, if its authority is the client's
+/// or the origin's.
+fn resolve(reference: &str, site: &Site, client_authority: &str, base: &str) -> Option<String> {
+    let (scheme, authority, path) = split_reference(reference);
+    let Some(authority) = authority else { return Some(relative(path, base)) };
+    let is_named = |known: &Scheme| scheme.is_none_or(|s| s.eq_ignore_ascii_case(known.as_str()));
+    let scheme =
+        [site.scheme(), &Scheme::HTTP, &Scheme::HTTPS].into_iter().find(|s| is_named(s))?;
+    let named = without_default_port(authority, scheme).to_ascii_lowercase();
+    // The client's host name is accepted with both schemes, since the origin may use another one.
+    let clients = without_default_port(client_authority, scheme).to_ascii_lowercase();
+    let origins = scheme == site.scheme() && named == site.authority().as_str();
+    (named == clients || origins).then(|| target::with_slash(path).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use http::HeaderValue;
+
+    use super::*;
+    use crate::site::Sites;
+
+    fn site() -> Arc<Site> {
+        let text = "name = \"a\"\nhosts = [\"*\"]\norigin = \"http://origin.test:81\"";
+        Sites::new(vec![toml::from_str(text).unwrap()]).unwrap().get("a").unwrap()
+    }
+
+    fn after(status: u16, location: &str) -> Vec<String> {
+        let mut headers = HeaderMap::new();
+        headers.insert(LOCATION, HeaderValue::from_str(location).unwrap());
+        let status = StatusCode::from_u16(status).unwrap();
+        targets(&site(), "Edge.test:8080", "/a/b?q=1", status, &headers)
+    }
+
+    #[test]
+    fn unknown_methods_are_unsafe() {
+        for method in ["POST", "PUT", "DELETE", "PATCH", "PURGE", "get"] {
+            assert!(is_unsafe(&Method::from_bytes(method.as_bytes()).unwrap()), "{method}");
+        }
+        for method in [Method::GET, Method::HEAD, Method::OPTIONS] {
+            assert!(!is_unsafe(&method));
+        }
+    }
+
+    #[test]
+    fn a_failure_invalidates_nothing() {
+        for status in [400, 403, 404, 412, 500, 503] {
+            assert!(after(status, "/c").is_empty(), "{status}");
+        }
+        for status in [200, 201, 204, 299, 301, 303] {
+            assert_eq!(after(status, "/c"), ["/a/b?q=1", "/c"], "{status}");
+        }
+    }
+
+    #[test]
+    fn only_same_origin_locations_are_invalidated() {
+        for (location, found) in [
+            ("/c?d#e", Some("/c?d")),
+            ("//c/d", None),
+            ("http://edge.test:8080/c", Some("/c")),
+            ("https://EDGE.test:8080/c?d", Some("/c?d")),
+            ("//edge.test:8080/c", Some("/c")),
+            ("http://edge.test:8080", Some("/")),
+            ("http://edge.test:8080?x", Some("/?x")),
+            ("http://origin.test:81/c", Some("/c")),
+            ("https://origin.test:81/c", None),
+            ("http://origin.test/c", None),
+            ("http://edge.test/c", None),
+            ("http://other.test/c", None),
+            ("http://edge.test:8080@other.test/c", None),
+            ("ftp://edge.test:8080/c", None),
+            ("c", Some("/a/c")),
+            ("./c", Some("/a/c")),
+            ("../c?x=/../y", Some("/c?x=/../y")),
+            ("../../../c", Some("/c")),
+            ("..", Some("/")),
+            ("c/.", Some("/a/c/")),
+            ("?x", Some("/a/b?x")),
+            ("/a/b?q=1", None),
+            ("", None),
+        ] {
+            let expected: Vec<&str> = [Some("/a/b?q=1"), found].into_iter().flatten().collect();
+            assert_eq!(after(201, location), expected, "{location}");
+        }
+    }
+
+    #[test]
+    fn location_and_content_location_are_both_invalidated() {
+        let mut headers = HeaderMap::new();
+        headers.insert(LOCATION, HeaderValue::from_static("/c"));
+        headers.insert(CONTENT_LOCATION, HeaderValue::from_static("/d"));
+        let found = targets(&site(), "edge.test", "/a", StatusCode::CREATED, &headers);
+        assert_eq!(found, ["/a", "/c", "/d"]);
+    }
+}

@@ -1,0 +1,279 @@
+//! PURE. Labels: keyed hashes by which purges by prefix and by tag match objects. They hide paths
+//! and tags from the index and from logs, and are bound to the site, so that a purge never affects
+//! other sites.
+//!
+//! Invariants: the same path and tags have the same labels on every node. Objects that exceed a
+//! bound are matched by more purges, never by fewer. Two texts share a label with a probability of
+//! 2⁻⁶⁴, and then are purged together, which costs one fill.
+
+use std::borrow::Cow;
+
+use http::{HeaderMap, HeaderName};
+use shoal_proto::limits::{LABELS_MAX, PATH_LEVELS_MAX};
+use shoal_proto::{Header, Labels, ObjectKey};
+
+use crate::hash::add_part;
+use crate::uri::target;
+
+/// Longest tag with a label, in bytes; an object with a longer tag matches purges by any tag.
+pub const TAG_BYTES_MAX: usize = 1024;
+
+const PATH: u8 = b'p';
+const TAG: u8 = b't';
+const VARIANT: u8 = b'v';
+
+/// A response's headers, and the names of those that contain tags.
+pub type Tagged<'a> = (&'a HeaderMap, &'a [HeaderName]);
+
+/// The labels of a response for `target` (path and query).
+pub fn labels(secret: &[u8; 32], site: &str, target: &str, headers: Tagged<'_>) -> Labels {
+    let path = plain_path(target);
+    let mut hashes: Vec<u64> =
+        prefixes(&path).map(|prefix| label(secret, PATH, site, prefix)).collect();
+    if !path.ends_with('/') || hashes.len() == PATH_LEVELS_MAX {
+        hashes.push(label(secret, PATH, site, &path));
+    }
+    let mut labels = Labels { hashes, every_tag: false };
+    add_tags(&mut labels, secret, site, headers);
+    labels
+}
+
+/// Adds the labels of the tags in a `304` response. Existing labels are kept.
+pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged<'_>) -> Labels {
+    let mut labels = labels.clone();
+    // If the labels are unknown, all purges match the object, and must continue to.
+    if !labels.hashes.is_empty() {
+        add_tags(&mut labels, secret, site, headers);
+    }
+    labels
+}
+
+/// Adds the labels by which purges match an object under other names than its own: `urls`, the keys
+/// of its URL that differ from the object's key, and the path as release 0.1 spelled it. Every
+/// version purges a URL by its key and by the [`variants_label`] of that key.
+pub fn add_aliases(
+    mut labels: Labels,
+    secret: &[u8; 32],
+    site: &str,
+    (target, urls): (&str, &[ObjectKey]),
+) -> Labels {
+    let mut aliases: Vec<u64> = urls.iter().map(|url| variants_label(secret, site, url)).collect();
+    let path = plain_path(target);
+    let unencoded = target::unencoded(&path);
+    if unencoded != path {
+        let paths = prefixes(&unencoded).chain([unencoded.as_str()]);
+        let earlier = paths.map(|path| label(secret, PATH, site, path));
+        aliases.extend(earlier.filter(|label| !labels.hashes.contains(label)));
+    }
+    // The labels of the path come first, and are never displaced.
+    aliases.truncate(LABELS_MAX - PATH_LEVELS_MAX - 1);
+    if labels.hashes.len() + aliases.len() > LABELS_MAX {
+        labels.hashes.truncate(LABELS_MAX - aliases.len());
+        labels.every_tag = true;
+    }
+    labels.hashes.extend(aliases);
+    labels
+}
+
+/// The label shared by all variants of a URL that have their own keys.
+pub fn variants_label(secret: &[u8; 32], site: &str, url: &ObjectKey) -> u64 {
+    label(secret, VARIANT, site, &url.to_string())
+}
+
+/// Removes the headers that contain tags. Clients do not need them, and they would reveal what
+/// labels hide.
+pub fn without_tags(mut headers: Vec<Header>, tags: &[HeaderName]) -> Vec<Header> {
+    headers.retain(|header| !tags.iter().any(|name| *name == *header.name));
+    headers
+}
+
+/// The labels by which a purge matches a path, or all paths below it if it ends in `/`. There may
+/// be two, since release 0.1 used another label if the path has characters that clients should
+/// encode.
+pub fn path_labels(secret: &[u8; 32], site: &str, path: &str) -> Vec<u64> {
+    let path = plain_path(path);
+    let label = |path: &str| spelled_path_label(secret, site, path);
+    let mut labels = vec![label(&path), label(&target::unencoded(&path))];
+    labels.dedup();
+    labels
+}
+
+fn spelled_path_label(secret: &[u8; 32], site: &str, path: &str) -> u64 {
+    let deepest = prefixes(path).last().unwrap_or("/");
+    // Below the deepest level that has its own label, that label matches everything.
+    let deep = path.ends_with('/') && path.len() > deepest.len();
+    label(secret, PATH, site, if deep { deepest } else { path })
+}
+
+/// The label of a tag.
+pub fn tag_label(secret: &[u8; 32], site: &str, tag: &str) -> u64 {
+    label(secret, TAG, site, tag)
+}
+
+/// Yields `/`, `/a/`, `/a/b/`, up to the deepest labelled level.
+fn prefixes(path: &str) -> impl Iterator<Item = &str> {
+    path.match_indices('/').map(|(at, _)| &path[..=at]).take(PATH_LEVELS_MAX)
+}
+
+fn add_tags(labels: &mut Labels, secret: &[u8; 32], site: &str, (headers, tags): Tagged<'_>) {
+    for name in tags {
+        // `Surrogate-Key` separates tags with spaces, all other headers with commas.
+        let separator = if name == "surrogate-key" { ' ' } else { ',' };
+        for line in headers.get_all(name) {
+            let Ok(line) = line.to_str() else {
+                labels.every_tag = true;
+                continue;
+            };
+            for tag in line.split(separator).map(str::trim).filter(|tag| !tag.is_empty()) {
+                add_tag(labels, tag, tag_label(secret, site, tag));
+            }
+        }
+    }
+}
+
+fn add_tag(labels: &mut Labels, tag: &str, label: u64) {
+    if labels.hashes.contains(&label) {
+        return;
+    }
+    // Path labels come first and never exceed their own limit.
+    let full = labels.hashes.len() >= LABELS_MAX;
+    if full || tag.len() > TAG_BYTES_MAX {
+        labels.every_tag = true;
+    } else {
+        labels.hashes.push(label);
+    }
+}
+
+/// The normalised path without the query.
+fn plain_path(target: &str) -> Cow<'_, str> {
+    target::with_slash(target::normalize_path(target))
+}
+
+fn label(secret: &[u8; 32], kind: u8, site: &str, text: &str) -> u64 {
+    let mut hasher = blake3::Hasher::new_keyed(secret);
+    hasher.update(b"shoal label v1").update(&[kind]);
+    add_part(&mut hasher, site.as_bytes());
+    add_part(&mut hasher, text.as_bytes());
+    let mut first = [0; 8];
+    hasher.finalize_xof().fill(&mut first);
+    u64::from_le_bytes(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+    use proptest::prelude::*;
+    use shoal_proto::limits::TAGS_MAX;
+
+    use super::*;
+
+    const SECRET: [u8; 32] = [7; 32];
+
+    fn tags() -> Vec<HeaderName> {
+        crate::config::rules::CachingRules::default().tags
+    }
+
+    fn headers(lines: &[(&'static str, &str)]) -> HeaderMap {
+        let mut headers = HeaderMap::new();
+        for (name, value) in lines {
+            headers.append(*name, HeaderValue::from_str(value).unwrap());
+        }
+        headers
+    }
+
+    fn label_hashes(target: &str) -> Vec<u64> {
+        labels(&SECRET, "docs", target, (&HeaderMap::new(), &tags())).hashes
+    }
+
+    fn path(path: &str) -> u64 {
+        path_labels(&SECRET, "docs", path)[0]
+    }
+
+    #[test]
+    fn a_path_has_its_prefixes_and_itself() {
+        let found = label_hashes("/a/b/c.html?q=/x/");
+        assert_eq!(found, [path("/"), path("/a/"), path("/a/b/"), path("/a/b/c.html")]);
+        for other in ["/a", "/a/b", "/b/", "/a/b/c.html/", "/x/", "/a/b/c"] {
+            assert!(!found.contains(&path(other)), "{other}");
+        }
+        assert!(label_hashes("/a/b/").contains(&path("/a/b/")));
+        assert_eq!(label_hashes("/"), [path("/")]);
+    }
+
+    #[test]
+    fn all_spellings_of_a_path_have_the_same_labels() {
+        assert_eq!(label_hashes("/%61/%2fb%7e"), label_hashes("/a/%2Fb~"));
+        assert_ne!(label_hashes("/a/%2fb"), label_hashes("/a//b"));
+        assert_eq!(label_hashes("/100%/%zz/%"), label_hashes("/100%/%zz/%"));
+        assert_eq!(label_hashes("/d/café/x"), label_hashes("/d/caf%c3%a9/x"));
+    }
+
+    /// The label that release 0.1 used for a path with unencoded characters.
+    #[test]
+    fn labels_of_release_0_1_are_purged_too() {
+        let earlier = |path| label(&SECRET, PATH, "docs", path);
+        let purged = |path| path_labels(&SECRET, "docs", path);
+        assert_eq!(purged("/d/caf%C3%A9/"), [earlier("/d/caf%C3%A9/"), earlier("/d/café/")]);
+        assert_eq!(purged("/d/café"), [earlier("/d/caf%C3%A9"), earlier("/d/café")]);
+        assert_eq!(purged("/%61/%2f"), [earlier("/a/%2F")]);
+    }
+
+    #[test]
+    fn sites_kinds_and_secrets_keep_labels_apart() {
+        assert_ne!(path("/a/"), path_labels(&SECRET, "apt", "/a/")[0]);
+        assert_ne!(path("/a/"), path_labels(&[8; 32], "docs", "/a/")[0]);
+        assert_ne!(path("/a/"), tag_label(&SECRET, "docs", "/a/"));
+    }
+
+    #[test]
+    fn tags_come_from_both_headers() {
+        let lines = [("surrogate-key", "one two"), ("cache-tag", "three, four five,,three")];
+        let found = labels(&SECRET, "docs", "/", (&headers(&lines), &tags()));
+        for tag in ["one", "two", "three", "four five"] {
+            assert!(found.hashes.contains(&tag_label(&SECRET, "docs", tag)), "{tag}");
+        }
+        assert_eq!((found.hashes.len(), found.every_tag), (5, false));
+        let before = labels(&SECRET, "docs", "/", (&headers(&lines[..1]), &tags()));
+        let after = validated(&before, &SECRET, "docs", (&headers(&lines[1..]), &tags()));
+        assert_eq!(after, found);
+        let unknown = Labels::default();
+        assert_eq!(validated(&unknown, &SECRET, "docs", (&headers(&lines), &tags())), unknown);
+    }
+
+    #[test]
+    fn object_with_too_many_tags_matches_every_tag() {
+        let many = |count: usize| (0..count).map(|n| format!("t{n} ")).collect::<String>();
+        let labels_for_tags = |text: &str| {
+            let found = headers(&[("surrogate-key", text)]);
+            labels(&SECRET, "docs", "/a", (&found, &tags()))
+        };
+        assert!(!labels_for_tags(&many(TAGS_MAX)).every_tag);
+        assert!(labels_for_tags(&many(3 * TAGS_MAX)).every_tag);
+        assert!(labels_for_tags(&"x".repeat(TAG_BYTES_MAX + 1)).every_tag);
+    }
+
+    #[test]
+    fn variants_are_found_by_their_url() {
+        let (url, other) = (ObjectKey::new([1; 32]), ObjectKey::new([2; 32]));
+        let with_aliases = |labels| add_aliases(labels, &SECRET, "docs", ("/a", &[url]));
+        let found = with_aliases(labels(&SECRET, "docs", "/a", (&HeaderMap::new(), &tags())));
+        assert!(found.hashes.contains(&variants_label(&SECRET, "docs", &url)));
+        assert!(!found.hashes.contains(&variants_label(&SECRET, "docs", &other)));
+        assert!(!found.every_tag);
+        let full = with_aliases(Labels { hashes: vec![1; LABELS_MAX], every_tag: false });
+        assert_eq!((full.hashes.len(), full.every_tag), (LABELS_MAX, true));
+    }
+
+    proptest! {
+        #[test]
+        fn every_path_under_a_prefix_has_its_label(
+            above in prop::collection::vec("[a-z%]{0,3}", 0..25),
+            below in "[a-z/]{0,20}",
+        ) {
+            let prefix: String = above.iter().map(|part| format!("/{part}")).collect::<String>() + "/";
+            let found = label_hashes(&format!("{prefix}{below}"));
+            prop_assert!(found.contains(&path(&prefix)), "{}", prefix);
+            prop_assert!(found.len() <= LABELS_MAX);
+        }
+    }
+}

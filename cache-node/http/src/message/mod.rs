@@ -1,0 +1,17 @@
+//! PURE. Reads and edits the headers of HTTP messages, independently of any site.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `hop` | selects the headers that are forwarded and stored |
+//! | `date` | HTTP dates |
+//! | `range` | byte ranges |
+//! | `resume` | continues an interrupted transfer from an origin |
+//! | `digest` | SHA-256 digests in URLs and headers |
+//! | `codings` | the content codings that a client accepts |
+
+pub(crate) mod codings;
+pub mod date;
+pub mod digest;
+pub mod hop;
+pub mod range;
+pub mod resume;

@@ -1,0 +1,19 @@
+//! PURE. Parses and normalises the parts of URLs.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | `address` | host names, base URLs of origins, and the addresses that an origin may have |
+//! | `target` | normalises paths and queries |
+//! | `raw_target` | accepts request targets that the URI parser refuses |
+//! | `reference` | splits and resolves references, such as `Location` |
+//! | `resource` | the kinds of resources that a URL can name |
+//! | `glob` | patterns with `*` |
+//! | `redact` | removes secrets from URLs for logs and traces |
+
+pub mod address;
+pub(crate) mod glob;
+pub mod raw_target;
+pub mod redact;
+pub mod reference;
+pub mod resource;
+pub mod target;
