@@ -1,5 +1,8 @@
 //! Updates the CRDs; the chart's job runs this before an upgrade.
 //!
+//! The CRDs are in the chart's `crds/`, so that one `helm install` brings everything, but Helm
+//! never updates that folder. `helm rollback` leaves the newer CRDs in place.
+//!
 //! Invariant: afterwards every CRD matches this version, whoever wrote it before.
 
 use std::time::Duration;

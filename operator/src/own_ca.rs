@@ -3,6 +3,8 @@
 //!
 //! Every fault for which members or users would refuse certificates later is found here, before
 //! anything is signed.
+//!
+//! The user's CA must be allowed to sign a CA.
 
 use std::collections::BTreeSet;
 

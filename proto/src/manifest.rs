@@ -3,6 +3,9 @@
 //! Invariants: a [`Manifest`] is always complete: its length is known, and it has exactly one hash
 //! per chunk. Its id is the hash of its canonical encoding. Its object id does not depend on
 //! headers or freshness, so a revalidation keeps the object and its holders.
+//!
+//! The object id hashes the key, the length and the chunks. Equal bodies at two URLs are therefore
+//! two objects, and one URL cannot be used to probe for the other's content.
 
 use std::sync::Arc;
 

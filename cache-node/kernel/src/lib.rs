@@ -1,5 +1,9 @@
 //! Safe wrappers for two Linux calls that no library offers safely. This is the only crate with
 //! `unsafe` code.
+//!
+//! `vmsplice` sends large hits without a copy; no library knows how long their memory must stay
+//! unchanged. `SO_RCVLOWAT` wakes the receiver of a chunk every 64 KiB instead of for every
+//! packet, which on slow connections took nearly a third of a node's CPU time.
 
 use std::fmt;
 use std::io;

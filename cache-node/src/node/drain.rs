@@ -4,6 +4,10 @@
 //! After a stop signal, a node drains for `edge.stop_wait`, and then stops whether it has finished
 //! or not.
 //!
+//! Meanwhile it answers with `Connection: close`: load balancers notice a stop only seconds later,
+//! and a `preStop` sleep cannot inform clients. A connection that stays idle is simply closed at
+//! the end.
+//!
 //! Invariant: `drained` is reported only after every object of the store was checked since the last
 //! one was stored, and each has a holder that stays. Clients are served throughout.
 

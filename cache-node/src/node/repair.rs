@@ -4,6 +4,9 @@
 //!
 //! One pass covers all losses before its start. Objects that no node takes within [`PAGE_TIMEOUT`]
 //! keep a single copy, and the pass ends early if no node takes anything.
+//!
+//! In a cluster of N nodes, a loss copies about 2/N of the bytes. Partly held objects are not
+//! copied.
 
 use std::sync::Arc;
 use std::time::Duration;

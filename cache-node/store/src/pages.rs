@@ -2,6 +2,9 @@
 //!
 //! Chunks move in groups that fill a huge page: then the kernel has one page to find instead of
 //! hundreds. Their memory is counted like that of other chunks until the last user drops it.
+//!
+//! A copy per response was half the cost of a large hit. `sendfile` is not used, since bytes on
+//! disk could change after they were verified; memory files are sent at 0.6 times the speed.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,5 +1,9 @@
 //! Tracks which nodes fetch a key's object at the same time, from a fill or from this node's store.
 //! They are reported to each other, so that they can exchange chunks.
+//!
+//! The full list for every follower would grow with the square of their number. Beyond 1,024
+//! followers, each gets a subset and its position among all, which is enough to assign chunks.
+//! Members of earlier versions ignore the position, and fetch some chunks twice.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;

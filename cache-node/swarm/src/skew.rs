@@ -1,6 +1,10 @@
 //! Converts the times in a peer's heads to this node's clock, so that an object has the same age on
 //! both nodes even if one of their clocks is wrong.
 //!
+//! Peers send their time with each head, so no member's clock needs to be trusted. Differences of
+//! up to about a second are ignored. The clock for lifetimes never goes back within a process, but
+//! a restart forgets a step back.
+//!
 //! Invariants: a conversion never makes an object younger. While the clocks agree, heads stay
 //! unchanged, and so do the ids of manifests.
 

@@ -1,5 +1,8 @@
 //! Plans the rotation of the CA. Members first trust the old and the new CA, then get certificates
 //! from the new one, and finally trust only the new one. No member ever refuses another.
+//!
+//! After each step, the metrics of all members must show a newer certificate, and no member is
+//! restarted. A rotation takes some minutes, and waits for members that are not running.
 
 use super::facts::DesiredTier;
 use super::{Gate, Op, Plan, shut, supers};

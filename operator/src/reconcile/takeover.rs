@@ -3,6 +3,9 @@
 //! Invariants: a site keeps the hosts that it serves, so only added hosts are checked. The caller
 //! holds the cluster's lock for hosts from this check until the site is written and listed. Sites
 //! that were made by hand belong to the cluster's namespace.
+//!
+//! Whoever serves a host receives its clients' tokens. A site with `*` must therefore share hosts
+//! by an annotation. A host that a site gives up is free for any namespace.
 
 use http::Method;
 use kube::ResourceExt;

@@ -4,6 +4,10 @@
 //!
 //! containerd reaches the node at the loopback address: no other machine can, and without a node
 //! the connection is refused at once.
+//!
+//! Because this is a host port, no other pod can receive the requests and credentials instead of
+//! the node. The network plug-in must support host ports. With IPv6, the machine's own address is
+//! used.
 
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;

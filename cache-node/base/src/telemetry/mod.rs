@@ -1,5 +1,9 @@
 //! Exports spans to a collector by OTLP over gRPC.
 //!
+//! `tracing-opentelemetry` is not used: it would slow every hit, and keep spans open as long as a
+//! shared fill runs. A fill belongs to the trace that started it. Metrics and logs are not
+//! exported.
+//!
 //! Invariants: exporting never delays other work. The queue is bounded; spans are dropped and
 //! counted when it is full, or when the collector fails. A failure is logged once, and so is the
 //! recovery. On shutdown the remaining spans are sent within a time limit.

@@ -1,5 +1,9 @@
 //! Parses `Cache-Control` (RFC 9111 section 5.2) and a site's targeted fields (RFC 9213).
 //!
+//! The first targeted field that a response has replaces `Cache-Control`, so that an origin can
+//! address this cache alone. The default order is `Shoal-Cache-Control`, `CDN-Cache-Control`,
+//! `Surrogate-Control`.
+//!
 //! Invariants: names are not case-sensitive; quoted text is never parsed as a directive; numbers
 //! saturate. Restrictive directives apply even if their value is malformed, permissive ones only if
 //! it is well-formed. A malformed number of seconds means 0.

@@ -1,5 +1,11 @@
 //! Computes lifetime and age of a response in a shared cache (RFC 9111 section 4.2).
 //!
+//! Of several `Age` values the first is used, and a malformed one is ignored (section 5.1). Nine
+//! tests of the public suite need `unclear_age = "stale"` instead.
+//!
+//! If the origin confirms each use, content without a lifetime stays in the index for 30 days, so
+//! that other nodes can fetch its bytes although it is never fresh.
+//!
 //! Invariants: no heuristics (section 4.2.2). Malformed or contradictory values result in no
 //! lifetime. Dates of the origin are only compared with each other, so an inaccurate clock has no
 //! effect.

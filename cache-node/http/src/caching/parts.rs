@@ -9,6 +9,10 @@
 //! A signed range cannot be widened to whole parts. Its first and last bytes are stored as *cut* parts,
 //! whose keys also contain their range.
 //!
+//! Parts exist because a manifest needs the hashes of all chunks. They are used from 8 MiB; 10 GiB
+//! in parts take 2 MiB in the index. An object stays in parts until it is stale. A cut part
+//! answers only ranges with the same ends.
+//!
 //! Invariants: without a strong validator nothing is stored in parts. A response to a range request
 //! is used only if it matches the request exactly. The mark is never accepted from an origin.
 

@@ -1,5 +1,8 @@
 //! Decides how a stored response may be used now (RFC 9111 section 4, RFC 5861).
 //!
+//! By default, a client's directives are honoured only if they cost the origin nothing. Otherwise
+//! any client could empty the cache. `client_directives = "all"` honours the others too.
+//!
 //! Invariants: `no-cache` is always validated. Responses with `must-revalidate`, `proxy-revalidate`
 //! or, by default, `s-maxage` are never served stale, even if the origin is unreachable. Only responses that
 //! were once fresh are served stale, within `stale-while-revalidate` or `stale-if-error`. Fences

@@ -8,6 +8,10 @@
 //! copy per encoding that the origin produces, and it answers all clients that accept this
 //! encoding.
 //!
+//! If a client that accepts only gzip comes first, no br copy is fetched until the gzip copy is
+//! stale. A node needs the first variant to find the others, and follows at most four differing
+//! `Vary` headers, with sixteen names.
+//!
 //! Invariants: an invalid header name in `Vary` is treated as `*`. An absent header differs from an
 //! empty one. Normalisation never changes the meaning of a value.
 

@@ -1,6 +1,9 @@
 //! PURE. Optional features for a site's clients: the method `PURGE`, and upgrades of a connection
 //! to another protocol (RFC 9110 section 7.8).
 //!
+//! A `PURGE` that the site does not allow fails, since a purge that only seems to work is worse
+//! than an error. `h2c` is never allowed, since its requests would bypass the edge.
+//!
 //! Invariants: both are disabled by default and have limits when enabled.
 
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,5 +1,8 @@
 //! PURE. Decides which proxy a request to an origin goes through.
 //!
+//! Proxy variables apply only with `egress.proxy = "environment"`: they are often set for other
+//! programs, and an upgrade must not reroute a node. TLS to the proxy itself is not supported.
+//!
 //! Invariants: loopback is always reached directly. No message or `Debug` output contains a proxy's user
 //! or password.
 

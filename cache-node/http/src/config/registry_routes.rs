@@ -3,6 +3,13 @@
 //! containerd adds the query parameter `ns`. Other clients put the registry before the repository, as in
 //! `/v2/ghcr.io/team/app/manifests/1`. The edge turns that prefix into `ns`, so both share cache keys.
 //!
+//! `ns` stays in the target until the request goes to the registry, so copies, prefetches and
+//! purges need no field for the registry. A site's `key` does not apply to its registries.
+//!
+//! A client that uses a prefix logs in as `/v2/` directs it, which is at another registry.
+//! Anonymous tokens therefore replace its credentials, and private images need the site's secret
+//! or a separate site.
+//!
 //! Invariant: a name that matches a wildcard consists of host name characters, so it cannot lead to
 //! another host.
 

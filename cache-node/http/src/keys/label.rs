@@ -2,6 +2,9 @@
 //! and tags from the index and from logs, and are bound to the site, so that a purge never affects
 //! other sites.
 //!
+//! Objects also carry labels for the keys that release 0.1 used for their URL, at 8 bytes per key.
+//! Its purges then match them, whichever version the super-nodes run.
+//!
 //! Invariants: the same path and tags have the same labels on every node. Objects that exceed a
 //! bound are matched by more purges, never by fewer. Two texts share a label with a probability of
 //! 2⁻⁶⁴, and then are purged together, which costs one fill.

@@ -1,6 +1,12 @@
 //! PURE. Follows an origin's redirects inside the cache: resolves the target, selects the request
 //! headers for the next host, and builds the headers of the client's response.
 //!
+//! The content gets the entity-tag in `X-Linked-Etag`, or else its own. The redirect's `ETag` is
+//! ignored, since it may describe the redirect's text. The content is fresh only as long as both
+//! responses allow, since the redirect may lead elsewhere next time; a temporary redirect without
+//! a lifetime therefore needs `ttl.default_s`. The second host's `public` is ignored, since that
+//! host never sees the client.
+//!
 //! Invariants: only hosts that the site lists are contacted, and `https` never leads to `http`.
 //! Another host gets neither credentials nor cookies. No response header reveals the redirect's
 //! target URL, which may be signed.

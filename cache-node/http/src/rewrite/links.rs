@@ -3,6 +3,10 @@
 //! `http://CACHE/.shoal/https/files.example.com/a/b`. Requests for such links are ordinary requests
 //! of the site, with the named host as their origin; [`crate::upstream::link_routes`] routes them.
 //!
+//! Links are rewritten while a document is sent, so the store keeps what the origin sent, and
+//! keys, rules and purges need no special case. Only links in quotes are found. Documents are
+//! requested uncompressed, and are sent without `Content-Length` or ranges.
+//!
 //! Invariants: only listed hosts are ever named or requested. Paths, queries and fragments of links
 //! are unchanged, as is every byte outside a link. All spellings of a target lead to the same host,
 //! since they share one cache key. A port follows `~`, which no client encodes.

@@ -2,6 +2,9 @@
 //!
 //! Bodies are shared, headers are not: a client gets the headers of the origin's response to its
 //! own request. From a stored response it gets only headers that are known to describe the content.
+//!
+//! The reason is that origins add account names, quotas and cookies to shared content. Under a
+//! remembered permission, unknown headers are missing.
 
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};

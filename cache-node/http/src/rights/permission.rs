@@ -3,6 +3,10 @@
 //!
 //! Invariant: [`may_serve`] is the only access decision for stored private bytes. A response that
 //! identifies no version grants nothing.
+//!
+//! Private content behind a redirect is stored under the redirect's target, since an entity-tag is
+//! valid for one URL and each client may be led to its own file. A target with an unknown
+//! signature parameter is never shared.
 
 use http::header::{IF_MATCH, IF_UNMODIFIED_SINCE};
 use http::{HeaderMap, StatusCode};

@@ -4,6 +4,13 @@
 //! branch or tag may change at any time. The hub also offers large files by Xet, its own protocol,
 //! which bypasses caches; clients use plain HTTP if no response mentions Xet.
 //!
+//! JSON members that mention Xet are overwritten with spaces, so documents stream and keep their
+//! length. Their entity-tags become weak.
+//!
+//! A large file is stored under its repository and digest, and never expires. Revisions thus share
+//! weights, and a digest from another repository grants no access. The cost: a fork is fetched
+//! again, and each request by branch needs a probe.
+//!
 //! Invariants: a permission covers one file, since the README of a gated model is public. Unless
 //! the hub authorises each client, only responses to anonymous clients get a lifetime here, and
 //! only if the hub states nothing about caching.

@@ -1,5 +1,9 @@
 //! PURE. What package indexes need besides the settings of their presets.
 //!
+//! Presets limit the lifetime of indexes to 10 s instead of honouring clients' `max-age=0`: most
+//! package managers send no directive, and no client can cause more requests. This costs one
+//! conditional request per index in use every 10 s.
+//!
 //! Invariant: the site's preset selects each rule, and only hosts in its `links` are named.
 
 use super::link_routes;

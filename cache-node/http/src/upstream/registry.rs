@@ -4,6 +4,10 @@
 //! verifies the digest of every blob and manifest that is pushed. That is the only reason why a
 //! permission may cover more than one URL here, and why content is stored once for all
 //! repositories.
+//!
+//! Shared content is read only through repositories in which the registry has confirmed it, which
+//! costs one `HEAD` per blob, repository and node. Other upstreams let users give a file any name,
+//! so git-lfs objects are stored per repository.
 
 use http::StatusCode;
 

@@ -13,6 +13,11 @@
 //! 4. For one lease period, a new home only extends shares that nodes already hold.
 //!
 //! A node that reaches no home uses a [`fallback_share`], which is not leased.
+//!
+//! Shares last 2 s and are not in the log, so no request waits for a write. A key's home could not
+//! keep a budget: it can be replaced without knowing, whereas a leader can confirm that it is the
+//! only one. A node that uses a budget calls the leader 5 to 15 times per second, less often in
+//! large clusters.
 
 mod home;
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //! replica that differs from the majority stops serving, fetches the state of a voter in that
 //! majority, and exits. The next start uses the fetched state.
 //!
+//! Raft alone cannot detect a difference that a bug or a bad disk causes.
+//!
 //! Invariant: only a majority of the voters decides which state is right. Without one, as with two
 //! voters, the difference is only reported.
 

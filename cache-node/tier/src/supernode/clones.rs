@@ -3,6 +3,10 @@
 //! The process that answers at the address in the index keeps the name. If none answers, the
 //! newcomer is admitted, since the member may have moved. Purges do not depend on this decision:
 //! the ledger waits for every instance that has a lease.
+//!
+//! Session leases belong to an *instance*: a hash of the machine's boot and the locked data
+//! directory. A clone's acknowledgement thus does not count for its original, and a restart does
+//! not delay purges. A clone that includes the machine's memory has the same instance.
 
 use futures::future::join_all;
 use shoal_proto::RpcError;

@@ -5,6 +5,9 @@
 //! A permit is held until the member has read its welcome and its view, and sends a message. So
 //! sessions start only as fast as super-nodes, network and members can handle them.
 //!
+//! A member waits up to 3 s, and then tries the next super-node. A member that hangs keeps its
+//! permit for some seconds.
+//!
 //! Invariants: permits are granted in order of arrival; waiters and permits are bounded in time and
 //! number.
 

@@ -4,6 +4,9 @@
 //! The index has the version of every member. One member of each other version reads the definitions
 //! before they are proposed, so a new setting needs no entry anywhere. Release 0.1 cannot be queried:
 //! `released` lists what it reads.
+//!
+//! Member records do not list the supported settings, since a new field there would make the
+//! replicas of two versions differ. Members that are down are not checked.
 
 mod released;
 

@@ -4,6 +4,9 @@
 //! Invariants: such a client gets a response head or an error within [`TIMEOUTS`], and a stalled
 //! body is aborted. After a timeout, shorter timeouts apply for a while, so that a whole pull is
 //! delayed only about once. Locally stored content is still served.
+//!
+//! If a registry is slower than these timeouts, a layer is cached only once a client requests it
+//! again.
 
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,6 +1,10 @@
 //! Buffers in memory between slow clients and origins: an upload is received before the origin is
 //! contacted, and an uncached response is read ahead of its client.
 //!
+//! Without buffers, two slow clients could block an origin with two workers. Files are not used,
+//! since they would compete with the store's budget. Uploads without a declared length always
+//! stream, since they may be full-duplex.
+//!
 //! Invariants: all buffers of a node share one limit, and nobody waits for memory. A body that does not
 //! fit continues as a stream with back-pressure. A piece of a response is available to the client as soon
 //! as it has arrived. A body that broke off never looks complete.

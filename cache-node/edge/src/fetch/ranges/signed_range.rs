@@ -8,6 +8,8 @@
 //! If a body breaks off, the client's request is sent again, and the bytes that the client has are
 //! skipped.
 //!
+//! Signed ranges are cached only with `access = "origin"`. Each costs one request to the origin.
+//!
 //! Invariants: nothing is sent without the origin's response to this very request; a signature is
 //! sent only with its own range.
 

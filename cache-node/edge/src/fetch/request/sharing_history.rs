@@ -1,6 +1,11 @@
 //! PURE. Remembers per key whether recent responses were shareable, so that requests for
 //! unshareable ones go to the origin in parallel instead of waiting for each other.
 //!
+//! A key counts as private only after two different users in a row got private responses, and
+//! requests wait once more after an error or a single user's response. Otherwise an early 404 or
+//! an editor's visit would send a crowd to the origin. The cost: at a URL that always fails, a
+//! crowd waits for up to three responses.
+//!
 //! Invariants: an entry only avoids waiting; each response alone decides whether it may be stored
 //! or served. The number of entries is bounded.
 

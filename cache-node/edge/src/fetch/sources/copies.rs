@@ -1,5 +1,10 @@
 //! Replicates objects: requests copies on other nodes, takes copies for them, and hands copies off
 //! before this node leaves.
+//!
+//! An object of more than a few chunks is copied after its first readers have it, since a copy
+//! takes as much CPU, disk and network as the first download. If the origin is slow, the object is
+//! copied while it grows. If the filling node is lost before the copy, the origin sends the object
+//! again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

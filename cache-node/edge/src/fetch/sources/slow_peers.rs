@@ -1,5 +1,8 @@
 //! Abandons slow or unresponsive holders in favour of other holders or the origin.
 //!
+//! Otherwise one bad connection would slow every miss for the objects behind it. Each other node
+//! that fetches the object gives the holders 3 s more. A running fill is never abandoned.
+//!
 //! Invariant: a response that has begun is never aborted because its holders are slow. The origin
 //! continues it only with the same strong entity-tag; otherwise the flight returns to the holders.
 

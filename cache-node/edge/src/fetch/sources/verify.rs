@@ -3,6 +3,9 @@
 //! Invariants: the last bytes of a body are forwarded only after the whole body has been verified,
 //! so a wrong body is never stored, published or delivered completely. Parts cannot be verified, so
 //! content with a digest is never stored in parts.
+//!
+//! A request for one range of such content therefore fetches all of it. A range far ahead of the
+//! fill waits up to 20 s, and then comes from the origin.
 
 use std::sync::Arc;
 

@@ -2,6 +2,10 @@
 //! lengths and hashes. The manifest is written last, and the directory gets its final name when
 //! everything is durable. So a directory with this name is complete.
 //!
+//! The Raft log is the state's write-ahead log, which saves writes; after a kill, up to 256 MiB
+//! are replayed. Snapshots are RocksDB checkpoints and are fetched file by file, so that a broken
+//! transfer can continue.
+//!
 //! Invariants: the newest snapshot is the current one; an older one is removed when its last reader
 //! has finished; a received file is used only after its hash was checked.
 

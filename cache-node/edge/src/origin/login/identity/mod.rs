@@ -3,6 +3,9 @@
 //! Invariants: an identity, and everything derived from it, goes only to servers that the node's own
 //! configuration lists. Credentials stay in this node's memory, and appear in no message.
 //!
+//! Without the node's list of hosts, whoever may change sites could send the node's token to any
+//! origin. AWS uses `reqsign`; the token requests for Google and Azure are implemented here.
+//!
 //! | file | purpose |
 //! |---|---|
 //! | `config` | PURE: the enabled identities, their hosts and their endpoints |

@@ -4,6 +4,9 @@
 //!
 //! Invariant: no task of a killed process is ever polled again, so it writes and sends nothing
 //! more.
+//!
+//! The library's own simulated runtime fits only one pre-release, and turmoil would need a second
+//! build of everything.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
