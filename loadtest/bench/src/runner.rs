@@ -21,7 +21,7 @@ use shoal_node::{signals::Signals, tasks::Tasks};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
-use crate::target::Target;
+use crate::target::{self, Target};
 
 /// Increment this when a key is removed or changes its meaning.
 pub const REPORT_VERSION: u32 = 1;

@@ -77,10 +77,10 @@ pub async fn bench(scenario: &ClusterScenario, stop: &CancellationToken) -> Resu
             break;
         }
     }
-    let ClusterBench { fleet: crowd, results: foundound, .. } = bench;
-    crowd.stop(STOP_DEADLINE).await;
-    found.slope = found.find_slope();
-    Ok(found)
+    let ClusterBench { fleet, mut results, .. } = bench;
+    fleet.stop(STOP_DEADLINE).await;
+    results.slope = results.find_slope();
+    Ok(results)
 }
 
 /// Every session needs an open file.

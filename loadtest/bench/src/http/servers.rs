@@ -277,7 +277,7 @@ fn start_pinned(
     args: &[String],
     folder: &Path,
 ) -> Result<ManagedProcess> {
-    let taskset = self::require_program("taskset")?;
+    let taskset = require_program("taskset")?;
     let before = ["-c".to_owned(), processors.to_owned(), program.display().to_string()];
     let log = folder.join(format!("{name}.log"));
     ManagedProcess::start(name, &taskset, &[&before[..], args].concat(), &log, false)

@@ -482,7 +482,7 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let super_nodes = vec![(socket.local_addr().unwrap().to_string(), "super-0".to_owned())];
-        let (cluster_id, seen) = ("test".to_owned(), Mutex::default());
+        let (cluster_id, stats) = ("test".to_owned(), Mutex::default());
         let shared =
             Arc::new(FleetShared { super_nodes, cluster_id, clock: Clock::start(), stats });
         let (nodes, ids) = (Vec::new(), Xoshiro256::new(1, ID_STREAM));

@@ -14,7 +14,7 @@ pub mod wire;
 use std::path::PathBuf;
 
 use anyhow::Result;
-use shoal_load::cluster::setup::{UpOptions, UpOutputMember};
+use shoal_load::cluster::setup::{self, UpOptions, UpOutputMember};
 use shoal_load::process::{ManagedProcess, usage};
 use shoal_node::ca::CertificateAuthority;
 use shoal_node::rpc::{Channel, Channels};
