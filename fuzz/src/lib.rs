@@ -11,16 +11,16 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use prost::Message;
 use shoal_http::caching::directives::RequestDirectives;
-use shoal_http::caching::freshness::{Times, freshness};
+use shoal_http::caching::freshness::{ExchangeTimes, freshness};
 use shoal_http::caching::storable::{RequestFacts, ResponseFacts, storable};
 use shoal_http::caching::{conditional, explain, vary};
-use shoal_http::choices::{KeyConfig, TtlConfig};
-use shoal_http::config::rules::{ClientDirectives, Rules};
-use shoal_http::doors;
+use shoal_http::config::client_features;
+use shoal_http::config::options::{KeyConfig, TtlConfig};
+use shoal_http::config::rules::{CachingRules, ClientDirectives};
+use shoal_http::keys::resolved_url::ResolvedUrl;
 use shoal_http::keys::{invalidate, label};
-use shoal_http::message::range::{self, Part};
+use shoal_http::message::range::{self, RangeSelection};
 use shoal_http::message::{date, hop};
-use shoal_http::named::Named;
 use shoal_http::site::{SiteConfig, Sites, host_of};
 use shoal_node::config::definition;
 use shoal_node::supernode::raft;
@@ -78,7 +78,7 @@ pub fn run(name: &str, bytes: &[u8]) {
 }
 
 const NOW_MS: u64 = 784_111_777_000;
-const TIMES: Times = Times { request_ms: NOW_MS - 250, response_ms: NOW_MS };
+const TIMES: ExchangeTimes = ExchangeTimes { request_ms: NOW_MS - 250, response_ms: NOW_MS };
 
 /// The bytes as header lines of one name; invalid values are omitted.
 fn lines(name: &HeaderName, bytes: &[u8]) -> HeaderMap {
@@ -95,7 +95,7 @@ fn any_site() -> Option<SiteConfig> {
 }
 
 fn is_sane(headers: &HeaderMap) {
-    let rules = Rules::default();
+    let rules = CachingRules::default();
     let facts = freshness(headers, TIMES, &rules);
     assert!(facts.age_ms(NOW_MS) >= 250, "the age is less than the response delay");
     assert!(!facts.is_fresh(NOW_MS) || facts.lifetime_ms > 0, "fresh without a lifetime");
@@ -113,7 +113,7 @@ fn cache_control(bytes: &[u8]) {
     let headers = lines(&CACHE_CONTROL, bytes);
     is_sane(&headers);
     for listens in [ClientDirectives::Ignore, ClientDirectives::Safe, ClientDirectives::All] {
-        let _ = RequestDirectives::of(&headers, listens);
+        let _ = RequestDirectives::from_headers(&headers, listens);
     }
     is_sane(&lines(&AGE, bytes));
 }
@@ -131,13 +131,13 @@ fn range(bytes: &[u8]) {
             assert!(length.is_some_and(|length| range.end <= length), "beyond the end");
         };
         match range::select(Some(bytes), length) {
-            Part::Bytes(range) => within(&range),
-            Part::Several(ranges) => ranges.iter().for_each(within),
-            Part::Whole | Part::Unsatisfiable => {}
+            RangeSelection::Bytes(range) => within(&range),
+            RangeSelection::Several(ranges) => ranges.iter().for_each(within),
+            RangeSelection::Whole | RangeSelection::Unsatisfiable => {}
         }
-        let _ = range::answers(Some(bytes), &(0..1), 10);
+        let _ = range::matches_request(Some(bytes), &(0..1), 10);
     }
-    let _ = shoal_http::caching::parts::first_question(lines(&RANGE, bytes).get(RANGE));
+    let _ = shoal_http::caching::parts::first_range_to_request(lines(&RANGE, bytes).get(RANGE));
 }
 
 fn vary(bytes: &[u8]) {
@@ -181,9 +181,13 @@ fn preconditions(bytes: &[u8]) {
         let _ = conditional::preconditions(&asked, &stored);
         let _ = conditional::range_applies(&asked, &stored);
     }
-    let _ = conditional::refreshed(&stored.headers, &said);
+    let _ = conditional::merge_not_modified(&stored.headers, &said);
     let upgrade = lines(&http::header::UPGRADE, bytes);
-    assert_eq!(doors::UpgradeConfig::default().wanted(&upgrade), None, "off by default");
+    assert_eq!(
+        client_features::UpgradeConfig::default().requested_protocol(&upgrade),
+        None,
+        "off by default"
+    );
 }
 
 fn cache_status(bytes: &[u8]) {
@@ -196,12 +200,12 @@ fn authority(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = host_of(&text);
     let Some(sites) = any_site().and_then(|site| Sites::new(vec![site]).ok()) else { return };
-    if let Ok(named) = Named::read(&sites, &text) {
-        assert!(named.target.starts_with('/') && !named.authority.contains('@'), "{named:?}");
+    if let Ok(url) = ResolvedUrl::resolve(&sites, &text) {
+        assert!(url.target.starts_with('/') && !url.authority.contains('@'), "{url:?}");
         let location = lines(&http::header::LOCATION, bytes);
         let status = StatusCode::CREATED;
         let targets =
-            invalidate::targets(&named.site, &named.authority, &named.target, status, &location);
+            invalidate::targets(&url.site, &url.authority, &url.target, status, &location);
         assert!(targets.iter().all(|target| target.starts_with('/')), "{targets:?}");
     }
 }
@@ -223,9 +227,13 @@ fn key_rules(bytes: &[u8]) {
 }
 
 fn site(bytes: &[u8]) {
-    if let Ok(config) = definition::read_kept("a", bytes) {
-        let kept = definition::kept(&config);
-        assert_eq!(definition::read_kept("a", &kept), Ok(config), "the site does not round-trip");
+    if let Ok(config) = definition::decode_stored("a", bytes) {
+        let kept = definition::encode_stored(&config);
+        assert_eq!(
+            definition::decode_stored("a", &kept),
+            Ok(config),
+            "the site does not round-trip"
+        );
     }
     let text = String::from_utf8_lossy(bytes);
     let _ = units::parse_size(&text);

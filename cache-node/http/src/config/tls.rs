@@ -94,6 +94,7 @@ mod tests {
         assert_eq!(site.clone().for_target("/v2/?ns=o.test").tls, site.origin_tls);
         let other = site.clone().for_target("/v2/?ns=other.test");
         assert_eq!((other.tls.ca.as_deref(), &other.tls.client_cert), (Some("a"), &None));
-        assert_eq!(site.for_other_host(site.first.clone()).tls, other.tls);
+        let first = site.origins().next().unwrap();
+        assert_eq!(site.for_other_host(first.clone()).tls, other.tls);
     }
 }

@@ -237,6 +237,6 @@ fn links_to_other_pages_survive_redirects_within_the_origin() {
     let expected = "<https://hub.test/t?c=2,3>; rel=\"next\", </new/t?c=0>; rel=\"first prev\", \
                     </new/4>; REL=last, </a>; rel=a";
     assert_eq!(joined, headers(&[("link", expected)]));
-    let elsewhere = Some(parse_origin("https://cdn.test").unwrap());
+    let other_host = Some(parse_origin("https://cdn.test").unwrap());
     assert!(page_links(&RequestDestination { other_host, ..place }, &answer).is_empty());
 }

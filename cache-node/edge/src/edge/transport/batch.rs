@@ -286,10 +286,10 @@ mod tests {
         fn all_bytes_are_sent_in_order(
             length in 0_usize..400_000,
             sizes in prop::collection::vec(1_usize..40_000, 1..6),
-            takes in prop::collection::vec(prop_oneof![Just(0), 1_usize..100_000], 0..40),
+            write_limits in prop::collection::vec(prop_oneof![Just(0), 1_usize..100_000], 0..40),
         ) {
             let bytes: Vec<u8> = (0..length).map(|at| (at * 31 % 251) as u8).collect();
-            let again = takes.clone();
+            let again = write_limits.clone();
             let mut to = LimitedWriter { write_limits, received: Vec::new(), writes: 0 };
             let mut batch = WriteBatch::default();
             send(&mut batch, &mut to, &bytes, &sizes);

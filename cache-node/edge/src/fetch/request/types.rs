@@ -21,7 +21,6 @@ pub use crate::origin::{
 
 use super::grant::Authorization;
 use crate::origin::{OriginError, PrioritySource};
-use crate::store::Hit;
 
 /// Maximum store lookups and flight waits per request, across all variants and versions, before it
 /// is passed to the origin.

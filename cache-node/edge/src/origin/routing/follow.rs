@@ -83,12 +83,9 @@ impl OriginClient {
                     self.send_elsewhere(&site.for_other_host(origin.clone()), sent).await?
                 }
             };
-            let next = match follow::resolve_redirect(
-                site,
-                &destination,
-                response.status,
-                &response.headers,
-            ) {
+            let outcome =
+                follow::resolve_redirect(site, &destination, response.status, &response.headers);
+            let next = match outcome {
                 RedirectOutcome::NotRedirect => break response,
                 RedirectOutcome::Unlisted(host) if redirects.is_empty() => {
                     tracing::debug!(site = site.name(), host, "a client follows a redirect itself");
@@ -112,11 +109,8 @@ impl OriginClient {
             let changes_host = next.other_host != destination.other_host;
             if destination.other_host.is_none() {
                 linked = linked.or_else(|| follow::linked_tag(&response.headers));
-                Arc::make_mut(&mut request.policy).follow_redirect(
-                    site,
-                    &destination.target,
-                    &next.target,
-                );
+                let policy = Arc::make_mut(&mut request.policy);
+                policy.follow_redirect(site, &destination.target, &next.target);
             }
             visited.push(std::mem::replace(&mut destination, next));
             let OriginResponse { status, headers: redirect, .. } = response;
@@ -134,19 +128,7 @@ impl OriginClient {
             let reason = format!("its redirect to {origin} is answered with {}", response.status);
             return Ok(Err(bad_redirect(reason)));
         }
-        let mut pages = Vec::new();
-        if !redirects.is_empty() {
-            pages = follow::page_links(&destination, &response.headers);
-            response.source =
-                ContentSource::new(site, &destination, linked.as_ref(), &response.headers);
-            let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
-            bounds.apply_behind_redirect(site, &destination, &mut response.headers);
-        }
-        for (status, redirect) in redirects.iter().rev() {
-            response.headers =
-                follow::merge_headers((*status, redirect), &response.headers, &site.rules);
-        }
-        follow::add_links(&mut response.headers, &pages);
+        merge_redirects((site, &request), &redirects, (&destination, linked), &mut response);
         Ok(Ok(response))
     }
 
@@ -167,6 +149,28 @@ impl OriginClient {
             false => response,
         })
     }
+}
+
+/// Makes the final response stand for the original request: records its source, and merges in the
+/// headers of the redirects that led to it.
+fn merge_redirects(
+    (site, request): (&Site, &OriginRequest),
+    redirects: &[(StatusCode, HeaderMap)],
+    (destination, linked): (&RequestDestination, Option<HeaderValue>),
+    response: &mut OriginResponse,
+) {
+    let mut pages = Vec::new();
+    if !redirects.is_empty() {
+        pages = follow::page_links(destination, &response.headers);
+        response.source = ContentSource::new(site, destination, linked.as_ref(), &response.headers);
+        let bounds = LifetimeBounds::new(site, &request.target, &request.headers);
+        bounds.apply_behind_redirect(site, destination, &mut response.headers);
+    }
+    for (status, redirect) in redirects.iter().rev() {
+        response.headers =
+            follow::merge_headers((*status, redirect), &response.headers, &site.rules);
+    }
+    follow::add_links(&mut response.headers, &pages);
 }
 
 /// Another host's error without its text, which may quote the signed request.
