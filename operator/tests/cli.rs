@@ -51,11 +51,11 @@ fn bad_usage_is_refused() {
 #[test]
 fn completions_and_man_pages_are_generated() {
     let operator = env!("CARGO_BIN_EXE_shoal-operator");
-    let offered = |line: &[&str]| pages::offered(operator, line);
+    let offered = |line: &[&str]| pages::bash_completions(operator, line);
     assert_eq!(offered(&["shoal-operator", "cr"]), ["crds"]);
     assert_eq!(offered(&["shoal-operator", "run", "--names"]), ["--namespaces"]);
     assert_eq!(offered(&["shoal-operator", "run", "--log-format", "j"]), ["json"]);
-    let pages = pages::checked_pages(operator);
+    let pages = pages::check_man_pages(operator);
     for page in ["shoal-operator", "shoal-operator-crds", "shoal-operator-run"] {
         assert!(pages.contains(page), "{page} is not among {pages:?}");
     }

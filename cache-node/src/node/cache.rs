@@ -57,7 +57,7 @@ struct CacheNode {
     auto: Option<Arc<AutoRole>>,
     sites: Arc<SiteKeeper>,
     /// Whether sites were stored by an earlier run.
-    has_stored_sites: bool,
+    had_sites: bool,
     counters: NodeCounters,
     directory: Arc<Directory>,
     peers: Peers,
@@ -95,7 +95,7 @@ pub(super) async fn run(
     let died = tokio::select! {
         () = &mut stop => false,
         () = any_group_stopped(&groups) => true,
-        () = ready::report_readiness(running, &node.directory, node.has_stored_sites, node.drain.wanted()) => true,
+        () = ready::report_readiness(running, &node.directory, node.had_sites, node.drain.wanted()) => true,
     };
     running.set_ready(false, "stopping");
     let wait = cache.edge.stop_wait;
@@ -146,7 +146,7 @@ impl CacheNode {
         let by_site = SiteMetrics::new(m)?;
         let sites =
             SiteKeeper::open(&config.node.data_dir, cache.sites.clone(), by_site.clone()).await;
-        let has_stored_sites = sites.session_handle().revision > 0;
+        let had_sites = sites.session_handle().revision > 0;
         let counters = NodeCounters {
             store: open_store(running, cache).await?,
             edge: EdgeMetrics::new(m)?.by_site(by_site.clone()),
@@ -159,7 +159,7 @@ impl CacheNode {
         let directory = following.await?;
         let (fills, sealer) = (Arc::<Fills>::default(), Sealer::new(cache.secret.as_bytes()));
         let (queue, copies) = mpsc::channel(COPY_QUEUE_MAX);
-        let (prefetches, prefetch_requests) = mpsc::channel(PREFETCH_QUEUE_MAX);
+        let (prefetches, prefetch_jobs) = mpsc::channel(PREFETCH_QUEUE_MAX);
         let service = PeerService::new(
             directory.node_id(),
             store.clone(),
@@ -190,12 +190,10 @@ impl CacheNode {
             secret: *cache.secret.as_bytes(),
         };
         let fetcher = Fetcher::new(parts, groups.flights.clone());
-        groups
-            .flights
-            .spawn_until_stopped("prefetches", fetcher.clone().take_prefetches(prefetch_requests));
-        groups.flights.spawn_until_stopped("fences", fetcher.clone().apply_fences());
-        groups.flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
-        let session = &groups.session;
+        let (flights, session) = (&groups.flights, &groups.session);
+        flights.spawn_until_stopped("prefetches", fetcher.clone().take_prefetches(prefetch_jobs));
+        flights.spawn_until_stopped("fences", fetcher.clone().apply_fences());
+        flights.spawn_until_stopped("copies", fetcher.clone().take_copies(copies));
         let edge = open_edge(running, cache, &sites, &fetcher, &counters, session).await?;
         let parts = drain::DrainParts {
             handoff: HandoffRunner::new(store.clone(), directory.clone(), fetcher.clone()),
@@ -204,17 +202,8 @@ impl CacheNode {
         };
         let drain = DrainHandle::new(parts, auto.clone(), session);
         let edge = Arc::new(edge);
-        let node = Self {
-            auto,
-            sites,
-            has_stored_sites,
-            counters,
-            directory,
-            peers,
-            fetcher,
-            edge,
-            drain,
-        };
+        let node =
+            Self { auto, sites, had_sites, counters, directory, peers, fetcher, edge, drain };
         Ok((node, service))
     }
 

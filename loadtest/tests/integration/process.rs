@@ -207,11 +207,11 @@ async fn a_second_signal_does_not_wait_for_replies() {
 #[test]
 fn completions_and_man_pages_are_generated() {
     let loadtest = env!("CARGO_BIN_EXE_shoal-loadtest");
-    let offered = |line: &[&str]| pages::offered(loadtest, line);
+    let offered = |line: &[&str]| pages::bash_completions(loadtest, line);
     assert_eq!(offered(&["shoal-loadtest", "pl"]), ["play"]);
     assert_eq!(offered(&["shoal-loadtest", "run", "--purge"]), ["--purge-every"]);
     assert_eq!(offered(&["shoal-loadtest", "completion", "fi"]), ["fish"]);
-    let pages = pages::checked_pages(loadtest);
+    let pages = pages::check_man_pages(loadtest);
     for page in ["shoal-loadtest", "shoal-loadtest-play", "shoal-loadtest-http"] {
         assert!(pages.contains(page), "{page} is not among {pages:?}");
     }

@@ -276,6 +276,19 @@ fn remaining_objects(plane: &ControlPlane) -> Vec<String> {
     all
 }
 
+/// Installs a CRD with a field that was removed since, and none of the newer fields.
+async fn install_older_site_crd(definitions: &Api<CustomResourceDefinition>) {
+    let older = json!({ "spec": { "versions": [{
+        "name": "v1alpha1", "served": true, "storage": true, "subresources": { "status": {} },
+        "schema": { "openAPIV3Schema": { "type": "object", "properties": { "spec": {
+            "type": "object", "x-kubernetes-preserve-unknown-fields": true,
+            "properties": { "gone": { "type": "string" } },
+        }}}},
+    }]}});
+    let by = PatchParams::default();
+    definitions.patch("cachesites.shoal.dev", &by, &Patch::Merge(older)).await.unwrap();
+}
+
 #[tokio::test]
 async fn chart_installs_upgrades_and_uninstalls() {
     let plane = ControlPlane::start();
@@ -298,17 +311,8 @@ async fn chart_installs_upgrades_and_uninstalls() {
     let refused = runner.helm(&second, &json!({})).await.unwrap_err();
     assert!(refused.contains("already manages all namespaces"), "{refused}");
 
-    // Simulate an older CRD: it has a field that was removed since, and none of the newer fields.
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
-    let older = json!({ "spec": { "versions": [{
-        "name": "v1alpha1", "served": true, "storage": true, "subresources": { "status": {} },
-        "schema": { "openAPIV3Schema": { "type": "object", "properties": { "spec": {
-            "type": "object", "x-kubernetes-preserve-unknown-fields": true,
-            "properties": { "gone": { "type": "string" } },
-        }}}},
-    }]}});
-    let by = PatchParams::default();
-    definitions.patch("cachesites.shoal.dev", &by, &Patch::Merge(older)).await.unwrap();
+    install_older_site_crd(&definitions).await;
     let upgrade = ["upgrade", "cdn", &chart];
     runner.helm(&upgrade, &values("new.example.com")).await.unwrap();
     assert_eq!(runner.ran, ["crds --apply"]);

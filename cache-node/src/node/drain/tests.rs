@@ -117,7 +117,7 @@ async fn drain_without_progress_is_stalled() {
     let (dir, tasks) = (tempfile::tempdir().unwrap(), Tasks::new());
     let parts = parts(dir.path(), &tasks).await;
     store_one(&parts.handoff.store).await;
-    let (show, mut shown) = watch::channel(DrainStatus::new("draining", ""));
+    let (status_sender, mut shown) = watch::channel(DrainStatus::new("draining", ""));
     let mut worker = DrainWorker { parts, status_sender, stalled_after: STALLED_SOON };
     let stalled = tokio::select! {
         () = worker.hand_off_all() => panic!("the handoff cannot finish"),
