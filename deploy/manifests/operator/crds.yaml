@@ -1,4 +1,4 @@
-# Written by deploy/manifests/render.sh from deploy/crds: change those.
+# Written by `make docs` from operator/src/crd; do not edit.
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -203,6 +203,21 @@ spec:
                     maxLength: 256
                     pattern: ^[^@ ]+$
                     type: string
+                  identity.aws_hosts:
+                    description: Hosts that may receive the nodes' AWS identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
+                  identity.azure_hosts:
+                    description: Hosts that may receive the nodes' Azure identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
+                  identity.google_hosts:
+                    description: Hosts that may receive the nodes' Google identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
                   log.format:
                     description: Format of log lines
                     enum:
@@ -333,6 +348,17 @@ spec:
                     additionalProperties:
                       type: string
                     description: Labels by which a Prometheus selects it.
+                    type: object
+                type: object
+              serviceAccount:
+                description: The members' ServiceAccount, which has the cluster's name.
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: |-
+                      Annotations, such as those that give pods a cloud identity. Clouds read them when a pod is
+                      created, so a change restarts the nodes one by one.
                     type: object
                 type: object
               superNodes:
@@ -1025,7 +1051,7 @@ spec:
                         description: |-
                           How the pods are spread, as in a Pod's spec. Without a labelSelector, the constraint applies
                           to pods of the same kind. It replaces the operator's own constraint with the same
-                          topologyKey, which never prevents a pod.
+                          topologyKey, which never blocks scheduling.
                         items:
                           description: TopologySpreadConstraint specifies how to spread matching po
                           properties:
@@ -1149,7 +1175,7 @@ spec:
                     format: int32
                     type: integer
                     x-kubernetes-validations:
-                    - message: "superNodes.replicas must be 1, 3, 5 or 7: an even number adds one to lose and none to spare"
+                    - message: "superNodes.replicas must be 1, 3, 5 or 7: an even number tolerates no more failures than the odd number below it"
                       rule: self in [1, 3, 5, 7]
                   resources:
                     default: {}
@@ -1266,8 +1292,8 @@ spec:
                           rule: quantity(self).isGreaterThan(quantity('0'))
                       storageClassName:
                         description: >-
-                          The storage class; the Kubernetes cluster's default by default. It cannot
-                          change.
+                          The storage class; defaults to the Kubernetes cluster's default class. It
+                          cannot change.
                         maxLength: 253
                         minLength: 1
                         nullable: true
@@ -1377,7 +1403,7 @@ spec:
                     type: object
                   renewBeforeHours:
                     default: 720
-                    description: How long before its end a certificate is renewed.
+                    description: How long before its expiry a certificate is renewed.
                     format: int32
                     maximum: 43800.0
                     minimum: 1.0
@@ -1394,10 +1420,10 @@ spec:
                 - message: "tls.issuer CertManager needs tls.issuerRef: name the Issuer or ClusterIssuer"
                   rule: self.issuer != 'CertManager' || has(self.issuerRef)
                 - message: >-
-                    tls.renewBeforeHours must be below tls.validHours, or certificates are never
-                    left alone
+                    tls.renewBeforeHours must be below tls.validHours, or certificates are renewed
+                    constantly
                   rule: self.renewBeforeHours < self.validHours
-                - message: "tls.issuer cannot change: members trust one authority, and would not know one another for a while; make a new cluster"
+                - message: "tls.issuer cannot change: members trust one CA, and would reject each other during the change; make a new cluster"
                   rule: self.issuer == oldSelf.issuer
                 - message: "tls.caSecretName and caRevision need tls.issuer Operator: cert-manager's issuer has its own CA"
                   rule: self.issuer == 'Operator' || (!has(self.caSecretName) && !has(self.caRevision))
@@ -1555,7 +1581,7 @@ spec:
                       description: The gate for which the step waits; empty if it does not wait.
                       type: string
                     detail:
-                      description: Why the gate is shut.
+                      description: Why the gate is closed.
                       type: string
                     op:
                       description: What to do.
@@ -1611,7 +1637,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1686,9 +1711,9 @@ spec:
             - clusterRef
             type: object
             x-kubernetes-validations:
-            - message: clusterRef cannot change; a super-node belongs to one cluster for ever
+            - message: clusterRef cannot change; a super-node belongs to one cluster permanently
               rule: self.clusterRef.name == oldSelf.clusterRef.name
-            - message: "leaving cannot be taken back: a super-node that left has an id that is never taken back"
+            - message: "leaving cannot be taken back: the id of a super-node that left can never rejoin"
               rule: self.leaving || !oldSelf.leaving
           status:
             description: The observed state of a super-node.
@@ -1746,7 +1771,7 @@ spec:
                 - type
                 x-kubernetes-list-type: map
               lag:
-                description: How many log entries it lacks, if these are many.
+                description: How many log entries it is behind; shown only if the lag is large.
                 format: int64
                 nullable: true
                 type: integer
@@ -1801,7 +1826,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -1995,6 +2019,21 @@ spec:
                     maxLength: 256
                     pattern: ^[^@ ]+$
                     type: string
+                  identity.aws_hosts:
+                    description: Hosts that may receive the nodes' AWS identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
+                  identity.azure_hosts:
+                    description: Hosts that may receive the nodes' Azure identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
+                  identity.google_hosts:
+                    description: Hosts that may receive the nodes' Google identity, separated by commas
+                    maxLength: 4096
+                    pattern: ^[^@]*$
+                    type: string
                   log.format:
                     description: Format of log lines
                     enum:
@@ -2008,7 +2047,7 @@ spec:
                     type: integer
                 type: object
               gateways:
-                description: The Gateways that lead to this pool, with the hosts of all sites.
+                description: The Gateways that route the hosts of all sites to this pool.
                 items:
                   description: A Gateway to which the HTTPRoute `POOL-edge` is attached.
                   properties:
@@ -2093,7 +2132,7 @@ spec:
                     description: Annotations, such as those for cert-manager.
                     type: object
                   className:
-                    description: The Ingress class; the Kubernetes cluster's default by default.
+                    description: The Ingress class; defaults to the Kubernetes cluster's default class.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -2809,7 +2848,7 @@ spec:
                     description: |-
                       How the pods are spread, as in a Pod's spec. Without a labelSelector, the constraint applies
                       to pods of the same kind. It replaces the operator's own constraint with the same
-                      topologyKey, which never prevents a pod.
+                      topologyKey, which never blocks scheduling.
                     items:
                       description: TopologySpreadConstraint specifies how to spread matching po
                       properties:
@@ -3099,7 +3138,9 @@ spec:
                     nullable: true
                     type: string
                   loadBalancerClass:
-                    description: The class of the load balancer; the Kubernetes cluster's default by default.
+                    description: >-
+                      The class of the load balancer; defaults to the Kubernetes cluster's default
+                      class.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -3161,9 +3202,9 @@ spec:
                     - message: "must be at least 20Mi, as in 50Gi: a node refuses a smaller store"
                       rule: quantity(self).compareTo(quantity('20Mi')) >= 0
                   storageClassName:
-                    description: >-
-                      The storage class of volumes; the Kubernetes cluster's default by default. It
-                      cannot change.
+                    description: |-
+                      The storage class of volumes; defaults to the Kubernetes cluster's default class. It cannot
+                      change.
                     maxLength: 253
                     minLength: 1
                     nullable: true
@@ -3219,9 +3260,9 @@ spec:
             - clusterRef
             type: object
             x-kubernetes-validations:
-            - message: "clusterRef cannot change: what the nodes have belongs to their cluster; make a new pool"
+            - message: "clusterRef cannot change: the nodes' data belongs to their cluster; make a new pool"
               rule: self.clusterRef.name == oldSelf.clusterRef.name
-            - message: "perMachine says how many nodes there are, and so does autoscaling: leave one of them out"
+            - message: "perMachine and autoscaling both set the number of nodes: leave one of them out"
               rule: "!self.perMachine || !has(self.autoscaling)"
             - message: "registryMirror needs perMachine: true, so that every Kubernetes node has a node of its own"
               rule: "!has(self.registryMirror) || self.perMachine"
@@ -3324,7 +3365,7 @@ spec:
                       description: The gate for which the step waits; empty if it does not wait.
                       type: string
                     detail:
-                      description: Why the gate is shut.
+                      description: Why the gate is closed.
                       type: string
                     op:
                       description: What to do.
@@ -3377,7 +3418,6 @@ spec:
         specReplicasPath: .spec.replicas
         statusReplicasPath: .status.replicas
       status: {}
-
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3570,7 +3610,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3776,7 +3815,6 @@ spec:
     storage: true
     subresources:
       status: {}
-
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
@@ -3826,52 +3864,103 @@ spec:
           spec:
             description: >-
               An origin with its host names and cache policy. The site has the name of the
-              object.
+              object. A preset replaces the defaults that are stated here. Times and sizes are
+              numbers in the unit that ends their name, or strings such as `5min` and `1GiB`.
+              Nodes check the values, and the condition Ready reports errors.
             properties:
               access:
-                description: Who decides which clients may read what is stored.
+                description: "Store only what HTTP allows to share (`shared`), or also private content, for which the origin authorises each client (`origin`). Default: \"shared\"."
                 enum:
                 - shared
                 - origin
-                nullable: true
                 type: string
               balance:
-                description: How requests are distributed over a site's origins.
+                description: "Whether origins stand in for each other (`failover`) or share the load (`round-robin`). Default: \"failover\"."
                 enum:
                 - failover
                 - round-robin
-                nullable: true
                 type: string
               betweenBytesTimeoutMs:
-                description: Timeout between two reads of the origin's response body, in milliseconds.
-                format: int64
+                description: "Longest pause within the origin's response body. Default: 30000."
                 maximum: 600000.0
                 minimum: 1.0
                 nullable: true
-                type: integer
+                x-kubernetes-int-or-string: true
               budget:
-                description: "Limits for the requests of all nodes to the origin, as in `concurrent_requests: 16`."
+                description: Limits for the requests of all nodes together to the origin.
+                nullable: true
+                properties:
+                  bytes_per_s:
+                    description: Bytes of response bodies per second, at least 64 KiB.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  concurrent_requests:
+                    description: >-
+                      Requests at a time. A request counts until its body has been read; an event
+                      stream (`text/event-stream`) counts only until its head.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  max_pause_s:
+                    description: "Longest pause after a `Retry-After`, up to 600; 0 turns pauses off. Set it alone to get pauses without other limits. Default: 30."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  node_requests:
+                    description: "Requests of each node that wait for a response head. Streams and downloads do not count once they have begun. It applies to every site; further requests wait up to `first_byte_timeout_ms`. Default: 512."
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  requests_per_s:
+                    description: >-
+                      Requests per second, without a unit. A node saves up at most one request plus
+                      100 ms of its share.
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  wait_ms:
+                    description: "How long a client's request waits for the budget. Default: 10000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               buffer:
-                description: |-
-                  How much of an upload or of an uncached response is buffered for a slow client, as in
-                  `response_bytes: 16MiB`. It has the keys of a site's table `buffer`.
+                description: Buffers for the uploads and uncached responses of slow clients.
+                nullable: true
+                properties:
+                  chunked_requests:
+                    description: >-
+                      Also buffer uploads without `Content-Length`. Leave it off if clients read the
+                      response while they send.
+                    nullable: true
+                    type: boolean
+                  request_bytes:
+                    description: "Largest upload that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  request_pause_ms:
+                    description: "If a client pauses for longer, its upload is streamed, since it may be waiting for the response. Default: 10000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  response_bytes:
+                    description: "Largest uncached response that is buffered, up to 1 GiB; 0 turns this off. Default: 16777216."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               bypass:
-                description: Whether nothing is cached.
+                description: Cache nothing.
                 nullable: true
                 type: boolean
               clientDirectives:
-                description: >-
-                  The `Cache-Control` directives of clients (RFC 9111 section 5.2.1) that are
-                  honoured.
+                description: "Clients' `Cache-Control` directives to honour: none (`ignore`); `only-if-cached` and `max-stale` (`safe`); or also `no-cache`, `no-store`, `max-age` and `min-fresh` (`all`), which lets any client bypass the cache. Default: \"safe\"."
                 enum:
                 - ignore
                 - safe
                 - all
-                nullable: true
                 type: string
               clusterRef:
                 description: The cluster. It cannot change.
@@ -3893,37 +3982,96 @@ spec:
                 - name
                 type: object
               connectTimeoutMs:
-                description: Timeout for a connection to the origin, in milliseconds.
-                format: int64
+                description: "Timeout for connecting to the origin. Default: 3000."
                 maximum: 600000.0
                 minimum: 1.0
                 nullable: true
-                type: integer
+                x-kubernetes-int-or-string: true
               credentials:
-                description: |-
-                  The site's own credentials for its origin, as in `scheme: basic` and `secret: NAME`; none by
-                  default. The secret is a file on every node, and must not be written here.
+                description: How the site authenticates to its origin.
+                nullable: true
+                properties:
+                  everyone_may_read:
+                    description: >-
+                      Whether every client of this site may read the content that the credentials
+                      give access to.
+                    nullable: true
+                    type: boolean
+                  identity:
+                    description: "The node's cloud identity that is used instead of a secret: `aws`, `google` or `azure`."
+                    enum:
+                    - aws
+                    - google
+                    - azure
+                    type: string
+                  listings:
+                    description: Whether the credentials also read listings of objects, tags and repositories.
+                    nullable: true
+                    type: boolean
+                  paths:
+                    description: Globs of the paths for which the credentials are used; all paths if empty.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  region:
+                    description: "The region in signatures, for `s3`. Default: \"us-east-1\"."
+                    nullable: true
+                    type: string
+                  registries:
+                    additionalProperties:
+                      type: string
+                    description: >-
+                      Secrets with `user:password` for the site's `registries`, by the registry's
+                      name.
+                    nullable: true
+                    type: object
+                  registry_identities:
+                    additionalProperties:
+                      enum:
+                      - aws
+                      - google
+                      - azure
+                      type: string
+                    description: Cloud identities for the site's `registries`, by the registry's name.
+                    nullable: true
+                    type: object
+                  scheme:
+                    description: "How the site logs in: `none`, `basic`, `bearer`, `registry` or `s3`. Default: \"none\"."
+                    enum:
+                    - none
+                    - basic
+                    - bearer
+                    - registry
+                    - s3
+                    type: string
+                  secret:
+                    description: "The name of the secret: a file in the directory `node.secrets_dir` of every node."
+                    nullable: true
+                    type: string
+                  service:
+                    description: "The service in signatures, for `s3`. Default: \"s3\"."
+                    nullable: true
+                    type: string
+                  token_hosts:
+                    description: Hosts other than the origin's that may issue a registry's tokens.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               digests:
-                description: >-
-                  Whether content with a SHA-256 digest in its URL or headers is stored once, by
-                  that digest.
+                description: Verify content against the SHA-256 digest in its URL or headers.
                 nullable: true
                 type: boolean
               firstByteTimeoutMs:
-                description: >-
-                  Timeout for the origin's response head, in milliseconds. After it, clients
-                  receive a 504.
-                format: int64
+                description: "Timeout for the origin's response head. Default: 60000."
                 maximum: 600000.0
                 minimum: 1.0
                 nullable: true
-                type: integer
+                x-kubernetes-int-or-string: true
               follow:
-                description: >-
-                  Hosts to which redirects are followed inside the cache, exact or as
-                  `*.example.com`.
+                description: "Hosts to follow redirects to: exact, or `*.example.com`."
                 items:
                   maxLength: 253
                   minLength: 1
@@ -3932,24 +4080,63 @@ spec:
                 nullable: true
                 type: array
               forwarded:
-                description: "How origins are told about clients, as in `send: x-forwarded`; not at all by default."
+                description: Forwarding headers for the origin; none by default.
+                nullable: true
+                properties:
+                  send:
+                    description: "The headers to send: `none`, `x-forwarded` or `forwarded`. Default: \"none\"."
+                    enum:
+                    - none
+                    - x-forwarded
+                    - forwarded
+                    type: string
+                  shared_address:
+                    description: Whether requests with a shareable response contain the client's address too.
+                    nullable: true
+                    type: boolean
+                  trust:
+                    description: >-
+                      Address ranges of trusted proxies, whose `X-Forwarded-Proto` and `-Host` are
+                      honoured.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               health:
-                description: When an origin is considered down, if there are several.
+                description: When one of several origins is marked down.
+                nullable: true
+                properties:
+                  every_ms:
+                    description: "Interval of active checks. Default: 5000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  failures:
+                    description: "Consecutive failures after which an origin is marked down and tried last. Default: 3."
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  path:
+                    description: >-
+                      Path for active checks. No response, or a status of 500 or more, marks the
+                      origin down; any other status marks it up.
+                    nullable: true
+                    type: string
+                  retry_ms:
+                    description: "How long an origin stays marked down. Default: 10000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               hostHeader:
-                description: The host in `Host` headers for the origin.
+                description: "The `Host` sent to the origin: its own (`origin`) or the client's (`client`). Default: \"origin\"."
                 enum:
                 - origin
                 - client
-                nullable: true
                 type: string
               hosts:
-                description: |-
-                  Host names: exact, `*.example.com` (all names below, not the name itself), or `*`. With a
-                  preset, the default is the site's name and the origin's host.
+                description: "Host names: exact, `*.example.com` for all subdomains, or `*`. With a preset, the default is the site's name and the origin's host."
                 items:
                   maxLength: 253
                   minLength: 1
@@ -3964,20 +4151,47 @@ spec:
                     self.all(h,
                     h.matches('^(\\*|(\\*\\.)?[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?)$'))
               http2:
-                description: Whether to use HTTP/2 with origins that offer it; HTTP/1.1 by default.
+                description: Use HTTP/2 with origins that offer it.
                 nullable: true
                 type: boolean
               key:
-                description: |-
-                  The parts of a request, besides the path, that belong to the cache key, as in `ignore:
-                  ["utm_*"]`. This and the following tables have the keys of a `[[site]]` table in a node's
-                  configuration. Members check them, and the condition Ready reports errors.
+                description: The parts of a request that form the cache key.
+                nullable: true
+                properties:
+                  cookies:
+                    description: Cookies in the cache key.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  headers:
+                    description: Request headers in the cache key.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  ignore:
+                    description: Query parameters to leave out; `*` matches any text.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  query:
+                    description: "Query parameters in the cache key: `\"all\"`, `\"none\"`, or a list of names. Default: \"all\"."
+                    nullable: true
+                    pattern: ^(all|none)$
+                    x-kubernetes-preserve-unknown-fields: true
+                  scheme:
+                    description: Cache `http` and `https` separately.
+                    nullable: true
+                    type: boolean
+                  sort:
+                    description: Ignore the order of query parameters.
+                    nullable: true
+                    type: boolean
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               links:
-                description: |-
-                  Hosts whose links in HTML and JSON documents are rewritten to lead through the cache: exact
-                  or as `*.example.com`, with a port unless it is the usual one.
+                description: Hosts whose links in documents are rewritten to point to the cache.
                 items:
                   maxLength: 259
                   minLength: 1
@@ -3986,28 +4200,25 @@ spec:
                 nullable: true
                 type: array
               maxObjectBytes:
-                description: Longest body that is cached, in bytes; longer ones are passed through.
-                format: int64
+                description: "Largest body that is cached. Default: 68719476736."
                 minimum: 1.0
                 nullable: true
-                type: integer
+                x-kubernetes-int-or-string: true
               methods:
-                description: Allowed methods; all except `CONNECT` and `TRACE` by default.
+                description: Allowed methods; others get 405. Empty allows all except `CONNECT` and `TRACE`.
                 items:
                   maxLength: 32
                   minLength: 1
                   type: string
-                maxItems: 32
+                maxItems: 64
                 nullable: true
                 type: array
               modelHub:
-                description: Whether the origin is a model hub with the API of Hugging Face.
+                description: Adapt to the API of Hugging Face.
                 nullable: true
                 type: boolean
               moreOrigins:
-                description: >-
-                  Further origins with the same content, used in this order while the previous
-                  ones are down.
+                description: Up to 7 further origins with the same content.
                 items:
                   maxLength: 512
                   minLength: 1
@@ -4021,9 +4232,9 @@ spec:
                     query
                   rule: self.all(o, o.matches('^https?://[^/?#@]+/?$'))
               origin:
-                description: |-
-                  Base URL of the origin: `http://` or `https://`, host and port, without a path. With a
-                  preset, the default is the public upstream.
+                description: >-
+                  The origin's `http://` or `https://` URL, without a path. Most presets have a
+                  default.
                 maxLength: 512
                 minLength: 1
                 nullable: true
@@ -4034,77 +4245,276 @@ spec:
                     as in https://origin.example.com
                   rule: self.matches('^https?://[^/?#@]+/?$')
               originTls:
-                description: |-
-                  A CA, a server name and a client certificate for connections to the origin, as in `ca: NAME`.
-                  Certificates and keys are files on every node, like secrets.
+                description: >-
+                  CA, server name and client certificate for the origin. The files are in
+                  `node.secrets_dir`.
+                nullable: true
+                properties:
+                  ca:
+                    description: "PEM file with more CAs, trusted for all hosts of this site: origins, registries, redirects, links and token servers."
+                    nullable: true
+                    type: string
+                  client_cert:
+                    description: PEM file with the certificate chain that nodes present.
+                    nullable: true
+                    type: string
+                  client_key:
+                    description: PEM file with the private key; `client_cert` by default.
+                    nullable: true
+                    type: string
+                  server_name:
+                    description: >-
+                      The name that is sent in the handshake and expected in the certificate, instead
+                      of the origin's host. `Host` does not change.
+                    nullable: true
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               parts:
-                description: Which large objects of a site are stored in parts.
+                description: "Which large objects are stored in parts: none (`off`), those first requested by range (`ranges`), or `all`. Default: \"ranges\"."
                 enum:
                 - "off"
                 - ranges
                 - all
-                nullable: true
                 type: string
               path:
-                description: Settings for some paths; the first matching rule applies.
+                description: >-
+                  Rules with a `prefix` or `glob` that override `bypass`, `ttl` and `key`. The
+                  first match applies.
                 items:
+                  properties:
+                    bypass:
+                      description: Whether nothing is cached.
+                      nullable: true
+                      type: boolean
+                    glob:
+                      description: Applies to paths that match this pattern, in which `*` matches any text.
+                      nullable: true
+                      type: string
+                    key:
+                      description: Replaces the site's `key`.
+                      nullable: true
+                      properties:
+                        cookies:
+                          description: Cookies in the cache key.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        headers:
+                          description: Request headers in the cache key.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        ignore:
+                          description: Query parameters to leave out; `*` matches any text.
+                          items:
+                            type: string
+                          nullable: true
+                          type: array
+                        query:
+                          description: "Query parameters in the cache key: `\"all\"`, `\"none\"`, or a list of names. Default: \"all\"."
+                          nullable: true
+                          pattern: ^(all|none)$
+                          x-kubernetes-preserve-unknown-fields: true
+                        scheme:
+                          description: Cache `http` and `https` separately.
+                          nullable: true
+                          type: boolean
+                        sort:
+                          description: Ignore the order of query parameters.
+                          nullable: true
+                          type: boolean
+                      type: object
+                    prefix:
+                      description: Applies to paths with this prefix.
+                      nullable: true
+                      type: string
+                    ttl:
+                      description: Replaces the site's `ttl`.
+                      nullable: true
+                      properties:
+                        default_s:
+                          description: Lifetime if the origin states none.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        forced_s:
+                          description: Lifetime of successes and redirects, whatever the origin states.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        max_s:
+                          description: Longest lifetime that the origin can state, except with `immutable`.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        min_s:
+                          description: >-
+                            Shortest lifetime of responses to requests without credentials, 404 and 410
+                            included.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        negative_s:
+                          additionalProperties:
+                            minimum: 0.0
+                            x-kubernetes-int-or-string: true
+                          description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
+                          nullable: true
+                          type: object
+                        stale_after_ms:
+                          description: >-
+                            How long a request waits for the origin before it gets the copy that
+                            `stale-if-error` allows.
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        stale_despite_s_maxage:
+                          description: Whether responses with `s-maxage` may be served stale, which RFC 9111 forbids.
+                          nullable: true
+                          type: boolean
+                        stale_if_error_s:
+                          description: "`stale-if-error` if the origin does not send it."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                        stale_while_revalidate_s:
+                          description: "`stale-while-revalidate` if the origin does not send it."
+                          minimum: 0.0
+                          nullable: true
+                          x-kubernetes-int-or-string: true
+                      type: object
                   type: object
-                  x-kubernetes-preserve-unknown-fields: true
                 maxItems: 64
+                nullable: true
                 type: array
               preset:
-                description: |-
-                  The kind of upstream: `apt`, `cargo`, `go`, `huggingface`, `maven`, `npm`, `pypi`,
-                  `registry` or `s3`. Its usual settings are the defaults of this object.
+                description: >-
+                  The kind of upstream, such as `registry` or `pypi`. Its settings fill in unset
+                  keys.
                 maxLength: 64
                 minLength: 1
                 nullable: true
                 type: string
               purge:
-                description: "Who may use the method `PURGE`, as in `from: [\"10.0.0.0/8\"]`; nobody by default."
+                description: Who may use the method `PURGE`; nobody by default.
+                nullable: true
+                properties:
+                  from:
+                    description: Clients from these address ranges.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  token:
+                    description: Allows clients with a control token that may purge the URL.
+                    nullable: true
+                    type: boolean
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               registries:
-                description: >-
-                  Registries that clients may select by the query parameter `ns`, as containerd
-                  does.
+                description: "Registries that clients may select: host names, patterns, or `NAME=URL`."
                 items:
-                  maxLength: 253
+                  maxLength: 512
                   minLength: 1
                   type: string
                 maxItems: 64
                 nullable: true
                 type: array
               requestHeaders:
-                description: Changes to the headers of requests to origins.
+                description: >-
+                  Headers to `set` and `remove` in requests to the origin, except framing,
+                  hop-by-hop, `Range` and conditional headers.
+                nullable: true
+                properties:
+                  remove:
+                    description: Headers to remove.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: Headers to set, replacing existing ones.
+                    nullable: true
+                    type: object
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               responseHeaders:
-                description: Changes to the headers of responses to clients.
+                description: >-
+                  Headers to `set` and `remove` in responses to clients, with the same exceptions
+                  as in requests.
+                nullable: true
+                properties:
+                  remove:
+                    description: Headers to remove.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  set:
+                    additionalProperties:
+                      type: string
+                    description: Headers to set, replacing existing ones.
+                    nullable: true
+                    type: object
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               rewriteRedirects:
-                description: |-
-                  Whether redirects to an origin of the site are rewritten to the host that the client
-                  requested.
+                description: "Rewrite redirects to the origin so that they point to the cache. Default: true."
                 nullable: true
                 type: boolean
               rights:
-                description: "How long the origin's decisions hold, with `access: origin`, as in `remember_s: 300`."
+                description: >-
+                  How clients are identified and permissions are remembered, with `access =
+                  "origin"`.
+                nullable: true
+                properties:
+                  credential_headers:
+                    description: Usually harmless request headers by which this origin identifies clients.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  credential_parameters:
+                    description: Query parameters that are signatures or tokens, besides the known ones.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmless_headers:
+                    description: Request headers that do not identify the client, besides the known ones.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  harmless_parameters:
+                    description: Query parameters that select neither a client nor content.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
+                  remember_s:
+                    description: "How long a permission is remembered, in seconds. Default: 300."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  unreachable:
+                    description: "What stays available while the origin fails: nothing (`refuse`), what it has shown to anonymous clients (`public`), or also what the client could read before (`allow`). Default: \"refuse\"."
+                    enum:
+                    - refuse
+                    - public
+                    - allow
+                    type: string
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               setCookie:
-                description: How a response with `Set-Cookie` is handled.
+                description: "Responses with `Set-Cookie` are not shared (`pass`), shared without the cookies (`strip`), or shared with them (`store`). Default: \"pass\"."
                 enum:
                 - pass
                 - strip
                 - store
-                nullable: true
                 type: string
               tags:
-                description: Response headers that contain tags for purges.
+                description: "Response headers that carry tags for purges. Default: [\"surrogate-key\",\"cache-tag\"]."
                 items:
                   maxLength: 64
                   minLength: 1
@@ -4113,9 +4523,7 @@ spec:
                 nullable: true
                 type: array
               targeted:
-                description: |-
-                  Response fields that replace `Cache-Control` for this cache. The first one that is present
-                  and well-formed applies.
+                description: "Headers that replace `Cache-Control` and `Expires`. The first valid one applies. Default: [\"shoal-cache-control\",\"cdn-cache-control\",\"surrogate-control\"]."
                 items:
                   maxLength: 64
                   minLength: 1
@@ -4124,22 +4532,87 @@ spec:
                 nullable: true
                 type: array
               ttl:
-                description: "How long responses are fresh, and how long they may be served stale, as in `default_s: 300`."
+                description: How long responses are fresh, and may be served stale.
+                nullable: true
+                properties:
+                  default_s:
+                    description: Lifetime if the origin states none.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  forced_s:
+                    description: Lifetime of successes and redirects, whatever the origin states.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  max_s:
+                    description: Longest lifetime that the origin can state, except with `immutable`.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  min_s:
+                    description: >-
+                      Shortest lifetime of responses to requests without credentials, 404 and 410
+                      included.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  negative_s:
+                    additionalProperties:
+                      minimum: 0.0
+                      x-kubernetes-int-or-string: true
+                    description: Lifetimes by status, such as `404` or `5xx`, if the origin states none.
+                    nullable: true
+                    type: object
+                  stale_after_ms:
+                    description: >-
+                      How long a request waits for the origin before it gets the copy that
+                      `stale-if-error` allows.
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  stale_despite_s_maxage:
+                    description: Whether responses with `s-maxage` may be served stale, which RFC 9111 forbids.
+                    nullable: true
+                    type: boolean
+                  stale_if_error_s:
+                    description: "`stale-if-error` if the origin does not send it."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  stale_while_revalidate_s:
+                    description: "`stale-while-revalidate` if the origin does not send it."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
               unclearAge:
-                description: How an `Age` header that is not a single number is treated.
+                description: "For an `Age` that is not a single number: use the first value of a list and ignore invalid ones (`ignore`), or treat the response as `stale`. Default: \"ignore\"."
                 enum:
                 - ignore
                 - stale
-                nullable: true
                 type: string
               upgrade:
-                description: |-
-                  The protocols to which connections may be upgraded, as in `protocols: ["websocket"]`; none
-                  by default.
+                description: Protocols that connections may switch to, such as WebSocket.
+                nullable: true
+                properties:
+                  idle_ms:
+                    description: "Longest time without a byte in either direction, in milliseconds. Default: 300000."
+                    minimum: 0.0
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  max:
+                    description: "Most concurrent upgraded connections of this site on each node. Default: 256."
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                  protocols:
+                    description: Names as in `Upgrade`, such as `websocket`.
+                    items:
+                      type: string
+                    nullable: true
+                    type: array
                 type: object
-                x-kubernetes-preserve-unknown-fields: true
             required:
             - clusterRef
             type: object
@@ -4237,4 +4710,3 @@ spec:
     storage: true
     subresources:
       status: {}
-

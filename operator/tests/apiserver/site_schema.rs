@@ -107,6 +107,17 @@ fn spec_with_every_key() -> Value {
     spec_with(fields.into())
 }
 
+/// One spec for each key of a site and of its tables, in which that key is null.
+fn null_specs() -> Vec<Value> {
+    let mut specs = Vec::new();
+    for (key, schema) in properties(site_schema()).filter(|(key, _)| *key != "name") {
+        let tables = properties(schema).map(|(inner, _)| json!({ inner: null }));
+        let values = tables.chain([Value::Null]);
+        specs.extend(values.map(|value| spec_with(json!({ camel_case(key): value }))));
+    }
+    specs
+}
+
 /// CacheSite under another name, so that its CRD can change while other tests use the API server.
 struct RenamedKind {
     client: Client,
@@ -140,6 +151,17 @@ impl RenamedKind {
     async fn create(&self, name: &str, spec: &Value) -> kube::Result<Value> {
         let created = self.api.create(&PostParams::default(), &self.object(name, spec)).await?;
         Ok(created.data["spec"].clone())
+    }
+
+    /// Whether the API server accepts a spec by a create request, and by a server-side apply.
+    async fn accepts(&self, spec: &Value) -> [bool; 2] {
+        let object = self.object("probe", spec);
+        let create = PostParams { dry_run: true, ..PostParams::default() };
+        let apply = PatchParams::apply("tests").dry_run();
+        [
+            self.api.create(&create, &object).await.is_ok(),
+            self.api.patch("probe", &apply, &Patch::Apply(&object)).await.is_ok(),
+        ]
     }
 
     /// Waits until the API server keeps a misspelt key, as the released CRDs do, or drops it.
@@ -201,6 +223,31 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
             assert_specs_are_accepted(&kind, &specs).await;
         }
     }
+}
+
+/// Templates write null for values that are not set.
+#[tokio::test]
+async fn nulls_that_the_last_release_accepted_are_still_accepted() {
+    let plane = Plane::shared();
+    let kind = RenamedKind::new(&plane.client().await, "NullSite");
+    let released = read_in_each("ci/compat", "surface/crds/cachesites.yaml").pop().unwrap();
+    kind.install(serde_saphyr::from_str(&released).unwrap()).await;
+    kind.wait_for_schema(true).await;
+    let mut results = Vec::new();
+    for spec in null_specs() {
+        results.push((kind.accepts(&spec).await, spec));
+    }
+    assert!(results.iter().filter(|(accepted, _)| *accepted == [true; 2]).count() > 50);
+    kind.install(json!(CacheSite::crd())).await;
+    kind.wait_for_schema(false).await;
+    let mut refused = Vec::new();
+    for (before, spec) in results {
+        let now = kind.accepts(&spec).await;
+        if before.into_iter().zip(now).any(|(before, now)| before && !now) {
+            refused.push(format!("{spec}: {now:?}"));
+        }
+    }
+    assert_eq!(refused, Vec::<String>::new());
 }
 
 /// Creates each spec as a new object, by both kinds of requests.
