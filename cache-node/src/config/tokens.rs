@@ -80,9 +80,9 @@ fn check(
             from_file(&folder.join(file), &source("file"))?
         }
         (given, _) => {
-            let what = if given.is_some() { "has both" } else { "has neither" };
+            let what = if given.is_some() { "both sha256 and" } else { "neither sha256 nor" };
             let name = format!("{} {name:?}", source("name"));
-            return Err(format!("{name} {what} sha256 and file; expected one of the two"));
+            return Err(format!("{name} has {what} file; expected one of the two"));
         }
     };
     if !(1..=SCOPES_MAX).contains(&scopes.len()) {
