@@ -21,7 +21,7 @@ const TARGETED: [&str; 3] = ["shoal-cache-control", "cdn-cache-control", SURROGA
 /// The default headers with tags; the first separates them with spaces, the second with commas.
 const TAGS: [&str; 2] = ["surrogate-key", "cache-tag"];
 
-/// The name of the field.
+/// The header with a surrogate's cache directives.
 pub(crate) const SURROGATE_CONTROL: &str = "surrogate-control";
 
 /// How an `Age` header that is not a single number is treated.

@@ -4,6 +4,7 @@ use http::HeaderName;
 use sfv::{BareItem, Item};
 
 use super::hop::HeaderLookup;
+
 /// Headers with digests of a body, which differ once it is changed here.
 pub const DIGEST_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static("content-digest"),

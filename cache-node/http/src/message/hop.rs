@@ -92,10 +92,12 @@ static SPECIAL: [(&str, u8); 58] = [
     ("x-real-ip", CLIENT),
     ("x-rewrite-url", OVERRIDE),
 ];
-/// The stored header with the length of the whole body. Only sent to peers.
+
+/// The stored header of an object in parts, with the length of the whole body. Only sent to peers.
 pub const PARTS_HEADER: &str = "shoal-parts";
 
-/// The stored header with the marks. Only sent to peers.
+/// The stored header of a variant, with the marks of the requests that select it. Only sent to
+/// peers.
 pub const VARIANT_HEADER: &str = "shoal-selected";
 
 /// Reads the headers of a stored response and of a received one alike.
@@ -273,7 +275,7 @@ pub fn from_stored(stored: &[Header]) -> HeaderMap {
     headers
 }
 
-/// Splits a list at commas, except inside `<>` and quotes.
+/// Splits a `Link` header at commas, except inside `<>` and quotes.
 pub(crate) fn link_members(list: &[u8]) -> Vec<&[u8]> {
     let (mut closing, mut start, mut members) = (None, 0, Vec::new());
     for (at, byte) in list.iter().enumerate() {
