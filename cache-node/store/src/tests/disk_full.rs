@@ -181,7 +181,7 @@ async fn a_start_on_a_full_disk_evicts_the_oldest_files() {
     let test = "a_start_on_a_full_disk_evicts_the_oldest_files";
     let Some(dir) = small_directory(test) else { return };
     let store = open(dir.path(), 1024 * MIB, 0).await;
-    for number in 0..60 {
+    for number in 0..90 {
         put(&store, number, MIB).await;
     }
     store.close().await;
@@ -189,10 +189,10 @@ async fn a_start_on_a_full_disk_evicts_the_oldest_files() {
     fill(dir.path());
     let store = open(dir.path(), 1024 * MIB, 0).await;
     assert!(store.locate(&key(0)).is_none(), "the oldest object is evicted");
-    assert!((10..60).contains(&store.usage().objects), "{:?}", store.usage());
-    assert_stored(&store, 59, MIB).await;
-    put(&store, 60, MIB).await;
-    assert_stored(&store, 60, MIB).await;
+    assert!((10..90).contains(&store.usage().objects), "{:?}", store.usage());
+    assert_stored(&store, 89, MIB).await;
+    put(&store, 90, MIB).await;
+    assert_stored(&store, 90, MIB).await;
 }
 
 #[tokio::test]
