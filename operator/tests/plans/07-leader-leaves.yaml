@@ -28,4 +28,4 @@ plan:
     member: a
     id: id-a
     expect: 412/9f3a01bc
-    why: who leads is to leave
+    why: the leader is leaving

@@ -29,4 +29,4 @@ plan:
     member: d
     id: id-d
     expect: 412/9f3a01bc
-    why: it is to leave
+    why: it is leaving

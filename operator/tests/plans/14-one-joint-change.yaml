@@ -28,4 +28,4 @@ plan:
     old: id-c
     new: id-d
     expect: 412/9f3a01bc
-    why: d takes the vote of c, which is lost
+    why: d replaces the lost voter c

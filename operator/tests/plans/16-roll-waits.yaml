@@ -25,7 +25,7 @@ plan:
   steps:
   - op: DeletePod
     member: c
-    why: its pod is not what is wanted now
+    why: its pod is outdated
     blocked:
       by: OthersUp
       detail: b is down or behind (9000 positions)

@@ -26,4 +26,4 @@ plan:
     member: b
     id: id-b
     expect: 412/9f3a01bc
-    why: who leads is restarted next
+    why: the leader is restarted next

@@ -24,7 +24,7 @@ plan:
   steps:
   - op: DeletePod
     member: a
-    why: its pod is not what is wanted now
+    why: its pod is outdated
     blocked:
       by: BeforeLeader
       detail: set spec.upgrade.pauseBeforeLeader to false to go on with the leader

@@ -26,7 +26,7 @@ plan:
   steps:
   - op: DeletePod
     member: b
-    why: its pod is not what is wanted now
+    why: its pod is outdated
     blocked:
       by: LeaderStable
-      detail: the same one leads for 4 s of 10 s
+      detail: the leader has been stable for 4 s of 10 s

@@ -23,4 +23,4 @@ plan:
   steps:
   - op: DeletePod
     member: c
-    why: its pod is not what is wanted now
+    why: its pod is outdated

@@ -26,4 +26,4 @@ plan:
     why: 3 super-nodes, 5 are wanted
     blocked:
       by: JointChange
-      detail: the membership 412/9f3a01bc is half-way to the next
+      detail: the membership 412/9f3a01bc is in a joint change

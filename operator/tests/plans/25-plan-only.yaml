@@ -26,4 +26,4 @@ plan:
     why: 3 super-nodes, 5 are wanted
     blocked:
       by: PlanMode
-      detail: set spec.mode to Apply to let it be done
+      detail: set spec.mode to Apply to carry it out

@@ -23,4 +23,4 @@ plan:
   steps:
   - op: CreateMember
     founder: false
-    why: c leaves, and somebody has to take its place first
+    why: c is leaving and must be replaced first

@@ -24,7 +24,7 @@ plan:
   steps:
   - op: DeletePod
     member: b
-    why: its pod is not what is wanted now
+    why: its pod is outdated
     blocked:
       by: MemberAgrees
-      detail: "b itself says: quorum: without it 1 of 3 voters are up and caught up"
+      detail: "b refuses to stop: quorum: without it 1 of 3 voters are up and caught up"

@@ -23,7 +23,7 @@ plan:
   steps:
   - op: DeletePod
     member: b
-    why: its pod is not what is wanted now
+    why: its pod is outdated
     blocked:
       by: MemberAgrees
-      detail: b does not say whether it may be stopped now
+      detail: b does not report whether it may be stopped now

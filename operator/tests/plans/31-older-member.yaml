@@ -26,4 +26,4 @@ plan:
   steps:
   - op: DeletePod
     member: b
-    why: its pod is not what is wanted now
+    why: its pod is outdated

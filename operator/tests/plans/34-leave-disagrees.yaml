@@ -29,7 +29,7 @@ plan:
     member: d
     id: id-d
     expect: 412/9f3a01bc
-    why: it is to leave
+    why: it is leaving
     blocked:
       by: MemberAgrees
-      detail: "d itself says: last-copies: 12 objects are still to be handed off"
+      detail: "d refuses to stop: last-copies: 12 objects are still to be handed off"

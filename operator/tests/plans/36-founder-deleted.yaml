@@ -8,4 +8,4 @@ plan:
   steps:
   - op: DeletePod
     member: a
-    why: it was to found the tier, and is to leave
+    why: it was the founder, but is leaving

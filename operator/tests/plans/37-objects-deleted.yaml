@@ -18,7 +18,7 @@ plan:
     why: it has no pod
   - op: DeleteMember
     member: a
-    why: it is to leave
+    why: it is leaving
     blocked:
       by: TierUnknown
-      detail: no super-node says who is in the tier
+      detail: no super-node reports the tier's members

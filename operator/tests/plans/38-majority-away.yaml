@@ -19,4 +19,4 @@ plan:
     why: it does not run
     blocked:
       by: TierUnknown
-      detail: "2 of 3 super-nodes do not run (b, c): bring them back, and they go on as they were; only where that can never be, set spec.paused, delete the survivors' pods, run `shoal recover` on the volume of one of them, and unset spec.paused"
+      detail: "2 of 3 super-nodes do not run (b, c): bring them back, and they resume; only if that is impossible, set spec.paused, delete the survivors' pods, run `shoal recover` on the volume of one of them, and unset spec.paused"

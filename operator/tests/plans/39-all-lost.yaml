@@ -12,4 +12,4 @@ plan:
     why: its volume is gone, and its identity with it
     blocked:
       by: Recovery
-      detail: "no super-node has its volume any more, and the index is gone: delete the CacheCluster and make it anew: pools and CacheSites stay, and begin again with it"
+      detail: "no super-node has its volume any more, and the index is gone: delete the CacheCluster and re-create it: pools and CacheSites stay, and join the new cluster"

@@ -22,4 +22,4 @@ plan:
   steps:
   - op: MarkLeaving
     member: b
-    why: the tier took it out, and takes no id back
+    why: the tier removed it, and its id cannot rejoin

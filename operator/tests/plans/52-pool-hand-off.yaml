@@ -10,7 +10,7 @@ plan:
   steps:
   - op: DeleteNode
     node: n3
-    why: it leaves
+    why: it is leaving
     blocked:
       by: HandOff
-      detail: n3 has 7 objects that only it has
+      detail: n3 has 7 objects with no other copy

@@ -10,4 +10,4 @@ plan:
   steps:
   - op: DeleteNode
     node: n3
-    why: it leaves
+    why: it is leaving

@@ -10,7 +10,7 @@ plan:
   steps:
   - op: DeleteNode
     node: n3
-    why: it leaves
+    why: it is leaving
     blocked:
       by: Stalled
       detail: >-

@@ -10,4 +10,4 @@ plan:
   steps:
   - op: DrainNode
     node: n2
-    why: it is not what is wanted now
+    why: its settings are outdated

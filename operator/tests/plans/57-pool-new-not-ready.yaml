@@ -10,7 +10,7 @@ plan:
   steps:
   - op: DrainNode
     node: n2
-    why: it is not what is wanted now
+    why: its settings are outdated
     blocked:
       by: Available
-      detail: 1 other nodes are available, 2 have to be
+      detail: 1 other nodes are available, 2 are required

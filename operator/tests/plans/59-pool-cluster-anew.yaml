@@ -10,6 +10,6 @@ plan:
   steps:
   - op: DeleteNode
     node: n1
-    why: it leaves
+    why: it is leaving
   - op: CreateNode
     why: 2 nodes, 2 are wanted

@@ -9,7 +9,7 @@ plan:
   steps:
   - op: DeleteNode
     node: n2
-    why: it leaves
+    why: it is leaving
     blocked:
       by: HandOff
       detail: n2 does not run, and may be back within 60 s

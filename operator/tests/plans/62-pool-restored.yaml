@@ -14,4 +14,4 @@ plan:
     why: it has a volume and no pod
   - op: DeletePod
     member: n2
-    why: its pod does not run, and is not what is wanted now
+    why: its pod is outdated and not running

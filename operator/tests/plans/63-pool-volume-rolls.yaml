@@ -10,4 +10,4 @@ plan:
   steps:
   - op: DeletePod
     member: n1
-    why: its pod is not what is wanted now; it keeps its volume
+    why: its pod is outdated; it keeps its volume

@@ -10,7 +10,7 @@ plan:
   steps:
   - op: DeletePod
     member: n2
-    why: its pod is not what is wanted now; it keeps its volume
+    why: its pod is outdated; it keeps its volume
     blocked:
       by: Available
-      detail: 1 other nodes are available, 2 have to be
+      detail: 1 other nodes are available, 2 are required
