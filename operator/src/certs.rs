@@ -68,7 +68,8 @@ pub fn create_authority(now_s: i64, cluster_id: &str) -> Result<Authority, rcgen
 /// Creates an authority for the cluster `cluster_id`, signed by the user's own CA. It expires no
 /// later than that CA.
 ///
-/// # Errors When no key or certificate can be created.
+/// # Errors
+/// When no key or certificate can be created.
 pub fn create_signed_authority(
     now_s: i64,
     cluster_id: &str,

@@ -173,7 +173,8 @@ impl TryFrom<v1::Manifest> for Manifest {
 
 /// Checks a member's node information against the limits.
 ///
-/// # Errors When the id is 0, a name is empty or too long, or the role is missing.
+/// # Errors
+/// When the id is 0, a name is empty or too long, or the role is missing.
 pub fn check_node_info(info: &v1::NodeInfo) -> Result<(), WireError> {
     if info.node_id == 0 {
         return Err(WireError::field("node_id", 0, "a number above 0"));

@@ -158,7 +158,8 @@ pub fn is_owned<O: Resource, K: Resource>(owner: &O, object: &K) -> bool {
 
 /// Creates a client that calls the cluster's members with the operator's token.
 ///
-/// # Errors When the API server does not answer.
+/// # Errors
+/// When the API server does not answer.
 pub async fn caller(context: &Context, cluster: &CacheCluster) -> Result<ControlClient> {
     let name = cluster.name_any();
     let shared = context.secret(cluster, &names::shared_secret(&name)).await;

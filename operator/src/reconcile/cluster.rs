@@ -29,7 +29,8 @@ const LAG_SHOWN_MIN: u64 = 1_024;
 
 /// Reconciles a cluster.
 ///
-/// # Errors When the reconciliation failed and must be retried.
+/// # Errors
+/// When the reconciliation failed and must be retried.
 pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Result<Action> {
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());

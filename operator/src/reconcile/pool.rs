@@ -42,7 +42,8 @@ pub(super) struct PoolSnapshot {
 
 /// Reconciles a pool.
 ///
-/// # Errors When the reconciliation failed and must be retried.
+/// # Errors
+/// When the reconciliation failed and must be retried.
 pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Action> {
     if pool.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());

@@ -31,7 +31,8 @@ const FAILURES_MAX: usize = 10;
 
 /// Reconciles a purge.
 ///
-/// # Errors When the reconciliation failed and must be retried.
+/// # Errors
+/// When the reconciliation failed and must be retried.
 pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Action> {
     let (context, purge, spec) = (&*context, &*purge, &purge.spec);
     let mut status = purge.status.clone().unwrap_or_default();
@@ -102,7 +103,8 @@ fn failure_condition<K: Resource>(
 
 /// Reconciles a prefetch.
 ///
-/// # Errors When the reconciliation failed and must be retried.
+/// # Errors
+/// When the reconciliation failed and must be retried.
 pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Result<Action> {
     let (context, of) = (&*context, &*object);
     let mut status = of.status.clone().unwrap_or_default();

@@ -32,7 +32,8 @@ const REMOVAL_WAIT: Duration = Duration::from_secs(15);
 
 /// Reconciles a site.
 ///
-/// # Errors When the reconciliation failed and must be retried.
+/// # Errors
+/// When the reconciliation failed and must be retried.
 pub async fn reconcile(site: Arc<CacheSite>, context: Arc<Context>) -> Result<Action> {
     if site.metadata.deletion_timestamp.is_some() {
         return Ok(Action::await_change());

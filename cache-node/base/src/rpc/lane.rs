@@ -50,7 +50,8 @@ pub struct ReceiveWatermark {
 impl ReceiveWatermark {
     /// Creates the watermark of a lane whose reader expects no data yet.
     ///
-    /// # Errors When the process has too many open files.
+    /// # Errors
+    /// When the process has too many open files.
     pub fn new(end: &LaneEnd) -> io::Result<Self> {
         let socket = end.get_ref().0.get_ref().as_fd().try_clone_to_owned()?;
         Ok(Self { socket, mark: 1 })

@@ -38,7 +38,8 @@ impl Fetcher {
     /// Fetches an object with all its parts. Returns the number of body bytes fetched, or 0 if it
     /// was already stored.
     ///
-    /// # Errors When the object cannot be fetched or stored.
+    /// # Errors
+    /// When the object cannot be fetched or stored.
     pub async fn prefetch(&self, source: Source) -> Result<u64, String> {
         let site = self.inner.sites.with(|sites| sites.get(&source.site));
         let site = site.map(|site| site.for_target(&source.target));

@@ -130,7 +130,8 @@ impl Fetcher {
     /// Finds the response as it is stored or fetched, without assembling parts. Sets the request's
     /// key to that of the matching variant. `attempts` are the remaining attempts.
     ///
-    /// # Errors As [`Fetcher::get`].
+    /// # Errors
+    /// As [`Fetcher::get`].
     pub(crate) async fn find(
         &self,
         request: &mut FetchRequest,

@@ -264,7 +264,8 @@ impl OriginClient {
     /// Sends a request and waits for the response head. A request for a rewritten link goes to the
     /// host that the link names.
     ///
-    /// # Errors When there is no valid response.
+    /// # Errors
+    /// When there is no valid response.
     pub async fn send(&self, site: &Site, request: OriginRequest) -> OriginResult {
         let Some((origin, target)) = link_routes::route(site, &request.target) else {
             return self.send_to_site(site, request).await;

@@ -29,7 +29,8 @@ impl FollowedTier {
     /// sites, in Unix microseconds. If it is set and the file is missing, the data belongs to an
     /// unnamed tier.
     ///
-    /// # Errors When the file cannot be read.
+    /// # Errors
+    /// When the file cannot be read.
     pub fn open(data_dir: &Path, sites_stored_us: Option<u64>) -> Result<Self, FileError> {
         let path = data_dir.join(FILE);
         let text = files::read_small(&path)?;

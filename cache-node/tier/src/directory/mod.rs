@@ -225,7 +225,8 @@ impl Directory {
     /// Queries the key's home, which returns the key's holders, its current filler, or a lease to
     /// fill it.
     ///
-    /// # Errors When no super-node answers.
+    /// # Errors
+    /// When no super-node answers.
     pub async fn acquire(
         &self,
         key: ObjectKey,
@@ -258,7 +259,8 @@ impl Directory {
     /// Like [`Directory::acquire`], but queries the key's home node. Used while no super-node
     /// answers.
     ///
-    /// # Errors When no node answers, including this one.
+    /// # Errors
+    /// When no node answers, including this one.
     pub async fn acquire_tierless(
         &self,
         key: ObjectKey,
@@ -385,7 +387,8 @@ impl Directory {
     /// Makes all super-nodes hash their whole index at the same log position, and compares the
     /// hashes.
     ///
-    /// # Errors When no super-node completes the check in time.
+    /// # Errors
+    /// When no super-node completes the check in time.
     pub async fn verify(&self) -> Result<v1::VerifyReply, RpcError> {
         let request = v1::VerifyRequest { node_id: self.config.me.node_id };
         let deadline = VERIFY_DEADLINE_MS + WRITE_DEADLINE_MS;

@@ -24,7 +24,8 @@ impl Directory {
     /// Changes sites; returns when all reachable nodes have applied the change. The change may have
     /// been made even if an error is returned.
     ///
-    /// # Errors When the tier could not commit it in time, or a member cannot read a site.
+    /// # Errors
+    /// When the tier could not commit it in time, or a member cannot read a site.
     pub async fn change_sites(
         &self,
         change: v1::ChangeSites,

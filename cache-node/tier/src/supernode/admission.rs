@@ -78,7 +78,8 @@ pub(super) fn check_tier(
 
 /// Checks that a member has the same secret as the others.
 ///
-/// # Errors `Denied` when its secret differs.
+/// # Errors
+/// `Denied` when its secret differs.
 pub(super) async fn check_secret(
     node: &SuperNode,
     info: &v1::NodeInfo,

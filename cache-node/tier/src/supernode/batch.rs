@@ -75,7 +75,8 @@ impl Batcher {
 
     /// Commits a command through Raft.
     ///
-    /// # Errors `Retry` when it is not known to be committed in time, `Closed` when this super-node
+    /// # Errors
+    /// `Retry` when it is not known to be committed in time, `Closed` when this super-node
     /// stops.
     pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         let closed = || RpcError::new(ErrorKind::Closed, "this super-node is shutting down");

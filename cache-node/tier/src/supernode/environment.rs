@@ -73,7 +73,8 @@ pub(super) trait SuperNodeEnv: Home {
 
     /// Commits a command through Raft.
     ///
-    /// # Errors `Retry` when it is not known to be committed in time.
+    /// # Errors
+    /// `Retry` when it is not known to be committed in time.
     fn commit(
         &self,
         command: Command,

@@ -241,7 +241,8 @@ impl SuperNode {
     /// On the leader: admits a super-node to the tier. Returns the log position of the resulting
     /// membership.
     ///
-    /// # Errors `Redirect` when another super-node is the leader, `Denied` when the caller does not
+    /// # Errors
+    /// `Redirect` when another super-node is the leader, `Denied` when the caller does not
     /// belong here.
     pub(super) async fn admit(&self, request: Request<v1::JoinRequest>) -> Result<u64, RpcError> {
         let v1::JoinRequest { cluster_id, node, generation, tier } = request.get_ref();

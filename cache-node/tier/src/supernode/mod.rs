@@ -201,7 +201,8 @@ impl SuperNode {
     /// Opens the data and starts the super-node. It joins the tier in the background, which
     /// requires its services to be served.
     ///
-    /// # Errors When the data cannot be opened.
+    /// # Errors
+    /// When the data cannot be opened.
     pub async fn start(
         config: SuperConfig,
         channels: Channels,
@@ -344,7 +345,8 @@ impl SuperNode {
 
     /// Asks the leader to change the membership, provided that it still equals `expected`.
     ///
-    /// # Errors `Retry` when the outcome is not known in time. A change that a rule forbids is
+    /// # Errors
+    /// `Retry` when the outcome is not known in time. A change that a rule forbids is
     /// reported in the reply.
     pub async fn change_membership(
         &self,

@@ -101,7 +101,8 @@ impl SuperNode {
 
     /// Commits a command through Raft.
     ///
-    /// # Errors `Retry` when it is not known to be committed in time.
+    /// # Errors
+    /// `Retry` when it is not known to be committed in time.
     pub(super) async fn submit(&self, command: Command) -> Result<CommandOutcome, RpcError> {
         let timed_out =
             |_| RpcError::retry("not committed in time; it may still be committed later");
@@ -151,7 +152,8 @@ impl SuperNode {
 
     /// Waits briefly until this super-node is up to date with the log.
     ///
-    /// # Errors `Retry` when it does not catch up, `Closed` when its Raft has stopped: the caller
+    /// # Errors
+    /// `Retry` when it does not catch up, `Closed` when its Raft has stopped: the caller
     /// may try another super-node.
     pub(super) async fn wait_in_touch(&self) -> Result<(), RpcError> {
         self.check_not_leaving()?;

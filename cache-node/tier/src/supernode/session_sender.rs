@@ -143,7 +143,8 @@ pub(super) fn is_assigned(index: &Index, member: NodeId, session_id: u64) -> boo
 /// Commits that this super-node holds a member's session. Returns `None` if the tier refuses the
 /// member, otherwise whether the index has no record of the member's holdings.
 ///
-/// # Errors `Retry` when it is not committed in time.
+/// # Errors
+/// `Retry` when it is not committed in time.
 pub(super) async fn register_session(
     env: &impl SuperNodeEnv,
     node: &v1::NodeInfo,

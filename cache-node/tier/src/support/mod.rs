@@ -38,7 +38,8 @@ const NAMED_MAX: usize = 5;
 /// Checks that all members that are up can read `sites`. Members with the caller's own `version`
 /// are skipped.
 ///
-/// # Errors `Invalid` when a member cannot, `Retry` when that is unknown.
+/// # Errors
+/// `Invalid` when a member cannot, `Retry` when that is unknown.
 pub(crate) async fn check_members(
     channels: &Channels,
     (members, version): (&[Member], &str),

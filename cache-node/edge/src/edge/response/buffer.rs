@@ -94,7 +94,8 @@ impl BufferPool {
     /// Buffers as much of an upload as the site and the pool allow, and returns the complete body
     /// stream.
     ///
-    /// # Errors When the upload fails while it is being buffered.
+    /// # Errors
+    /// When the upload fails while it is being buffered.
     pub(crate) async fn buffer_upload(
         self: &Arc<Self>,
         config: BufferConfig,

@@ -49,7 +49,8 @@ pub(crate) struct ParkedConnection {
 impl ParkedConnection {
     /// Reads a client's first bytes to detect the protocol, and returns whether it is HTTP/2.
     ///
-    /// # Errors When the client does not send enough bytes within `limit`.
+    /// # Errors
+    /// When the client does not send enough bytes within `limit`.
     pub(crate) async fn open(mut socket: Socket, limit: Duration) -> io::Result<(Self, bool)> {
         let (since, mut read) = (clock::monotonic(), BytesMut::new());
         let is_http2 = chose_http2(&socket)

@@ -107,7 +107,8 @@ impl FetcherState {
     /// sent to the client. Otherwise the request now holds a permission, unless the origin gave
     /// none.
     ///
-    /// # Errors When the origin gives no usable response and no earlier permission applies.
+    /// # Errors
+    /// When the origin gives no usable response and no earlier permission applies.
     pub(crate) async fn authorize(
         &self,
         request: &FetchRequest,

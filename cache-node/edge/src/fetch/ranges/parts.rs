@@ -87,7 +87,8 @@ pub(crate) struct Assembly {
 impl Fetcher {
     /// Assembles the response for an outline.
     ///
-    /// # Errors [`FetchError::OtherVersion`] when the first part that the client wants is no longer
+    /// # Errors
+    /// [`FetchError::OtherVersion`] when the first part that the client wants is no longer
     /// available.
     pub(crate) async fn assemble(
         &self,

@@ -63,7 +63,8 @@ impl ChunkFetcher {
 
     /// Replaces a chunk that was damaged on disk.
     ///
-    /// # Errors When repair is off, or the object cannot be fetched again or has changed.
+    /// # Errors
+    /// When repair is off, or the object cannot be fetched again or has changed.
     pub(crate) async fn replace_chunk(
         &self,
         manifest: &Manifest,
@@ -107,7 +108,8 @@ impl ChunkFetcher {
     /// Fetches the first chunk of `wanted`. The rest of the range is how far the reader may
     /// continue.
     ///
-    /// # Errors When neither a peer nor the origin has the chunk any more.
+    /// # Errors
+    /// When neither a peer nor the origin has the chunk any more.
     pub(crate) async fn fetch_chunk(&self, object: &StoredObject, wanted: Range<u32>) -> BodyPiece {
         let index = wanted.start;
         let chunk_lock = self.inner.chunk_locks.lock_for(object.object_id());

@@ -108,7 +108,8 @@ impl SecretFolder {
 
     /// Returns the login from the current content of a site's secret.
     ///
-    /// # Errors When the site cannot use it; the message names the secret, the problem and the
+    /// # Errors
+    /// When the site cannot use it; the message names the secret, the problem and the
     /// remedy.
     pub(super) async fn login(&self, site: &Site) -> Result<Login, String> {
         let Credentials { scheme, secret, .. } = &site.credentials;

@@ -270,7 +270,8 @@ impl Index {
     /// Like [`Index::holders`], but returns only a sample if thousands of nodes hold the whole
     /// object.
     ///
-    /// # Errors When RocksDB fails or a record cannot be read.
+    /// # Errors
+    /// When RocksDB fails or a record cannot be read.
     pub fn sample_holders(
         &self,
         object: &ObjectId,

@@ -81,7 +81,8 @@ impl Raft {
 
     /// Removes a super-node from the tier.
     ///
-    /// # Errors As [`Raft::make_voter`].
+    /// # Errors
+    /// As [`Raft::make_voter`].
     pub async fn dismiss(&self, id: NodeId, deadline: Duration) -> Result<u64, RpcError> {
         self.reach_goal(MembershipGoal::Removed(id), None, deadline).await
     }

@@ -86,7 +86,8 @@ pub(super) struct LogStore {
 impl LogStore {
     /// Opens the log in `path`, and creates it if it is missing.
     ///
-    /// # Errors When it cannot be read, belongs to another super-node, or is damaged.
+    /// # Errors
+    /// When it cannot be read, belongs to another super-node, or is damaged.
     pub(super) fn open(
         path: &Path,
         identity: &v1::RaftIdentity,

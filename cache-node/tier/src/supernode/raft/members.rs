@@ -305,7 +305,8 @@ impl Raft {
 
     /// Transfers leadership to `successor`.
     ///
-    /// # Errors `Retry` when it did not take over in time: an election may follow.
+    /// # Errors
+    /// `Retry` when it did not take over in time: an election may follow.
     pub(super) async fn transfer_leadership(&self, successor: NodeId) -> Result<(), RpcError> {
         self.core.trigger().transfer_leader(successor.0).await.map_err(closed)?;
         let mut tier = self.watch();

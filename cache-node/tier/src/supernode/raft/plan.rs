@@ -218,7 +218,8 @@ pub(crate) fn membership_version(
 
 /// Plans a change of the membership `current`. If `expected` is given, it must match.
 ///
-/// # Errors When a rule forbids the change.
+/// # Errors
+/// When a rule forbids the change.
 pub(crate) fn plan(
     current: &Configuration,
     facts: &LeaderFacts,

@@ -47,7 +47,8 @@ impl IncomingSnapshot {
     /// otherwise in pieces from `fetch(hash, offset)`. Returns the snapshot, which is not installed
     /// yet.
     ///
-    /// # Errors `Retry` when the disk is full or fails, or `fetch` does; the received data is kept.
+    /// # Errors
+    /// `Retry` when the disk is full or fails, or `fetch` does; the received data is kept.
     /// `Corrupt` when a file does not match the manifest; it is removed.
     pub(super) async fn receive<P: Future<Output = Result<Bytes, RpcError>>>(
         &self,

@@ -197,7 +197,8 @@ pub async fn inspect(survivor: &Survivor) -> Result<RecoveryPreview, RecoveryErr
 
 /// Recovers the tier as [`inspect`] has described, if `token` matches.
 ///
-/// # Errors When the facts have changed, or the data cannot be written. Running it again completes
+/// # Errors
+/// When the facts have changed, or the data cannot be written. Running it again completes
 /// it.
 pub async fn recover(survivor: &Survivor, token: &str) -> Result<RecoveryResult, RecoveryError> {
     let folder = survivor.dir.join("raft");

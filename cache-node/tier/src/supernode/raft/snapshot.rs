@@ -71,7 +71,8 @@ impl Drop for Dir {
 impl SnapshotDir {
     /// Opens the snapshot in `path`. Its files must exist; their content is not read.
     ///
-    /// # Errors When it is incomplete.
+    /// # Errors
+    /// When it is incomplete.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = path.join(MANIFEST);
         let bytes = disk::read_checked(&file)?.ok_or_else(|| corrupt(&file, "missing"))?;
@@ -119,7 +120,8 @@ impl SnapshotDir {
 
     /// Reads every file and checks its hash.
     ///
-    /// # Errors `InvalidData` naming the file whose hash does not match.
+    /// # Errors
+    /// `InvalidData` naming the file whose hash does not match.
     pub(super) fn verify(&self) -> io::Result<()> {
         self.files().try_for_each(|(path, file)| verify(&path, file))
     }
