@@ -16,6 +16,8 @@ use super::{Holding, IndexError, IndexedHolders, decode};
 const CONSIDERED_MAX: usize = 256;
 /// Filter bits per key, in families that are read by whole keys.
 const FILTER_BITS: f64 = 10.0;
+/// How many new files of a large family are merged together. Fewer would rewrite it more often.
+const NEW_TABLES_MAX: i32 = 4;
 /// The block cache that all families share, in bytes.
 const BLOCK_CACHE_BYTES: usize = 64 * 1024 * 1024;
 
@@ -36,6 +38,9 @@ fn options(name: &str, mut options: Options, cache: &Cache) -> Options {
         options.set_optimize_filters_for_hits(true);
     }
     options.set_block_based_table_factory(&blocks);
+    if [HOLDERS, HEADS, PARTIAL].contains(&name) {
+        options.set_level_zero_file_num_compaction_trigger(NEW_TABLES_MAX);
+    }
     if name == HOLDERS {
         slot_list::set_merge_options(&mut options);
     }

@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use rocksdb::{DBRecoveryMode, Options, WriteOptions};
+use rocksdb::properties::{CUR_SIZE_ACTIVE_MEM_TABLE, NUM_IMMUTABLE_MEM_TABLE};
+use rocksdb::{DB, DBRecoveryMode, FlushOptions, Options, WriteOptions};
 
 use crate::files;
 
@@ -14,6 +15,8 @@ const INFO_LOG_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Removes the blocks of deleted files from the block cache. Otherwise they fill it over hours, however
 /// little data there is. The bindings have no setter for this option.
 const UNCACHE: &str = "uncache_aggressiveness=300";
+/// A smaller memtable is not worth a file, in bytes.
+const RELEASED_BYTES_MIN: u64 = 512 * 1024;
 /// The length of the digest before the content.
 const DIGEST_BYTES: usize = blake3::OUT_LEN;
 
@@ -30,6 +33,20 @@ pub(super) fn options(memtable_bytes: usize) -> Options {
     options.set_keep_log_file_num(INFO_LOGS_MAX);
     options.set_max_log_file_size(INFO_LOG_BYTES_MAX);
     options
+}
+
+/// Starts to flush a family's memtable. A memtable keeps deleted and replaced values, so under light
+/// load it would grow for hours. Does nothing during another flush, for which it would have to wait.
+pub(super) fn release_memtable(db: &DB, name: &str) -> Result<(), rocksdb::Error> {
+    let Some(family) = db.cf_handle(name) else { return Ok(()) };
+    if db.property_int_value_cf(family, CUR_SIZE_ACTIVE_MEM_TABLE)? < Some(RELEASED_BYTES_MIN)
+        || db.property_int_value_cf(family, NUM_IMMUTABLE_MEM_TABLE)? > Some(0)
+    {
+        return Ok(());
+    }
+    let mut options = FlushOptions::default();
+    options.set_wait(false);
+    db.flush_cf_opt(family, &options)
 }
 
 /// A write that is durable when it returns.

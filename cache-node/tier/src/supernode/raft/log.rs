@@ -45,8 +45,6 @@ const READ_BYTES_MAX: usize = 1024 * 1024;
 const READ_AHEAD_BYTES: usize = 2 * 1024 * 1024;
 /// The size of the log's memtable, in bytes. It is small, since entries are purged soon.
 const MEMTABLE_BYTES: usize = 16 * 1024 * 1024;
-/// The memtable of [`META`], in bytes. It has four keys, but keeps every value until it is flushed.
-const META_MEMTABLE_BYTES: usize = 1024 * 1024;
 /// The extension of the note file beside the database, which records how far the log is durable.
 pub(super) const NOTE: &str = "note";
 
@@ -56,6 +54,7 @@ const WAL_BYTES_MAX: u64 = 4 * MEMTABLE_BYTES as u64;
 const NEW_TABLES_MAX: i32 = 2;
 
 const META: &str = "meta";
+const FAMILIES: [&str; 2] = ["default", META];
 const IDENTITY: &[u8] = b"identity";
 const VOTE: &[u8] = b"vote";
 const COMMITTED: &[u8] = b"committed";
@@ -224,10 +223,7 @@ pub(super) fn open_db(path: &Path, create: bool) -> Result<DB, rocksdb::Error> {
     options.create_if_missing(create);
     options.set_max_total_wal_size(WAL_BYTES_MAX);
     options.set_level_zero_file_num_compaction_trigger(NEW_TABLES_MAX);
-    let mut meta = options.clone();
-    meta.set_write_buffer_size(META_MEMTABLE_BYTES);
-    let families = [("default", options.clone()), (META, meta)];
-    let families = families.map(|(name, options)| ColumnFamilyDescriptor::new(name, options));
+    let families = FAMILIES.map(|name| ColumnFamilyDescriptor::new(name, options.clone()));
     DB::open_cf_descriptors(&options, path, families)
 }
 
@@ -486,7 +482,10 @@ impl RaftLogStorage<Types> for LogStore {
         self.write(batch).await?;
         self.sync().await?;
         let db = Arc::clone(&self.reader.db);
-        let remove = move || db.delete_file_in_range(entry_key(0), entry_key(upto.index));
+        let remove = move || {
+            db.delete_file_in_range(entry_key(0), entry_key(upto.index))?;
+            FAMILIES.iter().try_for_each(|name| disk::release_memtable(&db, name))
+        };
         tasks::blocking("raft log purge", remove)
             .await
             .map_err(to_io_error)?

@@ -287,6 +287,8 @@ fn options() -> Options {
     options.set_atomic_flush(true);
     options.set_max_write_buffer_number(MEMTABLES_MAX);
     options.set_db_write_buffer_size(MEMTABLES_BYTES);
+    // Each snapshot adds a file per family. Small families are merged at once.
+    options.set_level_zero_file_num_compaction_trigger(2);
     options
 }
 

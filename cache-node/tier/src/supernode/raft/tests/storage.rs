@@ -8,6 +8,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, StorageError};
 use prost::Message;
 use rocksdb::DB;
+use rocksdb::properties::CUR_SIZE_ACTIVE_MEM_TABLE;
 use shoal_proto::wire::v1;
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -73,6 +74,19 @@ impl StoreBuilder<Types, LogStore, IndexStateMachine, TempDir> for Stores {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn storage_passes_the_openraft_test_suite() {
     Suite::test_all(Stores).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_purge_releases_the_memory_of_the_log() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = log(directory.path(), 1).unwrap();
+    log.blocking_append((0..20_000).map(|index| entry(1, index))).await.unwrap();
+    let db = log.database().upgrade().unwrap();
+    let read_bytes = || db.property_int_value(CUR_SIZE_ACTIVE_MEM_TABLE).unwrap().unwrap();
+    let before = read_bytes();
+    log.purge(entry(1, 10_000).log_id).await.unwrap();
+    assert!(read_bytes() < before / 10, "{} of {before} bytes", read_bytes());
+    assert_eq!(log.try_get_log_entries(10_001..10_003).await.unwrap().len(), 2);
 }
 
 #[tokio::test]
