@@ -86,7 +86,8 @@ async fn a_purge_releases_the_memory_of_the_log() {
     let before = read_bytes();
     log.purge(entry(1, 10_000).log_id).await.unwrap();
     assert!(read_bytes() < before / 10, "{} of {before} bytes", read_bytes());
-    assert_eq!(log.try_get_log_entries(10_001..10_003).await.unwrap().len(), 2);
+    let kept = log.get_log_reader().await.try_get_log_entries(10_001..10_003).await;
+    assert_eq!(kept.unwrap().len(), 2);
 }
 
 #[tokio::test]
