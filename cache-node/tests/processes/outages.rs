@@ -113,6 +113,7 @@ fn presets_keep_serving_when_their_upstreams_fail() {
         a_release_is_seen_soon_and_private_indexes_stay_private,
         public_images_stay_available_and_private_ones_closed,
         a_public_model_stays_available_with_its_listing,
+        a_range_of_a_public_object_stays_available,
         go_follows_large_modules_and_proxies_checksums,
         documents_are_fetched_compressed,
         helm_links_point_at_the_cache,
@@ -312,6 +313,25 @@ fn a_public_model_stays_available_with_its_listing(cluster: &Cluster) {
         (download(1, "open", &[]) == [true; 3] && is_missing(1)).then_some(())
     });
     assert_eq!(download(0, "gated", &[]), [false; 3]);
+}
+
+/// The AWS SDKs read large objects by ranges, and ask for checksums.
+fn a_range_of_a_public_object_stays_available(cluster: &Cluster) {
+    const PART_BYTES: usize = 1 << 20;
+    let mirror = PresetMirror::start(cluster, "s3", json!({}), |request, out| {
+        let (first, last) = request.range.unwrap();
+        let lines =
+            format!("ETag: \"1\"\r\nContent-Range: bytes {first}-{last}/{}", 9 * PART_BYTES);
+        answer(request, out, 206, &lines, &vec![7; last + 1 - first])
+    });
+    let range = format!("bytes=0-{}", PART_BYTES - 1);
+    let headers = [("range", range.as_str()), ("x-amz-checksum-mode", "ENABLED")];
+    let is_served =
+        |node| mirror.send(node, "GET", "/bucket/a.bin", &headers).body == vec![7; PART_BYTES];
+    assert!(is_served(0));
+    mirror.answer_with(503);
+    await_expiry();
+    until("the range is served", DEADLINE, || is_served(1).then_some(()));
 }
 
 fn go_follows_large_modules_and_proxies_checksums(cluster: &Cluster) {

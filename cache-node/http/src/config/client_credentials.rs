@@ -51,7 +51,7 @@ const BESIDE_SIGNATURE: [&str; 20] = [
 
 /// Request headers that do not identify the client. A trailing dash matches all names with that
 /// prefix.
-const HARMLESS: [&str; 44] = [
+const HARMLESS: [&str; 45] = [
     "accept",
     "accept-charset",
     "accept-encoding",
@@ -89,6 +89,7 @@ const HARMLESS: [&str; 44] = [
     "upgrade-insecure-requests",
     "user-agent",
     "via",
+    "x-amz-checksum-mode",
     "x-amzn-trace-id",
     "x-b3-",
     "x-cloud-trace-context",

@@ -245,6 +245,12 @@ fn origin_decision(
             StatusCode::OK if request.method == Method::HEAD => {
                 PublicRecord::new(&response.headers, response.length, response.source)
             }
+            // The first range of an object passes through while its parts are stored.
+            StatusCode::PARTIAL_CONTENT => {
+                let (_, total) = parts::received_range(&response.headers, response.length)?;
+                let headers = parts::whole_headers(&response.headers);
+                PublicRecord::new(&headers, Some(total), current?.source())
+            }
             StatusCode::PRECONDITION_FAILED => return None,
             status => {
                 let is_refused = ProbeResult::from_status(status) == ProbeResult::Refused;
