@@ -50,10 +50,10 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
         writer.scenario.steps.extend([damage, visit, Step::Change(UpstreamChange::Recover)]);
         writer.add_plain(User::Alice, resource);
     }
-    let is_missing = |it: &Resource| it.has(Quirk::Absent);
-    let missing = writer.scenario.resources.iter().position(is_missing);
-    if let Some(resource) = missing.filter(|_| writer.scenario.kind == UpstreamKind::Hub) {
-        writer.add_trouble_episode(User::Anonymous, resource);
+    match writer.scenario.kind {
+        UpstreamKind::Hub => writer.add_missing_file_episode(),
+        UpstreamKind::Registry => writer.add_pull_episode(),
+        _ => {}
     }
     if writer.rng.chance(55) {
         writer.add_tour();
@@ -89,6 +89,31 @@ impl StepWriter {
                 self.add_plain(stranger, index);
             }
         }
+    }
+
+    /// An anonymous client requests a missing file before and during an outage.
+    fn add_missing_file_episode(&mut self) {
+        let is_missing = |it: &Resource| it.has(Quirk::Absent);
+        let Some(resource) = self.scenario.resources.iter().position(is_missing) else { return };
+        let trouble = self.rng.pick(&[Trouble::Errors(429), Trouble::Unreachable]);
+        self.add_plain(User::Anonymous, resource);
+        self.scenario.steps.push(Step::Change(UpstreamChange::Begin(trouble)));
+        self.add_wait();
+        self.node = self.rng.below(2);
+        self.add_plain(User::Anonymous, resource);
+        self.scenario.steps.push(Step::Change(UpstreamChange::Recover));
+    }
+
+    /// Both nodes pull the first layer, and then a client reads the last resource through a prefix.
+    fn add_pull_episode(&mut self) {
+        let (layer, last) = (0, self.scenario.resources.len() - 1);
+        let (reader, other) = (self.pick_reader(layer), self.pick_reader(last));
+        for node in [0, 1] {
+            self.scenario.steps.push(Step::Visit(Visit::plain(reader, layer, node)));
+        }
+        self.add_plain(other, last);
+        let extras = vec![Extra::RegistryPrefix];
+        self.scenario.steps.push(Step::Visit(Visit { extras, ..Visit::plain(other, last, 0) }));
     }
 
     fn add_episode(&mut self) {

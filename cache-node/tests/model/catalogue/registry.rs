@@ -75,6 +75,11 @@ impl UpstreamBuilder<'_> {
             Denial::Status(404),
             Denial::LoginPage,
         ]);
+        // The site's token must follow such redirects, and few sites have one.
+        if self.scenario.sets("credentials.secret") && self.rng.chance(60) {
+            layer.delivery = self.rng.pick(&[Delivery::Relative, Delivery::Absolute]);
+            (layer.validator, layer.denial) = (Validator::Strong, Denial::Status(401));
+        }
         let redirects = usize::from(layer.delivery != Delivery::Direct);
         let possible = [
             (100, Immutable),

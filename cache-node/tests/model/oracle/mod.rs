@@ -18,6 +18,7 @@ mod upstreams;
 
 pub(crate) use failures::count_stalled_crowds;
 pub(crate) use sharing::count_shared_reads;
+pub(crate) use upstreams::count_missing_in_outage;
 
 use crate::history::RunHistory;
 

@@ -57,6 +57,11 @@ fn list_missing_in_outage(history: &RunHistory) -> Vec<&ClientExchange> {
     events.clients.iter().filter(applies).collect()
 }
 
+/// How many responses of a history [`check_missing_files_outlast_failures`] applies to.
+pub(crate) fn count_missing_in_outage(history: &RunHistory) -> usize {
+    list_missing_in_outage(history).len()
+}
+
 /// A file that was missing for anonymous clients is still reported as missing while the hub fails.
 pub(super) fn check_missing_files_outlast_failures(history: &RunHistory) -> Vec<RuleViolation> {
     let report = |client: &ClientExchange| {
