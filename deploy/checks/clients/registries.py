@@ -21,9 +21,8 @@ GOOGLE = (r"proxy_redirect ~^http://downloads\.test/(.*)$ /artifacts-downloads/$
 KUBERNETES = ('if ($uri ~ "/blobs/sha256:(..)(.+)$") '
               "{{ return 307 {}/docker/registry/v2/blobs/sha256/$1/$1$2/data; }} ")
 PAGED_TAGS = (f"location = /v2/{IMAGE}/tags/list {{ default_type application/json; "
-              """if ($arg_last) { return 200 '{"tags": ["2"]}'; } """
-              f"""add_header Link '</v2/{IMAGE}/tags/list?last=1>; rel="next"'; """
-              """return 200 '{"tags": ["1"]}'; } """)
+              f"""if ($arg_last = "") {{ add_header Link '</v2/{IMAGE}/tags/list?last=1>; rel="next"'; """
+              """return 200 '{"tags": ["1"]}'; } return 200 '{"tags": ["2"]}'; } """)
 
 
 def start_docker_hub(bench):
