@@ -60,16 +60,22 @@ impl ClonedMember {
 }
 
 #[test]
+fn a_cloned_super_node_exits() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let mut second = ClonedMember::start(&cluster, "super-0");
+    assert!(!second.process.wait(DEADLINE).success());
+    assert!(second.process.log().contains("runs as super-0"), "{}", second.process.log());
+}
+
+#[test]
 fn clones_are_refused_and_miss_no_purge() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let served = |edge: &str| parse_version(&Client::new(edge).get("/a").unwrap().body);
     assert_eq!(served(cluster.edge_url(0)), 0);
-
-    let mut second = ClonedMember::start(&cluster, "super-0");
-    assert!(!second.process.wait(DEADLINE).success());
-    assert!(second.process.log().contains("runs as super-0"), "{}", second.process.log());
 
     let clone = ClonedMember::start(&cluster, "node-0");
     let (status, why) = until("the clone is refused", DEADLINE, || {
@@ -119,6 +125,20 @@ fn unresponsive_super_nodes_are_logged_once() {
     for log in logs.chain([revived.log()]) {
         assert!(!log.contains("ERROR"), "{log}");
     }
+}
+
+#[test]
+fn a_node_logs_once_that_it_reaches_no_super_node() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let before = read_log(&cluster, "node-0").len();
+    let log = || read_log(&cluster, "node-0").split_off(before);
+    cluster.kill("super-0");
+    await_line(&read_address(&cluster, "super-0"), log);
+    let _revived = cluster.revive("super-0");
+    await_line("session begun", log);
+    assert_eq!(log().matches("no super-node is reachable").count(), 1, "{}", log());
 }
 
 #[test]

@@ -4,6 +4,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -90,25 +91,23 @@ fn get(cluster: &Cluster, node: usize, target: &str) -> Duration {
     begun.elapsed()
 }
 
-#[test]
-fn a_slow_silent_or_down_holder_causes_fallback_to_the_origin() {
-    let _turn = wide_turn();
-    let folder = tempfile::tempdir().unwrap();
-    let origin = ScriptedOrigin::start(answer);
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+/// Starts a cluster in which only `node-0` holds `targets`, behind a slow connection.
+fn start_with_holder(
+    folder: &Path,
+    origin: &ScriptedOrigin,
+    targets: &[&str],
+) -> (Cluster, Process) {
+    let cluster = ClusterSetup::new(folder, origin.url()).members(1, 2).start();
     slow_down(holder(&cluster)["cluster_address"].as_str().unwrap().to_owned());
     cluster.stop_member("node-0");
     let config = cluster.config_file("node-0");
     let mut node = shoal(&["node", "--config", config.to_str().unwrap()]);
     node.args(["--advertise", SLOW_HOST, "--copies", "1"]);
-    let node = Process::start(&mut node, &folder.path().join("holder.log"));
+    let node = Process::start(&mut node, &folder.join("holder.log"));
     cluster.until_ready("node-0");
-    let targets =
-        ["/changing/1000000", "/large/8000000", "/range/9000000", "/silent/10", "/down/10"];
     for target in targets {
         get(&cluster, 0, target);
     }
-    let [changing, large, range, silent, down] = targets;
     until("the index has all objects", SETTLE_DEADLINE, || {
         let is_known = |target: &&str| {
             let url = serde_json::json!({ "url": format!("{}{target}", cluster.edge_url(1)) });
@@ -117,6 +116,16 @@ fn a_slow_silent_or_down_holder_causes_fallback_to_the_origin() {
         };
         targets.iter().all(is_known).then_some(())
     });
+    (cluster, node)
+}
+
+#[test]
+fn a_slow_holder_causes_fallback_to_the_origin() {
+    let _turn = wide_turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), ScriptedOrigin::start(answer));
+    let targets @ [changing, large, range] =
+        ["/changing/1000000", "/large/8000000", "/range/9000000"];
+    let (cluster, _node) = start_with_holder(folder.path(), &origin, &targets);
 
     // The origin cannot continue this response, so the slow holder does.
     get(&cluster, 1, changing);
@@ -129,7 +138,14 @@ fn a_slow_silent_or_down_holder_causes_fallback_to_the_origin() {
     let reply = cluster.edge(1).request("GET", range, &[("range", "bytes=0-3999999")]).unwrap();
     assert!(reply.body == body(range)[..4_000_000], "{:?}", reply.head);
     assert_eq!(origin.requests_for(range).len(), 2);
+}
 
+#[test]
+fn silent_and_down_holders_are_skipped() {
+    let _turn = wide_turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), ScriptedOrigin::start(answer));
+    let targets @ [silent, down] = ["/silent/10", "/down/10"];
+    let (cluster, node) = start_with_holder(folder.path(), &origin, &targets);
     let _paused = Paused::new(node.pid());
     let took = get(&cluster, 1, silent);
     assert!(took < Duration::from_secs(8), "{took:?}");
