@@ -228,7 +228,7 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
 /// Templates write null for values that are not set.
 #[tokio::test]
 async fn nulls_that_the_last_release_accepted_are_still_accepted() {
-    let plane = Plane::shared();
+    let plane = ControlPlane::shared();
     let kind = RenamedKind::new(&plane.client().await, "NullSite");
     let released = read_in_each("ci/compat", "surface/crds/cachesites.yaml").pop().unwrap();
     kind.install(serde_saphyr::from_str(&released).unwrap()).await;
