@@ -86,7 +86,7 @@ fn serve(stream: TcpStream, counts: &VersionCounters) -> std::io::Result<()> {
                 if_none_match = tag.trim().to_owned();
             }
         }
-        answer(&mut out, counts, (&target, &if_none_match))?;
+        answer(&mut out, counts, (&target, &if_none_match), first.starts_with("HEAD "))?;
     }
     Ok(())
 }
@@ -95,6 +95,7 @@ fn answer(
     out: &mut TcpStream,
     counts: &VersionCounters,
     (target, known): (&str, &str),
+    is_head: bool,
 ) -> std::io::Result<()> {
     let version = counts.version.load(Ordering::SeqCst);
     let etag = format!("\"v{version}\"");
@@ -107,11 +108,14 @@ fn answer(
         counts.not_modified.fetch_add(1, Ordering::SeqCst);
         return out.write_all(format!("HTTP/1.1 304 Not Modified\r\n{head}").as_bytes());
     }
-    counts.bodies.fetch_add(1, Ordering::SeqCst);
+    counts.bodies.fetch_add(u64::from(!is_head), Ordering::SeqCst);
     let mut body = format!("{version:<20}{target} ").into_bytes();
     body.resize(BODY_BYTES, b'.');
     let length = body.len();
     out.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n{head}").as_bytes())?;
+    if is_head {
+        return Ok(());
+    }
     for piece in body.chunks(BODY_BYTES / PIECES) {
         if target.contains("slow") {
             thread::sleep(PIECE_PAUSE);

@@ -54,21 +54,24 @@ fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &
 /// Sends every kind of purge and a site change to every node, and checks the effect on all nodes.
 fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
     println!("stage {stage}");
-    let purges: [((&str, &str), &[&str]); 7] = [
-        ((HOST, PAGE), &["http://purged.test/pages/a"]),
-        ((HOST, PAGE), &["--prefix", "http://purged.test/pages/"]),
-        ((HOST, PAGE), &["--site", "purged", "--tag", "all"]),
-        ((HOST, PAGE), &["--site", "purged"]),
-        ((HOST, ENCODED_PAGE), &["http://purged.test/pages/a%2fb"]),
-        ((PRIVATE_HOST, PAGE), &["http://private.test/pages/a"]),
-        ((PRIVATE_HOST, PAGE), &["--prefix", "http://private.test/pages/"]),
-    ];
     for node in 0..NODES {
+        // Release 0.1 validates a private page for each request once it has changed, so these are new.
+        let private = ["url", "prefix"].map(|by| format!("/{by}/{stage}/{node}"));
+        let private_url = format!("http://{PRIVATE_HOST}{}", private[0]);
+        let purges: [((&str, &str), &[&str]); 7] = [
+            ((HOST, PAGE), &["http://purged.test/pages/a"]),
+            ((HOST, PAGE), &["--prefix", "http://purged.test/pages/"]),
+            ((HOST, PAGE), &["--site", "purged", "--tag", "all"]),
+            ((HOST, PAGE), &["--site", "purged"]),
+            ((HOST, ENCODED_PAGE), &["http://purged.test/pages/a%2fb"]),
+            ((PRIVATE_HOST, &private[0]), &[&private_url]),
+            ((PRIVATE_HOST, &private[1]), &["--prefix", "http://private.test/prefix/"]),
+        ];
         for (page, purge) in purges {
             let served =
                 || Vec::from_iter((0..NODES).map(|node| fetch_version(cluster, node, page)));
             // Otherwise the new version would be served without any purge.
-            let version = until(&format!("{stage}: all nodes cache the page"), DEADLINE, || {
+            let version = until(&format!("{stage}: all nodes cache {page:?}"), DEADLINE, || {
                 let (before, version) = (served(), pages.change());
                 (served() == before).then_some(version)
             });
