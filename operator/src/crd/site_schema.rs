@@ -101,10 +101,17 @@ fn convert_field(schema: &Value) -> Value {
         empty if [json!(""), json!([]), json!({})].contains(empty) => description.into(),
         default => format!("{description} Default: {default}.").into(),
     };
-    // A null must be stored, because it turns off a preset's value. No enum matches null, so there the
-    // API server drops it.
-    if schema.get("enum").is_none() {
-        field["nullable"] = true.into();
+    // A null must be stored, because it turns off a preset's value.
+    field["nullable"] = true.into();
+    field
+}
+
+/// Converts the schema of a key inside a table, where released CRDs accept null for an enum too. The API
+/// server compares a null with `enum`, which never matches, but skips `allOf` for it.
+fn convert_table_key(schema: &Value) -> Value {
+    let mut field = convert_field(schema);
+    if let Some(words) = field.as_object_mut().and_then(|keywords| keywords.remove("enum")) {
+        field["allOf"] = json!([{ "enum": words }]);
     }
     field
 }
@@ -126,8 +133,9 @@ fn convert(schema: &Value) -> Value {
         }
         _ => converted["x-kubernetes-preserve-unknown-fields"] = true.into(),
     }
-    let fields: Map<String, Value> =
-        properties(schema).map(|(key, schema)| (key.to_owned(), convert_field(schema))).collect();
+    let fields: Map<String, Value> = properties(schema)
+        .map(|(key, schema)| (key.to_owned(), convert_table_key(schema)))
+        .collect();
     if !fields.is_empty() {
         converted["properties"] = fields.into();
     }
@@ -206,7 +214,8 @@ mod tests {
     fn schema_has_exactly_the_enum_values_that_nodes_read() {
         for (path, schema) in all_schemas().iter().filter(|(_, schema)| schema["type"] == "string")
         {
-            let words = schema["enum"].as_array().into_iter().flatten();
+            let words = schema.get("enum").unwrap_or(&schema["allOf"][0]["enum"]);
+            let words = words.as_array().into_iter().flatten();
             let words: BTreeSet<_> = words.map(|word| word.as_str().unwrap().to_owned()).collect();
             let error = read(path, json!("?")).err().unwrap_or_default();
             assert_eq!(words, expected_names(&error), "{path:?}");
