@@ -3998,11 +3998,13 @@ spec:
                     nullable: true
                     type: boolean
                   identity:
+                    allOf:
+                    - enum:
+                      - aws
+                      - google
+                      - azure
                     description: "The node's cloud identity that is used instead of a secret: `aws`, `google` or `azure`."
-                    enum:
-                    - aws
-                    - google
-                    - azure
+                    nullable: true
                     type: string
                   listings:
                     description: Whether the credentials also read listings of objects, tags and repositories.
@@ -4037,13 +4039,15 @@ spec:
                     nullable: true
                     type: object
                   scheme:
+                    allOf:
+                    - enum:
+                      - none
+                      - basic
+                      - bearer
+                      - registry
+                      - s3
                     description: "How the site logs in: `none`, `basic`, `bearer`, `registry` or `s3`. Default: \"none\"."
-                    enum:
-                    - none
-                    - basic
-                    - bearer
-                    - registry
-                    - s3
+                    nullable: true
                     type: string
                   secret:
                     description: "The name of the secret: a file in the directory `node.secrets_dir` of every node."
@@ -4084,11 +4088,13 @@ spec:
                 nullable: true
                 properties:
                   send:
+                    allOf:
+                    - enum:
+                      - none
+                      - x-forwarded
+                      - forwarded
                     description: "The headers to send: `none`, `x-forwarded` or `forwarded`. Default: \"none\"."
-                    enum:
-                    - none
-                    - x-forwarded
-                    - forwarded
+                    nullable: true
                     type: string
                   shared_address:
                     description: Whether requests with a shareable response contain the client's address too.
@@ -4499,11 +4505,13 @@ spec:
                     nullable: true
                     x-kubernetes-int-or-string: true
                   unreachable:
+                    allOf:
+                    - enum:
+                      - refuse
+                      - public
+                      - allow
                     description: "What stays available while the origin fails: nothing (`refuse`), what it has shown to anonymous clients (`public`), or also what the client could read before (`allow`). Default: \"refuse\"."
-                    enum:
-                    - refuse
-                    - public
-                    - allow
+                    nullable: true
                     type: string
                 type: object
               setCookie:

@@ -101,17 +101,21 @@ fn convert_field(schema: &Value) -> Value {
         empty if [json!(""), json!([]), json!({})].contains(empty) => description.into(),
         default => format!("{description} Default: {default}.").into(),
     };
-    // A null must be stored, because it turns off a preset's value.
-    field["nullable"] = true.into();
+    // A null must be stored, because it turns off a preset's value. No `enum` matches null, so there the
+    // API server has to drop it.
+    if schema.get("enum").is_none() {
+        field["nullable"] = true.into();
+    }
     field
 }
 
-/// Converts the schema of a key inside a table, where released CRDs accept null for an enum too. The API
-/// server compares a null with `enum`, which never matches, but skips `allOf` for it.
+/// Converts the schema of a key inside a table, where released CRDs accept null for an enum too,
+/// also in a server-side apply. The API server skips `allOf` for a null, so the enum goes there.
 fn convert_table_key(schema: &Value) -> Value {
     let mut field = convert_field(schema);
     if let Some(words) = field.as_object_mut().and_then(|keywords| keywords.remove("enum")) {
         field["allOf"] = json!([{ "enum": words }]);
+        field["nullable"] = true.into();
     }
     field
 }
