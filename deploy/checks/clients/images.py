@@ -153,6 +153,8 @@ class Stalling(Silent):
     def do_GET(self):
         if self.headers["range"]:
             time.sleep(FOR_EVER_S)
+            self.close_connection = True
+            return
         status, body = fetch(self.server.registry + self.path,
                              headers={"accept": self.headers["accept"] or "*/*"})
         self.send_response(status)
@@ -167,6 +169,8 @@ class Stalling(Silent):
         if len(body) >= LAYER_BYTES:
             self.wfile.write(body[:LAYER_BYTES // 2])
             time.sleep(FOR_EVER_S)
+            self.close_connection = True
+            return
         self.wfile.write(body)
 
     do_HEAD = do_GET
