@@ -70,7 +70,7 @@ async fn wait_until_served(api: &Api<CustomResourceDefinition>, name: &str) -> k
         if conditions.any(|c| c.type_ == "Established" && c.status == "True") {
             return Ok(());
         }
-        tracing::info!(name, "waiting for the API server to serve it");
+        tracing::info!(name, "waiting for the API server to serve the CRD");
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

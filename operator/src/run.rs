@@ -98,7 +98,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
     options.namespaces.retain(|name| !name.is_empty());
     // Process ids are the same in all containers, and two operators with one name would both act.
     let identity = options.identity.take().map_or_else(clock::random_suffix, Ok);
-    let identity = identity.map_err(system("no randomness for a name"))?;
+    let identity = identity.map_err(system("cannot draw a random identity"))?;
     let (readiness, mut ready) = watch::channel(Some("starting".to_owned()));
     let listening = health::serve(&tasks, options.listen, metrics.clone(), ready.clone()).await;
     let address = listening.map_err(system("the operator's listener"))?;
@@ -192,8 +192,8 @@ async fn missing_definitions(
     Ok(missing)
 }
 
-/// Waits for the lease; returns false if it was lost again. An operator of version 0.1.0 may still
-/// hold the lease that all operators shared then: its successor waits for it too.
+/// Waits for the lease; returns false if it was lost again. Also waits for the shared lease of
+/// version 0.1.0, which an older operator may still hold.
 async fn become_leader(
     client: &Client,
     options: &OperatorOptions,
@@ -213,7 +213,7 @@ async fn become_leader(
     true
 }
 
-/// Whether the API server is OpenShift's, which refuses pods that name their user.
+/// Whether the API server is OpenShift's, which refuses pods that set their own user id.
 async fn assigns_users(client: &Client) -> bool {
     match client.list_api_groups().await {
         Ok(all) => all.groups.iter().any(|group| group.name == "security.openshift.io"),

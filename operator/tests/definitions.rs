@@ -95,8 +95,8 @@ fn manifests_have_the_current_definitions() {
     assert!(is_current, "deploy/manifests/operator/crds.yaml is outdated: run `make docs`");
 }
 
-/// What a receiver of traces may be stands in three places: the node's keys, CacheCluster and the
-/// chart. That node and API server take the same values, `tests/apiserver` shows.
+/// The trace collector's settings are defined in three places: the node's keys, CacheCluster and
+/// the chart. `tests/apiserver` checks that the node and the API server accept the same values.
 #[test]
 fn cache_cluster_has_the_nodes_tracing_keys() {
     let page = include_str!("../../docs/configuration.md");

@@ -169,7 +169,7 @@ impl Output {
         let opened = OpenOptions::new().append(true).create(true).mode(self.mode).open(&self.path);
         if let Err(error) = opened.and_then(|file| Ok((self.replace)(file)?)) {
             tracing::warn!(
-                "log file {}: {error}; it stays as it was: make its folder writable, or rotate with \
+                "log file {}: {error}; keeping the old file: make its folder writable, or rotate with \
                  copytruncate",
                 self.path.display()
             );

@@ -33,7 +33,7 @@ pub(super) struct AdminArgs {
 }
 
 impl AdminArgs {
-    /// The listener's `host:port`, after `https://` if it uses that, and which certificates to trust.
+    /// Returns the listener's address (`host:port` or `https://host:port`) and the CAs to trust.
     ///
     /// # Errors
     /// When the address is invalid, or the file of the CA cannot be read.
@@ -161,7 +161,7 @@ pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     timeout.ok_or_else(|| format!("expected {DURATION_EXPECTED}"))
 }
 
-/// The `host:port` of an `--admin`, after `https://` if it has that.
+/// Normalises the value of `--admin` to `host:port` or `https://host:port`.
 fn parse_admin_address(admin: &str) -> Result<String, CliError> {
     let (scheme, rest) = match admin.strip_prefix("https://") {
         Some(rest) => ("https://", rest),

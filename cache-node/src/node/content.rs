@@ -56,11 +56,11 @@ impl ContentCalls {
         ResolvedUrl::resolve(&self.sites.get(), url).map_err(invalid_url_error)
     }
 
-    /// Like `read_url`, if the caller may act on any spelling of the URL's path that a token may
-    /// use.
+    /// Like `read_url`, but also checks that the caller's token covers the URL's path in one of its
+    /// accepted spellings.
     ///
     /// # Errors
-    /// `scope` if it may not.
+    /// The error `scope`, if the token does not cover the path.
     pub(super) fn read_allowed(
         &self,
         url: &str,

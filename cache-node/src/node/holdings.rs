@@ -177,7 +177,7 @@ impl HoldingsReporter {
                 }
             }
             Err(error) => {
-                tracing::info!(%error, "an object filled without the tier is still to be published");
+                tracing::info!(%error, "cannot yet publish an object filled during a tier outage");
                 return false;
             }
         }

@@ -82,8 +82,8 @@ use crate::tasks::Tasks;
 use crate::telemetry::{OtlpError, Telemetry};
 use crate::{events, facts};
 
-/// The version that is reported to other members: the crates', unless the build sets
-/// `SHOAL_VERSION`.
+/// The version that is reported to other members: `SHOAL_VERSION` if the build sets it, otherwise
+/// the crate's version.
 pub const VERSION: &str = match option_env!("SHOAL_VERSION") {
     Some(version) => version,
     None => env!("CARGO_PKG_VERSION"),
@@ -242,7 +242,7 @@ pub async fn run(
     ended
 }
 
-/// Binds a listener; `key` is that of its address.
+/// Binds a listener; `key` is the configuration key of its address, for errors.
 async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, NodeError> {
     let bound = TcpListener::bind(address).await;
     bound.map_err(|source| NodeError::Listen { key, address, source })
@@ -333,8 +333,8 @@ impl RunningMember {
         Ok(Some(Telemetry::start(otlp, member, metrics)?))
     }
 
-    /// Serves other members, by gRPC and by lanes, and follows this member's certificate until
-    /// `tasks` stop. While `is_alone`, certificates that are refused are reported.
+    /// Serves other members, by gRPC and by lanes, and reloads this member's certificate until
+    /// `tasks` stop. Refused certificates are reported while `is_alone` is true.
     fn serve_members(
         &self,
         router: MemberRouter,

@@ -75,7 +75,7 @@ impl Disk {
     /// Syncs the catalog's log if enough was stored since the last sync. Blocks.
     pub(super) fn sync_when_due(&self) {
         if let Err(error) = self.catalog.sync_when_due() {
-            tracing::warn!(%error, "a power failure now would lose more than the newest objects");
+            tracing::warn!(%error, "catalog sync failed; a power failure may lose more objects");
         }
     }
 

@@ -136,7 +136,7 @@ impl StoredObject {
             object.body.read(place, hash).map_err(|fault| {
                 fault.into_error(|reason| {
                     shared.metrics.corrupt_chunks.inc();
-                    tracing::warn!(%key, chunk = index, %file, reason, "damaged on disk");
+                    tracing::warn!(%key, chunk = index, %file, reason, "damaged chunk on disk");
                     shared.drop_damaged(&key, file);
                     StoreError::Corrupt { key, chunk: index, reason }
                 })

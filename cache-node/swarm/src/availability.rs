@@ -1,8 +1,8 @@
 //! Streams the numbers of available chunks to another node.
 //!
-//! Every chunk is reported to every mate, and the overhead of a message far exceeds its payload. So
-//! arrivals are batched for as long as a few chunks take. This does not delay mates, which have
-//! several chunks in flight.
+//! Every chunk is reported to every mate (a node that fetches the same object), and the overhead of
+//! a message far exceeds its payload. So arrivals are batched for as long as a few chunks take.
+//! This does not delay mates, which have several chunks in flight.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -138,7 +138,7 @@ async fn restarts_and_origin_faults_cause_no_failed_request() {
     let what: Vec<_> = marks.iter().map(|(what, ..)| *what).collect();
     assert_eq!(what[..2], ["made the origin slower by 100 ms", "paused node-2"], "{what:?}");
     assert_eq!(what[2], "restarted node-0");
-    assert!(what.contains(&"had the origin answer 10 % with 503"), "{what:?}");
+    assert!(what.contains(&"made the origin answer 10 % with 503"), "{what:?}");
     let led = what.iter().find(|what| what.ends_with("(it led)")).unwrap();
     assert!(led.starts_with("restarted super-"), "{what:?}");
     assert_eq!(what.last(), Some(&"took the origin down"));

@@ -170,7 +170,7 @@ pub struct TierReport {
     pub joint: bool,
     /// The super-nodes.
     pub members: Vec<TierMemberState>,
-    /// Ids that were removed for ever.
+    /// Ids that were removed permanently.
     pub removed: BTreeSet<String>,
 }
 
@@ -252,7 +252,7 @@ impl SuperNodeFacts {
         tier.member(&self.name)
     }
 
-    /// The tier has removed it for ever.
+    /// The tier has removed it permanently.
     pub(super) fn is_removed(&self, tier: &TierReport) -> bool {
         let removed = self.id.as_ref().is_some_and(|id| tier.removed.contains(id));
         removed && self.in_tier(tier).is_none()

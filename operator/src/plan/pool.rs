@@ -1,6 +1,6 @@
 //! The plan for a pool's nodes. A surplus node hands over its last copies before it is deleted; if
-//! more nodes are wanted again, it stays. For a change of the pod, a node with a volume restarts on
-//! it, one at a time; other nodes are replaced, with some nodes to spare.
+//! more nodes are wanted again, it stays. When the pod's settings change, nodes with a volume
+//! restart on that volume, one at a time; other nodes are replaced, using surge nodes.
 
 use std::cmp::Reverse;
 
@@ -10,7 +10,7 @@ use super::{Gate, GateResult, Op, Plan, gate, shut};
 
 /// Most nodes that hand over at a time: two that leave together could hand over to each other.
 const DRAINING_MAX: usize = 1;
-/// A node whose process ended is back within this time with everything it had, or does not return.
+/// How long to wait for a node whose process has ended to restart with its data.
 const RESTART_WAIT_S: i64 = 60;
 /// Most nodes that are created at a time.
 const CREATED_MAX: usize = 8;
@@ -21,9 +21,9 @@ const CREATED_MAX: usize = 8;
 pub struct DesiredPool {
     /// The number of nodes.
     pub size: usize,
-    /// Further nodes during a replacement.
+    /// Maximum extra nodes during a replacement.
     pub max_surge: usize,
-    /// Missing nodes during a replacement.
+    /// Maximum unavailable nodes during a replacement.
     pub max_unavailable: usize,
     /// How long a node must be ready before it counts, in seconds.
     pub min_ready_s: i64,

@@ -1,5 +1,5 @@
 //! Reconciles one object: observe, plan, apply, write the status. Each kind has its own function.
-//! None may hold up the others, and the next reconciliation finds what this one did not complete.
+//! No reconciliation may block the others, and unfinished work is picked up by the next one.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -72,8 +72,8 @@ async fn node_listeners(context: &Context, cluster: &CacheCluster) -> Result<Vec
     Ok(nodes.iter().filter_map(pods::address).collect())
 }
 
-/// Calls one node after the other until one answers or refuses for good. Returns that node and its
-/// answer.
+/// Calls one node after the other until one answers or refuses permanently. Returns that node and
+/// its answer.
 async fn call_nodes<T: DeserializeOwned>(
     context: &Context,
     cluster: &CacheCluster,

@@ -248,7 +248,7 @@ async fn remove(context: &Context, cluster: &CacheCluster) -> Result<bool> {
     for (name, entry) in sites.list.iter().filter(|(name, _)| !existing.contains(*name)) {
         match call::<Value>(&sites, Method::DELETE, name, Value::Null).await {
             Err(Error::Call(error)) if !error.is_not_found() => {
-                tracing::info!(%error, site = name, "not removed yet");
+                tracing::info!(%error, site = name, "cannot remove the site yet");
                 complete = false;
                 continue;
             }

@@ -2,7 +2,7 @@
 //!
 //! Invariants: a site keeps the hosts that it serves, so only added hosts are checked. The caller
 //! holds the cluster's lock for hosts from this check until the site is written and listed. Sites
-//! that were made by hand belong to the cluster's namespace.
+//! without a CacheSite belong to the cluster's namespace.
 //!
 //! Whoever serves a host receives its clients' tokens. A site with `*` must therefore share hosts
 //! by an annotation. A host that a site gives up is free for any namespace.
@@ -28,7 +28,7 @@ struct Overlap<'a> {
     pattern: &'a str,
 }
 
-/// The hosts that nodes give a CacheSite, in lower case, including those of its preset: PURE.
+/// PURE. The hosts that a CacheSite will serve, in lower case, including its preset's defaults.
 pub(super) fn wanted_hosts(site: &CacheSite) -> Vec<String> {
     if let Some(hosts) = &site.spec.hosts {
         return hosts.iter().map(|host| host.to_ascii_lowercase()).collect();
@@ -67,7 +67,7 @@ pub(super) async fn check_hosts(sites: &SiteList<'_>, site: &CacheSite) -> Resul
     Ok(())
 }
 
-/// Whether sites of `namespace` may take hosts under the wildcards of `owner`: PURE.
+/// PURE. Whether sites of `namespace` may take hosts under the wildcards of `owner`.
 fn shares_hosts(owner: &CacheSite, namespace: &str) -> bool {
     let list = owner.annotations().get(names::SHARE_HOSTS);
     list.is_some_and(|list| list.split(',').any(|it| ["*", namespace].contains(&it.trim())))
@@ -100,8 +100,8 @@ async fn find_older_waiting(
     Ok(waiting)
 }
 
-/// The hosts of `own` whose clients belong to another namespace: PURE. Checks the list as well as
-/// the nodes' sites, because a tier that replaces a lost one has no sites yet.
+/// PURE. The hosts of `own` that a site of another namespace already covers. Checks the list as
+/// well as the nodes' sites, because a tier that replaces a lost one has no sites yet.
 fn find_overlaps<'a>(
     (name, own): (&str, &'a ListedSite),
     list: &'a SitesByName,

@@ -1,8 +1,8 @@
 //! The hash of the settings from which a pod is created. A pod whose hash differs is restarted.
 //!
-//! The hash covers the settings and not the pod itself: a new operator that writes pods in another
-//! way restarts nothing, unless [`TEMPLATE_REVISION`] says so. Settings that were added later are
-//! part of it only if they are used.
+//! The hash covers the settings and not the pod itself: a new operator that builds pods differently
+//! restarts nothing, unless [`TEMPLATE_REVISION`] changes. Settings that were added later are part
+//! of it only if they are used.
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::crd::common::{Image, Resources};
 use crate::crd::pod::PodOptions;
 use crate::crd::{CacheCluster, CachePool};
 
-/// Raised when pods that were written in the old way must be restarted. Rarely.
+/// Increment this only if existing pods must be restarted to get a new pod layout.
 const TEMPLATE_REVISION: u32 = 1;
 
 /// The order of the fields is part of the hash.

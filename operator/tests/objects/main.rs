@@ -83,7 +83,7 @@ fn pods_are_restricted() {
         assert_restricted(&pod);
         let user = |pod: &Pod| pod.spec.as_ref()?.security_context.as_ref()?.run_as_user;
         assert!(user(&pod).is_some_and(|user| user > 0));
-        // OpenShift chooses it.
+        // OpenShift assigns the user id.
         Platform { assigns_users: true, ipv6: false }.adapt(&mut pod);
         assert_restricted(&pod);
         assert_eq!(user(&pod), None);
@@ -341,7 +341,7 @@ fn the_pools_budget_lets_one_node_go() {
         serde_json::to_value(spec.min_available).unwrap()
     };
     assert_eq!(least(3, 3), json!(2));
-    assert_eq!(least(3, 2), json!(2), "one is gone");
+    assert_eq!(least(3, 2), json!(2), "one node is missing");
     assert_eq!(least(5, 3), json!(4), "two nodes are not ready yet");
     assert_eq!(least(2, 5), json!(4), "three nodes are surplus");
     assert_eq!(least(1, 1), json!(0));
@@ -392,7 +392,8 @@ fn a_retained_volume_has_no_owner() {
     assert_eq!(names::address("demo", "web", "m"), "m.demo-super.web.svc:7400");
 }
 
-/// Members refuse an id of more than 64 bytes. Ids that fit stay as they are: data belongs to them.
+/// Members refuse an id of more than 64 bytes. Shorter ids must not change, since stored data is
+/// tied to the id.
 #[test]
 fn a_long_namespace_gives_an_id_that_members_accept() {
     let id = |namespace: &str, name: &str| {

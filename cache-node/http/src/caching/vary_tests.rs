@@ -214,7 +214,7 @@ fn other_vary_headers_select_together_with_the_encoding() {
     assert_eq!(count_requests("accept-encoding: gzip, br | origin: a"), 1);
     assert_eq!(count_requests("accept-encoding: gzip, br | origin: b"), 2);
     assert_eq!(count_requests("accept-encoding: gzip | origin: b"), 2);
-    assert_eq!(count_requests("accept-encoding: gzip"), 3, "no origin is another value");
+    assert_eq!(count_requests("accept-encoding: gzip"), 3, "no Origin: a new variant");
     assert_eq!(count_requests("origin: b"), 4);
 }
 

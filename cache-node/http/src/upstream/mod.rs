@@ -1,7 +1,7 @@
 //! PURE. Rules that are specific to a kind of upstream, with one module per kind.
 //!
 //! [`classify`] turns a request into a [`RequestPolicy`], which the edge and the read path follow
-//! without knowing the kind. The other functions here answer what depends on the site alone.
+//! without knowing the kind. The other functions here depend only on the site.
 //!
 //! | module | upstream |
 //! |---|---|
@@ -16,8 +16,8 @@
 //! [`link_routes`] routes requests for rewritten links, and [`throttling`] decides whose throttling
 //! affects the cluster.
 //!
-//! Invariant: the site's settings select the module. A path that only looks like that of another kind
-//! of upstream gets none of that kind's wider rights.
+//! Invariant: the site's settings select the module. A path that only looks like that of another
+//! kind of upstream gets none of that kind's wider permissions.
 
 use std::borrow::Cow;
 use std::sync::Arc;

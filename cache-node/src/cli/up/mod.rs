@@ -46,8 +46,8 @@ pub(super) struct UpArgs {
     /// The origin to cache, such as http://127.0.0.1:8000
     #[arg(long, value_name = "URL")]
     origin: Option<String>,
-    /// Use the usual settings for this kind of upstream: apt, cargo, go, huggingface, maven, npm,
-    /// pypi, registry or s3; without --origin, cache the public upstream
+    /// Use the usual settings for this kind of upstream: apt, cargo, conda, dnf, go, helm,
+    /// huggingface, maven, npm, pypi, registry or s3; without --origin, cache the public upstream
     #[arg(long, value_name = "NAME", conflicts_with_all = ["demo_origin", "demo_origin_rate"])]
     preset: Option<String>,
     /// Cache a built-in demo origin (default without --origin)
@@ -72,7 +72,7 @@ pub(super) struct UpArgs {
     /// Size limit of each node's memory cache
     #[arg(long, value_name = "SIZE")]
     store_memory: Option<String>,
-    /// Folder with the secrets that sites refer to
+    /// Directory with the secrets that sites refer to
     #[arg(long, value_name = "DIR")]
     secrets_dir: Option<PathBuf>,
     /// Status for a host that is not served: 421 or 404

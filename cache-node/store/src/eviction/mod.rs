@@ -11,8 +11,9 @@
 //! | ghost | fingerprints of entries evicted from small | when they return, or after evictions of 1.5 times the capacity |
 //!
 //! The caller can spare a victim ([`S3Fifo::victim_sparing`]), a bounded number of times per
-//! search, so that last copies are evicted last. A [`Ghost`] of its own tells it what a larger cache
-//! would still have. A scan of entries that are used once passes through small and never displaces main.
+//! search, so that last copies are evicted last. The caller can keep a separate [`Ghost`] to learn
+//! what a larger cache would still hold. A scan of entries that are used once passes through small
+//! and never displaces main.
 //!
 //! Invariants: [`S3Fifo::bytes`] is the sum of all entries. A victim is removed from the queues.
 //! The search for a victim ends after a bounded number of steps and never returns an entry in use.

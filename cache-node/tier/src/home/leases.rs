@@ -1,5 +1,5 @@
 //! PURE. The fill leases of the keys whose home this member is. They are soft state and never in
-//! the log: losing them costs at most one second fill per key.
+//! the log: losing them costs at most one duplicate fill per key.
 //!
 //! Invariants: a key has at most one live lease; a lease ends only when its holder publishes or
 //! releases it, when it expires, or when its holder was suspected and is gone; the table is
@@ -17,7 +17,7 @@ const LEASES_MAX: usize = 262_144;
 /// Most keys that are remembered as uncacheable (`Pass`). Requests for any further such key wait
 /// for one another.
 const PASSES_MAX: usize = 65_536;
-/// Longest time for which a key is passed, in milliseconds.
+/// Longest time for which a key is remembered as uncacheable, in milliseconds.
 const PASS_MS_MAX: u64 = 120_000;
 
 /// A node's request for a key.

@@ -20,7 +20,7 @@ pub(super) fn find(
     };
     let object = wire::id_from::<ObjectId>("object_id", &head.object_id)?;
     let publisher = NodeId(head.publisher_node_id);
-    // A node that could not get the object from some holders is given others.
+    // Rotate the sample after each failed holder, so that the node gets different ones.
     let rotation = request.node.0.wrapping_add(request.failed.len() as u64);
     let mut known = find_holders(index, &object, HolderSample { preferred: publisher, rotation })?;
     known.retain(|holder| {
@@ -47,7 +47,7 @@ pub(super) fn find(
     Ok(HolderLookup { head: Some(head), holders, fresh })
 }
 
-/// Returns the holders of an object, or some of very many, whether or not they are live.
+/// Returns the holders of an object, live or not; only a subset if there are very many.
 pub(super) fn find_holders(
     index: &Index,
     object: &ObjectId,

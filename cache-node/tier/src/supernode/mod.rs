@@ -29,8 +29,9 @@
 //! | `environment` | what the steps need from the product, or from the simulation |
 //!
 //! Invariants: everything that must survive is in the log, the rest is rebuilt in seconds; a
-//! super-node that may have missed committed entries vouches for nobody. A super-node that also
-//! caches has a session with the tier like every node: this module does not know what a node does.
+//! super-node that may have missed committed entries renews no session lease. A super-node that
+//! also caches has a session with the tier like every node: this module knows nothing about
+//! caching.
 //!
 //! If the tier selects a node's role, the leader tells the node when to start and stop its
 //! super-node.

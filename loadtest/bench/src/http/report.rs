@@ -24,8 +24,8 @@ const OBJECTS_MAX: usize = 8;
 /// Flags of `http`.
 #[derive(Clone, Debug, Args, Serialize, JsonSchema)]
 #[command(after_help = "\
-One node, as `shoal up` sets it up, and the others run in front of the same nginx as the origin, all on
-loopback. Each gets the same processors, the clients (wrk and h2load) the others. Debian packages:
+One node, configured as by `shoal up`, and the competitors run in front of the same nginx origin, on loopback.
+All servers get the same processors; the clients (wrk and h2load) get the remaining ones. Debian packages:
 nginx-light, varnish, wrk, nghttp2-client, util-linux; `ci/deps.sh http` installs them. Build with --release
 for meaningful figures.")]
 pub struct HttpScenario {
@@ -67,7 +67,7 @@ pub struct HttpScenario {
     #[arg(long, value_name = "FILE")]
     #[serde(skip)]
     pub shoal: Option<PathBuf>,
-    /// Exit with 2 when a figure is missed.
+    /// Exit with 2 when a performance target is missed.
     #[arg(long)]
     #[serde(skip)]
     pub enforce: bool,

@@ -143,7 +143,7 @@ pub struct IndexScenario {
     /// Plain text between the members, to see what TLS costs.
     #[arg(long)]
     pub insecure: bool,
-    /// Exit with 2 when a figure is missed.
+    /// Exit with 2 when a performance target is missed.
     #[arg(long)]
     #[serde(skip)]
     pub enforce: bool,

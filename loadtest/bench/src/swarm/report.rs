@@ -91,7 +91,7 @@ pub struct SwarmScenario {
     /// Plain text between the members, to see what TLS costs.
     #[arg(long)]
     pub insecure: bool,
-    /// Exit with 2 when a figure is missed.
+    /// Exit with 2 when a performance target is missed.
     #[arg(long)]
     #[serde(skip)]
     pub enforce: bool,

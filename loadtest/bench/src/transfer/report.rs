@@ -35,7 +35,7 @@ pub enum Way {
 #[command(after_help = "\
 An uploader and a downloader run the nodes' own code, as separate processes on loopback, with mutual TLS;
 every chunk is verified. The uploader holds an object of --hot bytes in memory, the downloader fetches its
-chunks again and again. The ways take turns. Build with --release for meaningful figures.")]
+chunks repeatedly. The transports (--ways) alternate. Build with --release for meaningful figures.")]
 pub struct TransferScenario {
     /// Bytes of one transfer.
     #[arg(long = "size", value_name = "BYTES", default_value = "10GiB")]

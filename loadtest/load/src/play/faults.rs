@@ -253,7 +253,7 @@ impl FaultInjector<'_> {
             FaultKind::OriginErrors => {
                 let query = format!("?status={status}&share={share_pct}");
                 self.cluster.set_origin_fault(Method::POST, &query).await?;
-                format!("had the origin answer {share_pct} % with {status}")
+                format!("made the origin answer {share_pct} % with {status}")
             }
             FaultKind::OriginDown => {
                 self.cluster.set_origin_fault(Method::POST, "?close=1").await?;
@@ -332,7 +332,7 @@ impl FaultInjector<'_> {
                 None => format!("restarted {name}{led}"),
             };
             let done = match self.load_finished.is_cancelled() {
-                true => Err(anyhow!("the load was over")),
+                true => Err(anyhow!("the load had finished")),
                 false => self.cluster.upgrade(&name).await,
             };
             let done = done.with_context(|| format!("{name} was not restarted"));

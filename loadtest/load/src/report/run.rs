@@ -79,7 +79,7 @@ impl RunReport {
         });
         let columns = ": name | p50: p50_us | p90: p90_us | p99: p99_us | p99.9: p99_9_us | \
              max: max_us | mean: mean_us";
-        let sent = if clients.is_some() { "to sent" } else { "due to sent" };
+        let sent = if clients.is_some() { "until sent" } else { "send delay" };
         let rows = [
             named("to last byte", &self.latency),
             named("to first byte", &self.first_byte),

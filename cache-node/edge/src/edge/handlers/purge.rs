@@ -70,7 +70,7 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
         if let Some(client) = request.connection.client
             && edge.purge_refusals.is_first(client, name.to_owned())
         {
-            tracing::warn!(site = name, "a purge by PURGE was refused");
+            tracing::warn!(site = name, "a PURGE request was refused");
         }
         return Reply::refused(StatusCode::FORBIDDEN, "not allowed to purge");
     };
@@ -84,7 +84,7 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     let purged = match try_join_all(purges).await {
         Ok(purges) => PurgeResult::merge(purges),
         Err(error) => {
-            tracing::warn!(caller, site = name, soft, %error, "a purge by PURGE failed");
+            tracing::warn!(caller, site = name, soft, %error, "a PURGE request failed");
             return Reply::refused(StatusCode::SERVICE_UNAVAILABLE, "not purged everywhere");
         }
     };

@@ -113,7 +113,7 @@ impl AccessLines {
                     match open(&self.path).await {
                         Ok(opened) => self.file = opened,
                         Err(error) => {
-                            tracing::warn!(%path, %error, "the access log stays in its old file");
+                            tracing::warn!(%path, %error, "cannot reopen the access log");
                         }
                     }
                     continue;

@@ -129,8 +129,8 @@ impl Fetcher {
         self.read_record(request, &record).await
     }
 
-    /// Returns earlier content once the origin has not answered the probe for `ttl.stale_after_ms`.
-    /// Never returns if that option is unset or there is no such content.
+    /// Returns previously served content once the origin has not answered the probe for
+    /// `ttl.stale_after_ms`. Never returns if that option is unset or there is no such content.
     async fn wait_for_earlier(
         &self,
         request: &FetchRequest,

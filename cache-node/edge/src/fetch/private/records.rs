@@ -1,16 +1,17 @@
-//! Records what an origin shows to everybody, as small objects of the cluster: all nodes find them, they
-//! outlast restarts, and purges cover them.
+//! Records which content an origin serves publicly. Records are small cached objects: all nodes can
+//! find them, they survive restarts, and purges cover them.
 //!
-//! Clients of a registry bring a token even for public images. The node then repeats the probe as a
-//! guest, with an anonymous token, and a second record says that the whole scope is public.
+//! Registry clients send a token even for public images. The node then repeats the probe as a
+//! guest, with an anonymous token, and a second record marks the whole scope as public.
 //!
 //! Remembered permissions would not bridge an outage: they live in one node's memory, and
 //! registries issue a new token for each pull. Records cost one index entry per URL and per
 //! repository, and an anonymous `HEAD` per manifest. Content that becomes private stays on record
 //! until the origin refuses a client.
 //!
-//! Invariants: a record rests on the origin's answer to a request without credentials, for its URL or
-//! its scope. The first refusal of such a request ends a record of content on all nodes.
+//! Invariants: a record is based on the origin's response to a request without credentials, for its
+//! URL or its scope. The first refusal of such a request invalidates the content's record on all
+//! nodes.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -136,9 +136,9 @@ impl FlightJob {
         }
     }
 
-    /// The headers that are sent to the origin beside the request's own: the validators of the stale
-    /// object, or the client's conditions and `Range`, so that a response for this client alone is the
-    /// one that the client requested.
+    /// Selects additional headers for the origin request: either the stale object's validators, or
+    /// the client's conditions and `Range`. The latter ensure that a response that cannot be shared
+    /// still matches the client's request.
     fn choose_headers(&mut self) -> HeaderMap {
         if let Some(stale) = &self.stale {
             let mut headers = conditional::validators(&parts::whole(stale.manifest().head()));

@@ -327,7 +327,7 @@ impl FlightJob {
     }
 
     fn continue_without_filler(&mut self, filler: &RemoteFill, reason: &str) -> FlightStep {
-        tracing::info!(filler = filler.node.name, reason, "a fill's filler was lost");
+        tracing::info!(filler = filler.node.name, reason, "lost the filling node");
         self.inner.peers.metrics().failures.inc();
         self.known.suspect = Some((filler.node.id, filler.lease));
         FlightStep::NextSource

@@ -140,7 +140,7 @@ fn check(digests: &[Sha256], site: &str, hash: Context) -> Result<(), BodyError>
         site,
         expected,
         found,
-        "the origin sent other bytes than the SHA-256 digest in its URL or headers names; nothing is stored"
+        "the origin's body does not match the SHA-256 digest in its URL or headers; nothing is stored"
     );
     Err(BodyError::new("the content does not have the digest that its URL or headers name"))
 }

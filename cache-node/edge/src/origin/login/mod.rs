@@ -1,8 +1,8 @@
-//! A site's own credentials, in requests to its own origins.
+//! Adds a site's own credentials to requests for its origins.
 //!
-//! Invariants: credentials are added at the last moment, to requests for an origin that the site
-//! names, and stand nowhere else; [`shoal_http::config::credentials`] decides which requests get them. A
-//! secret that cannot be used is an error, never a request without credentials.
+//! Invariants: credentials are added at the last moment, only to requests for an origin that the
+//! site lists, and appear nowhere else; [`shoal_http::config::credentials`] decides which requests
+//! get them. A secret that cannot be used is an error, never a request without credentials.
 //!
 //! | file | purpose |
 //! |---|---|

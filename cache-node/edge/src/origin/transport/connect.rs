@@ -1,12 +1,12 @@
-//! Opens connections to origins: TCP by name or through a proxy, and TLS.
+//! Opens connections to origins: TCP, directly or through a proxy, and TLS.
 //!
-//! As RFC 8305 ("Happy Eyeballs") has it, addresses of both families take turns, the next one is tried a
-//! moment after the one before, and the first that opens wins. The system resolves both families in one
-//! call, in the order of RFC 6724.
+//! Follows RFC 8305 ("Happy Eyeballs"): address families alternate, attempts start shortly after
+//! one another, and the first connection wins. The system resolves both families in one call, in
+//! the order of RFC 6724.
 //!
-//! Invariants: certificates are always verified; how many addresses are tried is bounded; an address that
-//! no origin may have is not connected to, whatever name led there, unless a proxy resolves that name.
-//! Only the connector for identity endpoints is exempt. The caller limits the time.
+//! Invariants: certificates are always verified; the number of addresses tried is bounded; a
+//! forbidden address is never connected to, whatever name resolved to it, unless a proxy resolves
+//! that name. Only the connector for identity endpoints is exempt. The caller limits the time.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};

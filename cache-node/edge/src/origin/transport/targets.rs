@@ -1,5 +1,6 @@
-//! Sends targets that the URI parser rejects. hyper writes them in hidden form (see
-//! [`shoal_http::uri::raw_target`]), and this module restores the client's original bytes.
+//! Sends request targets that the URI parser rejects. hyper writes them encoded ("hidden") and
+//! marked (see [`shoal_http::uri::raw_target`]), and this module restores the client's original
+//! bytes.
 //!
 //! Invariants: this works only over HTTP/1.1, since HTTP/2 compresses targets; bytes without the
 //! mark pass unchanged, whatever a client sends.
@@ -12,7 +13,7 @@ use bytes::{Buf, Bytes};
 use shoal_http::uri::raw_target::RawTargetMark;
 use tokio::io::AsyncWrite;
 
-/// Reveals hidden targets in what is written to a connection, if it has a mark.
+/// Decodes marked request targets as they are written to a connection; does nothing without a mark.
 pub(crate) struct Revealer {
     pub(crate) mark: Option<RawTargetMark>,
     /// A revealed target that is not written yet.

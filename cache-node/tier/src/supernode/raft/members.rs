@@ -211,7 +211,7 @@ impl Raft {
                 }
             }
             MembershipStep::Reconfigure(target) => {
-                tracing::info!(?change, "the membership changes");
+                tracing::info!(?change, "changing the membership");
                 self.write_configuration(&seen, &target, added).await
             }
         }

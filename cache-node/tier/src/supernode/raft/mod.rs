@@ -402,7 +402,7 @@ impl Raft {
             }
             tokio::time::sleep(ms(CLOSE_POLL_MS)).await;
         }
-        tracing::warn!("raft still has its log or its state open");
+        tracing::warn!("Raft has not closed its log or its state yet");
     }
 }
 

@@ -70,7 +70,8 @@ impl FromStr for MembershipVersion {
 pub(crate) struct Configuration {
     /// The voter sets: two during a joint change, otherwise one.
     pub(crate) voters: Vec<BTreeSet<NodeId>>,
-    /// The super-nodes without a vote, and whether they are held back from one.
+    /// The super-nodes without a vote, and whether each is held back (excluded from automatic
+    /// promotion).
     pub(crate) learners: BTreeMap<NodeId, bool>,
 }
 

@@ -22,8 +22,8 @@ use crate::{ms, tasks};
 
 /// Deadline of one piece of a snapshot, in milliseconds.
 const PIECE_DEADLINE_MS: u64 = 10_000;
-/// The answer while no super-node runs in this process.
-pub(in crate::supernode) const NOT_RUNNING: &str = "this node is no super-node now";
+/// The error message while no super-node runs in this process.
+pub(in crate::supernode) const NOT_RUNNING: &str = "no super-node is running on this node";
 
 /// Answers other super-nodes, while one runs here.
 pub struct RaftService(Box<dyn Fn() -> Option<Arc<Raft>> + Send + Sync>);
@@ -31,8 +31,7 @@ pub struct RaftService(Box<dyn Fn() -> Option<Arc<Raft>> + Send + Sync>);
 type RaftRpcResult<T> = Result<Response<T>, Status>;
 
 impl RaftService {
-    /// Creates the service of the consensus that `running` returns; to be added to the cluster
-    /// listener.
+    /// Creates the service for the cluster listener. `running` returns the current Raft instance.
     pub(in crate::supernode) fn new(
         running: impl Fn() -> Option<Arc<Raft>> + Send + Sync + 'static,
     ) -> RaftServer<Self> {
@@ -41,7 +40,7 @@ impl RaftService {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// Returns the consensus, if the caller is the super-node `id`.
+    /// Returns the Raft instance, if the caller is the super-node `id`.
     fn authenticate<T>(&self, request: &Request<T>, id: u64) -> Result<Arc<Raft>, RpcError> {
         let raft = (self.0)().ok_or_else(|| RpcError::retry(NOT_RUNNING))?;
         let id = NodeId(id);

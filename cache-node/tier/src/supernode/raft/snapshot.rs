@@ -273,7 +273,7 @@ impl Snapshots {
                     current = Some(found);
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "a snapshot is damaged and is removed"),
+                Err(error) => tracing::warn!(%error, "removing a damaged snapshot"),
             }
         }
         for entry in std::fs::read_dir(&directory)? {
@@ -336,7 +336,7 @@ impl Snapshots {
         let Some(found) = current.as_ref() else { return Ok(()) };
         match found.verify() {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                tracing::error!(%error, "the snapshot is damaged and is removed");
+                tracing::error!(%error, "removing the snapshot, which is damaged");
                 found.0.retired.store(true, Ordering::Release);
                 *current = None;
                 Ok(())

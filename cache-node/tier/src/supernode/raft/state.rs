@@ -170,7 +170,7 @@ impl StateStore {
         if is_damage(&error) {
             tracing::error!(%error, "the state is damaged; it is rebuilt at the next start");
             if let Err(error) = disk::write_checked(&self.directory.join(DAMAGED), &[]) {
-                tracing::error!(%error, "cannot note that the state is damaged");
+                tracing::error!(%error, "cannot mark the state as damaged");
             }
         }
         to_io_error(error)

@@ -1,7 +1,6 @@
 //! Deterministic simulation of a whole cluster: real consensus, the real index, lease tables,
 //! ledgers and sweeps, between simulated nodes, on a simulated network, on simulated disks, in
-//! virtual time. A seed is a history; the same seed is the same history, event by event. Only for
-//! tests.
+//! virtual time. The same seed always produces the same history, event by event. Only for tests.
 //!
 //! | file | purpose |
 //! |---|---|
@@ -25,9 +24,8 @@
 //! | `run` | one seed from start to verdict |
 //! | `many` | many seeds at once, with progress |
 //!
-//! Super-nodes run the product's own steps (`environment`). What a node does (`directory`, `fetch`)
-//! is repeated briefly over the product's table of fences. Home nodes and growing objects are not
-//! simulated.
+//! Super-nodes run the production code (`environment`). Nodes run a short model of `directory` and
+//! `fetch` over the production fence table. Home nodes and growing objects are not simulated.
 
 mod cache;
 mod check;

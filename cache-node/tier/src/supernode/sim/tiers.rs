@@ -37,7 +37,7 @@ impl SimFaultInjector {
             self.begin_from_zero(by).await;
             return true;
         }
-        // Terms begin beyond the lost ones too.
+        // The new tier's terms also start above those of the lost tier.
         let (index, term) = (tier.first_position(), tier.first_position());
         let state = StateDisk::founded(self.world.rng.fork("state disk", by), by, (term, index));
         match state {

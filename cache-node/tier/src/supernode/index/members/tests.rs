@@ -87,7 +87,7 @@ fn a_retired_super_node_is_never_taken_back() {
     assert!(members.get(NodeId(5)).is_none());
     assert_eq!(members.put(3, &supers(5, "s", 11)), None);
     assert!(members.put(4, &supers(6, "s", 12)).is_some(), "the name is free");
-    assert!(members.put(5, &put(5, "n", 13)).is_some(), "a node of that id is no super-node");
+    assert!(members.put(5, &put(5, "n", 13)).is_some(), "a plain node may reuse the id");
     assert_eq!(members.retired_at(NodeId(5)), Some(2));
 }
 
@@ -122,7 +122,7 @@ fn changes_since_a_position_are_known() {
     assert_eq!(since(&members, 4), (vec![], vec![(2, false)], vec![]));
     assert_eq!(since(&members, 1), (vec![3, 4, 2], vec![], vec![]), "2 is new there");
     members.put(6, &put(2, "n2", 7)).unwrap();
-    assert_eq!(since(&members, 4), (vec![], vec![(2, true)], vec![]), "as it was before");
+    assert_eq!(since(&members, 4), (vec![], vec![(2, true)], vec![]), "only state changed");
     members.put(7, &put(9, "n3", 8)).unwrap();
     assert_eq!(since(&members, 6), (vec![9], vec![], vec![3]));
     let now = members.since(7);
