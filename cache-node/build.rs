@@ -11,8 +11,8 @@ fn main() {
     library::link();
 }
 
-/// `SHOAL_COMMIT`, or the commit of the checkout. Only release builds ask Git, so that a commit does not
-/// make developers compile again.
+/// Embeds `SHOAL_COMMIT`, or the commit of the checkout. Only release builds query Git, so that a
+/// new commit does not trigger a rebuild during development.
 fn embed_build_info() {
     println!("cargo::rerun-if-env-changed=SHOAL_COMMIT");
     let profile = variable("PROFILE").unwrap_or_default();

@@ -1,5 +1,5 @@
-//! The one way for a Rust test to leave out a check that this machine cannot run; `skip.sh` is the
-//! same for scripts. Test programs include this file by its path.
+//! Lets a Rust test skip a check that this machine cannot run; `skip.sh` does the same for scripts.
+//! There is no other way to skip. Test programs include this file by its path.
 
 use std::io::Write;
 

@@ -48,7 +48,7 @@ pub enum IdentityError {
     /// The file was not written by Shoal.
     #[error("{0}; restore the file, or move the data directory away to start as a new member")]
     Unreadable(String),
-    /// The system has no random numbers.
+    /// The system's random number generator failed.
     #[error("cannot generate a random node id: {0}")]
     Random(std::io::Error),
 }

@@ -94,7 +94,7 @@ fn any_site() -> Option<SiteConfig> {
     serde_json::from_value(least).ok()
 }
 
-fn is_sane(headers: &HeaderMap) {
+fn check_invariants(headers: &HeaderMap) {
     let rules = CachingRules::default();
     let facts = freshness(headers, TIMES, &rules);
     assert!(facts.age_ms(NOW_MS) >= 250, "the age is less than the response delay");
@@ -111,16 +111,16 @@ fn is_sane(headers: &HeaderMap) {
 
 fn cache_control(bytes: &[u8]) {
     let headers = lines(&CACHE_CONTROL, bytes);
-    is_sane(&headers);
+    check_invariants(&headers);
     for listens in [ClientDirectives::Ignore, ClientDirectives::Safe, ClientDirectives::All] {
         let _ = RequestDirectives::from_headers(&headers, listens);
     }
-    is_sane(&lines(&AGE, bytes));
+    check_invariants(&lines(&AGE, bytes));
 }
 
 fn targeted(bytes: &[u8]) {
     for name in ["cdn-cache-control", "shoal-cache-control", "surrogate-control"] {
-        is_sane(&lines(&HeaderName::from_static(name), bytes));
+        check_invariants(&lines(&HeaderName::from_static(name), bytes));
     }
 }
 
@@ -142,7 +142,7 @@ fn range(bytes: &[u8]) {
 
 fn vary(bytes: &[u8]) {
     let headers = lines(&VARY, bytes);
-    is_sane(&headers);
+    check_invariants(&headers);
     let (secret, asked) = ([7; 32], lines(&HeaderName::from_static("accept"), bytes));
     let stored = vary::marked(hop::to_stored(&headers), &secret, &asked);
     let head = head(stored);

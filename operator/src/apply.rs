@@ -20,7 +20,7 @@ use crate::observe::is_owned;
 use crate::resources::manifest::covers;
 use crate::resources::names::{self, MANAGER};
 
-/// The reason when an object belongs to somebody else.
+/// The error reason for an object that has another owner.
 pub const NAME_TAKEN: &str = "NameTaken";
 
 /// Objects in a namespace that the operator can write.
@@ -48,8 +48,8 @@ impl Context {
         tracing::debug!(verb, kind = %K::kind(&()), name, "writes");
     }
 
-    /// Applies the whole of `wanted`, if the existing object lacks any of it, or had other fields when it
-    /// was last applied.
+    /// Applies all of `wanted`, if the existing object lacks any part of it, or if the previous
+    /// apply had a different set of fields.
     ///
     /// # Errors
     /// When the API server refuses, or the existing object belongs to somebody else.
@@ -84,8 +84,8 @@ impl Context {
             return self.ensure(&wanted).await;
         }
         let there = match self.api::<K>(owner).get_opt(name).await {
-            // Without the kind, or without the right to read it, the operator has created no
-            // object.
+            // If the kind does not exist or the operator may not read it, the operator cannot have
+            // created such an object.
             Err(kube::Error::Api(status)) if status.code == 403 || status.code == 404 => None,
             read => read?,
         };
@@ -137,7 +137,8 @@ impl Context {
         self.api::<K>(object).patch(&name, &by, &Patch::Merge(patch)).await.map(drop)
     }
 
-    /// Deletes exactly this object, and no later one with its name. It may be gone already.
+    /// Deletes exactly this object, never a later one with the same name. It is not an error if the
+    /// object no longer exists.
     ///
     /// # Errors
     /// When the API server refuses.
@@ -145,8 +146,8 @@ impl Context {
         let name = object.name_any();
         let this = Preconditions { resource_version: None, uid: object.uid() };
         self.count_write::<K>("delete", &name);
-        let how = DeleteParams::background().preconditions(this);
-        match self.api::<K>(object).delete(&name, &how).await {
+        let params = DeleteParams::background().preconditions(this);
+        match self.api::<K>(object).delete(&name, &params).await {
             Err(kube::Error::Api(status)) if status.code == 404 || status.code == 409 => Ok(()),
             other => other.map(drop),
         }
@@ -173,7 +174,7 @@ impl Context {
         self.count_write::<K>("status", &name);
         let by = PatchParams::apply(MANAGER).force();
         match self.api::<K>(object).patch_status(&name, &by, &Patch::Apply(&body)).await {
-            // It was deleted meanwhile.
+            // The object was deleted in the meantime.
             Err(kube::Error::Api(status)) if status.code == 404 => Ok(()),
             other => other.map(drop),
         }
@@ -216,7 +217,7 @@ fn is_ours<K: Resource>(existing: &K, wanted: &K) -> bool {
         let fields = existing.meta().managed_fields.iter().flatten();
         return fields.into_iter().any(|entry| entry.manager.as_deref() == Some(MANAGER));
     };
-    // An object that is to have no owner, such as a retained volume, may still have one.
+    // An object that should have no owner, such as a retained volume, may still have one.
     controller(wanted).is_none_or(|wanted| wanted == existing_uid)
 }
 

@@ -10,15 +10,15 @@ use std::cmp::Ordering;
 const GROWTH_PERCENT_MAX: usize = 100;
 /// Fewer nodes are wanted only if their load would still be this much below the target.
 const SLACK_PERCENT: f64 = 20.0;
-/// Less traffic from origins than this is not worth a node.
+/// Origin traffic below this rate does not justify another node.
 const ORIGIN_FLOOR_BYTES_S: f64 = 1_048_576.0;
 
-/// The targets for each node, and the bounds of their number.
+/// The per-node load targets, and the limits on the number of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Targets {
-    /// Fewest nodes.
+    /// The minimum number of nodes.
     pub min: usize,
-    /// Most nodes.
+    /// The maximum number of nodes.
     pub max: usize,
     /// Requests per second.
     pub requests_s: Option<f64>,
@@ -47,7 +47,7 @@ pub struct Load {
     pub cpu_percent: f64,
     /// Bytes per second from origins.
     pub origin_bytes_s: f64,
-    /// Bytes per second that missed, and would have hit in a store half as large again.
+    /// Bytes per second of misses that would have been hits in a 50% larger store.
     pub ghost_bytes_s: f64,
 }
 
@@ -60,7 +60,7 @@ pub struct PendingScale {
     pub fewer_since_s: Option<i64>,
 }
 
-/// A bound of the number of nodes.
+/// A limit on the number of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ScaleBound {
     /// The minimum.
@@ -215,7 +215,8 @@ mod tests {
         Load { nodes: 4, requests_s, ..Load::default() }
     }
 
-    /// Decides every 15 seconds under one load until nothing changes; the number of changes.
+    /// Decides every 15 seconds under a constant load. Returns the final size and the number of
+    /// changes.
     fn settle(mut now: usize, load: &Load, targets: &Targets) -> (usize, usize) {
         let (mut memory, mut changes) = (PendingScale::default(), 0);
         for round in 0..400 {

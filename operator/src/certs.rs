@@ -14,11 +14,11 @@ use crate::own_ca::OwnCa;
 
 /// The name in the certificates of all members.
 pub const MEMBER_NAME: &str = "member.shoal.internal";
-/// What follows a member's own name in its certificate.
+/// The DNS suffix after a member's name in its certificate.
 const NODE_SUFFIX: &str = "node.shoal.internal";
 /// How long the authority is valid: longer than everything that it issues.
 const AUTHORITY_VALID_S: i64 = 10 * 365 * 24 * 3_600;
-/// Certificates are valid from this time before they are issued, for clocks that are slow.
+/// Certificates are backdated by this time, to allow for slow clocks.
 pub const CLOCK_SKEW_S: i64 = 3_600;
 
 /// An authority's certificate and key, PEM.
@@ -33,7 +33,8 @@ pub struct Authority {
 /// A member's certificate and key, PEM.
 #[derive(Clone, PartialEq, Eq)]
 pub struct IssuedCert {
-    /// The certificate, followed by that of the authority, for clients that only trust a CA above.
+    /// The certificate, followed by the authority's certificate, for clients that trust only a
+    /// parent CA.
     pub cert: String,
     /// The key.
     pub key: String,

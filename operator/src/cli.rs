@@ -17,7 +17,7 @@ use crate::{crd, hooks};
 const EX_USAGE: u8 = 64;
 /// sysexits.h: an error of the operating system.
 const EX_OSERR: u8 = 71;
-/// The operator ended, and should be started again.
+/// The operator stopped with an error, and should be restarted.
 const ENDED: u8 = 1;
 
 /// Runs Shoal on Kubernetes.

@@ -26,7 +26,7 @@ use crate::resources::platform::Platform;
 const BACKOFF_MS_MIN: u64 = 500;
 /// Longest wait after repeated failures, in milliseconds.
 const BACKOFF_MS_MAX: u64 = 60_000;
-/// Most objects whose failures and samples are remembered.
+/// The maximum number of objects whose failures and samples are remembered.
 const REMEMBERED_MAX: usize = 16_384;
 /// Longest note of an event, in characters.
 const NOTE_CHARS_MAX: usize = 1_000;
@@ -47,7 +47,7 @@ pub enum Error {
     /// A member refused a call or did not answer.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// An object's condition reports this, and nothing else is wrong.
+    /// A problem that is only reported in the object's condition; nothing else has failed.
     #[error("{0:?}")]
     Report(ConditionReason),
     /// No certificate could be created.
@@ -121,7 +121,7 @@ impl<T> KubeResultExt<T> for kube::Result<T> {
 pub struct PoolSample {
     /// When the metrics were read, in Unix seconds.
     pub at_s: i64,
-    /// The sums of each node that provided all of them.
+    /// The counters of each node that reported all of them.
     pub counters: HashMap<String, [f64; 5]>,
     /// For how long more or fewer nodes were wanted.
     pub pending: PendingScale,
@@ -145,7 +145,7 @@ struct Failures {
     why: Option<ConditionReason>,
 }
 
-/// What all reconcilers share.
+/// State that all reconcilers share.
 pub struct Context {
     /// The client of the API server.
     pub client: Client,
@@ -153,7 +153,7 @@ pub struct Context {
     pub metrics: OperatorMetrics,
     /// The port of members' admin listeners.
     pub admin_port: u16,
-    /// Peculiarities of the Kubernetes cluster.
+    /// Properties of the Kubernetes cluster that affect members' pods.
     pub platform: Platform,
     recorder: Recorder,
     failures: Mutex<HashMap<String, Failures>>,
@@ -246,8 +246,8 @@ impl Context {
         }
     }
 
-    /// Records another failure of this part of the reconciliation of `object`; an empty part is the
-    /// whole. Returns the wait before the next try.
+    /// Records another failure of one part of the reconciliation of `object`; an empty `part` means
+    /// the whole reconciliation. Returns the delay before the next attempt.
     pub fn record_failure<K: Writable>(
         &self,
         object: &K,
@@ -264,8 +264,8 @@ impl Context {
         wait
     }
 
-    /// How long to leave this part alone after failures with the current spec. Other changes, such
-    /// as the operator's own changes of the status, do not end the wait.
+    /// The time until this part may be retried after failures with the current spec. Changes
+    /// outside the spec, such as the operator's own status updates, do not end the backoff.
     pub fn remaining_backoff<K: Writable>(&self, object: &K, part: &str) -> Option<Duration> {
         let failures = self.failures.lock();
         let last = failures.get(&key(object, part))?;

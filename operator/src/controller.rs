@@ -22,17 +22,17 @@ use crate::apply::Writable;
 use crate::clock::unix_s;
 use crate::context::{Context, Error, Result};
 use crate::crd::{CacheCluster, CacheMember, CachePool, CacheSite};
-use crate::reconcile::{cluster, listed, pool, run, site, trouble};
+use crate::reconcile::{cluster, failures, listed, pool, run, site};
 use crate::resources::names;
 
 /// Changes within this time are handled together.
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Objects of a kind that are reconciled at a time.
 const CONCURRENCY: u16 = 4;
-/// After a success that follows a failure, the object is reconciled again to correct what was
-/// reported.
+/// After a success that follows a failure, the object is reconciled again after this delay, to
+/// clear the reported failure.
 const RECOVERED_WAIT: Duration = Duration::from_secs(1);
-/// Age up to which a cluster is new, in seconds.
+/// A cluster counts as new up to this age, in seconds.
 const NEW_S: i64 = 600;
 /// Wait before an object that cannot be parsed is read again.
 const UNREADABLE_WAIT: Duration = Duration::from_secs(300);
@@ -190,11 +190,11 @@ where
             }
         }
         Err(error) => {
-            let why = trouble::condition_reason(error);
+            let why = failures::condition_reason(error);
             context.record_failure(object, "", why.clone());
             context.event(object, EventType::Warning, "Failed", &error.to_string()).await;
             if let Some(why) = why {
-                trouble::report(&context, object, why).await;
+                failures::report(&context, object, why).await;
             }
         }
     }

@@ -17,11 +17,11 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::metrics::OperatorMetrics;
 
-/// Most connections at a time.
+/// The maximum number of concurrent connections.
 const CONNECTIONS_MAX: usize = 32;
 /// Timeout for a request's head.
 const HEAD_DEADLINE: Duration = Duration::from_secs(5);
-/// Longest life of a connection.
+/// The maximum lifetime of a connection.
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(60);
 /// Wait after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);

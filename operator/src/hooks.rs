@@ -16,7 +16,7 @@ use crate::context::{KubeResultExt, Result};
 use crate::crd;
 use crate::resources::names::MANAGER;
 
-/// Most tries to write a CRD that somebody else writes at the same time.
+/// The maximum number of attempts to write a CRD when writes conflict.
 const TRIES_MAX: u32 = 5;
 /// Poll interval while waiting for a CRD.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -22,12 +22,13 @@ use crate::clock::unix_s;
 const LEASE_DURATION_S: i32 = 30;
 /// Interval between two renewals.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(5);
-/// An operator that could not renew its lease for this long ends, well before another may start.
+/// An operator exits if it cannot renew its lease for this long, which is well before another
+/// operator may take over.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(20);
 /// Timeout for a call.
 const CALL_DEADLINE: Duration = Duration::from_secs(8);
 
-/// What is known of the lease.
+/// The observed state of the lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ObservedLease {
     /// The holder; empty after it released the lease.
@@ -60,7 +61,7 @@ pub fn next_action(known: Option<&ObservedLease>, me: &str) -> LeaseAction {
     }
 }
 
-/// Takes part in the election.
+/// This operator's side of the leader election.
 pub struct Election {
     api: Api<Lease>,
     name: String,
@@ -70,7 +71,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// Takes part as `me`, for the lease `name` in `namespace`.
+    /// Creates a candidate called `me` for the lease `name` in `namespace`.
     pub fn new(client: Client, namespace: &str, name: &str, me: &str) -> Self {
         let (api, name, me) = (Api::namespaced(client, namespace), name.to_owned(), me.to_owned());
         Self { api, name, me, seen: None, renewed: None }
@@ -78,7 +79,7 @@ impl Election {
 
     /// Renews the lease or tries to take it; returns whether this process may act now.
     pub async fn acquire_or_renew(&mut self) -> bool {
-        // Others count from when the lease was written, which is after this.
+        // Other operators measure the lease's age from the write, which happens after this instant.
         let requested_at = clock::monotonic();
         match timeout(CALL_DEADLINE, self.renew()).await {
             Ok(Ok(leads)) => self.renewed = leads.then_some(requested_at),
@@ -112,11 +113,12 @@ impl Election {
         lease.spec = Some(self.spec(lease.spec.unwrap_or_default(), turn == LeaseAction::Renew));
         let written = match turn {
             LeaseAction::Create => self.api.create(&PostParams::default(), &lease).await,
-            // The lease contains the version that was read: no other change is overwritten.
+            // The request contains the resource version that was read, so it cannot overwrite a
+            // concurrent change.
             _ => self.api.replace(&self.name, &PostParams::default(), &lease).await,
         };
         match written {
-            // Another operator was quicker.
+            // Another operator wrote the lease first.
             Err(kube::Error::Api(status)) if status.code == 409 => Ok(false),
             other => other.map(|_| true),
         }

@@ -1,4 +1,4 @@
-//! The operator's metrics. Label values are kinds, steps and gates that the code names.
+//! The operator's metrics. Label values come from fixed sets: kinds, steps and gates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
-//! A user's own CA, which signs the cluster's CA. Its key is used only for that, and stays in the
-//! user's secret.
+//! Loads and validates a user's own CA, which signs the cluster's CA. Its key is used only for
+//! that, and stays in the user's secret.
 //!
-//! Every fault for which members or users would refuse certificates later is found here, before
-//! anything is signed.
+//! Every fault that would later make members or clients reject certificates is detected here,
+//! before anything is signed.
 //!
-//! The user's CA must be allowed to sign a CA.
+//! The user's CA must be allowed to sign an intermediate CA.
 
 use std::collections::BTreeSet;
 

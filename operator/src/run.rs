@@ -79,10 +79,10 @@ pub enum RunError {
     Ended,
 }
 
-/// Runs until a signal, or until it must not continue.
+/// Runs the operator until it receives a signal, loses the lease, or one of its tasks ends.
 ///
 /// # Errors
-/// When it cannot start, or must not continue.
+/// When the operator cannot start, loses the lease, or one of its tasks ends.
 pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
     let system = |what: &'static str| move |source| RunError::System { what, source };
     let tasks = Tasks::new();
@@ -131,7 +131,7 @@ pub async fn run(mut options: OperatorOptions) -> Result<(), RunError> {
         error = acting => Err(error),
     };
     metrics.leading.set(0);
-    // Everything must end before another operator may start.
+    // All tasks must end before the lease is released to another operator.
     if !tasks.shutdown(STOP_GRACE).await {
         tracing::warn!("some tasks did not end in time");
     }

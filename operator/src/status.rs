@@ -10,7 +10,7 @@ use crate::plan::{Plan, Step};
 
 /// Longest message of a condition, in characters.
 const MESSAGE_CHARS_MAX: usize = 1_024;
-/// Most steps that are shown.
+/// The maximum number of steps in a status.
 const STEPS_SHOWN_MAX: usize = 16;
 
 /// Reasons that need human intervention. Others may resolve themselves, such as an object that is
@@ -24,9 +24,9 @@ pub struct ConditionUpdate {
     pub kind: &'static str,
     /// Its status; `None` while it is unknown.
     pub status: Option<bool>,
-    /// The reason for programs.
+    /// The machine-readable reason.
     pub reason: &'static str,
-    /// The message for people.
+    /// The human-readable message.
     pub message: String,
 }
 
@@ -48,7 +48,7 @@ pub fn degraded(why: Option<ConditionReason>) -> ConditionUpdate {
     }
 }
 
-/// A number in a status.
+/// Converts a count to the `i32` of a status field, saturating.
 pub fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }
@@ -89,7 +89,7 @@ fn kstatus_conditions(all: &[ConditionUpdate]) -> Vec<ConditionUpdate> {
     let find = |kind: &str| all.iter().find(|update| update.kind == kind);
     let Some(ready) = find("Ready").or_else(|| find("Complete")) else { return Vec::new() };
     let open = ready.status != Some(true);
-    let why = find("Degraded").filter(|says| says.status == Some(true)).unwrap_or(ready);
+    let why = find("Degraded").filter(|degraded| degraded.status == Some(true)).unwrap_or(ready);
     let stalled = open && ready.kind == "Ready" && STALLED_REASONS.contains(&why.reason);
     let condition = |kind, holds| condition_update(kind, holds, why.reason, why.message.clone());
     vec![condition("Reconciling", open && !stalled), condition("Stalled", stalled)]

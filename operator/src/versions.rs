@@ -8,7 +8,7 @@ pub const VERSION: &str = match option_env!("SHOAL_VERSION") {
     None => env!("CARGO_PKG_VERSION"),
 };
 
-/// Most minor versions between the operator and members.
+/// The maximum difference in minor versions between the operator and members.
 const MINOR_SKEW_MAX: u64 = 1;
 
 /// Describes a member whose version is too far from the operator's version `own`, and the remedy.
@@ -55,14 +55,14 @@ mod tests {
 
     #[test]
     fn versions_are_compared_numerically() {
-        let of = |all: &[&str]| {
+        let lowest_of = |all: &[&str]| {
             let all: Vec<String> = all.iter().map(|&it| it.to_owned()).collect();
             lowest(all.iter()).cloned()
         };
-        assert_eq!(of(&["0.10.0", "0.9.1", "0.9.12"]).as_deref(), Some("0.9.1"));
-        assert_eq!(of(&["1.0.0", "1.0.0-rc.1"]).as_deref(), Some("1.0.0-rc.1"));
-        assert_eq!(of(&["0.1.12+1a2b", "0.1.2+3c4d"]).as_deref(), Some("0.1.2+3c4d"));
-        assert_eq!(of(&[]), None);
+        assert_eq!(lowest_of(&["0.10.0", "0.9.1", "0.9.12"]).as_deref(), Some("0.9.1"));
+        assert_eq!(lowest_of(&["1.0.0", "1.0.0-rc.1"]).as_deref(), Some("1.0.0-rc.1"));
+        assert_eq!(lowest_of(&["0.1.12+1a2b", "0.1.2+3c4d"]).as_deref(), Some("0.1.2+3c4d"));
+        assert_eq!(lowest_of(&[]), None);
     }
 
     #[test]

@@ -101,7 +101,7 @@ fn manifests_have_the_current_definitions() {
 fn cache_cluster_has_the_nodes_tracing_keys() {
     let page = include_str!("../../docs/configuration.md");
     let reported = page.lines().filter_map(|line| line.strip_prefix("| `telemetry.otlp."));
-    let told: BTreeSet<String> =
+    let documented: BTreeSet<String> =
         reported.filter_map(|line| line.split('`').next()).map(str::to_owned).collect();
     let cluster = all().into_iter().find(|d| d.spec.names.kind == "CacheCluster").unwrap();
     let schema = cluster.spec.versions[0].schema.clone().unwrap().open_api_v3_schema.unwrap();
@@ -109,7 +109,7 @@ fn cache_cluster_has_the_nodes_tracing_keys() {
     let own = &schema["properties"]["spec"]["properties"]["telemetry"]["properties"]["otlp"];
     let fields = own["properties"].as_object().unwrap();
     let own_fields: BTreeSet<String> = fields.keys().cloned().collect();
-    let wanted: BTreeSet<String> = told.iter().map(|key| camel_case(key)).collect();
+    let wanted: BTreeSet<String> = documented.iter().map(|key| camel_case(key)).collect();
     assert_eq!(own_fields, wanted, "CacheCluster on the left, docs/configuration.md on the right");
 
     let chart = include_str!("../../deploy/helm/shoal/values.schema.json");
@@ -117,7 +117,7 @@ fn cache_cluster_has_the_nodes_tracing_keys() {
     let spec = &chart["properties"]["cluster"]["properties"]["spec"];
     let values = &spec["properties"]["telemetry"]["properties"]["otlp"]["properties"];
     let chart_keys: BTreeSet<String> = values.as_object().unwrap().keys().cloned().collect();
-    assert_eq!(chart_keys, told, "the chart on the left, docs/configuration.md on the right");
+    assert_eq!(chart_keys, documented, "the chart on the left, docs/configuration.md on the right");
     let rule = fields["endpoint"]["x-kubernetes-validations"][0]["rule"].as_str().unwrap();
     let pattern = rule.strip_prefix("self.matches('").and_then(|rule| rule.strip_suffix("')"));
     let pattern = pattern.unwrap().replace("\\\\", "\\");

@@ -58,7 +58,7 @@ impl ErrorKind {
 pub struct RpcError {
     /// How to react.
     pub kind: ErrorKind,
-    /// What happened, for people.
+    /// A human-readable description.
     pub message: String,
     /// The member to call instead, for [`ErrorKind::Redirect`]; empty if unknown.
     pub address: String,

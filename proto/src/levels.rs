@@ -1,7 +1,7 @@
 //! PURE. Parses the names of log levels, for all programs. Without this check, `tracing`'s filter
 //! would treat an unknown word as a module name, and log nothing else.
 
-/// Names of levels as people write them, and as the filter knows them.
+/// Level names as users write them, each with the name that the filter expects.
 const LEVELS: [(&str, &str); 15] = [
     ("off", "off"),
     ("none", "off"),

@@ -1,5 +1,6 @@
-//! Every bound that two processes share, with its unit. Related bounds are checked against each
-//! other at compile time. Bounds of a single process are in the module that applies them.
+//! The limits and timeouts that two processes share, with their units. Related limits are checked
+//! against each other at compile time. Limits of a single process are in the module that applies
+//! them.
 
 use crate::id::OBJECT_REF_BYTES;
 
@@ -12,7 +13,7 @@ pub const CHUNK_BYTES_MIN: u32 = 256 * 1024;
 pub const CHUNK_BYTES_MAX: u32 = 1024 * 1024;
 /// Longest body that is cut into chunks of [`CHUNK_BYTES_MIN`], in bytes.
 pub const SMALL_CHUNK_BODY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Most chunks of one object; keeps its manifest within one message.
+/// Maximum number of chunks of one object; keeps its manifest within one message.
 pub const CHUNKS_MAX: u32 = 65_536;
 /// Longest body that is cached, in bytes: 64 GiB.
 pub const OBJECT_BYTES_MAX: u64 = CHUNKS_MAX as u64 * CHUNK_BYTES_MAX as u64;
@@ -24,15 +25,16 @@ pub const INLINE_BODY_BYTES_MAX: u32 = 64 * 1024;
 
 /// Longest response header block that is stored, in bytes of names and values.
 pub const HEADER_BLOCK_BYTES_MAX: usize = 64 * 1024;
-/// Most response headers that are stored.
+/// Maximum number of response headers that are stored.
 pub const HEADERS_MAX: usize = 256;
 
-/// Most path prefixes of an object, from the root on, that purges can match; deeper directories
-/// match like the deepest of them.
+/// Maximum number of an object's path prefixes, counted from the root, that purges can match.
+/// Deeper directories are treated as the deepest of these prefixes.
 pub const PATH_LEVELS_MAX: usize = 16;
-/// Most tags of an object that purges can match; an object with more matches purges by any tag.
+/// Maximum number of tags of an object that purges can match. An object with more tags matches
+/// every tag purge.
 pub const TAGS_MAX: usize = 32;
-/// Most labels of an object: path prefixes, the path itself, tags.
+/// Maximum number of labels of an object: path prefixes, the path itself, tags.
 pub const LABELS_MAX: usize = PATH_LEVELS_MAX + 1 + TAGS_MAX;
 
 /// Longest site name, node name or zone, in bytes.
@@ -41,38 +43,39 @@ pub const NAME_BYTES_MAX: usize = 128;
 pub const CLUSTER_ID_BYTES_MAX: usize = 64;
 /// Longest address in a message, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 256;
-/// Most members of a cluster.
+/// Maximum number of members of a cluster.
 pub const MEMBERS_MAX: usize = 10_000;
 /// Longest part of a change of the view, in bytes. Larger changes are sent in several parts. Both
 /// sides of a session keep buffers of this size.
 pub const VIEW_PART_BYTES_MAX: usize = 32 * 1024;
-/// Most parts of one change of the view.
+/// Maximum number of parts of one change of the view.
 pub const VIEW_PARTS_MAX: usize = 1_024;
 
-/// Most holders in one reply.
+/// Maximum number of holders in one reply.
 pub const HOLDERS_ANSWERED_MAX: usize = 16;
-/// Most ranges in one request for chunks.
+/// Maximum number of ranges in one request for chunks.
 pub const CHUNK_RANGES_MAX: usize = 256;
-/// Most holder changes in one announcement.
+/// Maximum number of holder changes in one announcement.
 pub const ANNOUNCE_CHANGES_MAX: usize = 16_384;
-/// Most bytes of references and bitmaps in one announcement.
+/// Maximum number of bytes of references and bitmaps in one announcement.
 pub const ANNOUNCE_BYTES_MAX: usize = 1024 * 1024;
 /// Longest bitmap of one holder, in bytes: one bit per chunk.
 pub const BITMAP_BYTES_MAX: usize = CHUNKS_MAX.div_ceil(8) as usize;
-/// Most objects in one request for holders.
+/// Maximum number of objects in one request for holders.
 pub const LOCATE_OBJECTS_MAX: usize = 1_024;
-/// Most leases in one renewal.
+/// Maximum number of leases in one renewal.
 pub const RENEW_LEASES_MAX: usize = 4_096;
-/// Most fences that are kept and sent; older ones are merged into one fence for their site.
+/// Maximum number of fences that are kept and sent; older ones are merged into one fence for their
+/// site.
 pub const FENCES_MAX: usize = 8_192;
 
-/// Most sites of a cluster.
+/// Maximum number of sites of a cluster.
 pub const SITES_MAX: usize = 256;
 /// Longest definition of one site, in bytes.
 pub const SITE_BYTES_MAX: usize = 16 * 1024;
 /// Total length of all site definitions, in bytes.
 pub const SITES_BYTES_MAX: usize = 1024 * 1024;
-/// Most names of removed sites that are remembered; the oldest is dropped first.
+/// Maximum number of names of removed sites that are remembered; the oldest is dropped first.
 pub const SITES_REMOVED_MAX: usize = 1_024;
 
 /// A member's session lease, in milliseconds: without a reply from the tier for this long, the

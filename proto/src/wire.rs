@@ -1,5 +1,5 @@
 //! The generated messages and the only conversions between them and Shoal's own types. Conversions
-//! enforce the limits, so code behind them does not check again.
+//! enforce the limits, so callers need not check them again.
 
 use crate::id::ObjectKey;
 use crate::limits;

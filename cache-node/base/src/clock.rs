@@ -9,8 +9,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ring::rand::{SecureRandom, SystemRandom};
 
-/// Clocks that differ by no more than this agree, in milliseconds.
-const AGREED_MS_MAX: u64 = 1_000;
+/// Clocks that differ by at most this many milliseconds are treated as synchronized.
+const SKEW_TOLERANCE_MS_MAX: u64 = 1_000;
 
 /// Milliseconds since the Unix epoch, for lifetimes. Follows the system's clock forwards, but never
 /// backwards: after that clock is set back, this one stays ahead of it until the process ends.
@@ -18,7 +18,8 @@ pub fn unix_ms() -> u64 {
     static START: LazyLock<Instant> = LazyLock::new(Instant::now);
     static STEADY: SteadyClock = SteadyClock(AtomicU64::new(0));
     let start = *START;
-    // In this order, a pause between both readings never moves the result ahead.
+    // The wall clock is read first, so that a pause between the two readings never moves the result
+    // ahead.
     let wall_us = wall_us();
     let running_us = u64::try_from(since(start).as_micros()).unwrap_or(u64::MAX);
     STEADY.read_ms(wall_us, running_us)
@@ -45,7 +46,8 @@ impl SteadyClock {
 /// peer read `theirs_ms` between `asked_ms` and `answered_ms` of this clock. The earliest of these
 /// moments is assumed, which gives the highest age.
 pub fn estimate_offset_ms(asked_ms: u64, answered_ms: u64, theirs_ms: u64) -> i64 {
-    let agreed = asked_ms.saturating_sub(AGREED_MS_MAX)..=answered_ms + AGREED_MS_MAX;
+    let agreed =
+        asked_ms.saturating_sub(SKEW_TOLERANCE_MS_MAX)..=answered_ms + SKEW_TOLERANCE_MS_MAX;
     match agreed.contains(&theirs_ms) {
         true => 0,
         false => asked_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN),
@@ -64,8 +66,8 @@ fn wall_us() -> u64 {
         .map_or(0, |since| u64::try_from(since.as_micros()).unwrap_or(u64::MAX))
 }
 
-/// How far the system's clock is at least ahead of another one, in milliseconds; negative if it is
-/// behind. The other clock showed `theirs_ms` at some moment after `requested_at`.
+/// A lower bound on how far the system's clock is ahead of another clock, in milliseconds; negative
+/// if it is behind. The other clock showed `theirs_ms` at some moment after `requested_at`.
 pub fn measure_skew_ms(requested_at: Instant, theirs_ms: u64) -> i64 {
     let now_ms = wall_ms();
     let took_ms = u64::try_from(since(requested_at).as_millis()).unwrap_or(u64::MAX);
@@ -73,8 +75,8 @@ pub fn measure_skew_ms(requested_at: Instant, theirs_ms: u64) -> i64 {
     own_ms.checked_signed_diff(theirs_ms).unwrap_or(i64::MIN)
 }
 
-/// PURE. The median of differences between clocks, including the observer's own difference of 0. Of
-/// two middle values, the one nearer to 0 counts.
+/// PURE. The median of differences between clocks, including the observer's own difference of 0. If
+/// there are two middle values, the one nearer to 0 is returned.
 pub fn median_skew_ms(skews_ms: impl IntoIterator<Item = i64>) -> i64 {
     let mut all: Vec<i64> = skews_ms.into_iter().chain([0]).collect();
     all.sort_unstable();

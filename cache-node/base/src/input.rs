@@ -73,7 +73,8 @@ fn read_limited(reader: impl Read, bytes_max: u64) -> Result<Vec<u8>, InputError
     decode(bytes)
 }
 
-/// Removes a byte order mark, converts UTF-16 to UTF-8, and line ends of old Macs to LF.
+/// Removes a byte order mark, converts UTF-16 to UTF-8, and converts classic Mac line endings (CR)
+/// to LF.
 ///
 /// # Errors
 /// When the bytes are damaged UTF-16.

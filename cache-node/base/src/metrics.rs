@@ -106,7 +106,7 @@ metrics! {
 }
 
 impl EdgeMetrics {
-    /// Counts for each site as well.
+    /// Enables per-site counters in addition to the totals.
     #[must_use]
     pub fn by_site(self, sites: SiteMetrics) -> Self {
         Self { sites: Some(sites), ..self }
@@ -205,7 +205,7 @@ metrics! {
 }
 
 impl OriginMetrics {
-    /// Counts for each site as well.
+    /// Enables per-site counters in addition to the totals.
     #[must_use]
     pub fn by_site(self, sites: SiteMetrics) -> Self {
         Self { sites: Some(sites), ..self }
@@ -237,7 +237,7 @@ impl OriginMetrics {
         }
     }
 
-    /// Counts a redirect that sends a client past the cache.
+    /// Counts a redirect that makes a client bypass the cache.
     pub fn count_unfollowed_redirect(&self) {
         if let Some(site) = &self.site {
             site.unfollowed_redirects.inc();

@@ -20,8 +20,8 @@ use crate::input::{self, InputError};
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// A missing path with at least this many characters may itself be a secret.
 const HIDDEN_CHARS_MIN: usize = 16;
-/// Endings of file names. A path with one of them is not a secret.
-const ENDINGS: [&str; 9] =
+/// File name extensions. A path that ends with one of them is not a secret.
+const EXTENSIONS: [&str; 9] =
     [".pem", ".key", ".crt", ".cert", ".cer", ".txt", ".toml", ".token", ".secret"];
 
 /// What is wrong with a file. A closed list, so that no content gets into a message.
@@ -206,7 +206,7 @@ pub fn display_path(path: &Path) -> String {
     let folder = path.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(Path::new(""));
     let rest = path.strip_prefix(folder).unwrap_or(path).to_string_lossy();
     let characters = rest.chars().count();
-    let is_name = ENDINGS.iter().any(|ending| rest.ends_with(ending));
+    let is_name = EXTENSIONS.iter().any(|ending| rest.ends_with(ending));
     if characters < HIDDEN_CHARS_MIN || (is_name && !rest.contains(char::is_whitespace)) {
         return path.display().to_string();
     }

@@ -65,8 +65,8 @@ impl Signals {
         self.reloads.send_modify(|count| *count += 1);
     }
 
-    /// Stops at once when standard input ends. Its other end belongs to the parent process, and the
-    /// kernel closes it when the parent ends.
+    /// Stops at once when standard input is closed. The parent process holds the other end of that
+    /// pipe, and the kernel closes it when the parent exits.
     ///
     /// # Errors
     /// When the operating system cannot start a thread.

@@ -29,7 +29,7 @@ impl Tasks {
         Self::default()
     }
 
-    /// Creates a group that is stopped with this one or alone.
+    /// Creates a child group, which stops with this group and can also be stopped separately.
     pub fn child(&self) -> Self {
         Self { tracker: self.tracker.clone(), stop: self.stop.child_token() }
     }

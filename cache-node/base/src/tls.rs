@@ -194,15 +194,15 @@ impl Pem {
 }
 
 impl MemberIdentity {
-    /// Accepts a connection that offers one of `protocols`, which are in order of preference, and a
-    /// certificate of the cluster's CA.
+    /// Returns an acceptor for connections that offer one of `protocols`, which are in order of
+    /// preference, and present a certificate from the cluster's CA.
     pub(crate) fn acceptor(&self, protocols: &[&[u8]]) -> TlsAcceptor {
         let mut config = self.current.get().server.clone();
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
         Arc::new(config).into()
     }
 
-    /// Opens a connection to a member, whose expected name is given with each connection.
+    /// Returns a connector to other members. The expected name is given with each connection.
     pub(crate) fn connector(&self, protocols: &[&[u8]]) -> TlsConnector {
         let mut config = self.current.get().client.clone();
         config.alpn_protocols = protocols.iter().map(|name| name.to_vec()).collect();
@@ -252,8 +252,8 @@ impl Security {
     /// Loads the files again; returns true if they have changed and are used from now on.
     ///
     /// # Errors
-    /// When the changed files cannot be used, for example because only one of them is replaced yet.
-    /// The current identity stays in use.
+    /// When the changed files cannot be used, for example because only one of them has been
+    /// replaced so far. The current identity stays in use.
     pub fn reload(&self) -> Result<bool, IdentityError> {
         let Self::Mutual(member) = self else { return Ok(false) };
         let (before, now) = (member.current.get(), Pem::read(&member.files)?);

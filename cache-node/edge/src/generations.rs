@@ -29,8 +29,8 @@ impl<K: Eq + Hash, V, const MAX: usize> Generations<K, V, MAX> {
         self.younger.insert(key, value);
     }
 
-    /// Removes expired entries now and then, so that memory follows the number of live ones. Call it
-    /// with each insertion: its average cost is constant.
+    /// Periodically removes expired entries, so that memory use stays proportional to the number of
+    /// live entries. Call it with each insertion: its amortised cost is constant.
     pub(crate) fn sweep(&mut self, is_live: impl Fn(&V) -> bool) {
         if self.calls_until_sweep > 0 {
             self.calls_until_sweep -= 1;

@@ -150,7 +150,7 @@ impl QueuedPart {
     }
 }
 
-/// A pipe, through which memory reaches a connection.
+/// A pipe through which memory pages are spliced to a connection.
 struct Pipe {
     reader: PipeReader,
     writer: PipeWriter,

@@ -17,11 +17,11 @@ use rustix::pipe::{IoSliceRaw, SpliceFlags, vmsplice};
 /// The size of a huge page on most machines.
 pub const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 
-/// Bytes in memory of their own, which the kernel can send without a copy. Cheap to clone.
+/// Bytes in a dedicated memory mapping, which the kernel can send without a copy. Cheap to clone.
 ///
-/// Invariant: nobody can change the bytes, and their memory is not used for anything else while the
-/// kernel still sends them: it is mapped for them alone, read-only, and unmapped after the last use,
-/// which leaves it to the kernel.
+/// Invariant: the bytes cannot change, and their memory is not reused while the kernel is still
+/// sending them. The mapping is read-only and holds nothing else. It is unmapped after the last
+/// use, and the kernel keeps the pages for as long as it needs them.
 #[derive(Clone)]
 pub struct Pages(Bytes);
 
@@ -77,8 +77,8 @@ impl Pages {
     /// When the pipe is full or closed, or the system does not allow `vmsplice`.
     pub fn lend(&self, range: Range<usize>, pipe: impl AsFd) -> io::Result<usize> {
         let slices = [IoSliceRaw::from_slice(&self.0[range])];
-        // SAFETY: the kernel only reads, and by the invariant of `Pages` it may do so for as long as
-        // it likes.
+        // SAFETY: the kernel only reads the bytes, and the invariant of `Pages` keeps them valid
+        // for as long as it does.
         #[expect(unsafe_code, reason = "rustix cannot know how long the memory stays as it is")]
         let lent = unsafe { vmsplice(pipe, &slices, SpliceFlags::NONBLOCK) };
         Ok(lent?)

@@ -45,7 +45,7 @@ impl ControlCall {
     /// # Errors
     /// `invalid` if the body has another form.
     pub fn parse_body<T: for<'de> Deserialize<'de>>(&self) -> Result<T, ControlError> {
-        // An absent body counts as one without keys.
+        // A missing body is treated as an empty object.
         let body = if self.body.is_null() { json!({}) } else { self.body.clone() };
         serde_json::from_value(body).map_err(|error| {
             let remedy = "send one JSON object with the keys that this call takes";
@@ -238,8 +238,8 @@ impl ControlRouter {
         Self { endpoints: Vec::new(), runtime: Handle::current() }
     }
 
-    /// Adds a call such as `POST /v1/purge`, which needs a scope for `verb` and a part of the member as
-    /// `context`. The path may end in `{..}`, which stands for one name.
+    /// Adds a call such as `POST /v1/purge`, which requires a scope for `verb`. The handler
+    /// receives a clone of `context`. The path may end in `{..}`, which matches one name.
     #[must_use]
     pub fn route<T, A>(
         mut self,

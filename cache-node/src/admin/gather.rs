@@ -1,4 +1,4 @@
-//! Queries the status of every member, and combines them into that of the cluster.
+//! Fetches the status of every member, for the cluster's report.
 
 use std::time::Duration;
 

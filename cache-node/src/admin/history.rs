@@ -1,4 +1,5 @@
-//! The figures of a cluster's last minutes, for a status page that was just opened.
+//! The last five minutes of a cluster's figures, which fill the charts of a newly opened status
+//! page.
 //!
 //! Invariant: members take samples at fixed times, so that samples of the same time can be
 //! combined.

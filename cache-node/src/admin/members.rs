@@ -75,7 +75,7 @@ pub enum MembershipChange {
     Demote(String),
     /// Removes a super-node permanently.
     Remove(String),
-    /// Removes a voter permanently, and makes another super-node a voter unless it is one.
+    /// Removes a voter permanently, and promotes another super-node unless it is already a voter.
     Replace {
         /// The voter.
         old: String,

@@ -79,7 +79,7 @@ const HEAD_BYTES_MAX: usize = 16 * 1024;
 const HEAD_DEADLINE: Duration = Duration::from_secs(5);
 /// Longest life of a connection; clients open another one.
 const CONNECTION_DEADLINE: Duration = Duration::from_secs(300);
-/// How long open connections may take to end at the stop.
+/// How long open connections may take to finish at shutdown.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 /// Pause after the process has run out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -155,7 +155,7 @@ pub fn start(listener: TcpListener, state: AdminState) -> io::Result<AdminHandle
 }
 
 impl AdminHandle {
-    /// Stops it and waits for its thread, which takes well under a second.
+    /// Stops the listener and waits for its thread, which takes well under a second.
     pub fn stop(self) {
         self.stop.cancel();
         if self.thread.join().is_err() {

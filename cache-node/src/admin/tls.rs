@@ -122,7 +122,7 @@ pub(crate) fn client_tls(authority: Option<&Path>) -> Result<ClientConfig, Strin
     } else if let Ok(builder) = builder.clone().with_native_roots() {
         return Ok(builder.with_no_client_auth());
     }
-    // Without any CA, handshakes report that they trust no certificate.
+    // Without any CA, every handshake fails with an untrusted-certificate error.
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 

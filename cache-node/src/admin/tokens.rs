@@ -1,7 +1,7 @@
-//! PURE. Tokens of control calls, and what each allows.
+//! PURE. Tokens for control calls, and their scopes.
 //!
-//! Invariants: only the SHA-256 of a secret is kept. All tokens are compared in constant time,
-//! whichever matches. Without tokens, nothing is allowed.
+//! Invariants: only the SHA-256 of a secret is kept. A secret is compared with every token, in
+//! constant time, even after a match. Without tokens, nothing is allowed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -42,7 +42,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// All of them, with their names in scopes, in the order of the enum.
+    /// All verbs with their names in scopes, in declaration order.
     const ALL: [(Self, &'static str); 8] = [
         (Self::Purge, "purge"),
         (Self::Members, "members"),
@@ -206,7 +206,7 @@ impl Token {
 pub struct Tokens(Vec<Token>);
 
 impl Tokens {
-    /// These tokens.
+    /// Creates the set from a list of tokens.
     pub fn new(tokens: Vec<Token>) -> Self {
         Self(tokens)
     }

@@ -120,8 +120,8 @@ mod tests {
         assert_eq!(Waits::default().percentiles(), None);
         let percentiles = waits(&[50, 49, 1, 0]).percentiles().unwrap();
         assert_eq!((percentiles.p50, percentiles.p99), (0.5, 1.0));
-        let told = waits(&[0, 0, 10, 90]).percentiles().unwrap();
-        assert_eq!((told.p50, told.p99), (10.0, 10.0), "capped at the last bucket bound");
+        let slow = waits(&[0, 0, 10, 90]).percentiles().unwrap();
+        assert_eq!((slow.p50, slow.p99), (10.0, 10.0), "capped at the last bucket bound");
     }
 
     #[test]

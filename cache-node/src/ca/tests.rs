@@ -41,10 +41,10 @@ async fn serve(security: &Security, tasks: &Tasks) -> String {
     let address = listener.local_addr().unwrap().to_string();
     let refusals = RefusalRecorder::default();
     let router = rpc::server(refusals.clone()).add_routes(tonic::service::Routes::default());
-    let door = ClusterListener::new(listener, security, None, refusals);
+    let cluster_listener = ClusterListener::new(listener, security, None, refusals);
     let stop = tasks.token();
     tasks.spawn_until_stopped("server", async move {
-        let _ = rpc::serve_at(router, door, stop, Duration::ZERO).await;
+        let _ = rpc::serve_at(router, cluster_listener, stop, Duration::ZERO).await;
     });
     address
 }

@@ -18,7 +18,7 @@ use crate::text::units::{DURATION_EXPECTED, parse_duration};
 
 /// The environment variable that holds the token if `--token-file` is not given.
 const TOKEN_VARIABLE: &str = "SHOAL_TOKEN";
-/// How long each voter has to answer, after a command has failed.
+/// How long each voter has to answer the quorum check that follows a failed command.
 const QUORUM_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The member to call.

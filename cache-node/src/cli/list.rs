@@ -52,8 +52,8 @@ struct EntryError {
 }
 
 impl UrlList {
-    /// The URLs of the arguments, then those of `file`; `-` is standard input. Without a file, `takes_input`
-    /// reads what is piped in.
+    /// Reads the URLs from the arguments, then from `file`; `-` is standard input. Without a file,
+    /// piped input is read if `takes_input` is set.
     ///
     /// # Errors
     /// When the file cannot be read, or is too long.
@@ -93,12 +93,12 @@ impl UrlList {
         self.fail_on_faults(faults.flatten())
     }
 
-    /// Has a member check the entries of all `calls` (each a body and its entries' line numbers),
-    /// so that an error in a later call stops the whole list. A single call with URLs from
-    /// arguments is only checked when it is made.
+    /// Asks a member to check the entries of all `calls` (each a body and its entries' line
+    /// numbers) in advance, so that an error in a later call stops the whole list. A single call
+    /// with URLs from arguments is only checked when it is made.
     ///
     /// # Errors
-    /// Names every entry that the member would refuse.
+    /// Lists every entry that the member would refuse.
     pub(super) async fn check_calls(
         &self,
         control: &ControlArgs,
@@ -149,8 +149,8 @@ fn unquote(line: &str) -> &str {
     within('"').or_else(|| within('\'')).unwrap_or(line)
 }
 
-/// Splits `items` into the parts that fit into one call: at most `count_max`, and [`CALL_BYTES_MAX`]
-/// unless a single one is longer.
+/// Splits `items` into batches that fit into one call: at most `count_max` items and
+/// [`CALL_BYTES_MAX`] bytes. A longer item gets a batch of its own.
 pub(super) fn split<T>(items: &[T], count_max: usize, bytes_of: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let (mut parts, mut rest) = (Vec::new(), items);
     while !rest.is_empty() {

@@ -41,8 +41,9 @@ fn expand_crate_directives(directives: &str) -> String {
     directives.split(',').map(name).collect::<Vec<_>>().join(",")
 }
 
-/// Turns the consensus library's lines off, unless the directives request details. It warns of every
-/// failed call, and logs errors during a normal stop. Shoal logs the changes of state itself.
+/// Disables the consensus library's logging, unless the directives request details. The library
+/// warns of every failed call, and logs errors during a normal stop. Shoal logs state changes
+/// itself.
 fn quiet_consensus(directives: &str) -> String {
     let all = || directives.split(',').map(str::trim);
     let is_library = |directive: &str| directive.starts_with("openraft");
@@ -66,7 +67,8 @@ pub(super) struct LogLevelHandle(reload::Handle<EnvFilter, Registry>);
 impl LogLevelHandle {
     /// Replaces the filter with this level or these directives.
     pub(super) fn set(&self, level: &str) {
-        // The configuration was checked; and the subscriber lives as long as the process.
+        // Cannot fail: the configuration was validated, and the subscriber lives as long as the
+        // process.
         let _ = build_filter(level).map(|filter| self.0.reload(filter));
     }
 }

@@ -24,8 +24,8 @@ use crate::text::suggest::nearest;
 use crate::text::units::format_size;
 use crate::tls::Security;
 
-/// Stack of each worker thread. A request to an origin nests so many futures that 2 MiB, the default,
-/// do not suffice without optimizations. Only what is used takes memory.
+/// Stack size of each worker thread. A request to an origin nests futures too deeply for the
+/// default of 2 MiB in unoptimized builds. Unused stack takes no memory.
 const WORKER_STACK_BYTES: usize = 8 << 20;
 
 /// `shoal node`'s flags.
@@ -165,8 +165,8 @@ async fn follow_reloads(
     }
 }
 
-/// Fails if others would refuse the certificates. A member that runs with such certificates only
-/// logs the problem.
+/// Fails if other members or clients would refuse the certificates. A running member only logs this
+/// problem.
 fn check_certificates(config: &Config) -> Result<(), CliError> {
     let now = Duration::from_millis(clock::wall_ms());
     let mut faults = config.cluster.security.faults(&config.node.name, now);

@@ -1,4 +1,4 @@
-//! The demo origin of `shoal up`, as a process of its own.
+//! Runs the demo origin of `shoal up` as a separate process.
 
 use std::net::SocketAddr;
 
@@ -26,7 +26,7 @@ pub(super) struct OriginArgs {
     exit_with_parent: bool,
 }
 
-/// Serves until a signal.
+/// Serves until a stop signal arrives.
 pub(super) fn run(args: &OriginArgs) -> Result<(), CliError> {
     let rate = args.rate.as_deref().map(|text| {
         let wrong = || CliError::usage(format!("--rate {text}: expected a size such as 20MiB"));

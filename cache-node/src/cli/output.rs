@@ -81,7 +81,8 @@ pub(super) fn progress_bar(ended: u64, total: u64, more: &str) -> String {
     format!("[{}{}] {ended}/{total}, {more}", "#".repeat(full), "-".repeat(empty))
 }
 
-/// A column of a table: its title, after `>` if it is aligned to the right, and its cell for a row.
+/// A table column: its title (prefixed with `>` for right alignment), and a function that formats a
+/// row's cell.
 pub(super) type Column<'a, T> = (&'a str, &'a dyn Fn(&T) -> String);
 
 /// A table with a line for each of `rows`.

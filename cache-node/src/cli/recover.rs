@@ -30,7 +30,7 @@ pub(super) struct RecoverArgs {
 /// What `shoal recover --json` prints without `--confirm`.
 #[derive(Debug, Serialize, JsonSchema)]
 #[schemars(rename = "RecoveryProspect")]
-pub(super) struct ProspectDocument<'a> {
+pub(super) struct PreviewDocument<'a> {
     /// False: nothing has been changed.
     recovered: bool,
     /// The survivor's cluster.
@@ -89,9 +89,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     run_on_current_thread(async {
         let Some(token) = &args.confirm else {
             let found = recovery::inspect(&survivor).await?;
-            return print_as(args.json, &prospect_document(&found), || {
-                format_prospect(&found, args)
-            });
+            return print_as(args.json, &preview_document(&found), || format_preview(&found, args));
         };
         let RecoveryResult { position, generation } = recovery::recover(&survivor, token).await?;
         let document = RecoveredDocument { recovered: true, position, generation };
@@ -106,7 +104,7 @@ pub(super) fn run(args: &RecoverArgs) -> Result<(), CliError> {
     })
 }
 
-fn prospect_document(found: &RecoveryPreview) -> ProspectDocument<'_> {
+fn preview_document(found: &RecoveryPreview) -> PreviewDocument<'_> {
     let (cluster_id, node_id, name) = &found.survivor;
     let dropped = found.dropped.iter().map(|other| DroppedMember {
         name: &other.name,
@@ -114,7 +112,7 @@ fn prospect_document(found: &RecoveryPreview) -> ProspectDocument<'_> {
         cluster_address: &other.cluster_address,
         voter: other.voter,
     });
-    ProspectDocument {
+    PreviewDocument {
         recovered: false,
         cluster_id: cluster_id.to_string(),
         name,
@@ -129,7 +127,7 @@ fn prospect_document(found: &RecoveryPreview) -> ProspectDocument<'_> {
     }
 }
 
-fn format_prospect(found: &RecoveryPreview, args: &RecoverArgs) -> String {
+fn format_preview(found: &RecoveryPreview, args: &RecoverArgs) -> String {
     let RecoveryPreview { survivor, last, committed, applied, generation, dropped, token } = found;
     let (cluster_id, node_id, name) = survivor;
     let about = [
@@ -170,7 +168,7 @@ mod tests {
 
     use super::*;
 
-    fn sample_prospect() -> RecoveryPreview {
+    fn sample_preview() -> RecoveryPreview {
         let other = |id, name: &str| Dropped {
             node_id: NodeId(id),
             name: name.to_owned(),
@@ -191,7 +189,7 @@ mod tests {
     #[test]
     fn dry_run_shows_possible_loss_and_the_confirm_command() {
         let args = RecoverArgs { data_dir: "/data/s".into(), confirm: None, json: false };
-        let text = format_prospect(&sample_prospect(), &args);
+        let text = format_preview(&sample_preview(), &args);
         let expected = [
             "super-0",
             "position 812, term 4",

@@ -24,7 +24,7 @@ pub fn schemas(generator: &mut SchemaGenerator) -> Vec<(&'static str, Schema)> {
         ("shoal members promote", schema::<members::TierChangeReport>(generator)),
         ("shoal drain", schema::<DrainStatus>(generator)),
         ("shoal verify", schema::<verify::VerifyReport>(generator)),
-        ("shoal recover", schema::<recover::ProspectDocument<'static>>(generator)),
+        ("shoal recover", schema::<recover::PreviewDocument<'static>>(generator)),
         ("shoal recover --confirm", schema::<recover::RecoveredDocument>(generator)),
     ]
 }

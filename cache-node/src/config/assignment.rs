@@ -31,7 +31,7 @@ fn take_only_value(table: &mut Map<String, Value>) -> Option<Value> {
     value.filter(|_| table.is_empty())
 }
 
-/// Sets a key of a site. Dots lead into tables, as in `ttl.default_s`.
+/// Sets a key of a site. A dotted key, such as `ttl.default_s`, addresses a nested table.
 pub fn insert(keys: &mut Map<String, Value>, key: &str, value: Value) {
     if let Some((table, rest)) = key.split_once('.')
         && let Value::Object(keys) = keys.entry(table).or_insert_with(|| Map::new().into())

@@ -40,7 +40,7 @@ const BOOL_EXPECTED: &str = "true or false";
 const FILE_EXPECTED: &str = "the path of a file";
 
 impl SettingsReader<'_> {
-    /// Builds the configuration; `None` only with problems.
+    /// Builds the configuration; returns `None` only if a problem was reported.
     pub(super) fn config(mut self, sites: Vec<SiteConfig>, tokens: Tokens) -> Option<Config> {
         let roles = ConfiguredRole::ALL.map(|role| (role.name(), role));
         let role = self.optional("node.role", "\"node\", \"super\" or \"auto\"", choice(&roles));
@@ -396,7 +396,7 @@ impl SettingsReader<'_> {
         }
     }
 
-    /// Paths of files that are only useful together.
+    /// Reads the paths of files that must all be set together.
     fn files<const N: usize>(&mut self, paths: [&'static str; N]) -> Option<[PathBuf; N]> {
         let files = paths.map(|path| self.required_path(path, FILE_EXPECTED));
         let all = files.iter().all(Option::is_some);

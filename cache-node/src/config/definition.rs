@@ -121,8 +121,8 @@ fn locate_invalid_part(key: &str, value: &Value) -> Option<(String, Value)> {
     Some((path.join("."), Value::deserialize(ValueDeserializer::from(part)).ok()?))
 }
 
-/// Describes an unknown key in the setting `own`, or `own` itself, and names the key that was probably
-/// meant, in `table`; `None` if the error is another.
+/// Rewords serde's unknown-field `error` for the setting `own`, and suggests the nearest key in
+/// `table`. The unknown key is named unless it is `own` itself. Returns `None` for any other error.
 pub(super) fn unknown_field((table, own): (&str, &str), error: &str) -> Option<String> {
     let mut words = backticked_words(error.strip_prefix("unknown field ")?);
     let key = words.next()?;
@@ -140,7 +140,7 @@ pub fn unknown_key(path: &str) -> Option<String> {
     unknown_field(("", path), &read_key(path, Value::Null).err()?.to_string())
 }
 
-/// Whether a key such as `key.headers` takes a list, and no text or table instead.
+/// Whether a key such as `key.headers` accepts only a list, not a string or a table.
 pub fn takes_list(path: &str) -> bool {
     let takes = |value| read_key(path, value).is_ok();
     let takes_others = takes(Value::Object(Map::new())) || takes("none".into());
@@ -173,7 +173,7 @@ pub(super) fn minimal_site(name: &str) -> Value {
 pub fn all_keys(site: &SiteConfig) -> Map<String, Value> {
     match serde_json::to_value(site) {
         Ok(Value::Object(keys)) => keys,
-        // A struct of named fields is an object.
+        // Unreachable: a struct with named fields always serializes to an object.
         Ok(_) | Err(_) => Map::new(),
     }
 }

@@ -153,7 +153,7 @@ keys! {
     "telemetry.otlp.ratio", "otlp-ratio", "SHOAL_OTLP_RATIO", "RATIO", "1";
 }
 
-/// The variable that names the configuration file, beside the flag `--config`.
+/// The variable that names the configuration file; equivalent to `--config`.
 pub const CONFIG_VARIABLE: &str = "SHOAL_CONFIG";
 /// The prefix of all variables of Shoal.
 pub const VARIABLE_PREFIX: &str = "SHOAL_";
@@ -178,8 +178,8 @@ mod tests {
         assert!(KEYS.iter().all(|key| key.variable.starts_with(VARIABLE_PREFIX)));
     }
 
-    /// A service called "shoal-x" makes Kubernetes set such variables in every container: none of
-    /// ours may look like them.
+    /// For a Service called "shoal-x", Kubernetes sets variables such as `SHOAL_X_PORT` in every
+    /// container. Shoal's own variables must not collide with them.
     #[test]
     fn no_variable_looks_like_a_kubernetes_service_link() {
         for key in KEYS {

@@ -43,12 +43,12 @@ pub struct Setting {
 pub struct Settings(BTreeMap<&'static str, Setting>);
 
 impl Settings {
-    /// Sets `key`, over a lower layer's setting.
+    /// Sets `key`, overriding a lower layer's setting.
     pub fn set(&mut self, key: &Key, setting: Setting) {
         self.0.insert(key.path, setting);
     }
 
-    /// Puts the settings of a higher layer over these.
+    /// Overrides these settings with those of a higher layer.
     pub fn overlay(&mut self, overrides: Self) {
         self.0.extend(overrides.0);
     }
@@ -124,7 +124,7 @@ impl<'a> SettingsReader<'a> {
         self.optional(path, expected, read)
     }
 
-    /// The items at `path`, from an array or a text with commas; each is checked by `read`.
+    /// The items at `path`, from an array or a comma-separated string; each is checked by `read`.
     pub(super) fn list<T>(
         &mut self,
         path: &'static str,

@@ -2,12 +2,12 @@
 //! leader decides, and uses the node's own cluster listener.
 //!
 //! Invariants: there is one super-node at a time, in one directory. Its log and vote stay there
-//! while it is not running, and it continues with them when it is chosen again, so that no id
-//! forgets a vote. They are removed only when their tier no longer exists. A marker file in the
+//! while it is not running, and are reused when the node is chosen again, so that a member never
+//! forgets its vote. They are removed only when their tier no longer exists. A marker file in the
 //! data directory records that the tier has chosen this node: after a restart the super-node
 //! continues at once, unless the tier has replaced it in the meantime. The node's session reports
-//! it as a super-node only after the index knows it as one, and as a node only after nobody can
-//! rely on its super-node any more.
+//! the super-node role only after the index has recorded it, and the node role only after no member
+//! can rely on the super-node any more.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -183,7 +183,8 @@ impl AutoRole {
                     self.retire(active).await;
                     pause = RETRY_AFTER_MIN;
                 }
-                // The node continues without it: nothing in its cache depends on that log.
+                // The node continues without its super-node: the cache does not depend on the Raft
+                // log.
                 SuperNodeExit::DiskFailed(reason) => {
                     tracing::error!(reason, "the super-node of this node ended: its disk failed");
                     active.node.shutdown().await;

@@ -210,11 +210,11 @@ impl CacheNode {
     /// Publishes the status, and enables the control calls.
     fn enable_admin(&self, running: &RunningMember, cache: &CacheConfig, groups: &TaskGroups) {
         let directory = self.directory.clone();
-        let sight = move || TierObservation {
+        let observe = move || TierObservation {
             tier_reachable: directory.has_session_lease(),
             voters: directory.view().voters().count(),
         };
-        let mode = mode::follow(running, sight, &groups.session);
+        let mode = mode::follow(running, observe, &groups.session);
         let (directory, counters) = (self.directory.clone(), self.counters.clone());
         let (drain, auto) = (self.drain.status(), self.auto.clone());
         running.set_status(move |base| {
@@ -252,7 +252,7 @@ impl CacheNode {
         running.set_control(calls::build_router(&may_stop, Some(&node), members.as_ref(), &tier));
     }
 
-    /// Accepts other members, also for the super-node of this node.
+    /// Serves other members on the cluster listener, including calls to this node's super-node.
     fn serve_members(
         &self,
         running: &RunningMember,

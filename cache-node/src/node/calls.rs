@@ -1,4 +1,4 @@
-//! The table of a member's control calls. What each does is in the module of its subject.
+//! The routing table of a member's control calls. The handlers are in one module per subject.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::supernode::SuperNode;
 /// The result of a call.
 pub(super) type CallResult = Result<Value, ControlError>;
 
-/// All calls of a member: nodes have a drain and content, members that can be super-nodes have
-/// `members`.
+/// Builds the router with all calls of a member. `node` adds the drain and content calls of caching
+/// nodes; `members` adds the calls of members that can be super-nodes.
 pub(super) fn build_router(
     may_stop: &MayStopCall,
     node: Option<&(DrainHandle, ContentCalls)>,
@@ -66,8 +66,8 @@ pub(super) fn with_relay(control: ControlRouter, relay: &Relay) -> ControlRouter
         .route(relay, "GET /v1/prefetch/{id}", Verb::Prefetch, Relay::show_prefetch)
 }
 
-/// The tier, as this member reaches it for calls about sites and the index: a node forwards them, a
-/// super-node performs them.
+/// This member's access to the tier, for calls about sites and the index: a node forwards these
+/// calls, a super-node executes them.
 #[derive(Clone)]
 pub(super) enum TierCalls {
     Node(Arc<Directory>),

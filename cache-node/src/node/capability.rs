@@ -21,7 +21,7 @@ struct Bandwidth {
 }
 
 impl Bandwidth {
-    /// Shorter intervals are too imprecise, in milliseconds.
+    /// Shortest measured interval in milliseconds; shorter ones are too imprecise.
     const SPAN_MS: u64 = 400;
     /// An interval with fewer bytes shows little demand, not a slow node.
     const SPAN_BYTES_MIN: u64 = 256 * 1024;
@@ -70,7 +70,7 @@ impl CapabilityMeter {
         Self { data_dir, started: clock::monotonic(), measured: Mutex::default() }
     }
 
-    /// The node's current capabilities, after it has transferred that many bytes.
+    /// The node's current capabilities; `moved_bytes` is the total that it has transferred so far.
     pub(super) fn read(&self, moved_bytes: u64, super_runs: bool) -> v1::Capability {
         let uptime_ms = u64::try_from(clock::since(self.started).as_millis()).unwrap_or(u64::MAX);
         let cores = std::thread::available_parallelism().map_or(0, usize::from);

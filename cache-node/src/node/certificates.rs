@@ -66,9 +66,8 @@ fn now() -> Duration {
     Duration::from_millis(clock::wall_ms())
 }
 
-/// Reloads the files of a certificate regularly while it is polled, and reports the state of the one
-/// in use. `reload` returns whether the files have changed. Each problem is logged once while it
-/// lasts.
+/// Periodically reloads a certificate's files, and reports the state of the certificate in use.
+/// `reload` returns whether the files have changed. Each problem is logged once while it lasts.
 fn follow<R, E, S>(
     (label, whose): (&'static str, &'static str),
     running: &RunningMember,
@@ -90,8 +89,8 @@ where
                 tracing::error!(fault, "a certificate in use will be refused");
             }
             reported = faults;
-            // At once after SIGHUP, otherwise after the interval; without a sender, only the
-            // interval counts.
+            // Reload at once after SIGHUP, otherwise after the interval. If the sender is gone,
+            // only the interval applies.
             let pause = tokio::time::sleep(CHECK_INTERVAL);
             tokio::select! {
                 Ok(()) = reloads.changed() => {}

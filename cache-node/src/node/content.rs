@@ -28,7 +28,7 @@ const HEADERS_MAX: usize = 64;
 /// Most keys per lookup, as in the read path.
 const VARIANTS_MAX: u32 = 4;
 
-/// What the calls need of the node.
+/// The parts of the node that the content calls use.
 #[derive(Clone)]
 pub(super) struct ContentCalls {
     pub(super) directory: Arc<Directory>,

@@ -84,8 +84,8 @@ pub(super) async fn report_refusals(
     }
 }
 
-/// Updates the metrics regularly while it is polled. If the file system does not answer, they keep
-/// their values.
+/// Updates the disk metrics periodically. If the file system does not answer, they keep their
+/// values.
 pub(super) async fn watch(data_dir: PathBuf, metrics: DiskMetrics) {
     loop {
         let path = data_dir.clone();

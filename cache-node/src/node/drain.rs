@@ -29,10 +29,10 @@ use crate::membership::ClusterView;
 use crate::metrics::DrainMetrics;
 use crate::tasks::Tasks;
 
-/// The drain counts as stalled after that long without progress.
+/// The drain counts as stalled after this long without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(60);
 
-/// What a drain needs of the node.
+/// The parts of the node that a drain uses.
 pub(super) struct DrainParts {
     pub(super) handoff: HandoffRunner,
     /// While this is set, the edge asks clients to go elsewhere.

@@ -23,8 +23,8 @@ const CONCURRENT_COPIES_MAX: usize = 16;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Pause after the tier did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// The pass ends after this many consecutive pages of which no node took anything: the other nodes
-/// are full, and a large store has thousands of pages.
+/// The pass ends after this many consecutive pages from which no node took a copy. The other nodes
+/// are then probably full, and a large store has thousands of pages.
 const REFUSED_PAGES_MAX: u32 = 4;
 
 /// An object in the store.
@@ -42,9 +42,9 @@ pub(super) enum HandoffProgress {
 /// The outcome of a page of the store.
 #[derive(Clone, Copy)]
 enum PageOutcome {
-    /// Other nodes took some of it.
+    /// Other nodes took some of the page's objects.
     Taken,
-    /// Other nodes were asked until the limit, and took nothing.
+    /// Other nodes were asked until the timeout, and took nothing.
     Refused,
     /// There was nothing to hand off, or no node to ask; this does not count as a refusal.
     Inconclusive,

@@ -29,7 +29,7 @@ const HOMES_PAGE_PAUSE: Duration = Duration::from_millis(100);
 const HOMES_INVENTORY_INTERVAL: Duration = Duration::from_secs(300);
 /// Interval between two checks whether the tier is unreachable.
 const TIER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between two checks for wanted objects that will be evicted soon.
+/// Interval between two checks for last copies that are about to be evicted.
 const LAST_COPIES_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reports the store's contents to the directory.

@@ -31,7 +31,7 @@ impl StopCondition {
     }
 }
 
-/// What the call needs of the member.
+/// The parts of the member that the call inspects.
 #[derive(Clone)]
 pub(super) struct MayStopCall {
     /// The super-node of this process, if it can run one.

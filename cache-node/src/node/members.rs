@@ -18,7 +18,7 @@ use crate::membership::{ClusterView, Member, Role};
 use crate::supernode::SuperNode;
 use crate::supernode::raft::MembershipVersion;
 
-/// What the calls need.
+/// The state that the membership calls use.
 #[derive(Clone)]
 pub(super) struct MemberCalls {
     pub(super) cluster_id: ClusterId,

@@ -109,7 +109,7 @@ pub fn version_text() -> String {
 }
 
 /// How long the disk and certificate watchers may take to end at shutdown.
-const MACHINE_DEADLINE: Duration = Duration::from_secs(2);
+const WATCHERS_DEADLINE: Duration = Duration::from_secs(2);
 /// How long running calls from other members may take to end.
 const CALLS_GRACE: Duration = Duration::from_secs(2);
 
@@ -175,7 +175,7 @@ impl NodeError {
 /// A running member, in either role.
 struct RunningMember {
     config: Config,
-    /// What other members know of this one.
+    /// The description of this member that other members receive.
     info: v1::NodeInfo,
     /// Distinguishes this member from its clones.
     instance: u64,
@@ -220,12 +220,12 @@ pub async fn run(
     running.check_not_cloned().await?;
     let admin = running.serve_admin(admin)?;
     let telemetry = running.export_spans()?;
-    let machine = Tasks::new();
+    let watchers = Tasks::new();
     let watching = disk::watch(config.node.data_dir.clone(), DiskMetrics::new(metrics)?);
-    machine.spawn_until_stopped("disk", watching);
+    watchers.spawn_until_stopped("disk", watching);
     if let Some(tls) = &config.admin.tls {
         let following = certificates::follow_served("admin", tls, &running);
-        machine.spawn_until_stopped("admin-certificate", following);
+        watchers.spawn_until_stopped("admin-certificate", following);
     }
     tracing::info!(name = config.node.name, role = config.node.role.name(), "starting");
     let stop = signals.stop.clone().cancelled_owned();
@@ -236,7 +236,7 @@ pub async fn run(
     if let Some(telemetry) = telemetry {
         telemetry.stop().await;
     }
-    machine.shutdown(MACHINE_DEADLINE).await;
+    watchers.shutdown(WATCHERS_DEADLINE).await;
     admin.stop();
     tracing::info!("stopped");
     ended

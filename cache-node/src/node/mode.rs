@@ -13,10 +13,10 @@ use crate::tasks::Tasks;
 /// Interval between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Follows the mode until `tasks` stop. `sight` is what this member sees of the tier.
+/// Tracks the mode until `tasks` stop. `observe` returns this member's current view of the tier.
 pub(super) fn follow(
     running: &RunningMember,
-    sight: impl Fn() -> TierObservation + Send + Sync + 'static,
+    observe: impl Fn() -> TierObservation + Send + Sync + 'static,
     tasks: &Tasks,
 ) -> watch::Receiver<Option<ModeStatus>> {
     let (show, shown) = watch::channel(None);
@@ -25,7 +25,7 @@ pub(super) fn follow(
         let mut modes = ModeTracker::new(clock::unix_ms());
         loop {
             let now_ms = u64::try_from(clock::since(started).as_millis()).unwrap_or(u64::MAX);
-            let changed = modes.observe(now_ms, clock::unix_ms(), sight());
+            let changed = modes.observe(now_ms, clock::unix_ms(), observe());
             let now = modes.reported();
             if changed {
                 tracing::info!(mode = now.mode.name(), why = now.why, "the mode has changed");

@@ -9,7 +9,7 @@ const OWN_FILES: u64 = 2_048;
 /// Files per client connection: one for itself, and one for a peer or an origin.
 const FILES_PER_CONNECTION: u64 = 2;
 
-/// Raises the soft limit to the hard one, and warns where that is low for the configuration.
+/// Raises the soft limit to the hard limit, and warns if it is still too low for the configuration.
 pub(super) fn raise_limit(config: &Config) {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };

@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use super::RunningMember;
 use crate::directory::Directory;
 
-/// After that long without a super-node, a node that was in the cluster before becomes ready.
+/// After this long without a super-node, a node that was in the cluster before becomes ready.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keeps the node's readiness up to date while it is polled. With `has_stored_sites`, the node can
-/// serve without the tier: it then validates responses with their origins.
+/// Keeps the node's readiness up to date. With `has_stored_sites`, the node can serve without the
+/// tier: it then validates responses with their origins.
 pub(super) async fn report_readiness(
     running: &RunningMember,
     directory: &Directory,

@@ -21,7 +21,7 @@ const NODES_TRIED_MAX: usize = 8;
 const LIVE_DEADLINE: Duration = Duration::from_secs(1);
 /// How long a node has to answer the call; less than the call's own deadline.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(110);
-/// Separates the node's id from its own id of a prefetch.
+/// Separates the node's id from the prefetch's id on that node.
 const ID_SEPARATOR: char = '-';
 
 /// Forwards control calls to a node.

@@ -60,7 +60,7 @@ pub(super) async fn repair(
         let mut watched = directory.watch_view();
         due = tokio::select! {
             () = handoff.pass(PAGE_TIMEOUT, count) => false,
-            // The drain continues this; if it is cancelled, another pass is due.
+            // The drain takes over; if it is cancelled, another pass is due.
             _ = watched.wait_for(leaves) => true,
         };
         tracing::info!(copies, copied_bytes, "re-created lost copies");

@@ -123,14 +123,14 @@ async fn run_once(
 fn enable_admin(running: &RunningMember, node: &Arc<SuperNode>, tasks: &Tasks) {
     let view = node.view();
     let (for_mode, members) = (node.clone(), view.clone());
-    let sight = move || {
+    let observe = move || {
         let SuperStatus { leader, in_touch, .. } = for_mode.status();
         TierObservation {
             tier_reachable: leader.is_some() && in_touch,
             voters: members.borrow().voters().count(),
         }
     };
-    let mode = mode::follow(running, sight, tasks);
+    let mode = mode::follow(running, observe, tasks);
     let (for_status, members) = (node.clone(), view.clone());
     running.set_status(move |base| {
         let SuperStatus { applied, in_touch, .. } = for_status.status();

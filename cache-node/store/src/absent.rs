@@ -1,9 +1,9 @@
-//! Tracks which chunks of a stored object are missing, because nobody requested them yet or because
-//! they were evicted.
+//! Tracks which chunks of a stored object are missing, because no client has requested them yet or
+//! because they were evicted.
 //!
 //! Invariants: one bit per chunk, least significant first, as in the index; bits after the last
-//! chunk are 0. Whoever writes or removes chunks of an object holds [`Absent::writing`] until file
-//! and bits agree, so that no chunk is deleted right after it was written.
+//! chunk are 0. Code that writes or removes chunks of an object holds [`Absent::writing`] until the
+//! file and the bits agree, so that no chunk is deleted right after it was written.
 
 use std::ops::Range;
 use std::sync::{Mutex, MutexGuard};
@@ -29,8 +29,8 @@ impl Absent {
         Self::new(chunks, vec![0; bytes_for(chunks)])
     }
 
-    /// Reads what [`Absent::bits`] returned; `None` if no chunk is missing, or if it belongs to
-    /// another number of chunks.
+    /// Parses the output of [`Absent::bits`]; `None` if no chunk is missing, or if its length does
+    /// not match `chunks`.
     pub(super) fn read(chunks: u32, bits: &[u8]) -> Option<Self> {
         let is_right = !bits.is_empty() && bits.len() == bytes_for(chunks);
         is_right.then(|| Self::new(chunks, bits.to_vec()))

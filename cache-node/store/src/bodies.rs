@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_land_at_their_offsets_in_any_order() {
+    fn chunks_are_written_at_their_offsets_in_any_order() {
         let (_dir, bodies) = bodies();
         let file = BodyFile::new(FileId(0xab << 56), Arc::clone(&bodies));
         file.write_at(b"tail", 1024 * 1024).unwrap();
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_its_own_files_only() {
+    fn listing_ignores_files_that_are_not_bodies() {
         let (dir, bodies) = bodies();
         BodyFile::new(FileId(1), Arc::clone(&bodies)).write_at(b"one", 0).unwrap();
         std::fs::write(dir.path().join("00/notes.txt"), "not ours").unwrap();

@@ -37,7 +37,7 @@ pub(super) struct Reclaim {
     pub(super) body: BodyRow,
     pub(super) chunks: u32,
     pub(super) reservation: Reservation,
-    /// Whether the catalog has deleted the body, which is a small one.
+    /// Whether the body is a small one that the catalog has already deleted.
     pub(super) is_deleted: bool,
 }
 
@@ -58,7 +58,7 @@ impl Disk {
         let freed = match body.place {
             BodyLocation::Inline if is_deleted => Ok(()),
             BodyLocation::Inline => self.catalog.forget_leftover(body),
-            // If the leftover stays noted, the next start checks it again.
+            // If the leftover note cannot be removed, the next start checks it again.
             BodyLocation::File => self.bodies.remove(body.file).map(|()| {
                 drop(self.catalog.forget_leftover(body));
             }),
@@ -170,8 +170,8 @@ impl Body {
         *lock(&self.pending_reclaim) = Some(reclaim);
     }
 
-    /// Reads a chunk with this hash from disk, and caches it in memory. Only a whole body can be as
-    /// short as those in the catalog and begin at 0. Blocks.
+    /// Reads a chunk with this hash from disk, and caches it in memory. A chunk at offset 0 that is
+    /// short enough for the catalog must be a whole body, so it is read from there. Blocks.
     pub(super) fn read(
         &self,
         (index, offset, length): (u32, u64, u32),

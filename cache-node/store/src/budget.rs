@@ -53,7 +53,7 @@ impl Budget {
         Reservation { budget: Arc::clone(self), bytes: 0 }
     }
 
-    /// Returns the owed bytes after their space was freed.
+    /// Returns the owed bytes to the budget after their space was freed.
     pub(super) fn settle_owed(self: &Arc<Self>) {
         let bytes = self.owed_bytes.swap(0, Ordering::AcqRel);
         drop(Reservation { budget: Arc::clone(self), bytes });
@@ -108,7 +108,7 @@ impl Reservation {
         self.budget.owed_bytes.fetch_add(std::mem::take(&mut self.bytes), Ordering::AcqRel);
     }
 
-    /// Never returns the bytes, because their space could not be freed.
+    /// Keeps the bytes reserved forever, because their space could not be freed.
     pub(super) fn forfeit(mut self) {
         self.bytes = 0;
     }

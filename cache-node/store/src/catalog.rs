@@ -35,7 +35,7 @@ const FORMAT_KEY: &[u8] = b"format";
 /// The key of the owner's mark.
 const MARK_KEY: &[u8] = b"mark";
 /// Key prefix of a file in which chunks are being added or evicted, followed by its number. Earlier
-/// versions added the chunk.
+/// versions also appended the chunk number.
 const CHANGE_PREFIX: &[u8] = b"hole/";
 /// The first key after those with [`CHANGE_PREFIX`].
 const CHANGE_END: &[u8] = b"hole0";
@@ -110,10 +110,10 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// Opens the database again if it refuses writes after an error. Blocks, also readers.
+    /// Reopens the database if it refuses writes after an error. Blocks the caller and all readers.
     ///
     /// # Errors
-    /// When it still refuses writes; stored objects can be read nevertheless.
+    /// When it still refuses writes; stored objects stay readable.
     pub(super) fn reopen(&self) -> Result<()> {
         database::reopen(&self.path, &mut write(&self.db))
             .map_err(|error| StoreError::catalog(&self.path, &error))
@@ -420,7 +420,7 @@ impl Catalog {
         self.health.fail(&self.unusable("closed by a test".to_owned()));
     }
 
-    /// Notes a chunk as earlier versions did.
+    /// Records a change to a chunk in the key format of earlier versions.
     #[cfg(test)]
     pub(super) fn note_hole(&self, file: FileId, chunk: u32) {
         let key = [CHANGE_PREFIX, &file.0.to_be_bytes(), &chunk.to_be_bytes()].concat();

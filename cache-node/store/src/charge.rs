@@ -17,7 +17,8 @@ use super::record::BodyLocation;
 const BLOCK_BYTES: u64 = 4096;
 /// The record, the keys of all rows, and their share of RocksDB's indexes and filters, in bytes.
 const ROWS_BYTES: u64 = 256;
-/// The same in records that were written before charges were stored, with the headers.
+/// Like [`ROWS_BYTES`], but including the headers, for records that were written before charges
+/// were stored.
 const OLD_ROWS_BYTES: u64 = 1024;
 /// A chunk hash in the manifest, with tag and length, in bytes.
 const HASH_BYTES: u64 = 34;

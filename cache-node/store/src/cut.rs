@@ -1,8 +1,8 @@
 //! PURE. Selects the chunks of a large object that are evicted when space is needed.
 //!
-//! The end is evicted first: clients mostly request the beginning of large objects, and those who
-//! read everything need the end last. The minimum size of a part limits how often the index must be
-//! updated. If too little would remain, the whole object is evicted.
+//! The end is evicted first: clients mostly request the beginning of large objects, and clients
+//! that read everything need the end last. The minimum size of a part limits how often the index
+//! must be updated. If too little would remain, the whole object is evicted.
 
 use shoal_proto::manifest::chunk_length;
 

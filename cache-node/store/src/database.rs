@@ -104,7 +104,7 @@ fn options() -> (Options, Vec<ColumnFamilyDescriptor>) {
         family(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, DBCompressionType::None),
         family(RECORDS, DBCompressionType::None),
         family(MANIFESTS, DBCompressionType::Lz4),
-        // Most web bodies are compressed already if that helps.
+        // Most web bodies that benefit from compression are already compressed.
         family(BODIES, DBCompressionType::None),
     ];
     (options, families)

@@ -95,7 +95,7 @@ pub enum Full {
 /// Why a read from disk failed.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// The data is damaged or missing for good, with the reason.
+    /// The data is permanently damaged or missing; contains the reason.
     Damaged(String),
     /// The same read may succeed later.
     Failed(StoreError),

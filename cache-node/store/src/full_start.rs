@@ -1,5 +1,5 @@
-//! Frees disk space at a start. RocksDB must write to open the catalog, so on a full disk the body files
-//! are evicted first, and their records are deleted afterwards.
+//! Frees disk space at startup. RocksDB must write to open the catalog, so on a full disk the body
+//! files are evicted first, and their records are deleted afterwards.
 //!
 //! Invariant: a process that is killed in between leaves records without files, which
 //! [`super::scrub`] drops.
@@ -19,7 +19,7 @@ const UNKNOWN_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// The unit of a file's `blocks`.
 const BLOCK_BYTES: u64 = 512;
 
-/// The body files that a start has evicted, and those that it may still evict.
+/// The body files that were evicted at startup, and those that may still be evicted.
 #[derive(Default)]
 pub(super) struct Evictions {
     /// Files with their sizes on disk, the oldest last; `None` before the first eviction.
@@ -28,8 +28,8 @@ pub(super) struct Evictions {
 }
 
 impl Evictions {
-    /// Removes the oldest files, as many bytes as the catalog's reserve on the disk of `dir`. Returns
-    /// false if no file was left.
+    /// Removes the oldest files until their size exceeds the catalog's reserve on the disk of
+    /// `dir`. Returns false if no file was left.
     pub(super) fn evict(&mut self, dir: &Path, bodies: &Bodies) -> Result<bool> {
         let left = match &mut self.left {
             Some(left) => left,

@@ -89,8 +89,8 @@ impl StoreState {
         Ok(())
     }
 
-    /// Notes bodies in use whose records the catalog refused to change. The table does not list
-    /// them, so recovery would otherwise take them for unused.
+    /// Records bodies in use whose records the catalog refused to change. The table does not list
+    /// them, so recovery would otherwise treat them as unused.
     pub(super) fn note_unlisted<'a>(&self, bodies: impl IntoIterator<Item = &'a Arc<Body>>) {
         let mut unlisted = lock(&self.unlisted);
         unlisted.retain(|body| body.strong_count() > 0);

@@ -8,7 +8,7 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | [`partial`], [`passing`] | an object being filled; passing it on if the disk refuses it |
+//! | [`partial`], [`pass_through`] | an object being filled; passing it on if the disk refuses it |
 //! | [`object`] | an object in use by a reader |
 //! | [`shared`], [`removal`], [`room`] | commits, removals, evictions |
 //! | [`table`], [`eviction`] | the stored objects in RAM, and the selection of victims |
@@ -56,7 +56,7 @@ mod memory;
 mod object;
 mod pages;
 mod partial;
-mod passing;
+mod pass_through;
 mod pieces;
 mod record;
 mod recover;
@@ -87,7 +87,7 @@ pub use cut::CUT_FROM_BYTES;
 pub use error::{Full, Result, StoreError};
 pub use object::{Hit, StoredObject};
 pub use partial::PartialObject;
-pub use passing::Position;
+pub use pass_through::ReadPosition;
 pub use sizing::{BUDGET_BYTES_MIN, Sizing};
 pub use slices::Slices;
 
@@ -253,11 +253,11 @@ impl Store {
         self.shared.run("store-refresh", renew).await
     }
 
-    /// Stores a number for the store's owner. If a later process reads it, everything that was
-    /// removed before this call is gone.
+    /// Stores the *mark*, a number that the caller chooses. If a later process reads this mark, all
+    /// removals before this call are durable.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the disk write fails.
     pub async fn set_mark(&self, mark: u64) -> Result<()> {
         self.shared.run("store-mark", move |shared| shared.disk.catalog.set_mark(mark)).await
     }
@@ -266,7 +266,7 @@ impl Store {
     /// called concurrently with [`Store::set_mark`].
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the disk write fails.
     pub async fn lower_mark(&self, upto: u64) -> Result<()> {
         self.shared.run("store-mark", move |shared| shared.disk.catalog.lower_mark(upto)).await
     }
@@ -274,13 +274,13 @@ impl Store {
     /// Returns the number stored by [`Store::set_mark`]; 0 if there is none.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// When the disk read fails.
     pub async fn mark(&self) -> Result<u64> {
         self.shared.run("store-mark", |shared| shared.disk.catalog.mark()).await
     }
 
-    /// Why the store currently accepts no objects; `None` while it works. Stored objects can be
-    /// read in any case.
+    /// Why the store currently accepts no objects; `None` while it works. Stored objects stay
+    /// readable either way.
     pub fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.shared.disk.catalog.health.watch()
     }
@@ -356,9 +356,9 @@ impl Store {
 struct FileId(u64);
 
 impl FileId {
-    /// Draws a random number. Numbers must never be reused: after a power failure, the catalog may
-    /// have lost the deletion of an earlier file.
-    fn draw() -> std::io::Result<Self> {
+    /// Generates a random number. Numbers must never be reused: after a power failure, the catalog
+    /// may have lost the deletion of an earlier file.
+    fn random() -> std::io::Result<Self> {
         clock::random_u64().map(Self)
     }
 

@@ -22,9 +22,10 @@ use super::{FileId, lock, read, write};
 
 /// Overhead of an entry besides its data, in bytes: map, queue and allocation.
 const ENTRY_BYTES: u64 = 192;
-/// Overhead of a header besides its text, including its share of the note, in bytes.
+/// Overhead of a header besides its text, including its share of the derived data in [`Note`], in
+/// bytes.
 const HEADER_BYTES: u64 = 320;
-/// Most entries that are removed while the lock is held once.
+/// Most entries that are removed per acquisition of the lock.
 const FORGET_STEP: usize = 512;
 
 /// Data that a server derives from a manifest once, such as prepared headers.
@@ -73,8 +74,8 @@ type CacheSlot = (FileId, CachePart);
 enum CachedValue {
     Manifest(Arc<CachedManifest>),
     Chunk(Bytes),
-    /// A chunk of a large body that clients of plain HTTP/1 read, and the chunks that were moved
-    /// together with it.
+    /// A chunk of a large body that plain HTTP/1 clients read, and the range of chunks that were
+    /// moved together with it.
     Pages(Pages, Range<u32>),
 }
 
@@ -85,8 +86,8 @@ struct MemoryState {
 }
 
 impl MemoryState {
-    /// Removes what is held in `slot`, and the chunks that share its memory, which would otherwise
-    /// not be freed.
+    /// Removes the entry in `slot`, and the chunks that share its memory, which would otherwise not
+    /// be freed.
     fn take(&mut self, slot: CacheSlot, freed: &mut Vec<CachedValue>) {
         let held = self.held.remove(&slot);
         if let Some(CachedValue::Pages(_, group)) = &held {
@@ -176,7 +177,7 @@ impl MemoryCache {
         moved
     }
 
-    /// Replaces chunks by the same bytes in other memory, if all are still cached.
+    /// Replaces chunks by their copies in [`Pages`], if all of them are still cached.
     fn exchange(&self, file: FileId, group: Range<u32>, pages: Vec<Pages>) {
         let slots = group.clone().map(|index| (file, CachePart::Chunk(index)));
         let mut state = write(&self.state);
@@ -216,7 +217,7 @@ impl MemoryCache {
         is_all.then(|| (Arc::clone(described), chunk.clone()))
     }
 
-    /// Counts a use of what [`MemoryCache::whole`] returned.
+    /// Counts a use of the manifest and chunk that [`MemoryCache::whole`] returned.
     pub(super) fn on_use_of_whole(&self, file: FileId) {
         let state = read(&self.state);
         state.eviction.on_use(&(file, CachePart::Manifest));
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn stays_within_its_bound() {
+    fn cache_stays_within_its_limit() {
         let memory = memory(10_000);
         for index in 0..100 {
             memory.put_chunk(FileId(1), index, chunk(1000));
@@ -369,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_chunk_is_the_same_in_either_memory() {
+    fn chunk_is_unchanged_after_moving_to_pages() {
         let memory = memory(10_000);
         (0..3).for_each(|index| memory.put_chunk(FileId(1), index, chunk(1000)));
         let bytes = memory.bytes();

@@ -1,10 +1,11 @@
 //! Moves hot chunks of large bodies into memory from which the kernel sends them without a copy.
 //!
-//! Chunks move in groups that fill a huge page: then the kernel has one page to find instead of
+//! Chunks move in groups that fill a huge page, so that the kernel looks up one page instead of
 //! hundreds. Their memory is counted like that of other chunks until the last user drops it.
 //!
-//! A copy per response was half the cost of a large hit. `sendfile` is not used, since bytes on
-//! disk could change after they were verified; memory files are sent at 0.6 times the speed.
+//! Copying the body for each response was half the cost of a large hit. `sendfile` is not used,
+//! since bytes on disk could change after they were verified; sending from in-memory files reaches
+//! only 0.6 times the speed.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -30,11 +31,11 @@ impl Pager {
         Self { buffers, free: Arc::new(Semaphore::new(GROUPS_MAX)) }
     }
 
-    /// Copies a group; `None` if there are too many, or the system refuses.
+    /// Copies a group; `None` if there are too many groups, or the mapping fails.
     pub(super) fn copy(&self, chunks: &[Bytes]) -> Option<Vec<Pages>> {
         let permit = Arc::clone(&self.free).try_acquire_owned().ok()?;
-        let loan = self.buffers.lend(chunks.iter().map(|chunk| chunk.len() as u64).sum());
-        let copied = Pages::copy(chunks, (loan, permit));
+        let counted = self.buffers.count_bytes(chunks.iter().map(|chunk| chunk.len() as u64).sum());
+        let copied = Pages::copy(chunks, (counted, permit));
         copied
             .inspect_err(
                 |error| tracing::debug!(%error, "cannot map pages; the chunks stay on the heap"),

@@ -18,7 +18,7 @@ use super::budget::Reservation;
 use super::error::{Full, Result, StoreError};
 use super::memory::CachedManifest;
 use super::object::StoredObject;
-use super::passing::PassThrough;
+use super::pass_through::PassThrough;
 use super::record::{BodyLocation, BodyRow};
 use super::shared::{PARTIALS_MAX, StoreState};
 use super::written::WrittenChunks;
@@ -27,7 +27,7 @@ use super::{Store, charge, lock};
 /// How much is evicted if the disk is too full for an object's record, in bytes.
 const RECORD_ROOM_BYTES: u64 = 1024 * 1024;
 /// Interval between two syncs of a file, in written bytes. Bounds the time for finishing a large
-/// object, and the kernel's memory that cannot be freed.
+/// object, and the kernel's dirty pages.
 const SYNC_BYTES: u64 = 64 * 1024 * 1024;
 
 /// An object being filled. Dropping the last reference abandons it.
@@ -151,7 +151,8 @@ impl PartialObject {
         lock(&self.state).written.count()
     }
 
-    /// Whether the chunk is missing, and one of this length fits into the body at `index`.
+    /// Whether the chunk is missing. Fails if a chunk of this length does not fit into the body at
+    /// `index`.
     pub(super) fn lacks(&self, index: u32, bytes: usize) -> Result<bool> {
         let state = lock(&self.state);
         let lacks = state.written.hash(index).is_none();
@@ -282,7 +283,8 @@ impl PartialObject {
         self.shared.run("store-finish", finish).await
     }
 
-    /// Prepares the first write: notes a file without a record and allocates its space.
+    /// Prepares the first write: notes the file as a leftover in the catalog, and allocates its
+    /// space.
     fn prepare(&self, bytes: u64) -> Result<()> {
         let mut file = lock(&self.file);
         match *file {

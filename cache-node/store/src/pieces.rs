@@ -1,10 +1,10 @@
 //! Objects with missing chunks: creating them, adding chunks, and evicting chunks.
 //!
 //! Invariants: a chunk counts as present only after it is on disk and in the catalog. An evicted
-//! chunk can no longer be found before its space is freed. Files between these states are noted in
-//! the catalog, so that the next start can free the space of missing chunks. Lock order:
-//! [`Absent::writing`] of the file, the commit turn, the table; whoever holds the turn only tries to
-//! lock the first.
+//! chunk becomes invisible before its space is freed. Files between these states are noted in the
+//! catalog, so that the next start can free the space of missing chunks. Lock order:
+//! [`Absent::writing`] of the file, the commit lock, the table. Code that holds the commit lock may
+//! only try-lock the file.
 
 use std::slice::from_ref;
 use std::sync::atomic::Ordering;
@@ -52,7 +52,7 @@ impl Store {
             let stored = made
                 .and_then(|()| shared.commit(&described, &body, None, absent, &mut reservation));
             if let Err(error) = stored {
-                // If that fails, the note stays and the next start repeats it.
+                // If the removal fails, the leftover note stays and the next start retries it.
                 drop(free_leftover(leftover, &shared.disk.catalog, &shared.disk.bodies));
                 return Err(error.while_writing(&shared.dir, 0));
             }
@@ -70,7 +70,7 @@ impl StoredObject {
     ///
     /// # Errors
     /// [`StoreError::NoRoom`] if there is no room; [`StoreError::NotFound`] if the object was
-    /// replaced or removed. The chunk itself can be used nevertheless.
+    /// replaced or removed. The caller can still use the chunk's data.
     pub async fn put_chunk(&self, index: u32, data: Bytes) -> Result<()> {
         if self.has_chunk(index) {
             return Ok(());
@@ -188,7 +188,7 @@ impl StoreState {
             .map(|entry| (entry.absent.clone(), entry.length, entry.chunk_size));
         let Some((Some(absent), length, chunk_size)) = found else { return };
         let _turn = self.commit_turn();
-        // If the file is being written, its writer takes care of it.
+        // If the file is being written, its writer frees the space.
         let Some(_writing) = absent.try_writing() else { return };
         if let Err(error) = self.disk.bodies.punch(file, &absent.gaps(length, chunk_size)) {
             tracing::warn!(%key, %error, "space of missing chunks was not freed");

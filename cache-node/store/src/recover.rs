@@ -116,8 +116,8 @@ fn lock_directory(dir: &Path) -> Result<File> {
     }
 }
 
-/// Opens the catalog, and evicts files while the disk is too full for that. If that does not help, the
-/// catalog is opened for reading, and [`super::health`] repairs it once there is room.
+/// Opens the catalog, and evicts files while the disk is too full for that. If that does not help,
+/// the catalog is opened read-only, and [`super::health`] repairs it once there is room.
 fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, RecoveredRecords)> {
     let (path, mut evictions) = (dir.join(CATALOG_DIR), Evictions::default());
     let full = loop {
@@ -166,7 +166,7 @@ fn open_catalog(
     attempt().map_err(|fault: Fault| fault.into_error(damaged))
 }
 
-/// Reads all records, deletes those of `evicted` files, and frees what belongs to no record.
+/// Reads all records, deletes those of `evicted` files, and frees bodies that have no record.
 fn recover(
     catalog: &Catalog,
     bodies: &Bodies,

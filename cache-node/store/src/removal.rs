@@ -25,11 +25,11 @@ impl Store {
     }
 
     /// Removes the objects of `keys` whose current heads `which` accepts, and returns their number.
-    /// An object that replaces another one meanwhile is judged separately. Does not count as a use
-    /// of the others.
+    /// An object that replaces another one meanwhile is checked separately. Objects that stay are
+    /// not counted as used.
     ///
     /// # Errors
-    /// When the disk refuses; some objects may have been removed. A damaged manifest is not an
+    /// When the disk write fails; some objects may have been removed. A damaged manifest is not an
     /// error: its object is dropped at the next lookup.
     pub async fn remove_where(
         &self,

@@ -18,11 +18,11 @@ use super::write;
 
 /// Free space that the catalog's log and compactions need, in bytes; less on small file systems.
 const DISK_RESERVE_BYTES: u64 = 256 * 1024 * 1024;
-/// On a small file system, one in this many bytes is left free instead.
+/// On a small file system, the reserve is its size divided by this number instead.
 const DISK_RESERVE_PART: u64 = 6;
 /// Free space for flushing all write buffers while new log files are allocated, in bytes.
 const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
-/// That space takes at most one in this many bytes of a file system.
+/// The flush reserve is at most the file system's size divided by this number.
 const FLUSH_RESERVE_PART: u64 = 3;
 
 /// The free space that a file system of this size must keep.
@@ -52,7 +52,8 @@ impl StoreState {
     }
 
     /// Evicts at least `bytes` of files because the file system is full, and more if the catalog's
-    /// reserve is short. Evicting small bodies would not help, since RocksDB frees their space later.
+    /// reserve is not free. Evicting small bodies would not help, since RocksDB frees their space
+    /// later.
     pub(super) async fn free_disk_space(self: &Arc<Self>, bytes: u64) -> Result<()> {
         self.run_eviction(move |shared| {
             shared.disk.reclaim_waiting();
@@ -79,7 +80,7 @@ impl StoreState {
         }
     }
 
-    /// The missing free space for writing `bytes` and keeping the catalog's reserve.
+    /// How many more bytes must be free to write `bytes` and keep the catalog's reserve.
     fn shortage_bytes(&self, bytes: u64) -> u64 {
         let Some(Space { size_bytes, free_bytes }) = space(&self.dir) else { return 0 };
         bytes.saturating_add(reserve_bytes(size_bytes)).saturating_sub(free_bytes)
@@ -100,7 +101,7 @@ impl StoreState {
     ) -> Result<T> {
         let turn = Arc::clone(&self.evict_turn).lock_owned().await;
         let work = move |shared: &Arc<Self>| {
-            // Held until the work ends, even if the caller has gone.
+            // Held until the work ends, even if the caller is cancelled.
             let _turn = turn;
             work(shared)
         };
@@ -145,7 +146,7 @@ impl StoreState {
             }
             Some(Victim::Part(key, part)) => {
                 let absent = Arc::clone(&part.absent);
-                // Nobody uses the object, so nobody writes to it; new users wait for this lock.
+                // The object is not in use, so it has no writer; new users wait for this lock.
                 let writing = absent.try_writing();
                 drop(table);
                 self.evict_chunks(&key, part, turn, writing)

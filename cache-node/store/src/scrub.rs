@@ -34,7 +34,7 @@ pub(super) struct Scrub {
     known: Vec<FileId>,
     /// First bytes of the names of files that are still to be checked.
     parts: RangeInclusive<u8>,
-    /// The last checked object, after all files.
+    /// The last checked object. Objects are checked after all files.
     after: Option<ObjectKey>,
     removed: usize,
     dropped: usize,

@@ -60,7 +60,7 @@ impl StoreState {
     /// Creates a body with a number of its own, for which `bytes` are reserved.
     pub(super) fn new_body(&self, bytes: u64) -> Result<Arc<Body>> {
         let id =
-            FileId::draw().map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
+            FileId::random().map_err(|e| StoreError::body(&self.dir, "generate a file name", e))?;
         Ok(Body::new(id, &self.disk, &self.budget, bytes))
     }
 
@@ -78,7 +78,7 @@ impl StoreState {
         found
     }
 
-    /// Runs `work` on the blocking pool. It ends even if the caller has gone.
+    /// Runs `work` on the blocking pool. It completes even if the caller is cancelled.
     pub(super) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         name: &'static str,
@@ -148,7 +148,8 @@ impl StoreState {
         drop(table);
         let full = Full::Objects { objects_max: self.objects_max };
         let (key, entry) = victim.ok_or_else(|| self.full(0, full))?;
-        // What the catalog refuses to delete is deleted once it accepts writes again.
+        // If the catalog refuses to delete the record, recovery deletes it once writes succeed
+        // again.
         drop(self.evicted(key, entry, turn));
         Ok(())
     }
@@ -215,7 +216,7 @@ impl StoreState {
     }
 
     pub(super) fn report_loss(&self, key: ObjectKey, object_id: ObjectId) {
-        // It does not matter if nobody is subscribed.
+        // Having no subscribers is not an error.
         let _ = self.losses.send((key, object_id));
     }
 

@@ -1,8 +1,9 @@
-//! PURE. Computes the limits of a store if the configuration leaves them to the machine.
+//! PURE. Computes the limits of a store from the machine's disk and memory, unless they are
+//! configured.
 //!
-//! Invariants: a store leaves a tenth of its file system free, besides what others use. Stores on
-//! the same file system share the free space equally. Everything that earlier versions stored with
-//! their fixed defaults still fits.
+//! Invariants: a store leaves a tenth of its file system free, besides the space that other
+//! programs use. Stores on the same file system share the free space equally. Everything that
+//! earlier versions stored with their fixed defaults still fits.
 
 use super::room::reserve_bytes;
 use super::{OBJECT_BYTES, OBJECTS_MAX, StoreConfig};
@@ -13,11 +14,11 @@ pub const BUDGET_BYTES_MIN: u64 = 16 * 1024 * 1024;
 const FORMER_BUDGET_BYTES: u64 = 10 * 1024 * 1024 * 1024;
 /// The default number of objects in earlier versions.
 const FORMER_OBJECTS: usize = 1024 * 1024;
-/// One in this many bytes of the file system is left free.
+/// The file system's size divided by this number is left free.
 const FREE_PART: u64 = 10;
 /// Expected mean size of objects, in bytes.
 const MEAN_OBJECT_BYTES: u64 = 32 * 1024;
-/// The entries of objects need at most one in this many bytes of the memory.
+/// The entries of objects may use at most the memory divided by this number.
 const MEMORY_PART: u64 = 4;
 
 /// Which limits depend on the machine.

@@ -29,14 +29,14 @@ const HELD_BYTES_MIN: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Buffers(Arc<AtomicU64>);
 
-/// Bytes that are counted while this exists.
+/// Keeps bytes counted in [`Buffers`] until it is dropped.
 #[derive(Debug)]
-pub(super) struct Loan {
+pub(super) struct CountedBytes {
     bytes: u64,
     buffers: Buffers,
 }
 
-impl Drop for Loan {
+impl Drop for CountedBytes {
     fn drop(&mut self) {
         self.buffers.0.fetch_sub(self.bytes, Ordering::Relaxed);
     }
@@ -45,7 +45,7 @@ impl Drop for Loan {
 /// A buffer that is counted while it exists.
 struct CountedBuffer {
     data: Vec<u8>,
-    _loan: Loan,
+    _loan: CountedBytes,
 }
 
 impl AsRef<[u8]> for CountedBuffer {
@@ -57,14 +57,14 @@ impl AsRef<[u8]> for CountedBuffer {
 impl Buffers {
     /// Counts the buffer of a chunk.
     pub(super) fn count(&self, data: Vec<u8>) -> Bytes {
-        let _loan = self.lend(data.len() as u64);
+        let _loan = self.count_bytes(data.len() as u64);
         Bytes::from_owner(CountedBuffer { data, _loan })
     }
 
-    /// Counts that many bytes while the result exists.
-    pub(super) fn lend(&self, bytes: u64) -> Loan {
+    /// Counts `bytes` until the result is dropped.
+    pub(super) fn count_bytes(&self, bytes: u64) -> CountedBytes {
         self.0.fetch_add(bytes, Ordering::Relaxed);
-        Loan { bytes, buffers: self.clone() }
+        CountedBytes { bytes, buffers: self.clone() }
     }
 
     pub(super) fn bytes(&self) -> u64 {

@@ -159,7 +159,7 @@ impl TableEntry {
         let spared = *self.wanted.get_mut() && self.others == Some(0) && spares < SPARES_MAX;
         if spared {
             *self.spares.get_mut() = spares + 1;
-            // The number may have changed before the next turn.
+            // The number of holders may change before the object is a victim again.
             self.others = None;
         }
         spared
@@ -217,7 +217,7 @@ fn find_by_prefix(
 pub(super) struct ObjectTable {
     entries: TableEntries,
     eviction: S3Fifo<KeyPrefix>,
-    /// What a store with 50 percent more budget would still contain.
+    /// The evicted objects that a store with 50 percent more budget would still contain.
     departed: Ghost,
     metrics: StoreMetrics,
 }

@@ -19,8 +19,8 @@ use crate::clock;
 
 /// Arrivals are collected for as long as this many chunks take.
 const GATHER_CHUNKS: u32 = 3;
-/// Batching lasts at most the time since the first arrival divided by this: mates need the first
-/// chunks soon, to have something to exchange.
+/// Batching lasts at most the time since the first arrival divided by this number. Mates need the
+/// first chunks soon, to have something to exchange.
 const GATHER_PART: u32 = 32;
 /// Shortest and longest time for which arrivals are collected.
 const GATHER_MIN: Duration = Duration::from_millis(5);

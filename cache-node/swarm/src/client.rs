@@ -51,7 +51,7 @@ pub struct ChunkTarget {
     pub key: ObjectKey,
     /// The object's id, if known.
     pub object: Option<ObjectId>,
-    /// Otherwise the number of the growing object.
+    /// The growth number, which identifies a growing object that has no id yet.
     pub growth: u64,
 }
 

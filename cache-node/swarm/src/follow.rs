@@ -119,7 +119,8 @@ async fn find_fill(
     Err((reason, message))
 }
 
-/// Whether a fill led to this object: it may also be the stale one that the fill is to replace.
+/// Whether `stored` is the result of the fill, and not the stale object that the fill was meant to
+/// replace.
 fn is_result(fills: &Fills, lease: LeaseId, stored: &StoredObject) -> bool {
     let head = stored.manifest().head();
     head.freshness.is_fresh(clock::unix_ms())

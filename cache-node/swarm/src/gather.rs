@@ -27,7 +27,7 @@ use crate::clock;
 use crate::membership::{ClusterView, Member};
 use crate::store::StoreError;
 
-/// Most messages of requests in the queue.
+/// Capacity of the queue of messages from request tasks.
 const RECEIVED_MAX: usize = 4;
 /// How long to wait for a chunk from mates before the rest is fetched from the origin, in
 /// milliseconds.

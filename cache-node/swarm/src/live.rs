@@ -312,7 +312,7 @@ impl Live {
         let _ = self.readers.subscribe().wait_for(|count| (*count > 0) == present).await;
     }
 
-    /// Ends the object because it has no readers; a follower with readers continues it.
+    /// Ends the object because it has no readers; a follower that has readers takes over the fill.
     pub fn give_up(&self, reason: &str) {
         self.is_unread.store(true, Ordering::Relaxed);
         self.fail(reason);

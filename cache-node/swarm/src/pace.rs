@@ -1,7 +1,8 @@
 //! PURE. Decides when the peers of a transfer are so slow that the origin is the better source.
 //!
-//! Their bytes of all objects count, so that many transfers on one good connection are not slow. Time
-//! is counted in ticks, so that a pause of this node is not blamed on its peers.
+//! The peers' bytes are summed over all objects, so that transfers that share one good connection
+//! do not count as slow. Time is counted in ticks, so that a pause of this node is not blamed on
+//! its peers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Streams that are written as ordinary code: a task sends messages, and the stream yields them.
+//! Generator-style streams: an async task sends messages, and the stream yields them.
 
 use std::future::ready;
 

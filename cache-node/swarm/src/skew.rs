@@ -2,8 +2,8 @@
 //! both nodes even if one of their clocks is wrong.
 //!
 //! Peers send their time with each head, so no member's clock needs to be trusted. Differences of
-//! up to about a second are ignored. The clock for lifetimes never goes back within a process, but
-//! a restart forgets a step back.
+//! up to about a second are ignored. The clock for lifetimes never goes backwards within a process,
+//! but can do so across a restart.
 //!
 //! Invariants: a conversion never makes an object younger. While the clocks agree, heads stay
 //! unchanged, and so do the ids of manifests.
@@ -25,7 +25,7 @@ pub(super) fn timestamped<T>(message: T) -> Response<T> {
     response
 }
 
-/// What is added to a peer's times, in milliseconds.
+/// The offset that is added to a peer's times, in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Skew(i64);
 
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_clocks_that_disagree_are_converted_and_to_the_highest_age() {
+    fn skew_ignores_small_differences_and_never_lowers_age() {
         for theirs_ms in [49_000, 50_100, 51_300] {
             assert_eq!(Skew::between(50_000, 50_300, theirs_ms), Skew(0));
         }

@@ -39,7 +39,7 @@ pub(super) struct UploadSlots {
     waiting: IntGauge,
 }
 
-/// Counts in a gauge while it exists.
+/// Increments a gauge, and decrements it on drop.
 pub(super) struct GaugeGuard(IntGauge);
 
 impl GaugeGuard {

@@ -93,7 +93,7 @@ async fn node(id: u64) -> TestPeer {
 }
 
 /// A node that serves and requests chunks by this transport.
-pub(super) async fn node_by(way: TestTransport, id: u64) -> TestPeer {
+pub(super) async fn node_by(transport: TestTransport, id: u64) -> TestPeer {
     let dir = tempfile::tempdir().unwrap();
     let m = Metrics::new().unwrap();
     let metrics = TransferMetrics::new(&m).unwrap();
@@ -110,18 +110,18 @@ pub(super) async fn node_by(way: TestTransport, id: u64) -> TestPeer {
     let tasks = Tasks::new();
     let service = Arc::new(service);
     let (grpc, lanes) = PeerService::servers(service.clone());
-    let me = way.listen(grpc, Arc::new(lanes), id, &tasks).await;
-    let security = way.security(id);
+    let me = transport.listen(grpc, Arc::new(lanes), id, &tasks).await;
+    let security = transport.security(id);
     let lanes = Lanes::new(&security, tasks.clone());
     let peers = Peers::new(Channels::new(security), sealer, metrics.clone()).with_lanes(lanes);
     TestPeer { store, fills, peers, metrics, me, tasks, service, _dir: dir }
 }
 
 /// A peer that sends wrong data on any transport.
-async fn liar(way: TestTransport, lie: (Bytes, PeerLie), tasks: &Tasks) -> Member {
+async fn liar(transport: TestTransport, lie: (Bytes, PeerLie), tasks: &Tasks) -> Member {
     let (body, lie) = lie;
     let lanes = Arc::new(transports::LaneLiar(body.clone(), lie));
-    way.listen(PeerServer::new(Liar(body, lie)), lanes, 3, tasks).await
+    transport.listen(PeerServer::new(Liar(body, lie)), lanes, 3, tasks).await
 }
 
 impl TestPeer {
@@ -170,16 +170,16 @@ async fn put(live: &Live, body: &Bytes, chunks: std::ops::Range<usize>) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lying_peer_is_dropped_and_its_chunks_come_from_an_honest_one() {
-    for way in TestTransport::ALL {
-        assert_liar_is_replaced(way).await;
+    for transport in TestTransport::ALL {
+        assert_liar_is_replaced(transport).await;
     }
 }
 
-async fn assert_liar_is_replaced(way: TestTransport) {
-    let (honest, taker) = (node_by(way, 1).await, node_by(way, 2).await);
+async fn assert_liar_is_replaced(transport: TestTransport) {
+    let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
     let body = body(LENGTH);
     let manifest = Arc::new(honest.hold(&body).await);
-    let liar = liar(way, (body.clone(), PeerLie::Flipped), &honest.tasks).await;
+    let liar = liar(transport, (body.clone(), PeerLie::Flipped), &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let holders = [honest.me.clone(), liar];
     taker.gatherer(&[]).pull(&manifest, &holders, &live).await.unwrap();
@@ -193,17 +193,17 @@ async fn assert_liar_is_replaced(way: TestTransport) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pull_without_an_honest_peer_fails_and_stores_nothing() {
-    for way in TestTransport::ALL {
-        assert_nothing_is_stored_from_a_liar(way).await;
+    for transport in TestTransport::ALL {
+        assert_nothing_is_stored_from_a_liar(transport).await;
     }
 }
 
-async fn assert_nothing_is_stored_from_a_liar(way: TestTransport) {
-    let taker = node_by(way, 1).await;
-    let holder = node_by(way, 2).await;
+async fn assert_nothing_is_stored_from_a_liar(transport: TestTransport) {
+    let taker = node_by(transport, 1).await;
+    let holder = node_by(transport, 2).await;
     let body = body(LENGTH);
     let manifest = Arc::new(holder.hold(&body).await);
-    let liar = liar(way, (body, PeerLie::Flipped), &holder.tasks).await;
+    let liar = liar(transport, (body, PeerLie::Flipped), &holder.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let failed = taker.gatherer(&[]).pull(&manifest, &[liar], &live).await;
     assert!(matches!(failed, Err(GatherError::Stuck { .. })), "{failed:?}");
@@ -310,7 +310,7 @@ async fn two_fetches_into_one_object_do_not_mix_their_bytes() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_when_readers_come_or_go() {
+async fn wait_for_readers_returns_on_arrival_and_departure() {
     let live = node(1).await.begin(None, None).await;
     live.wait_for_readers(false).await;
     let mut first = Box::pin(live.wait_for_readers(true));

@@ -81,8 +81,8 @@ fn flags_override_variables_and_variables_override_the_file() {
     let variables = [("SHOAL_NAME", "from-variable"), ("SHOAL_ZONE", "")];
     let output = folder.check(&[], &variables).output;
     assert!(output.contains("from-variable") && !output.contains("from-file"), "{output}");
-    let told = folder.check(&["--name", "from-flag"], &variables).output;
-    assert!(told.contains("from-flag") && !told.contains("from-variable"), "{told}");
+    let with_flag = folder.check(&["--name", "from-flag"], &variables).output;
+    assert!(with_flag.contains("from-flag") && !with_flag.contains("from-variable"), "{with_flag}");
     let empty = folder.check(&[], &[("SHOAL_NAME", "")]).output;
     assert!(empty.contains("from-file"), "{empty}");
 }

@@ -96,7 +96,7 @@ pub(crate) fn compose_follow_up(
 }
 
 /// The addresses, host name and protocol of a request.
-pub(crate) struct Dial {
+pub(crate) struct ConnectionParams {
     pub(crate) from: Ipv4Addr,
     pub(crate) to: SocketAddr,
     pub(crate) host: String,
@@ -105,7 +105,11 @@ pub(crate) struct Dial {
 
 /// Sends one request on a new connection. After a failure, returns the partial response, marked as
 /// cut.
-pub(crate) async fn send_request(dial: &Dial, request: &WireRequest, body: String) -> WireResponse {
+pub(crate) async fn send_request(
+    dial: &ConnectionParams,
+    request: &WireRequest,
+    body: String,
+) -> WireResponse {
     let (mut response, mut received) = (WireResponse::default(), Vec::new());
     let exchange = exchange(dial, (request, body), &mut response, &mut received);
     let result = tokio::time::timeout(EXCHANGE_DEADLINE, exchange).await;
@@ -139,7 +143,7 @@ pub(crate) const FAILURE_HEADER: &str = "client-failure";
 pub(crate) const HUNG: &str = "the response did not end";
 
 async fn exchange(
-    dial: &Dial,
+    dial: &ConnectionParams,
     (request, body): (&WireRequest, String),
     response: &mut WireResponse,
     received: &mut Vec<u8>,

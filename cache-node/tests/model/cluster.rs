@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::client::{Dial, send_request};
+use crate::client::{ConnectionParams, send_request};
 use crate::credentials::SECRET_MARK;
 use crate::wire::{WireRequest, WireResponse};
 
@@ -123,7 +123,7 @@ impl ModelCluster {
         finished: impl Fn(&Value) -> bool,
     ) -> Value {
         let to = self.listener(ADMIN_PORT, node);
-        let dial = Dial { from: self.address, to, host: to.to_string(), http2: false };
+        let dial = ConnectionParams { from: self.address, to, host: to.to_string(), http2: false };
         let mut request = WireRequest::new(method, path);
         request.headers.set("authorization", format!("Bearer {ADMIN_TOKEN}"));
         request.headers.set("content-type", "application/json");

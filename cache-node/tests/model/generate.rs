@@ -4,7 +4,7 @@
 use shoal_origin::rng::Xoshiro256;
 
 use crate::catalogue::{PARTS_FROM_BYTES, generate_upstream};
-use crate::overload::{add_origin_burdens, generate_overload};
+use crate::overload::{add_origin_stress, generate_overload};
 use crate::scenario::{
     Carrier, Condition, Extra, MockHost, PurgeScope, Quirk, Resource, Scenario, Step, Trouble,
     UpstreamChange, UpstreamKind, User, Visit,
@@ -61,7 +61,7 @@ pub(crate) fn generate_scenario(seed: u64) -> Scenario {
     while writer.scenario.steps.len() < STEPS_MIN {
         writer.add_episode();
     }
-    add_origin_burdens(&mut writer.rng, &mut writer.scenario);
+    add_origin_stress(&mut writer.rng, &mut writer.scenario);
     writer.scenario
 }
 
@@ -73,7 +73,8 @@ struct StepWriter {
 }
 
 impl StepWriter {
-    /// A reader requests each resource, and then a stranger requests what is not meant for them.
+    /// A permitted user requests each resource, and then another user requests the resources that
+    /// are personal or forbidden to that user.
     fn add_tour(&mut self) {
         self.node = self.rng.below(2);
         for resource in 0..self.scenario.resources.len() {
@@ -270,7 +271,7 @@ impl StepWriter {
         Step::Purge { scope, soft: self.rng.chance(25) }
     }
 
-    /// A client who may read the resource at first, if there is one.
+    /// Picks a client that is initially allowed to read the resource, if there is one.
     fn pick_reader(&mut self, resource: usize) -> User {
         let mut readers = self.scenario.readers[self.scenario.resources[resource].group].clone();
         readers.retain(|user| *user != User::Site);

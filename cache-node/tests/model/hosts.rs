@@ -48,11 +48,11 @@ pub(crate) async fn start_hosts(scenario: Scenario, run: u32) -> (Arc<RunningWor
         if host == MockHost::Broken && fault == Some(OriginFault::RefusesConnections) {
             continue;
         }
-        let stage = Arc::clone(&running);
+        let shared = Arc::clone(&running);
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                connections.spawn(serve_connection(Arc::clone(&stage), host, stream));
+                connections.spawn(serve_connection(Arc::clone(&shared), host, stream));
             }
         });
     }

@@ -49,7 +49,7 @@ use shrink::{FailedRun, find_failing, shrink_failure};
 const SEEDS_DEFAULT: u64 = 150;
 /// How often a scenario must repeat a violation that an overloaded machine can cause.
 const REPEATS: usize = 3;
-/// Forbidden log lines that a failure shows.
+/// The maximum number of forbidden log lines that a failure prints.
 const LOG_LINES_MAX: usize = 5;
 
 fn read_variable(name: &str) -> Option<String> {
@@ -62,7 +62,8 @@ fn read_number(name: &str) -> Option<u64> {
     read_variable(name).map(parse)
 }
 
-/// The first violation of a history that is certain, or that the scenario repeats on its own.
+/// Returns the first violation of a history, if it is certain or occurs again when the scenario
+/// runs alone.
 async fn confirm_failure(cluster: &ModelCluster, history: RunHistory) -> Option<FailedRun> {
     let violation = oracle::judge_history(&history).into_iter().next()?;
     let scenario = &history.world.scenario;

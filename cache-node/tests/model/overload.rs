@@ -10,13 +10,14 @@ use crate::scenario::{
 };
 
 /// Adds a broken origin or open streams to a scenario of any kind. Clients must not notice either.
-pub(crate) fn add_origin_burdens(rng: &mut ScenarioRng, scenario: &mut Scenario) {
+pub(crate) fn add_origin_stress(rng: &mut ScenarioRng, scenario: &mut Scenario) {
     // The secret's list of hosts would have to name the broken origin too.
     if rng.chance(20) && scenario.secret_hosts.is_empty() {
         add_broken_origin(rng, scenario);
     }
     if rng.chance(12) {
-        // Each node gets one stream, which would use up its only request slot if streams counted.
+        // Each node gets one stream, which would occupy the node's only request slot if streams
+        // counted against the limit.
         let (limit, kind) = rng.pick(&[
             ("budget.node_requests = 1", StreamKind::Events),
             ("budget.node_requests = 1", StreamKind::Download),

@@ -1,6 +1,6 @@
-//! Clients that name a registry in the path, as podman does. By the manual, such a request means the
-//! same as a request with `ns` and without credentials. The history records it in that form, so all
-//! rules of the oracle apply to it.
+//! Clients that name a registry in the path, as podman does. According to the manual, such a
+//! request is equivalent to a request with `ns` and without credentials. The history records it in
+//! that form, so all rules of the oracle apply to it.
 
 use crate::credentials::CREDENTIAL_HEADERS;
 use crate::history::ClientExchange;

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::client::{
-    Dial, compose_follow_up, compose_request, open_stream, send_request, site_target,
+    ConnectionParams, compose_follow_up, compose_request, open_stream, send_request, site_target,
 };
 use crate::cluster::ModelCluster;
 use crate::history::{ClientExchange, OpenStream, PurgeCall, RunHistory};
@@ -23,8 +23,8 @@ use crate::world::World;
 
 /// Scenarios in a batch. Each takes one of the cluster's 256 sites.
 pub(crate) const BATCH_SCENARIOS_MAX: usize = 150;
-/// The maximum number of scenarios in progress. With more, a wait would last much longer than it
-/// should.
+/// The maximum number of scenarios in progress. With more, a [`Step::Wait`] would last much longer
+/// than intended.
 const RUNNING_SCENARIOS_MAX: usize = 32;
 /// The maximum number of scenarios that send requests at the same time. With more, a lifetime of
 /// one second would expire between two steps of a scenario.
@@ -144,7 +144,8 @@ impl ScenarioRunner<'_> {
             Step::OpenStream(kind, node) => self.open_stream(*kind, *node).await,
             Step::EndStreams => self.end_streams(),
             Step::Together(steps) => {
-                // Each starts a little later, so that it meets the others at different stages.
+                // Each step starts a little later than the previous one, so that the steps overlap
+                // in different phases.
                 let delayed = steps.iter().zip(0..).map(|(step, index)| async move {
                     tokio::time::sleep(Duration::from_millis(index * index * 2)).await;
                     Box::pin(self.perform(step)).await;
@@ -174,7 +175,7 @@ impl ScenarioRunner<'_> {
     async fn visit(&self, visit: &Visit) {
         let RunningWorld { world, events, start, .. } = self.running;
         let (from, to) = (world.client_address(visit.user), self.cluster.edge(visit.node));
-        let dial = Dial { from, to, host: world.site_host(), http2: visit.http2 };
+        let dial = ConnectionParams { from, to, host: world.site_host(), http2: visit.http2 };
         let mut next = Some(compose_request(world, visit, start.elapsed().as_micros()));
         for _ in 0..=FOLLOW_UPS_MAX {
             let Some(request) = next else { return };

@@ -3,14 +3,14 @@
 
 use std::fmt;
 
-/// Who sends a request, as the upstream identifies them.
+/// The sender of a request, as the upstream identifies it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum User {
     Anonymous,
     /// Owns the private content.
     Alice,
     Bob,
-    /// Has credentials, and at first no rights.
+    /// Has credentials, but initially no rights.
     Mallory,
     /// The site's own account.
     Site,
@@ -173,7 +173,7 @@ pub(crate) enum Quirk {
     Absent,
     /// Is never overwritten.
     Immutable,
-    /// Is not content but, for example, a listing, a token or an ACL.
+    /// The resource is not ordinary content: for example a listing, a token or an ACL.
     Privileged,
 }
 
@@ -369,7 +369,7 @@ pub(crate) struct Scenario {
     pub(crate) secret_hosts: Vec<MockHost>,
     /// Set if the site lists [`MockHost::Broken`] among its origins.
     pub(crate) origin_fault: Option<OriginFault>,
-    /// Who may read each group at first.
+    /// The users that may initially read each group.
     pub(crate) readers: Vec<Vec<User>>,
     pub(crate) resources: Vec<Resource>,
     pub(crate) steps: Vec<Step>,
@@ -404,7 +404,7 @@ impl Scenario {
         !self.secret_hosts.is_empty() && !self.secret_hosts.contains(&MockHost::Tokens)
     }
 
-    /// The resources that visits request, and those that these redirect to.
+    /// The resources that visits request, and the targets of their redirects.
     pub(crate) fn visited_resources(&self) -> Vec<usize> {
         let mut visited = Vec::new();
         let mut steps: Vec<&Step> = self.steps.iter().collect();

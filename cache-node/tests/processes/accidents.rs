@@ -85,7 +85,7 @@ fn clones_are_refused_and_miss_no_purge() {
     assert!(why.contains(&read_address(&cluster, "node-0")) && why.contains("node.name"), "{why}");
     assert_eq!(read_log(&cluster, "node-0").matches("session begun").count(), 1);
 
-    // An unresponsive original loses its name, but its lease lasts a little longer.
+    // An unresponsive original loses its name to the clone, but its lease lasts a little longer.
     let paused = cluster.pause("node-0");
     until("the clone is admitted", DEADLINE, || clone.readiness().filter(|it| it.0 == 200));
     drop(paused);

@@ -49,8 +49,8 @@ fn download(client: &mut Client, target: &str) -> (Vec<u8>, bool) {
     (bytes, whole)
 }
 
-/// Waits until the node stores that many objects. An object is stored shortly after its body was
-/// sent.
+/// Waits until the node has stored `objects` objects. An object is stored shortly after its body
+/// was sent.
 fn await_stored_objects(cluster: &Cluster, objects: f64) {
     until(&format!("{objects} objects are stored"), DEADLINE, || {
         (cluster.metric("node-0", "shoal_store_objects") == objects).then_some(())

@@ -24,7 +24,7 @@ const TAG: &str = "\"same\"";
 /// A bucket with one object. A signature is the client's name and the range that it covers.
 struct Bucket {
     content: Vec<u8>,
-    /// How often the same bytes were written again.
+    /// How often the object was rewritten with the same bytes.
     writes: AtomicUsize,
     /// Whether the next body is truncated halfway.
     breaks: AtomicBool,
@@ -132,7 +132,8 @@ impl BucketSite {
         reply
     }
 
-    /// Waits for a later write to the index: a node publishes an object only after its client has it.
+    /// Waits for a later write to the index, because a node publishes an object only after its
+    /// client has received it.
     fn wait_for_index(&self) {
         self.cluster.add_site("http://127.0.0.1:1");
     }
@@ -207,7 +208,7 @@ fn upload_parts_and_objects_with_a_signed_condition_are_fetched_once() {
 }
 
 #[test]
-fn the_same_bytes_written_again_have_their_new_metadata() {
+fn rewritten_object_is_served_with_its_new_metadata() {
     let bucket = BucketSite::start(LARGE);
     let reads: [&dyn Fn(usize) -> Reply; 3] = [
         &|node| bucket.read(node, &(5..3 * MIB), &[]),

@@ -74,9 +74,9 @@ fn the_purge_method_reaches_all_nodes_and_get_explains_a_response() {
         (reply.head.status, String::from_utf8(reply.body).unwrap())
     };
     let (status, purge_body) = purge(1, "/a?q", &[]);
-    let told: Value = serde_json::from_str(&purge_body).unwrap();
-    assert_eq!((status, &told["purged"]), (200, &true.into()), "{told}");
-    assert_eq!((&told["nodes_acknowledged"], &told["nodes_expired"]), (&2.into(), &0.into()));
+    let report: Value = serde_json::from_str(&purge_body).unwrap();
+    assert_eq!((status, &report["purged"]), (200, &true.into()), "{report}");
+    assert_eq!((&report["nodes_acknowledged"], &report["nodes_expired"]), (&2.into(), &0.into()));
     for node in [0, 1] {
         assert_eq!(body(&cluster, node, "/a?q"), "one /a?q 1", "after the purge, on node {node}");
     }

@@ -10,11 +10,12 @@ use serde_json::json;
 use crate::common::{AfterReply, ClusterSetup, ScriptedOrigin, generate_bytes, turn, until};
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// So few chunks that the other node copies them while they arrive.
+/// Small enough that the other node copies the chunks as they arrive.
 const LENGTH: usize = 900_000;
 const TOKEN: [(&str, &str); 1] = [("authorization", "Bearer ann")];
 
-/// An origin that needs the token, and stops in the middle of a whole body.
+/// Starts an origin that requires the token, and stalls halfway through any response that is not a
+/// range.
 fn start_origin() -> ScriptedOrigin {
     let content = generate_bytes(1, LENGTH);
     ScriptedOrigin::start(move |asked, out| {

@@ -36,7 +36,7 @@ impl Drop for Demo {
     }
 }
 
-/// The command lines of all processes that have `folder` for their temporary files.
+/// The command lines of all processes whose `TMPDIR` is `folder`.
 fn processes_in(folder: &Path) -> Vec<String> {
     let mark = format!("TMPDIR={}", folder.display());
     let ours = fs::read_dir("/proc").unwrap().flatten().filter(|process| {

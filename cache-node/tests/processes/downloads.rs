@@ -26,9 +26,9 @@ fn generate_file() -> Vec<u8> {
 /// The quirks of an origin that otherwise sends the correct bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct QuirkyOrigin {
-    /// Requests are answered by that many servers in turn, each with an entity-tag of its own.
+    /// The number of servers that answer requests in turn, each with its own entity-tag.
     servers: usize,
-    /// This request, counted from 0, is answered with that status.
+    /// The number of a request, counted from 0, and the error status that it gets.
     fails: Option<(usize, u16)>,
     /// Every request after the first is answered with 403.
     once: bool,
@@ -174,7 +174,7 @@ fn downloads_from_inconsistent_origins_complete() {
 }
 
 #[test]
-fn a_link_that_works_once_is_enough_for_one_download() {
+fn a_single_use_link_completes_one_download() {
     let cluster = share_cluster(1);
     let file = generate_file();
     for (range, expected) in [("bytes=0-", 0..FILE), ("bytes=1048577-", MIB + 1..FILE)] {

@@ -122,7 +122,7 @@ fn a_temporary_failure_never_removes_or_replaces_a_stored_copy() {
 }
 
 #[test]
-fn an_error_or_one_users_answer_does_not_end_collapsing() {
+fn collapsing_continues_after_an_error_or_private_response() {
     let site = FailingOriginSite::start("", |request, out| match request.target[1..].parse() {
         Ok(status) if request.earlier_requests == 0 => {
             write_response(out, status, "X-Why: early", "not now")

@@ -1,4 +1,4 @@
-//! A model hub whose revisions have the same weights, and whose repositories have old names.
+//! Tests a model hub whose revisions share the same weights, and whose repositories were renamed.
 
 use std::io::Write;
 use std::net::TcpStream;
@@ -81,7 +81,7 @@ fn weights_are_downloaded_once_for_all_revisions() {
 }
 
 #[test]
-fn a_listing_under_an_old_name_has_its_next_page() {
+fn listing_of_a_renamed_repository_links_its_next_page() {
     let cluster = share_cluster(2);
     let hub = ScriptedOrigin::start(|request, out| {
         let head = match request.target.contains("/old/") {

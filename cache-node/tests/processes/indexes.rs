@@ -66,7 +66,8 @@ fn is_installed(program: &str) -> bool {
     found
 }
 
-/// Gives the cluster's site this preset, for the index and the files that it names.
+/// Applies `preset` to the cluster's site, with `index` as its origin and `files` as its linked
+/// host.
 fn set_preset(cluster: &Cluster, preset: &str, index: &ScriptedOrigin, files: &ScriptedOrigin) {
     let origin = format!("origin={}", index.url());
     let links = format!("links=[{:?}]", files.url().replace("http://", ""));

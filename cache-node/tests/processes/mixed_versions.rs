@@ -127,7 +127,8 @@ fn no_member_gets_a_setting_that_it_cannot_read() {
     }
 }
 
-/// The matchers by which the first builds of release 0.1 purge a URL: its spelling is in the key.
+/// The matchers with which the first builds of release 0.1 purge a URL. Those builds hash the URL
+/// as spelled, without normalising it.
 fn purge_as_released(secret: &[u8; 32], host: &str, target: &str) -> [Matcher; 2] {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     hasher.update(b"shoal key v1");

@@ -21,7 +21,7 @@ use crate::common::{Client, ClusterSetup, Process, free_port, turn, until};
 
 /// The number of small files, unless `SHOAL_NGINX_FILES` is set.
 const FILES_DEFAULT: usize = 2_000;
-/// Small files of the short variant.
+/// The number of small files in the short variant.
 const FILES_SHORT: usize = 200;
 /// A tree with fewer files is too small for this test.
 const FILES_MIN: usize = 1_000;

@@ -1,4 +1,5 @@
-//! A site's CA, server name and client certificate, against an nginx that demands that certificate.
+//! Tests a site's CA, server name and client certificate against an nginx that requests a client
+//! certificate.
 
 use std::fs;
 use std::path::Path;

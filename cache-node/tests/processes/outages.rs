@@ -168,8 +168,8 @@ fn a_release_is_seen_soon_and_private_indexes_stay_private(cluster: &Cluster) {
     }
 }
 
-/// A registry that requires a token for everything. Guest tokens open the repository `open`, and
-/// `closing` until `is_closed`.
+/// A registry that requires a token for everything. Guest tokens give access to the repository
+/// `open`, and to `closing` until `is_closed` is set.
 fn answer_as_registry(
     request: &ScriptedRequest,
     out: &mut TcpStream,

@@ -1,4 +1,4 @@
-//! Tests responses that look like a permission but are not one, and other data that must not leak
+//! Tests origin responses that seem to grant access but do not, and other data that must not leak
 //! between clients.
 
 use std::fs;
@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(20);
 const PRIVATE: &str = "access=\"origin\"";
 const FOLLOW: &str = "follow=[\"localhost\"]";
 
-/// The user who is named in `X-User`; empty for a stranger.
+/// The user named in `X-User`; empty for an anonymous client.
 fn user(request: &ScriptedRequest) -> &str {
     request.head.lines().find_map(|line| line.strip_prefix("x-user: ")).unwrap_or_default()
 }
@@ -180,7 +180,7 @@ fn each_client_gets_shared_bytes_with_its_own_headers() {
 }
 
 #[test]
-fn a_strangers_login_page_does_not_end_sharing() {
+fn an_anonymous_login_page_does_not_stop_sharing() {
     let origin = ScriptedOrigin::start(|asked, out| match user(asked) {
         "" => answer(asked, out, "200 OK\r\nCache-Control: no-store", b"log in"),
         _ => file(asked, out, "ETag: \"1\"\r\nCache-Control: max-age=600", b"report"),
@@ -343,7 +343,7 @@ fn everyone_may_read_content_but_no_token_or_listing() {
     set("credentials.listings=true");
     assert_eq!(site.get(0, "/v2/_catalog", "").body, b"of site");
     assert_eq!(site.get(0, token, "").body, b"of ");
-    // Restricting the paths also closes what the credentials have already fetched.
+    // Restricting the paths also blocks objects that were already fetched with the credentials.
     set("credentials.paths=[\"/open/*\"]");
     until("the limit applies", DEADLINE, || {
         (site.get(0, "/file", "").head.status == 401).then_some(())

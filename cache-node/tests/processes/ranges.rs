@@ -74,8 +74,8 @@ impl RangeOrigin {
         self.sent.load(Ordering::Relaxed) as usize
     }
 
-    /// Waits until it has sent that many bytes, and fails if it sends more. Clients receive their ranges
-    /// before the parts around them are complete.
+    /// Waits until the origin has sent `count` bytes, and fails if it sends more. Clients receive
+    /// their ranges before the parts around them are complete.
     fn until_sent(&self, count: usize, why: &str) {
         until(why, DEADLINE, || (self.sent() >= count).then_some(()));
         assert_eq!(self.sent(), count, "{why}");
@@ -147,7 +147,7 @@ fn get_range(client: &mut Client, range: &str) -> std::io::Result<Reply> {
     client.request("GET", "/o", &[("range", range)])
 }
 
-/// A cluster in front of an origin, with its own turn.
+/// A cluster in front of an origin. It holds a `Turn`, which limits how many clusters run at once.
 struct RangeFixture {
     origin: RangeOrigin,
     /// The origin's initial content.
@@ -264,7 +264,7 @@ fn a_small_object_is_filled_whole_after_a_range_request() {
     assert_eq!(origin.sent(), 95 + SMALL, "the first client's range, then each byte once");
 }
 
-/// Returns the one of three nodes that has no copy of the object. Waits until the index knows both
+/// Finds which of the three nodes has no copy of the object. Waits until the index knows both
 /// copies, because until then that node would follow the fill.
 fn find_node_without_copy(cluster: &Cluster) -> (usize, String) {
     let found = until("two nodes have it", DEADLINE, || {
@@ -359,7 +359,7 @@ fn faulty_range_responses_corrupt_nothing() {
                 Ok(reply) if reply.head.status == 200 => {
                     assert!(reply.body == right, "{behaviour:?}: wrong bytes");
                 }
-                // The origin's own answer to the client's own range.
+                // The origin's 416 for the client's range is passed through.
                 Ok(reply) if reply.head.status == 416 => {
                     assert!(behaviour == RangeBehaviour::Refuses, "{behaviour:?}")
                 }

@@ -22,7 +22,7 @@ fn content(name: &str) -> Vec<u8> {
 }
 
 /// Starts a store that accepts only signed requests; the path selects when a signature expires.
-/// Like S3, it quotes what was signed in its refusals.
+/// Like S3, it quotes the signed text in its error responses.
 fn store() -> ScriptedOrigin {
     ScriptedOrigin::start(|asked, out: &mut TcpStream| {
         let (path, signature) = asked.target.split_once("?sig=").unwrap_or_default();

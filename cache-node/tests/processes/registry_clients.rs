@@ -62,7 +62,7 @@ fn answer(
     Ok(AfterReply::Keep)
 }
 
-/// How often all of a target was downloaded.
+/// Counts the complete downloads of a target.
 fn downloads(host: &ScriptedOrigin, target: &str) -> usize {
     let is_whole =
         |asked: &&ScriptedRequest| asked.head.starts_with("get ") && asked.range.is_none();
@@ -79,7 +79,8 @@ fn manifest(registry: &str) -> Vec<u8> {
     document.to_string().into_bytes()
 }
 
-/// A registry that wants its own token for everything. With a `user`, only that user gets one.
+/// Starts a registry that requires its own token for every request. With a `user`, only that user
+/// gets a token.
 fn start_registry(name: &'static str, user: Option<&'static str>) -> ScriptedOrigin {
     ScriptedOrigin::start(move |request, out| {
         let (to, sent) = ((request, out), header(request, "authorization"));
@@ -256,12 +257,13 @@ fn accounts_are_used_for_their_registries(bench: &MirrorFixture<'_>) {
 
 fn skopeo_pulls_through_a_prefix(bench: &MirrorFixture<'_>) {
     let [default, second] = ["default", "second"].map(|name| start_registry(name, None));
-    // skopeo needs a host that resolves, and the first site has all names of loopback.
+    // skopeo needs a host that resolves, and all loopback names belong to the first site, so
+    // replace that site.
     let keys =
         json!({ "name": "default", "registries": [format!("second.test={}", second.url())] });
     bench.add("127.0.0.1", &default, &keys);
     let mirror = format!("{}/second.test", bench.cluster.edge_url(0).trim_start_matches("http://"));
-    // After a failure of the mirror, skopeo goes to the registry: a closed port.
+    // If the mirror fails, skopeo falls back to the registry, which is a closed port here.
     let settings = bench.folder.join("registries.conf");
     let tables = "[[registry]]\nlocation = \"127.0.0.1:1\"\n[[registry.mirror]]\ninsecure = true";
     fs::write(&settings, format!("{tables}\nlocation = {mirror:?}\n")).unwrap();
@@ -322,7 +324,7 @@ fn errors_are_json_and_bypasses_are_reported(bench: &MirrorFixture<'_>) {
     }
 }
 
-/// A body of unknown length is copied from its start, so the test need not wait for a slow one.
+/// A body of unknown length is copied from its start, so the test does not need a slow download.
 fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     let is_cancelled = Arc::new(AtomicBool::new(false));
     let has_left = Arc::clone(&is_cancelled);
@@ -354,7 +356,7 @@ fn a_copy_serves_its_client_after_a_cancelled_pull(bench: &MirrorFixture<'_>) {
     });
     assert!(cancelled.is_err());
     is_cancelled.store(true, Ordering::Relaxed);
-    // No event shows that the fill has paused.
+    // Sleep, because no event shows that the fill has paused.
     thread::sleep(Duration::from_millis(700));
     assert!(bench.get((1, "cancelled"), &target, "").body == *LAYER);
     assert_eq!(downloads(&registry, &path), 1);

@@ -14,7 +14,8 @@ const COPIES_DEADLINE: Duration = Duration::from_secs(90);
 /// The deadline for a load of a few seconds to finish.
 const LOAD_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Objects of one chunk, of several, of none, and one too large for a single message.
+/// Objects with no chunk, one chunk and several chunks, and an object too large for a single
+/// message.
 const TARGETS: [&str; 6] = [
     "/o/0/empty",
     "/o/1/one",
@@ -125,7 +126,7 @@ impl EdgeListLoad<'_> {
 }
 
 #[test]
-fn a_killed_node_comes_back_on_its_data() {
+fn a_killed_node_restarts_with_its_data() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);

@@ -121,7 +121,7 @@ impl AuthenticatingOrigin {
     }
 }
 
-/// Two nodes in front of that origin.
+/// Two nodes in front of an [`AuthenticatingOrigin`].
 struct RightsFixture {
     users: Arc<AuthenticatingOrigin>,
     origin: ScriptedOrigin,
@@ -274,7 +274,8 @@ fn a_signature_authorises_only_its_own_request() {
             assert_eq!(get(node, wrong).head.status, 401, "{node} {wrong}");
         }
     }
-    // The content has no lifetime: one probe for the first client, and one for all who arrive meanwhile.
+    // The content has no lifetime, so there is one probe for the first client, and one for all
+    // clients that arrive meanwhile.
     let signed_query = "X-Amz-Signature=ann-secret-5";
     let target = format!("/s3/signed/o?versionId=1&{signed_query}&X-Amz-Date=5");
     scene.users.pause_ms.store(2_000, Ordering::Relaxed);

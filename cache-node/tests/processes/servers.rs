@@ -26,7 +26,7 @@ const BALANCERS: [(&str, u16); 2] = [("haproxy", 8000), ("nginx", 8001)];
 const DEADLINE: Duration = Duration::from_secs(90);
 /// The pause between two requests of one client.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time for the balancers to rediscover a node and use it.
+/// Time for the balancers to rediscover a node and send requests to it.
 const SETTLE_TIME: Duration = Duration::from_secs(4);
 
 /// A stand-in for `scp FILE... root@ADDRESS:FOLDER`.
@@ -60,7 +60,7 @@ eval "${command//\/etc\//$root/etc/}"
 /// Six servers, and the administrator's computer.
 struct Servers {
     folder: PathBuf,
-    /// What replaces `10.0.0.`; each run of the test has addresses of its own.
+    /// The address prefix that replaces `10.0.0.`; each run of the test has its own addresses.
     network: String,
     origin: Origin,
     members: BTreeMap<PathBuf, Process>,
@@ -150,7 +150,7 @@ impl Servers {
     }
 }
 
-/// Starts a server's member by the commands of the package's service.
+/// Starts a server's member with the commands in the package's systemd unit.
 fn start_member(server: &Path) -> Process {
     let file = server.join("etc/shoal/shoal.toml");
     let data = format!("\"{}/var/lib/shoal\"", server.display());

@@ -216,9 +216,9 @@ fn a_new_node_without_super_nodes_is_not_ready() {
     assert_eq!(status, 503, "{reason}");
 }
 
-/// Certificates of another member, and of another cluster.
+/// Covers certificates that belong to another member or to another cluster.
 #[test]
-fn certificates_that_others_refuse_are_named() {
+fn errors_name_certificates_that_other_members_would_refuse() {
     let _turn = turn();
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let origin = Origin::start(&[]);

@@ -11,7 +11,7 @@ use crate::common::{
     AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, Site, share_cluster, until,
 };
 
-/// The deadline for requests to meet at the origin, and for background work.
+/// The deadline for concurrent requests to arrive at the origin, and for background work.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 fn answer(
@@ -100,7 +100,8 @@ fn forty_users_at_once_get_their_own_pages() {
     {
         for name in ["Cookie", "Authorization"] {
             let target = format!("/{name}/{control}");
-            // The first round finds an empty cache, and the second finds what the first stored.
+            // The first round finds an empty cache, and the second finds the responses that the
+            // first stored.
             for round in 0..2 {
                 let replies = run_concurrently(&site, (2, 40), |user, client| {
                     let headers = [(name, format!("user={user}"))];

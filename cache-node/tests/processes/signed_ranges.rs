@@ -28,7 +28,7 @@ fn content(changed: bool) -> Vec<u8> {
 }
 
 impl SigningStore {
-    /// The signature of these tests is the client's name and the range that it covers.
+    /// In these tests, a signature consists of the client's name and the range that it covers.
     fn answer(
         &self,
         request: &ScriptedRequest,

@@ -72,7 +72,7 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
         assert_eq!((status, parse_version(&body)), (200, 0), "node {node}");
     }
 
-    // Requests run all the time, slow ones among them, and none fails or is cut.
+    // Requests, some of them slow, run during all changes, and none fails or is truncated.
     let (stopped, answers) = (AtomicBool::new(false), AtomicU64::new(0));
     thread::scope(|scope| {
         for reader in 0..2 * NODES {
@@ -91,7 +91,7 @@ fn a_site_changes_on_all_nodes_while_requests_run() {
                 }
             });
         }
-        // The readers must end also if a change fails.
+        // Run the changes in a thread, so that the readers are stopped even if a change fails.
         let changes = scope.spawn(|| {
             for round in 0..24 {
                 let origin = if round % 2 == 0 { &other } else { &first };

@@ -24,7 +24,7 @@ const PIECE_BYTES: usize = 20_000;
 const PIECE_EVERY: Duration = Duration::from_millis(200);
 /// Small, so that bodies wait in the node and not in the kernel.
 const SOCKET_BYTES: u32 = 32 * 1024;
-/// The content is compared for one in this many clients.
+/// The content is verified for every nth client.
 const COMPARED_EVERY: usize = 50;
 /// The longest wait for any other request. Until the socket buffers are full, all downloads run at
 /// full speed; after that, no request waits for an origin slot that a slow client holds.
@@ -52,12 +52,12 @@ fn raise_file_limit() {
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
 }
 
-/// What clients download.
+/// The objects that the clients download.
 #[derive(Clone, Copy)]
 struct DownloadSpec {
     length: usize,
     query: &'static str,
-    /// Clients leave after [`STAY`].
+    /// Clients read only part of the body, and disconnect after [`STAY`].
     in_part: bool,
 }
 

@@ -18,7 +18,7 @@ const HANGS_FOR: Duration = Duration::from_secs(15);
 /// The number of concurrent slow fills, and the length of each.
 const FILLS: usize = 20;
 const FILL_BYTES: usize = 350_000;
-/// More purges than a new tier writes entries in its first seconds.
+/// More purges than the number of log entries that a new tier writes in its first seconds.
 const PURGES: usize = 60;
 /// The setting that lets a founder replace a lost tier.
 const REPLACE: &str = "replace_lost_tier = true";
@@ -126,7 +126,8 @@ fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
     until_all_vote();
     until_mode(&cluster, 3, "super-node");
     let version = origin.change();
-    // A node that has just changed its role may be between two sessions: its lease expires instead.
+    // A node that has just changed its role may be between two sessions, so the purge may wait for
+    // its lease to expire instead of an acknowledgement.
     assert_eq!(purge(&cluster, "node-0", target).code, Some(0));
     assert_eq!(served(&cluster, target, 3), [version; 3]);
     purge_everywhere(&cluster, target, 3);
@@ -189,7 +190,8 @@ fn a_founder_with_an_empty_disk_waits_for_late_members() {
     until("the founder waits", SETTLE_DEADLINE, || {
         first.log_tail().contains("waiting for configured members").then_some(())
     });
-    // Without a majority it cannot join yet. Its next process must not found a tier either.
+    // Without a majority the founder cannot join yet. It must not found a tier after a restart
+    // either.
     let _late = cluster.launch("super-1");
     until("the founder decides to join", SETTLE_DEADLINE, || {
         let joins = first.log_tail().contains("joining it instead of founding one");

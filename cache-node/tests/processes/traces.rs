@@ -96,7 +96,7 @@ struct CollectedSpan {
     trace: String,
     id: String,
     parent: String,
-    /// 2 server, 3 client.
+    /// The OTLP span kind: 2 for server, 3 for client.
     kind: u64,
     attributes: BTreeMap<String, String>,
 }
@@ -156,7 +156,8 @@ fn find_node_without_copy(cluster: &Cluster) -> usize {
     })
 }
 
-/// Finds the child span of `parent` with that name and kind, and of that member if one is named.
+/// Finds the child span of `parent` with the given name and kind. Unless `member` is empty, the
+/// span must come from that member.
 fn find_child(
     spans: &[CollectedSpan],
     parent: &str,

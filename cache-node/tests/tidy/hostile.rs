@@ -6,7 +6,7 @@ const PAGE: &str = "docs/security.md";
 /// The start of the table's header row, which distinguishes it from the page's other tables.
 const HEAD: &str = "| input |";
 
-/// Every row of the table ends in the names of tests, and the sources have each of them.
+/// Checks that every row of the table ends in test names, and that each of these tests exists.
 pub(crate) fn check_tests_exist(tree: &Tree) -> Vec<String> {
     let rows: Vec<_> = tree
         .text(PAGE)

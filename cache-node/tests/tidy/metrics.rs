@@ -135,7 +135,7 @@ fn sources(tree: &Tree) -> String {
     found.map(|(_, text)| without_tests(text)).collect()
 }
 
-/// The page agrees with the source.
+/// Checks that the metrics page agrees with the source.
 pub(crate) fn check_page(tree: &Tree) -> Vec<String> {
     let (metrics, mut problems) = parse_registrations(&sources(tree));
     problems.extend(page::check(tree, PAGE, "metrics", &table(&metrics), SOURCE));
@@ -170,7 +170,7 @@ pub(crate) fn check_mentions(tree: &Tree) -> Vec<String> {
     problems
 }
 
-/// The words `shoal_...` that are neither a crate nor a bare prefix.
+/// Finds the words that start with `shoal_`, except crate names and bare prefixes.
 fn find_mentions(text: &str) -> Vec<(usize, &str)> {
     let starts = text.match_indices("shoal_").map(|(at, _)| at);
     let whole = starts.map(|at| {

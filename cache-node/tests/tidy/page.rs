@@ -50,7 +50,7 @@ pub(crate) fn replace_section(page: &str, name: &str, wanted: &str) -> Option<St
 }
 
 #[test]
-fn only_the_part_between_the_marks_is_replaced() {
+fn only_the_part_between_the_markers_is_replaced() {
     let page = "a\n<!-- x: begin -->\nold\n<!-- x: end -->\nb\n";
     let new = replace_section(page, "x", "new\n").unwrap();
     assert_eq!(new, "a\n<!-- x: begin -->\nnew\n<!-- x: end -->\nb\n");

@@ -1,4 +1,4 @@
-//! Runs the probes of `fuzz/` with random input: briefly here, longer by `cargo fuzz`.
+//! Runs the probes of `fuzz/` briefly with random input. `cargo fuzz` runs them for longer.
 
 #[expect(unreachable_pub, reason = "the fuzz targets use it as a library")]
 #[path = "../../../fuzz/src/lib.rs"]
@@ -6,7 +6,7 @@ mod library;
 
 use library::{PROBES, run};
 
-/// Cases per probe; `SHOAL_PROBE_CASES` sets more.
+/// Cases per probe, unless `SHOAL_PROBE_CASES` overrides the number.
 const CASES: u64 = 3_000;
 
 /// A small local generator, so that a seed always gives the same result.

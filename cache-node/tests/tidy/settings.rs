@@ -1,5 +1,5 @@
-//! `docs/configuration.md` lists every key of a member, in a table that is written from
-//! `cache-node/src/config/keys.rs`.
+//! Checks that `docs/configuration.md` lists every configuration key of a member, in a table that
+//! is generated from `cache-node/src/config/keys.rs`.
 
 use std::fmt::Write;
 
@@ -22,7 +22,7 @@ fn table(keys: &[Key]) -> String {
     text
 }
 
-/// The values to choose from, where the key's help does not name them.
+/// Lists a key's allowed values, unless its help text already names them.
 fn choices(help: &str, value: &str) -> String {
     let words: Vec<_> = value.split('|').collect();
     if words.len() == 1 || value == "true|false" || words.iter().all(|word| help.contains(word)) {
@@ -31,7 +31,7 @@ fn choices(help: &str, value: &str) -> String {
     format!(" (`{}`)", words.join("`, `"))
 }
 
-/// The page's table of keys agrees with the member's.
+/// Checks that the page's table matches the member's configuration keys.
 pub(crate) fn check_page(tree: &Tree) -> Vec<String> {
     page::check(tree, PAGE, "keys", &table(KEYS), SOURCE)
 }

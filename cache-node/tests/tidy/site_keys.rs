@@ -1,5 +1,6 @@
-//! The tables of keys in `docs/sites.md` and the schema of a site in `docs/openapi.json` are generated
-//! from `SiteConfig`. A table inside a site gets its own list of keys if the page has marks for it.
+//! Generates the tables of keys in `docs/sites.md` and the schema of a site in `docs/openapi.json`
+//! from `SiteConfig`. A table inside a site gets its own list of keys if the page has markers for
+//! it.
 
 use std::fmt::Write;
 

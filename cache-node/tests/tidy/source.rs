@@ -72,7 +72,8 @@ fn string_bytes(rest: &str) -> usize {
     rest.len()
 }
 
-/// A quote begins a character or, with no quote after one character, a lifetime.
+/// The length of the character literal that `rest` begins with; 0 if the quote begins a lifetime
+/// instead.
 fn char_bytes(rest: &str) -> usize {
     let mut chars = rest.char_indices().skip(1);
     match chars.next() {

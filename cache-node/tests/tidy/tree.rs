@@ -27,8 +27,8 @@ impl Tree {
         Self { root: PathBuf::new(), files: files.iter().map(own).collect() }
     }
 
-    /// A file's text, or an empty string if it is missing. Every rule that needs the file reports
-    /// that.
+    /// A file's text, or an empty string if the file is missing. Rules that need the file then
+    /// report a problem.
     pub(crate) fn text(&self, path: &str) -> &str {
         self.files.get(path).map_or("", String::as_str)
     }
@@ -51,7 +51,8 @@ impl Tree {
     }
 }
 
-/// Skips version control, build output (marked by cargo's `CACHEDIR.TAG`) and binary files.
+/// Collects the files below `folder`. Skips version control, build output (marked by cargo's
+/// `CACHEDIR.TAG`) and binary files.
 fn collect(root: &Path, folder: &Path, files: &mut BTreeMap<String, String>) {
     if folder.join("CACHEDIR.TAG").exists() {
         return;
@@ -92,7 +93,7 @@ pub(crate) fn find_word<'a>(text: &'a str, word: &'a str) -> impl Iterator<Item 
 }
 
 #[test]
-fn words_are_whole() {
+fn find_word_matches_only_whole_words() {
     assert_eq!(find_word("a bb bbb, bb", "bb").collect::<Vec<_>>(), [2, 10]);
     assert_eq!(line_of("a\nb\nc", 4), 3);
 }

@@ -1,4 +1,4 @@
-//! A certificate authority for tests: one cluster.
+//! A certificate authority for the members of one test cluster.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,6 @@
-//! What every member reports about its own process: which copy of a data directory it runs on, and
-//! which site definitions it can read. Nodes and super-nodes serve and call it alike.
+//! The service through which every member reports on its own process: which copy of a data
+//! directory it runs on, and which site definitions it can read. Both nodes and super-nodes serve
+//! and call it.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -19,12 +20,12 @@ pub(crate) const IDENTIFY_DEADLINE_MS: u64 = 1_000;
 /// A random number that Linux draws at each boot.
 const BOOT_ID_FILE: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Computes the instance of the process that has locked `data_dir`, from the machine's boot and the
-/// directory's inode. Because of the lock, no two running processes have the same instance. A
-/// restart keeps it, which proves to the tier that the earlier process has ended.
+/// Computes the instance id of the process that has locked `data_dir`, from the machine's boot id
+/// and the directory's inode. Because of the lock, no two running processes have the same instance
+/// id. A restart keeps the id, which proves to the tier that the earlier process has ended.
 ///
 /// # Errors
-/// When the system provides neither these facts nor random numbers.
+/// When the system provides neither these values nor random numbers.
 pub fn compute_instance(data_dir: &Path) -> std::io::Result<u64> {
     let (Ok(boot), Ok(folder)) = (std::fs::read(BOOT_ID_FILE), std::fs::metadata(data_dir)) else {
         return clock::random_u64();
@@ -32,14 +33,15 @@ pub fn compute_instance(data_dir: &Path) -> std::io::Result<u64> {
     Ok(hash_to_instance(&[&boot, &folder.dev().to_le_bytes(), &folder.ino().to_le_bytes()]))
 }
 
-/// Hashes facts to an instance, which is never 0.
+/// Hashes the inputs to an instance id, which is never 0.
 pub(crate) fn hash_to_instance(facts: &[&[u8]]) -> u64 {
     let mut first = [0; 8];
     blake3::Hasher::new().update(&facts.concat()).finalize_xof().fill(&mut first);
     u64::from_le_bytes(first).max(1)
 }
 
-/// Queries the process at a member's address; `None` if none answers, or it is of release 0.1.
+/// Queries the process at a member's address; `None` if no process answers, or if it runs release
+/// 0.1.
 pub(crate) async fn identify(channels: &Channels, member: &Member) -> Option<v1::IdentifyReply> {
     let mut client =
         FactsClient::new(channels.channel_to(&member.cluster_address, &member.name).ok()?);

@@ -53,8 +53,8 @@ pub fn find(given: Option<&Path>) -> Result<PathBuf> {
 /// The first line of `etcd --version`.
 pub fn version(program: &Path) -> String {
     let stdout = std::process::Command::new(program).arg("--version").output();
-    let said = stdout.map(|output| output.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&said).lines().next().unwrap_or_default().to_owned()
+    let output_bytes = stdout.map(|output| output.stdout).unwrap_or_default();
+    String::from_utf8_lossy(&output_bytes).lines().next().unwrap_or_default().to_owned()
 }
 
 /// A running cluster.

@@ -79,9 +79,9 @@ pub struct BenchOutcome<F> {
     pub results: F,
     /// The figures that have a target.
     pub targets: Vec<Target>,
-    /// A signal ended it early.
+    /// Whether a signal ended the benchmark early.
     pub interrupted: bool,
-    /// A part of it could not be measured.
+    /// Whether part of the benchmark could not be measured.
     pub failed: bool,
 }
 

@@ -30,7 +30,8 @@ pub struct WorstObject {
 
 /// Origin traffic during a run, derived from the origin's counters.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
-pub struct OriginUse {
+#[schemars(rename = "OriginUse")]
+pub struct OriginTraffic {
     /// Requests that reached the origin.
     pub requests: u64,
     /// Requests answered with 304.
@@ -111,18 +112,18 @@ fn format_amount(value: f64, unit: &str) -> String {
 
 /// The evaluation of a run: origin traffic and threshold results.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Findings {
+pub struct RunEvaluation {
     /// Total size of all objects with at least one verified request, counting each version once.
     pub unique_bytes: u64,
     /// Number of objects with at least one verified request.
     pub objects_touched: u64,
     /// With `--origin`: the origin traffic, or the reason why it is unknown.
-    pub origin: Option<Result<OriginUse, String>>,
+    pub origin: Option<Result<OriginTraffic, String>>,
     /// Every threshold of the run.
     pub checks: Vec<ThresholdCheck>,
 }
 
-impl Findings {
+impl RunEvaluation {
     /// Evaluates a run against its limits.
     pub fn new(outcome: &LoadOutcome, limits: &ThresholdLimits) -> Self {
         let versions = outcome.recorder.touched();
@@ -130,7 +131,7 @@ impl Findings {
         let unique_bytes = versions.iter().map(size).sum();
         let counts = outcome.counts.as_ref();
         let origin =
-            counts.map(|counts| compute_origin_use(counts, outcome, &versions, unique_bytes));
+            counts.map(|counts| compute_origin_traffic(counts, outcome, &versions, unique_bytes));
         let checks = check_thresholds(
             limits,
             outcome,
@@ -147,12 +148,12 @@ impl Findings {
 
 /// Compares the origin's counters with what the clients received. `versions` is the number of
 /// versions received per object.
-fn compute_origin_use(
+fn compute_origin_traffic(
     counts: &OriginSnapshots,
     outcome: &LoadOutcome,
     versions: &BTreeMap<usize, u64>,
     unique_bytes: u64,
-) -> Result<OriginUse, String> {
+) -> Result<OriginTraffic, String> {
     let (before, after) = (&counts.before, counts.after.as_ref().map_err(Clone::clone)?);
     if before.instance != after.instance {
         return Err("the origin was restarted during the run, so its counts do not compare".into());
@@ -177,7 +178,7 @@ fn compute_origin_use(
         |origin: u64, all: u64| fraction(origin, all).map(|part| 100.0 * (1.0 - part));
     let mut levels = after.concurrency.iter();
     let peak = levels.rfind(|(level, count)| before.concurrency.get(level) != Some(count));
-    Ok(OriginUse {
+    Ok(OriginTraffic {
         shed: after.shed.saturating_sub(before.shed),
         concurrency_max: peak.map_or(0, |(level, _)| *level),
         requests,
@@ -216,7 +217,7 @@ fn find_worst_object(
 fn check_thresholds(
     limits: &ThresholdLimits,
     outcome: &LoadOutcome,
-    origin: Option<&OriginUse>,
+    origin: Option<&OriginTraffic>,
 ) -> Vec<ThresholdCheck> {
     let LoadOutcome { recorder, elapsed, .. } = outcome;
     let count_failures = |kind| recorder.failures_of(kind) as f64;

@@ -1,8 +1,9 @@
 //! Shoal's load tester.
 //!
-//! It requests objects from edges, following a load shape or a trace, verifies every byte, and compares what
-//! clients received with what the origin sent. The bytes of an object follow from a seed (`shoal-origin`).
-//! It must not know the benchmarks in `shoal-bench`, which build on it.
+//! It requests objects from edges, following a load shape or a trace, verifies every byte, and
+//! compares what clients received with what the origin sent. The bytes of an object are derived
+//! from a seed (`shoal-origin`). This crate must not depend on the benchmarks in `shoal-bench`,
+//! which build on it.
 //!
 //! Layers; imports only go down:
 //!
@@ -16,9 +17,9 @@
 //! | measurements | `sample`, `process` |
 //! | base | `clock`, `tasks`, `units` |
 //!
-//! Invariants: only `clock` reads the time, only `tasks` starts tasks and threads (hyper starts those of
-//! connections), no body is held whole in memory, and no request is sent twice except as described in
-//! `driver::clients`.
+//! Invariants: only `clock` reads the time, only `tasks` starts tasks and threads (hyper starts its
+//! own connection tasks), no body is held whole in memory, and no request is sent twice except as
+//! described in `driver::clients`.
 pub mod audit;
 pub mod clock;
 pub mod cluster;

@@ -8,8 +8,8 @@ use anyhow::Result;
 use shoal_load::clock::Clock;
 use shoal_load::cluster::lab::{self, NetworkLab};
 use shoal_load::output::{self, EXIT_FAILED, print};
-use shoal_load::play::{self, PlayCluster, Programs};
-use shoal_load::report::{Baseline, Played, RunReport};
+use shoal_load::play::{self, MemberPrograms, PlayCluster};
+use shoal_load::report::{Baseline, PlayedScenario, RunReport};
 use shoal_load::scenario::play::{BUILT_IN_SCENARIOS, FILE_BYTES_MAX, PlayArgs, RunningArgs};
 use shoal_load::scenario::run::EdgeArgs;
 use shoal_load::scenario::{PlayScenario, UsageError};
@@ -35,7 +35,7 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
     let mut baseline = read_baseline(args.baseline.as_deref())?;
     output::check_writable(&args.outputs)?;
     let (name, about) = (scenario.name.clone(), scenario.about.clone());
-    let mut played = Played { name, about, toml: text, ..Played::default() };
+    let mut played = PlayedScenario { name, about, toml: text, ..PlayedScenario::default() };
     let report = if is_running {
         target_running_cluster(&mut scenario, args.running)?;
         played.left_out = scenario.faults.iter().map(ToString::to_string).collect();
@@ -49,12 +49,14 @@ pub(super) async fn play(args: PlayArgs) -> Result<ExitCode> {
         let needs_baseline_run =
             scenario.cluster.budget.is_some() && baseline.is_none() && lab.is_none();
         if needs_baseline_run {
-            let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
+            let programs =
+                MemberPrograms { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
             baseline = play_without_budget(&scenario, programs).await?;
         }
         let is_interrupted = needs_baseline_run && baseline.is_none();
         let perform = async move || {
-            let programs = Programs { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
+            let programs =
+                MemberPrograms { shoal: args.shoal.as_deref(), next: args.next.as_deref() };
             play_on_new_cluster(&scenario, programs, lab).await
         };
         let done = match hub {
@@ -91,7 +93,7 @@ fn list_scenarios() -> String {
     lines.collect()
 }
 
-/// The text of the built-in scenario or the file `wanted`.
+/// Returns the text of the built-in scenario called `wanted`, or else of the file at that path.
 fn read_scenario_text(wanted: &str) -> Result<String, UsageError> {
     match BUILT_IN_SCENARIOS.iter().find(|(name, _)| *name == wanted) {
         Some((_, text)) => Ok((*text).to_owned()),
@@ -106,7 +108,7 @@ fn read_scenario_text(wanted: &str) -> Result<String, UsageError> {
 /// a signal ended it.
 async fn play_without_budget(
     scenario: &PlayScenario,
-    programs: Programs<'_>,
+    programs: MemberPrograms<'_>,
 ) -> Result<Option<(String, Baseline)>> {
     let mut scenario = scenario.clone();
     scenario.cluster.budget = None;
@@ -150,7 +152,10 @@ fn target_running_cluster(
 }
 
 /// Runs only the scenario's load. Faults are never injected into a running cluster.
-async fn load_running_cluster(scenario: &PlayScenario, played: &Played) -> Result<RunReport> {
+async fn load_running_cluster(
+    scenario: &PlayScenario,
+    played: &PlayedScenario,
+) -> Result<RunReport> {
     let mut notice = format!("{}: {}\n", played.name, played.about);
     if !played.left_out.is_empty() {
         notice +=
@@ -165,7 +170,7 @@ async fn load_running_cluster(scenario: &PlayScenario, played: &Played) -> Resul
 /// version, or `None` if a signal arrived before the load started.
 async fn play_on_new_cluster(
     scenario: &PlayScenario,
-    programs: Programs<'_>,
+    programs: MemberPrograms<'_>,
     lab: Option<NetworkLab>,
 ) -> Result<Option<(RunReport, Option<String>)>> {
     let signals = Signals::listen(&Tasks::new())?;
@@ -183,31 +188,31 @@ async fn play_on_new_cluster(
 /// Runs the load and injects the faults concurrently.
 async fn run_load_and_faults(
     scenario: &PlayScenario,
-    stage: &mut PlayCluster,
+    cluster: &mut PlayCluster,
     signals: &Signals,
 ) -> Result<RunReport> {
     let mut load_scenario = scenario.load.clone();
     load_scenario.edges = EdgeArgs {
         edge: Vec::new(),
-        edges_file: Some(stage.edges_file.clone()),
-        origin: Some(stage.origin().parse().map_err(UsageError::new)?),
-        admins: stage.admins().filter_map(|admin| admin.parse().ok()).collect(),
-        host: stage.host().or(load_scenario.edges.host),
+        edges_file: Some(cluster.edges_file.clone()),
+        origin: Some(cluster.origin().parse().map_err(UsageError::new)?),
+        admins: cluster.admins().filter_map(|admin| admin.parse().ok()).collect(),
+        host: cluster.host().or(load_scenario.edges.host),
         ..load_scenario.edges
     };
     load_scenario.edges.check()?;
     load_scenario.purges.token_file =
-        load_scenario.purges.purge_every.map(|_| stage.token_file.clone());
+        load_scenario.purges.purge_every.map(|_| cluster.token_file.clone());
     let load_finished = CancellationToken::new();
     let loading = async {
         let _cancel_on_exit = load_finished.clone().drop_guard();
         run_load(&load_scenario, signals).await
     };
-    let injecting = stage.inject_faults(&scenario.faults, Clock::start(), load_finished.clone());
+    let injecting = cluster.inject_faults(&scenario.faults, Clock::start(), load_finished.clone());
     let (report, marks) = tokio::join!(loading, injecting);
     let mut report = report?;
     if !scenario.faults.is_empty() {
-        // Restarted nodes count from zero again.
+        // The upload counters of restarted nodes start again at zero.
         report.uploads = None;
     }
     // If a fault could not be injected, the scenario has not tested what it is meant to test.

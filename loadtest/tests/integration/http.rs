@@ -66,7 +66,7 @@ fn processes_in(folder: &str) -> usize {
 }
 
 #[tokio::test]
-async fn ctrl_c_takes_down_all_processes() {
+async fn ctrl_c_stops_all_processes() {
     if !can_run_with(&["nginx", "wrk", "h2load", "taskset"]) {
         return;
     }

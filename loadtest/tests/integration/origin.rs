@@ -120,7 +120,7 @@ async fn counts_are_exact_by_path_and_query_and_can_be_reset() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_is_not_counted_in_full() {
+async fn unsent_bytes_are_not_counted_after_a_disconnect() {
     let origin = RunningTestOrigin::plain().await;
     let size = 1_u64 << 30;
     let mut stream = TcpStream::connect(origin.address).await.unwrap();
@@ -214,7 +214,7 @@ async fn rate_limit_applies_across_connections() {
     let replies = futures::future::join_all((0..4).map(|_| origin.get("/o/100000/p"))).await;
     let took = clock.now();
     assert!(replies.iter().all(|reply| reply.body.len() == 100_000 && reply.is_complete));
-    // All but the first slice had to wait for its turn.
+    // Every slice except the first had to wait for the rate limiter.
     let least = Duration::from_secs_f64((400_000.0 - 20_000.0) / rate as f64);
     assert!(took >= least, "400 kB took {took:?}, at least {least:?} at the rate");
 }

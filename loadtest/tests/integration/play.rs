@@ -75,7 +75,7 @@ async fn invalid_scenario_is_rejected_before_anything_starts() {
     assert!(output.code == 0 && output.out.contains("cdn-offload"), "{output:?}");
 }
 
-const TROUBLES: &str = "
+const MIXED_FAULTS: &str = "
 name = 'Troubles'
 about = 'one of each kind that needs no rights'
 [cluster]
@@ -130,7 +130,7 @@ fn marks(report: &Value) -> Vec<(&str, bool, Option<u64>)> {
 async fn restarts_and_origin_faults_cause_no_failed_request() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("troubles.toml");
-    std::fs::write(&file, TROUBLES).unwrap();
+    std::fs::write(&file, MIXED_FAULTS).unwrap();
     let output = loadtest(&format!("play {} --json", file.display())).await;
     let report = output.json();
     let marks = marks(&report);
@@ -147,7 +147,7 @@ async fn restarts_and_origin_faults_cause_no_failed_request() {
     assert_eq!((output.code, &report["played"]["name"]), (0, &"Troubles".into()));
 }
 
-const CUT: &str = "
+const PARTITION_AND_FULL_DISK: &str = "
 name = 'Cut and full'
 about = 'the leader is cut off, and a disk fills up'
 [cluster]
@@ -179,7 +179,7 @@ for = '4s'
 async fn partition_and_full_disk_are_injected_when_run_as_root() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cut.toml");
-    std::fs::write(&file, CUT).unwrap();
+    std::fs::write(&file, PARTITION_AND_FULL_DISK).unwrap();
     let output = loadtest(&format!("play {} --json", file.display())).await;
     if !rustix::process::geteuid().is_root() {
         assert_eq!(output.code, 1, "{output:?}");
@@ -236,16 +236,16 @@ for = '500ms'
 ";
 
 /// The `--edge` and `--origin` flags of `play` for a running cluster.
-fn address_flags(stage: &PlayCluster) -> String {
-    let edges = std::fs::read_to_string(&stage.edges_file).unwrap();
+fn address_flags(cluster: &PlayCluster) -> String {
+    let edges = std::fs::read_to_string(&cluster.edges_file).unwrap();
     let edges: String = edges.lines().map(|edge| format!("--edge {edge} ")).collect();
-    format!("{edges}--origin {}", stage.origin())
+    format!("{edges}--origin {}", cluster.origin())
 }
 
 /// The `--admin` and `--token-file` flags that purges need.
-fn admin_flags(stage: &PlayCluster) -> String {
-    let admins: String = stage.admins().map(|admin| format!("--admin {admin} ")).collect();
-    format!("{admins}--token-file {}", stage.token_file.display())
+fn admin_flags(cluster: &PlayCluster) -> String {
+    let admins: String = cluster.admins().map(|admin| format!("--admin {admin} ")).collect();
+    format!("{admins}--token-file {}", cluster.token_file.display())
 }
 
 #[tokio::test]
@@ -263,12 +263,12 @@ async fn all_built_in_loads_pass_on_a_small_cluster_at_length() {
 /// Plays the load of each chosen built-in scenario for two seconds.
 async fn play_loads(is_chosen: impl Fn(&str) -> bool) {
     let folder = tempfile::tempdir().unwrap();
-    let stage = start_cluster(folder.path()).await;
+    let cluster = start_cluster(folder.path()).await;
     let mut played = Vec::new();
     for (name, text) in BUILT_IN_SCENARIOS.iter().filter(|(name, _)| is_chosen(name)) {
-        let mut line = format!("play {name} {} --json --set duration=2s", address_flags(&stage));
+        let mut line = format!("play {name} {} --json --set duration=2s", address_flags(&cluster));
         if text.contains("purge_every") {
-            line += &format!(" {}", admin_flags(&stage));
+            line += &format!(" {}", admin_flags(&cluster));
         }
         if text.contains("min_offload") {
             // The scenario's offload threshold assumes a run of a minute.
@@ -276,7 +276,7 @@ async fn play_loads(is_chosen: impl Fn(&str) -> bool) {
         }
         played.push((name, loadtest(&line).await));
     }
-    stage.shut_down().await.unwrap();
+    cluster.shut_down().await.unwrap();
     assert!(!played.is_empty(), "no scenario was chosen");
     for (name, output) in played {
         assert_eq!(output.code, 0, "{name}: {output:?}");
@@ -289,16 +289,16 @@ async fn running_cluster_gets_purges_but_no_faults() {
     let folder = tempfile::tempdir().unwrap();
     let (file, page) = (folder.path().join("storm.toml"), folder.path().join("report.html"));
     std::fs::write(&file, STORM).unwrap();
-    let stage = start_cluster(folder.path()).await;
+    let cluster = start_cluster(folder.path()).await;
     let line = format!(
         "play {} {} {} --set duration=5s --json --html {}",
         file.display(),
-        address_flags(&stage),
-        admin_flags(&stage),
+        address_flags(&cluster),
+        admin_flags(&cluster),
         page.display()
     );
     let output = loadtest(&line).await;
-    stage.shut_down().await.unwrap();
+    cluster.shut_down().await.unwrap();
     assert_eq!(output.code, 0, "{output:?}");
     let report = output.json();
     let purges = &report["purges"];

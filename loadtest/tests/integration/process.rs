@@ -1,4 +1,4 @@
-//! The binary: exit codes, messages, signals, completions and man pages.
+//! Tests for the binary's exit codes, messages, signals, completions and man pages.
 
 use std::{process::Stdio, time::Duration};
 
@@ -169,7 +169,7 @@ async fn help_and_version_exit_with_0() {
 }
 
 #[tokio::test]
-async fn an_interrupted_run_reports_what_it_has() {
+async fn interrupted_run_reports_partial_results() {
     let origin = RunningTestOrigin::plain().await;
     let url = origin.url();
     let words = ["run", "--edge", &url, "--seed", "7", "--duration", "1h", "--sizes", "100:1"];

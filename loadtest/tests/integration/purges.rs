@@ -84,14 +84,14 @@ async fn the_origin_itself_is_never_stale_and_a_later_run_knows_its_versions() {
 
 #[tokio::test]
 async fn unacknowledged_purges_leave_staleness_unmeasured() {
-    let (origin, refuses) =
+    let (origin, closed_admin) =
         (RunningTestOrigin::plain().await, FaultyEdge::start(EdgeBehaviour::Closed).await);
     let url = origin.url();
-    let output = loadtest(&command_line(&url, &url, &refuses.url())).await;
+    let output = loadtest(&command_line(&url, &url, &closed_admin.url())).await;
     assert_eq!(output.code, 2, "{output:?}");
     let purges = &output.json()["purges"];
     assert_eq!((&purges["acknowledged"], &purges["audited"]), (&0.into(), &0.into()));
-    assert!(purges["reasons"].to_string().contains(&refuses.url()), "{purges}");
+    assert!(purges["reasons"].to_string().contains(&closed_admin.url()), "{purges}");
     let unknown = "missed  --max-stale: could not be measured";
     assert!(output.err.contains(unknown), "{}", output.err);
 }
@@ -114,19 +114,19 @@ async fn purge_flags_are_validated() {
 #[tokio::test]
 async fn workers_purge_the_objects_that_they_request() {
     let folder = tempfile::tempdir().unwrap();
-    let stage = start_cluster(folder.path()).await;
-    let admins: Vec<&str> = stage.admins().collect();
+    let cluster = start_cluster(folder.path()).await;
+    let admins: Vec<&str> = cluster.admins().collect();
     let line = format!(
         "run --edges-file {} --origin {} --admins {} --token-file {} --purge-every 150ms --workers 3 \
          --duration 8s --rate 150 --objects 12 --sizes 4KiB:80,300KiB:20 --ranges 20 \
          --conditionals 30 --max-origin-ratio 4 --json",
-        stage.edges_file.display(),
-        stage.origin(),
+        cluster.edges_file.display(),
+        cluster.origin(),
         admins.join(","),
-        stage.token_file.display()
+        cluster.token_file.display()
     );
     let output = loadtest(&line).await;
-    stage.shut_down().await.unwrap();
+    cluster.shut_down().await.unwrap();
     assert_eq!(output.code, 0, "{output:?}");
     let purges = &output.json()["purges"];
     assert!(purges["acknowledged"].as_u64().unwrap() > 1, "{purges}");

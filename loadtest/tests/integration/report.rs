@@ -8,7 +8,7 @@ use tokio::process::Command;
 use crate::support::{EdgeBehaviour, FaultyEdge, RunningTestOrigin, SEED, loadtest};
 
 /// HTML tags without an end tag.
-const VOID: [&str; 3] = ["meta", "br", "!doctype"];
+const VOID_TAGS: [&str; 3] = ["meta", "br", "!doctype"];
 
 /// One HTML tag: its name and the rest of the text between its brackets.
 struct HtmlTag<'a> {
@@ -41,7 +41,7 @@ pub(crate) fn assert_valid_page(page: &str) {
     for tag in &tags {
         match tag.name.strip_prefix('/') {
             Some(name) => assert_eq!(open.pop(), Some(name), "ends after {:?}", tag.rest),
-            None if tag.rest.ends_with('/') || VOID.contains(&tag.name) => {}
+            None if tag.rest.ends_with('/') || VOID_TAGS.contains(&tag.name) => {}
             None => open.push(tag.name),
         }
     }
@@ -173,7 +173,7 @@ impl ReportFiles {
 }
 
 #[tokio::test]
-async fn a_run_without_a_reply_has_a_page_too() {
+async fn run_without_verified_replies_still_writes_a_page() {
     let edge = FaultyEdge::start(EdgeBehaviour::Unavailable).await;
     let folder = tempfile::tempdir().unwrap();
     let page = folder.path().join("report.html");
@@ -206,7 +206,7 @@ async fn invalid_baseline_is_rejected_before_the_run() {
 }
 
 #[tokio::test]
-async fn a_run_that_never_began_leaves_no_empty_report() {
+async fn run_that_fails_to_start_leaves_no_empty_report() {
     let folder = tempfile::tempdir().unwrap();
     let (new, old) = (folder.path().join("new.html"), folder.path().join("old.csv"));
     std::fs::write(&old, "an older one").unwrap();

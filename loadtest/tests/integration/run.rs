@@ -125,7 +125,7 @@ async fn latency_includes_the_delay_from_a_stall() {
     );
     let report = loadtest(&line).await.json();
     assert_eq!(report["requests"]["verified"], 20);
-    // Twenty replies one after the other end after 20 x 100 ms; the last was due at 950 ms.
+    // Twenty sequential replies end after 20 x 100 ms; the last request was due at 950 ms.
     let least_us = (20 * SLOW_MS - 950) * 1000;
     let max_us = report["latency"]["max_us"].as_u64().unwrap();
     assert!(max_us >= least_us, "{max_us} us, at least {least_us}");

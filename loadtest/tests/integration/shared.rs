@@ -61,7 +61,7 @@ async fn three_processes_report_as_one() {
         assert!(part["requests"]["due"].as_u64().unwrap() > 40, "{}", part["requests"]);
         assert!(part["latency"]["max_us"].as_u64() <= report["latency"]["max_us"].as_u64());
     }
-    // The same requests as those of one process.
+    // The merged report must have the same requests as a run in one process.
     for key in ["due", "sent", "verified", "failed"] {
         assert_eq!(report["requests"][key], alone["requests"][key], "{key}");
         let sum: u64 = [&one, &two, &three]
@@ -223,7 +223,7 @@ async fn wait_until_exited(workers: &[(PathBuf, String)]) {
         let runs = |proc_dir: &Path| {
             fs::read(proc_dir.join("cmdline")).is_ok_and(|cmdline| !cmdline.is_empty())
         };
-        while workers.iter().any(|(place, _)| runs(place)) {
+        while workers.iter().any(|(folder, _)| runs(folder)) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };

@@ -14,7 +14,7 @@ use std::{
 };
 
 use shoal_load::{
-    play::{PlayCluster, Programs},
+    play::{MemberPrograms, PlayCluster},
     scenario::{OriginScenario, PlayScenario},
     tasks::TaskGroup,
 };
@@ -80,7 +80,7 @@ impl Drop for RunningTestOrigin {
     }
 }
 
-/// A reply as it came over the wire, with chunks joined.
+/// A raw HTTP reply, with a chunked body decoded.
 #[derive(Debug)]
 pub(crate) struct RawHttpReply {
     pub(crate) status: u16,
@@ -354,7 +354,7 @@ pub(crate) async fn start_cluster(folder: &Path) -> PlayCluster {
     let toml = "name = 'There'\nabout = 'it is there'\n[cluster]\nsuper_nodes = 1\nnodes = 2\n";
     let wanted = PlayScenario::read("there", toml, &[]).unwrap();
     let shoal = Path::new(env!("CARGO_BIN_EXE_shoal-loadtest")).with_file_name("shoal");
-    let programs = Programs { shoal: Some(&shoal), next: None };
+    let programs = MemberPrograms { shoal: Some(&shoal), next: None };
     PlayCluster::start(&wanted, programs, folder, None).await.unwrap()
 }
 

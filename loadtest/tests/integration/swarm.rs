@@ -90,7 +90,7 @@ async fn ctrl_c_takes_down_all_namespaces_and_processes() {
     }
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path().to_str().unwrap();
-    // At this rate it would take minutes.
+    // At this rate, the download would take minutes.
     let line = "swarm --nodes 3 --super-nodes 1 --size 64MiB --rate 2Mbit --data-dir";
     let mut child = start(&line.split(' ').chain([folder]).collect::<Vec<_>>());
     let pid = child.id().unwrap();

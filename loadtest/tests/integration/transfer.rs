@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::{documented::collect_keys, report::ReportFiles, support::loadtest};
 
 #[tokio::test]
-async fn every_way_is_measured_and_csv_columns_match_the_report() {
+async fn every_transport_is_measured_and_csv_columns_match_the_report() {
     let files = ReportFiles::new();
     let line = format!("transfer --size 20MiB --hot 3MiB --rounds 1 {} --json", files.flags());
     let output = loadtest(&line).await;

@@ -52,7 +52,7 @@ pub struct StatusResponse {
 pub struct MemberVersion {
     /// Its name.
     pub name: String,
-    /// `up` or `down`: the tier remembers members that have left for a while.
+    /// `up` or `down`. The tier keeps listing a member for a while after it has left.
     pub state: String,
     /// Its version.
     pub version: String,
@@ -76,7 +76,7 @@ pub struct StopGate {
     pub name: String,
     /// It allows a stop.
     pub open: bool,
-    /// Why it is open or shut.
+    /// Why it is open or closed.
     pub why: String,
 }
 

@@ -36,7 +36,7 @@ use crate::certs::MEMBER_NAME;
 pub const ADMIN_PORT: u16 = 9400;
 /// The paths that need a token begin with this.
 const API_PREFIX: &str = "/v1/";
-/// Longest answer.
+/// The maximum size of a response body.
 const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Timeout for calls that only read.
 const READ_DEADLINE: Duration = Duration::from_secs(4);
@@ -46,7 +46,7 @@ const WRITE_DEADLINE: Duration = Duration::from_secs(30);
 /// Why a call failed.
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum CallError {
-    /// There was no answer. The call may have had its effect all the same.
+    /// The member did not respond. The call may still have taken effect.
     #[error("{address} does not answer: {reason}")]
     Unreachable {
         /// The member.
@@ -61,9 +61,9 @@ pub enum CallError {
         address: String,
         /// The HTTP status.
         status: u16,
-        /// The reason for programs.
+        /// The machine-readable error code.
         code: String,
-        /// The reason for people.
+        /// The human-readable message.
         message: String,
         /// The remedy.
         remedy: String,
@@ -104,15 +104,17 @@ pub struct AdminListener {
 #[derive(Clone)]
 pub struct ControlClient {
     token: Option<String>,
-    /// Earlier tokens, the newest first, for members that were not restarted since they were replaced.
+    /// Previous tokens, newest first, for members that have not restarted since the token was
+    /// replaced.
     former: Vec<String>,
     port: u16,
-    /// For listeners that speak HTTPS, or why they cannot be called.
+    /// The connector for HTTPS listeners, or the reason why they cannot be called.
     tls: Result<TlsConnector, String>,
 }
 
 impl ControlClient {
-    /// Calls members with `token`. Without one, calls that need it fail as if nobody answered.
+    /// Creates a client that uses `token`. Without a token, calls that need one fail with
+    /// [`CallError::Unreachable`].
     pub fn new(token: Option<String>, port: u16) -> Self {
         Self {
             token,
@@ -202,7 +204,8 @@ impl ControlClient {
         deadline: Duration,
     ) -> Result<Bytes, CallError> {
         let address = self.address(host);
-        // The member would refuse, and a refusal is final: it would fail a purge for good.
+        // Do not send the call: the member would refuse it, and a refusal would fail a purge
+        // permanently.
         if self.token.is_none() && path.starts_with(API_PREFIX) {
             let reason = "the cluster's shared Secret has no token yet".to_owned();
             return Err(CallError::Unreachable { address, reason });

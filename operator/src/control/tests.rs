@@ -82,7 +82,8 @@ fn at(https: bool) -> AdminListener {
     AdminListener { ip: [127, 0, 0, 1].into(), https }
 }
 
-/// A member is replaced by one that speaks HTTPS, and that by one that speaks plain HTTP again.
+/// A member that speaks plain HTTP is replaced by one that speaks HTTPS, and then by one that
+/// speaks plain HTTP again.
 #[tokio::test]
 async fn scheme_follows_the_members_pod() {
     let authority = authority();

@@ -29,7 +29,7 @@ pub type Pods = BTreeMap<String, Pod>;
 /// Volumes by name.
 pub type Volumes = BTreeMap<String, PersistentVolumeClaim>;
 
-/// What was read about a cluster.
+/// The state of a cluster at one moment.
 pub struct ClusterSnapshot {
     /// When it was read, in Unix seconds.
     pub now_s: i64,
@@ -45,7 +45,7 @@ pub struct ClusterSnapshot {
     pub nodes: usize,
     /// The versions of members, by name.
     pub versions: BTreeMap<String, String>,
-    /// Whether the super-nodes that may be stopped next agree, by name.
+    /// For each super-node that may be stopped next, by name: whether it consents.
     pub stop_consents: BTreeMap<String, StopConsent>,
     /// Calls members.
     pub caller: ControlClient,
@@ -150,7 +150,7 @@ fn orphans(
     orphans.collect()
 }
 
-/// Whether `owner` itself owns an object, and not an earlier one with the same name.
+/// Whether `object` belongs to `owner` itself, rather than to an earlier owner with the same name.
 pub fn is_owned<O: Resource, K: Resource>(owner: &O, object: &K) -> bool {
     let uid = owner.meta().uid.as_ref();
     object.owner_references().iter().any(|owner| Some(&owner.uid) == uid)

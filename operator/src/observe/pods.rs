@@ -36,14 +36,14 @@ pub fn address(pod: &Pod) -> Option<AdminListener> {
     Some(AdminListener { ip, https: pods::speaks_https(pod) })
 }
 
-/// Whether a node belongs to a deleted cluster with the same name. It does not know this one's
-/// secrets.
+/// Whether a node belongs to a deleted cluster with the same name. Such a node does not have the
+/// current cluster's secrets.
 pub fn is_from_earlier_cluster(cluster: &CacheCluster, node: &Pod) -> bool {
-    let of = node.annotations().get(names::CLUSTER_UID);
-    of.is_some_and(|uid| Some(uid) != cluster.uid().as_ref())
+    let cluster_uid = node.annotations().get(names::CLUSTER_UID);
+    cluster_uid.is_some_and(|uid| Some(uid) != cluster.uid().as_ref())
 }
 
-/// Whether a volume exists, and not only its claim.
+/// Whether the claim is bound to a volume.
 pub fn is_bound(volume: &PersistentVolumeClaim) -> bool {
     volume.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound")
 }
@@ -69,7 +69,7 @@ pub fn unready_since(pod: &Pod) -> Option<i64> {
     if ready.is_some_and(|condition| condition.status == "True") { None } else { since(pod, ready) }
 }
 
-/// Since when a condition has been as it is, or else the pod has existed.
+/// The time of the condition's last transition, or else the pod's creation time.
 fn since(pod: &Pod, condition: Option<&PodCondition>) -> Option<i64> {
     let changed = condition.and_then(|condition| condition.last_transition_time.as_ref());
     changed.or(pod.metadata.creation_timestamp.as_ref()).map(seconds)

@@ -19,9 +19,9 @@ pub enum CaRotationStage {
     Signing,
 }
 
-/// Plans for a cluster's CA. `current`: the newest CA is the one that the spec asks for. `behind`:
-/// why some members do not use the result of the last step yet. One change is completed before the
-/// next one begins.
+/// Plans the rotation of a cluster's CA. `current` is true if the newest CA is the one that the
+/// spec requests. `behind` explains why some members have not applied the last step yet. One
+/// rotation is completed before the next one begins.
 pub fn plan(
     stage: CaRotationStage,
     current: bool,

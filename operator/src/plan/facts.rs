@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{Gate, GateResult, shut};
 
-/// Most log entries that a learner may lack to become a voter, and a voter to be relied on.
+/// The maximum lag, in log entries, at which a learner may become a voter and a voter counts as
+/// healthy.
 pub const CAUGHT_UP_POSITIONS: u64 = 1_024;
-/// For how long a super-node must seem lost before its data is given up.
+/// How long a super-node must appear lost before the operator abandons its data.
 pub const LOST_AFTER_S: i64 = 30;
 /// A super-node that runs for this long without joining is added by the operator.
 pub const JOIN_WAIT_S: i64 = 30;
@@ -152,7 +153,7 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// It was created from other settings, and is not ending by itself.
+    /// The pod was created from other settings, and is neither terminating nor finished.
     pub(super) fn is_outdated(&self) -> bool {
         !self.current && !self.terminating && !self.ended
     }
@@ -215,8 +216,8 @@ impl TierReport {
         self.members.iter().find(|member| member.leader)
     }
 
-    /// The super-node with this name. Names are never used twice; of two entries with one name, one
-    /// is an earlier identity of a super-node that has lost its disk.
+    /// The super-node with this name. Names are never reused. If two entries have the same name,
+    /// one is the earlier identity of a super-node that has lost its disk.
     pub fn member(&self, name: &str) -> Option<&TierMemberState> {
         let named = self.members.iter().filter(|member| member.name == name);
         named.max_by_key(|member| (member.up, member.voter))

@@ -8,7 +8,7 @@ use super::facts::{
 };
 use super::{Gate, GateResult, Op, Plan, gate, leaving, roll, shut};
 
-/// Continues with a super-node that is not a voter yet.
+/// Plans the next step for a super-node that is not a voter yet.
 pub(super) fn add_joining(
     observed: &ObservedTier,
     _: &DesiredTier,
@@ -17,7 +17,7 @@ pub(super) fn add_joining(
 ) -> bool {
     let joins = |member: &&SuperNodeFacts| {
         let voter = member.in_tier(tier).is_some_and(|it| it.voter);
-        // Without its volume it is lost.
+        // A super-node without its volume is lost.
         let can_join = !member.is_removed(tier) && member.volume_missing_since_s.is_none();
         !member.is_departing() && can_join && !voter
     };
@@ -55,7 +55,7 @@ fn promote(observed: &ObservedTier, tier: &TierReport, learner: &TierMemberState
         let op = Op::Replace { member: lost.name.clone(), old: lost.id.clone(), new: id, expect };
         return plan.push_gated(op, why, ready);
     }
-    // The quorum with one more voter, which is up.
+    // Check the quorum as it will be with the new voter, which is up.
     let (all, up) = (tier.voters().count() + 1, tier.voters_up() + 1);
     let next = gate(Gate::Quorum, up > all / 2, || format!("{up} of {all} voters would be up"));
     let op = Op::Promote { member: name.clone(), id, expect };

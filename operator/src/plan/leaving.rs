@@ -1,5 +1,5 @@
-//! Removes super-nodes: another one becomes the leader, the tier removes the member, then its pod
-//! and volume are deleted. Lost super-nodes leave too, after they are replaced.
+//! Removes super-nodes: leadership moves to another voter, the tier removes the member, and then
+//! its pod and volume are deleted. Lost super-nodes are removed too, after they have been replaced.
 
 use super::facts::{
     DesiredTier, LOST_AFTER_S, ObservedTier, Pod, StopConsent, SuperNodeFacts, TierMemberState,
@@ -10,7 +10,7 @@ use super::{Gate, GateResult, Op, Plan, gate, joining, shut};
 /// Why a super-node without its volume cannot continue.
 pub(super) const VOLUME_LOST: &str = "its volume is gone, and its identity with it";
 
-/// Continues with a super-node that is leaving.
+/// Plans the next step for a super-node that is leaving.
 pub(super) fn remove_leaving(
     observed: &ObservedTier,
     wanted: &DesiredTier,
@@ -58,7 +58,8 @@ pub(super) fn remove_leaving(
         return true;
     }
     let dispensable = dispensable(tier, it);
-    // This voter is needed while another one is lost, so the lost one must be given up first.
+    // This voter is needed for the quorum while another voter is lost, so the lost voter must be
+    // removed first.
     if dispensable.is_err() && give_up_lost(observed, wanted, tier, plan) {
         return true;
     }

@@ -1,20 +1,20 @@
-//! Detects the loss of most super-nodes, lists the survivors, and suggests a remedy. The operator
-//! never recovers on its own.
+//! Detects the loss of a majority of the super-nodes, lists the survivors, and suggests a remedy.
+//! The operator never starts a recovery on its own.
 
 use super::Gate;
 use super::facts::{DesiredTier, ObservedTier, SuperNodeFacts};
 
-/// Most super-nodes are lost or do not return.
+/// A majority of the super-nodes is lost or has not returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MajorityLoss {
-    /// Their volumes are gone, and their identities with them. Otherwise they do not run, and may
-    /// return.
+    /// True if their volumes, and with them their identities, are gone. Otherwise they are only not
+    /// running, and may return.
     pub permanent: bool,
     /// One of the lost super-nodes that are still known.
     pub lost: Option<String>,
     /// The super-nodes from which the cluster could continue.
     pub survivors: Vec<String>,
-    /// What was found.
+    /// A description of the loss.
     pub finding: String,
     /// What to do.
     pub remedy: String,
@@ -27,18 +27,18 @@ const RECREATE_CLUSTER: &str = "delete the CacheCluster and re-create it: pools 
 const RESTORE_FIRST: &str = "bring them back, and they resume; only if that is impossible,";
 
 impl MajorityLoss {
-    /// What was found and what to do.
+    /// The description of the loss, and the remedy.
     pub fn message(&self) -> String {
         format!("{}: {}", self.finding, self.remedy)
     }
 
-    /// What everything waits for meanwhile.
+    /// The gate that blocks all steps during the loss.
     pub(super) fn gate(&self) -> Gate {
         if self.permanent { Gate::Recovery } else { Gate::TierUnknown }
     }
 }
 
-/// Detects whether most super-nodes are lost. Returns `None` while the tier responds.
+/// Detects whether a majority of the super-nodes is lost. Returns `None` while the tier responds.
 pub fn loss(observed: &ObservedTier, wanted: &DesiredTier) -> Option<MajorityLoss> {
     if observed.tier.is_some() || !observed.founded {
         return None;

@@ -82,7 +82,7 @@ pub enum Op {
         /// The membership to which the change applies.
         expect: String,
     },
-    /// Remove a super-node from the tier for ever.
+    /// Remove a super-node from the tier permanently.
     Remove {
         /// The super-node.
         member: String,
@@ -100,7 +100,7 @@ pub enum Op {
         /// The membership to which the change applies.
         expect: String,
     },
-    /// Delete the pod of a super-node, to restart it or after it has left; or that of a node that
+    /// Delete a pod: a super-node's, to restart it or after it has left, or the pod of a node that
     /// keeps its volume.
     DeletePod {
         /// The member.
@@ -207,7 +207,7 @@ pub enum Gate {
     PodsReady,
     /// A pod is still stopping.
     PodGone,
-    /// Most super-nodes are lost for good.
+    /// A majority of the super-nodes is permanently lost.
     Recovery,
     /// A voter has no CacheMember.
     UnknownVoter,
@@ -219,7 +219,7 @@ pub enum Gate {
     Stalled,
     /// Too few nodes would remain.
     Available,
-    /// The Kubernetes node with a node's volume is away, and may return.
+    /// The Kubernetes node that has a node's volume is unavailable, and may return.
     MachineAway,
     /// A member does not use its latest certificate yet.
     CertificatesLoaded,
@@ -238,12 +238,12 @@ pub struct Step {
     pub blocked: Option<Blocked>,
 }
 
-/// A shut gate.
+/// A closed gate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Blocked {
     /// The gate.
     pub by: Gate,
-    /// Why it is shut.
+    /// Why the gate is closed.
     pub detail: String,
 }
 
@@ -263,7 +263,7 @@ impl Plan {
         self.push_gated(op, why, Ok(()));
     }
 
-    /// Adds a step that waits if a gate is shut.
+    /// Adds a step that waits if a gate is closed.
     fn push_gated(&mut self, op: Op, why: impl Into<String>, gates: GateResult) {
         self.steps.push(Step { op, why: why.into(), blocked: gates.err() });
     }
@@ -273,7 +273,7 @@ impl Plan {
         self.steps.iter().filter(|step| step.blocked.is_none())
     }
 
-    /// The shut gates, one per waiting step.
+    /// The closed gates, one per waiting step.
     pub fn blocked(&self) -> impl Iterator<Item = &Blocked> {
         self.steps.iter().filter_map(|step| step.blocked.as_ref())
     }
@@ -292,12 +292,12 @@ impl Plan {
     }
 }
 
-/// Passes if `open`; otherwise the gate is shut for the reason `detail`.
+/// Passes if `open`; otherwise the gate is closed for the reason `detail`.
 fn gate(by: Gate, open: bool, detail: impl FnOnce() -> String) -> GateResult {
     if open { Ok(()) } else { shut(by, detail()) }
 }
 
-/// A shut gate.
+/// A closed gate.
 fn shut(by: Gate, detail: impl Into<String>) -> GateResult {
     Err(Blocked { by, detail: detail.into() })
 }

@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::{Gate, GateResult, Op, Plan, gate, shut};
 
-/// Most nodes that hand over at a time: two that leave together could hand over to each other.
+/// The maximum number of nodes that drain at a time. Two nodes that leave together could hand their
+/// last copies to each other.
 const DRAINING_MAX: usize = 1;
 /// How long to wait for a node whose process has ended to restart with its data.
 const RESTART_WAIT_S: i64 = 60;
-/// Most nodes that are created at a time.
+/// The maximum number of nodes that one plan creates.
 const CREATED_MAX: usize = 8;
 
 /// The desired state.
@@ -127,7 +128,7 @@ impl PoolNodeFacts {
         self.volume && (!self.pod || self.terminating || self.ended || self.is_stuck())
     }
 
-    /// It need not be replaced by another node for a change.
+    /// A change of settings does not require replacing this node with a new one.
     fn is_kept(&self) -> bool {
         self.current || self.will_restart() || self.keeps_volume()
     }
@@ -176,7 +177,7 @@ pub fn plan(observed: &ObservedPool, wanted: &DesiredPool) -> Plan {
 /// Replaces pods that are missing or have ended. A node keeps its volume, unless no Kubernetes node
 /// can run it there for too long: a local disk is lost with its machine.
 fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
-    // A leaving node with a volume runs once more to hand over what is on it.
+    // A leaving node with a volume runs once more, to hand over the last copies on that volume.
     for node in observed.nodes.iter().filter(|node| !node.leaving || node.volume) {
         let name = node.name.clone();
         if let Some(since_s) = node.away_since_s.filter(|_| node.keeps_volume()) {
@@ -200,7 +201,7 @@ fn replace_ended(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan)
     }
 }
 
-/// Continues with the nodes that are leaving, or keeps them.
+/// Plans the next step for each leaving node, or cancels its drain if it is needed again.
 fn remove_leaving(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     let mut missing = wanted.size.saturating_sub(observed.staying().count());
     let is_draining =
@@ -229,7 +230,7 @@ fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPoo
         return Ok(());
     }
     if !node.running {
-        // Nobody can reach its copies, but it may return in a moment.
+        // The node's copies are unreachable, but it may restart soon.
         let for_s = node.unready_since_s.map(|since| observed.now_s.saturating_sub(since));
         return gate(Gate::HandOff, for_s.is_none_or(|for_s| for_s >= RESTART_WAIT_S), || {
             format!("{name} does not run, and may be back within {RESTART_WAIT_S} s")
@@ -251,7 +252,7 @@ fn may_delete(observed: &ObservedPool, node: &PoolNodeFacts, wanted: &DesiredPoo
     })
 }
 
-/// Creates nodes, or makes one leave, for the number of nodes or for a replacement.
+/// Creates nodes or drains one, to reach the desired size or to replace outdated nodes.
 fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     let staying = observed.staying().count();
     let outdated = observed.staying().filter(|node| !node.is_kept()).count();
@@ -270,7 +271,7 @@ fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     }
     let Some(node) = next_to_leave(observed, wanted) else { return };
     let surplus = staying > wanted.size;
-    // A node that gets another pod now can leave afterwards.
+    // A node whose pod is being replaced now can leave afterwards.
     let replaced = plan.ready().any(|step| step.op.target() == node.name);
     if replaced || node.will_restart() || (!surplus && node.current) {
         return;
@@ -285,8 +286,8 @@ fn resize(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     plan.push_gated(Op::DrainNode { node: node.name.clone() }, why, gates);
 }
 
-/// Restarts the next node that has a volume and outdated settings. There may be no disk for a
-/// further node, so one node fewer serves meanwhile, whatever the surge.
+/// Restarts the next node that has a volume and outdated settings. There may be no disk for an
+/// extra node, so the pool runs with one node fewer during the restart, regardless of `max_surge`.
 fn restart_outdated(observed: &ObservedPool, wanted: &DesiredPool, plan: &mut Plan) {
     let outdated =
         |node: &&PoolNodeFacts| node.keeps_volume() && !node.current && !node.will_restart();
@@ -307,7 +308,7 @@ fn enough_without(
     let available = observed.nodes.iter().filter(|other| observed.is_available(wanted, other));
     let left = available.filter(|other| other.name != node.name).count();
     let least = wanted.size.saturating_sub(unavailable);
-    // A node that is not ready serves nobody.
+    // A node that is not ready serves no clients, so stopping it does not reduce availability.
     gate(Gate::Available, node.ready_since_s.is_none() || left >= least, || {
         format!("{left} other nodes are available, {least} are required")
     })

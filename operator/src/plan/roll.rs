@@ -61,8 +61,8 @@ fn may_restart(
     member: &SuperNodeFacts,
     it: &TierMemberState,
 ) -> GateResult {
-    // A member that serves nobody can be restarted at any time. So can the only voter: nodes can
-    // work without the tier for a while.
+    // A member that is down can be restarted at any time. So can the only voter: nodes can work
+    // without the tier for a while.
     if (!it.up && !member.is_running()) || (it.voter && tier.voters().count() == 1) {
         return Ok(());
     }
@@ -90,7 +90,7 @@ fn may_restart(
         return shut(Gate::PodsReady, detail);
     }
     if !it.up {
-        // The tier does not reach it and works without it. Its own answer would mean nothing.
+        // The tier cannot reach this member and works without it, so its consent is irrelevant.
         return Ok(());
     }
     // The leader hands its role over first.

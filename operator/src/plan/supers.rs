@@ -1,5 +1,5 @@
-//! The plan for super-nodes: which concern comes first. Missing pods are created in any case; the
-//! tier is changed one thing at a time.
+//! Plans for the super-nodes, and sets the priority of the planning stages. Missing pods are always
+//! created; the tier's membership changes one step at a time.
 
 use super::facts::{DesiredTier, ObservedTier, SuperNodeFacts, TierReport};
 use super::loss::loss;
@@ -37,7 +37,7 @@ pub(super) fn hold(plan: Plan, wanted: &DesiredTier) -> Plan {
     plan
 }
 
-/// Plans the foundation of the tier; returns false if that is done or under way.
+/// Plans the founding of the tier; returns false if the tier is founded or being founded.
 fn plan_founding(observed: &ObservedTier, plan: &mut Plan) -> bool {
     if observed.founded {
         return false;
@@ -53,7 +53,7 @@ fn plan_founding(observed: &ObservedTier, plan: &mut Plan) -> bool {
     if !observed.members.iter().all(SuperNodeFacts::is_departing) {
         return false;
     }
-    // An earlier founder that leaves must not found a tier any more.
+    // Stop a previous founder that is leaving, so that it cannot found a tier.
     let before = observed.members.iter().find_map(|member| Some((member, member.pod.as_ref()?)));
     match before {
         None => plan.push_ready(Op::CreateMember { founder: true }, "the tier is not founded yet"),
@@ -111,8 +111,8 @@ fn usable_tier<'a>(
     Ok(tier)
 }
 
-/// Adds the step that would come next with a usable tier, so that the status shows what everything
-/// waits for.
+/// Adds the step that would come next with a usable tier, so that the status shows why the plan is
+/// blocked.
 fn wait_for_tier(observed: &ObservedTier, wanted: &DesiredTier, blocked: Blocked, plan: &mut Plan) {
     let staying = observed.members.iter().filter(|member| !member.is_departing()).count();
     let number = format!("{staying} super-nodes, {} are wanted", wanted.size);
@@ -138,13 +138,13 @@ fn wait_for_tier(observed: &ObservedTier, wanted: &DesiredTier, blocked: Blocked
     plan.push_gated(op, why, Err(blocked));
 }
 
-/// Plans for one concern; returns false if there is nothing to do about it.
-type Concern = fn(&ObservedTier, &DesiredTier, &TierReport, &mut Plan) -> bool;
+/// One planning stage; returns false if it has nothing to do.
+type PlanStage = fn(&ObservedTier, &DesiredTier, &TierReport, &mut Plan) -> bool;
 
 fn change_tier(observed: &ObservedTier, wanted: &DesiredTier, tier: &TierReport, plan: &mut Plan) {
     // Leaving members come first, so that the tier is complete again sooner. Restarts for a change
     // wait for everything else.
-    let concerns: [Concern; 6] = [
+    let concerns: [PlanStage; 6] = [
         leaving::remove_leaving,
         joining::remove_surplus,
         leaving::give_up_lost,

@@ -30,11 +30,11 @@ const NEXT_KEY: &str = "next.key";
 const STAGE: &str = "shoal.dev/ca-stage";
 const SINCE: &str = "shoal.dev/ca-since";
 const SOURCE: &str = "shoal.dev/ca-source";
-/// A step is written within this time, in seconds. Certificates that are issued meanwhile are
-/// replaced.
-const WRITE_S: i64 = 10;
-/// Most members that are asked for their certificates at a time.
-const ASKED_MAX: usize = 32;
+/// The time allowed for writing a step, in seconds. Certificates that are issued during this time
+/// are replaced.
+const STEP_WRITE_S: i64 = 10;
+/// The maximum number of members that are scraped for their certificates at a time.
+const CONCURRENT_SCRAPES_MAX: usize = 32;
 /// The metric that shows which certificate a member uses.
 const NOT_BEFORE: &str = "shoal_certificate_not_before_timestamp_seconds{certificate=\"member\"}";
 const PEM_END: &str = "-----END CERTIFICATE-----";
@@ -44,7 +44,7 @@ const PEM_END: &str = "-----END CERTIFICATE-----";
 pub(super) struct Ca {
     /// The CA that signs.
     pub(super) signer: Authority,
-    /// The next one with its key, or the certificates of previous ones.
+    /// The next CA with its key, or the certificates of previous CAs.
     other: Authority,
     stage: CaRotationStage,
     source: String,
@@ -84,7 +84,7 @@ impl Ca {
 
     /// The result of a step: PURE. `None` if the step was done already.
     fn after(&self, op: &Op, new: Option<(Authority, String)>, now_s: i64) -> Option<Self> {
-        let mut next = Self { since_s: now_s + WRITE_S, ..self.clone() };
+        let mut next = Self { since_s: now_s + STEP_WRITE_S, ..self.clone() };
         match (self.stage, op, new) {
             (CaRotationStage::Settled, Op::TrustNewCa, Some(new)) => {
                 (next.other, next.source) = new;
@@ -181,7 +181,8 @@ pub(super) async fn next_step(
     caller: &ControlClient,
     ca: &Ca,
 ) -> Result<Plan> {
-    // A change is completed, whatever happened to the secret with which it began.
+    // A rotation in progress is completed even if the secret that started it has changed or is
+    // gone.
     let (current, behind) = match ca.stage {
         CaRotationStage::Settled => (wanted(context, cluster).await?.0 == ca.source, None),
         _ => (false, find_outdated_member(context, cluster, caller, ca.since_s).await?),
@@ -189,7 +190,8 @@ pub(super) async fn next_step(
     Ok(plan(ca.stage, current, behind, &observe::wanted(cluster)))
 }
 
-/// Why some members do not use certificates from after `since_s`.
+/// Describes a member that does not use a certificate issued after `since_s`; `None` if all members
+/// do.
 async fn find_outdated_member(
     context: &Context,
     cluster: &CacheCluster,
@@ -202,10 +204,10 @@ async fn find_outdated_member(
         let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
         let member =
             pod.labels().contains_key(names::ROLE) && !pods::is_from_earlier_cluster(cluster, pod);
-        // The others read their files when they start.
+        // Pods that are not running read their certificates when they start.
         member && pod.metadata.deletion_timestamp.is_none() && phase == Some("Running")
     });
-    for some in pods.chunks(ASKED_MAX) {
+    for some in pods.chunks(CONCURRENT_SCRAPES_MAX) {
         let requests = some.iter().map(|pod| async move {
             not_before_s(&caller.text(pods::address(pod)?, "/metrics").await.ok()?)
         });

@@ -1,5 +1,5 @@
-//! Members' certificates: issued by the operator from the cluster's CA, or requested from
-//! cert-manager, and renewed before they end. Members read new files without a restart.
+//! Manages members' certificates: the operator issues them from the cluster's CA or requests them
+//! from cert-manager, and renews them before they expire. Members load new files without a restart.
 
 use std::collections::BTreeSet;
 
@@ -70,8 +70,8 @@ fn is_due(now_s: i64, renew_at_s: i64, issued_at_s: i64, since_s: i64) -> bool {
     now_s >= renew_at_s || (issued_at_s <= since_s && now_s > since_s && since_s > 0)
 }
 
-/// Finds out what is wrong with the certificate for clients. Users write it, and only nodes read
-/// it.
+/// Checks the Secret with the certificate for clients, and returns any problem. Users write that
+/// Secret, and only nodes read it.
 pub(super) async fn check_client_tls(
     context: &Context,
     cluster: &CacheCluster,
@@ -147,7 +147,8 @@ async fn request<K: Writable>(
         "issuerRef": issuer,
     });
     let existing = match api.get_opt(&certificate_name).await {
-        // The kind is missing. A missing Certificate is no error.
+        // A 404 here means that the kind is not installed; `get_opt` returns `None` for a missing
+        // Certificate.
         Err(kube::Error::Api(status)) if status.code == 404 => return Err(Error::NoCertManager),
         read => read.during("read a cert-manager Certificate")?,
     };
@@ -171,8 +172,9 @@ async fn request<K: Writable>(
 async fn adopt<K: Writable>(context: &Context, owner: &K, certificate: &str) -> Result {
     let secret = context.api::<Secret>(owner).get_opt(certificate).await;
     let Some(secret) = secret.during("read a certificate")? else { return Ok(()) };
-    let of = secret.annotations().get("cert-manager.io/certificate-name");
-    if of.map(String::as_str) != Some(certificate) || !secret.owner_references().is_empty() {
+    let annotation = secret.annotations().get("cert-manager.io/certificate-name");
+    if annotation.map(String::as_str) != Some(certificate) || !secret.owner_references().is_empty()
+    {
         return Ok(());
     }
     let patch = json!({ "metadata": { "ownerReferences": names::owned_by(owner) } });

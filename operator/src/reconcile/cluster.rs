@@ -70,7 +70,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
     }
     let copied = certificates::copy_ca(context, cluster, &seen.members);
     parts.run(&names::authority_secret(&name), copied).await;
-    let trouble = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
+    let problem = refused.or(parts.refused).or_else(|| context.last_failure(cluster, ""));
     // Record the founding in the status first, so that a second tier can never be founded.
     for (member, fact) in seen.members.iter().zip(&facts.members) {
         if member.uid().is_some() {
@@ -78,7 +78,7 @@ pub async fn reconcile(cluster: Arc<CacheCluster>, context: Arc<Context>) -> Res
             context.write_status(member, &status).await.during("write a super-node's status")?;
         }
     }
-    let status = cluster_status(cluster, &seen, &facts, &plan, trouble);
+    let status = cluster_status(cluster, &seen, &facts, &plan, problem);
     context.write_status(cluster, &status).await.during("write the cluster's status")?;
     for step in plan.ready() {
         if steps::execute(context, cluster, &seen, step).await? {
@@ -96,14 +96,14 @@ fn cluster_status(
     seen: &ClusterSnapshot,
     facts: &ObservedTier,
     plan: &Plan,
-    trouble: Option<ConditionReason>,
+    problem: Option<ConditionReason>,
 ) -> ClusterStatus {
     let before = cluster.status.clone().unwrap_or_default();
     let generation = cluster.metadata.generation;
     let tier = facts.tier.as_ref();
     let (voters, up) = tier.map_or((0, 0), |tier| (tier.voters().count(), tier.voters_up()));
     let loss = loss::loss(facts, &observe::wanted(cluster));
-    let degraded = degraded(cluster, seen, plan, trouble);
+    let degraded = degraded(cluster, seen, plan, problem);
     let conditions = conditions(cluster, facts, plan, up, voters, loss.as_ref(), degraded);
     ClusterStatus {
         observed_generation: generation,
@@ -129,14 +129,14 @@ fn degraded(
     cluster: &CacheCluster,
     seen: &ClusterSnapshot,
     plan: &Plan,
-    trouble: Option<ConditionReason>,
+    problem: Option<ConditionReason>,
 ) -> Option<ConditionReason> {
     let serious = |by: Gate| matches!(by, Gate::ClusterId | Gate::UnknownVoter | Gate::Recovery);
     let serious = plan.blocked().find(|blocked| serious(blocked.by));
     serious
         .map(|blocked| ("SeeMessage", blocked.detail.clone()))
         .or_else(|| starting::first_problem(seen.now_s, cluster, &seen.pods, &seen.volumes))
-        .or(trouble)
+        .or(problem)
         .or_else(|| Some(("VersionSkew", skew(VERSION, &seen.versions)?)))
 }
 
@@ -229,7 +229,8 @@ fn member_status(
         condition_update("Ready", ready, "Pod", "whether its pod is ready"),
         condition_update("VersionDrifted", !current, "Template", "whether its pod is outdated"),
     ];
-    // In powers of two, because the lag changes all the time.
+    // The lag is rounded to a power of two, because it changes constantly and every change is a
+    // write.
     let lag = entry.and_then(|it| it.lag).filter(|lag| *lag > LAG_SHOWN_MIN);
     let volume = seen.volumes.get(&names::volume(name)).and_then(ResourceExt::uid);
     MemberStatus {
@@ -256,7 +257,7 @@ mod tests {
     use crate::control::ControlClient;
     use crate::plan::facts::{Pod, SuperNodeFacts};
 
-    /// Ten minutes after the tier was last heard of.
+    /// Ten minutes after the tier last responded.
     const NOW_S: i64 = 1_767_226_200;
 
     /// The status of a cluster whose super-nodes no longer form a tier.

@@ -38,8 +38,9 @@ pub(super) async fn ensure(parts: &mut ReconcileParts<'_, CachePool>, cluster: &
 /// namespace are included before members have accepted them, so that certificates exist in time.
 async fn hosts(context: &Context, cluster: &CacheCluster) -> Result<BTreeSet<String>> {
     let namespace = names::namespace(cluster);
-    let of = ListParams::default().fields(&format!("spec.clusterRef.name={}", cluster.name_any()));
-    let sites = context.api::<CacheSite>(cluster).list(&of).await.during("list sites")?;
+    let params =
+        ListParams::default().fields(&format!("spec.clusterRef.name={}", cluster.name_any()));
+    let sites = context.api::<CacheSite>(cluster).list(&params).await.during("list sites")?;
     let own = sites.into_iter().filter(|site| listed::cluster_ref(site).0 == namespace);
     let own = own.filter_map(|site| site.spec.hosts).flatten();
     let listed =

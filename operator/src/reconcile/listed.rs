@@ -1,10 +1,10 @@
-//! The ConfigMap `CLUSTER-sites`: the sites that CacheSites created in a cluster, their CacheSites,
-//! and their hosts.
+//! Maintains the ConfigMap `CLUSTER-sites`, which lists the sites that CacheSites created in a
+//! cluster, with their CacheSites and hosts.
 //!
-//! Invariant: a site is listed before it is created in the cluster, and until it is removed. One that was
-//! there already, made by hand, is listed once nodes have accepted its CacheSite.
-//! Therefore CacheSites need no finalizer: a listed site without a CacheSite is removed as soon as
-//! a node answers.
+//! Invariant: a site is listed before it is created in the cluster, and stays listed until it is
+//! removed. A site that was created manually earlier is listed once nodes have accepted its
+//! CacheSite. Therefore CacheSites need no finalizer: a listed site without a CacheSite is removed
+//! as soon as a node answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,8 +58,8 @@ pub(super) fn name_in_cluster(site: &CacheSite) -> String {
 }
 
 /// No name in Kubernetes contains a `_`, so names of different namespaces never collide.
-fn name_from(namespace: &str, name: &str, of_cluster: &str) -> String {
-    if namespace == of_cluster { name.to_owned() } else { format!("{namespace}_{name}") }
+fn name_from(namespace: &str, name: &str, cluster_namespace: &str) -> String {
+    if namespace == cluster_namespace { name.to_owned() } else { format!("{namespace}_{name}") }
 }
 
 impl ListedSite {
@@ -118,8 +118,8 @@ impl<'a> SiteList<'a> {
             let client = self.context.client.clone();
             let api: Api<DynamicObject> = Api::namespaced_with(client, space, &kind);
             for site in api.list(&ours).await.during("list CacheSites")? {
-                let of = &site.data["spec"]["clusterRef"]["namespace"];
-                if of.as_str().unwrap_or(space) == own {
+                let ref_namespace = &site.data["spec"]["clusterRef"]["namespace"];
+                if ref_namespace.as_str().unwrap_or(space) == own {
                     found.insert(name_from(space, &site.name_any(), &own));
                 }
             }
@@ -186,8 +186,8 @@ fn parse(map: &ConfigMap) -> SitesByName {
     map.data.iter().flatten().map(entry).collect()
 }
 
-/// Whether a site may have its hosts. Of several sites of one namespace with one host, the oldest
-/// has it.
+/// Whether a site may use its hosts. If several sites of one namespace claim the same host, the
+/// oldest site gets it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum HostClaim<'a> {
     /// No other site has one of them.
@@ -234,7 +234,7 @@ mod tests {
             ("x", 20, vec!["x.test", "a.test"], HostClaim::Taken { by: "a", host: "a.test" }),
             ("x", 20, vec!["b.test", "*"], HostClaim::Younger(vec!["b", "c"])),
             ("x", 20, vec!["a.test", "b.test"], HostClaim::Taken { by: "a", host: "a.test" }),
-            // Of two that were created in one second, the name decides.
+            // If two sites were created in the same second, their names break the tie.
             ("x", 30, vec!["b.test"], HostClaim::Taken { by: "b", host: "b.test" }),
             ("b", 30, vec!["b.test"], HostClaim::Free),
         ] {

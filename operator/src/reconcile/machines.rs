@@ -1,6 +1,6 @@
-//! The number of nodes of a pool with `perMachine`: one for each Kubernetes node that its pods may
-//! use, or that has one already. A Kubernetes node that takes no new pods, such as one that is
-//! being drained, gets no successor.
+//! Computes the size of a pool with `perMachine`: one node for each Kubernetes node that accepts
+//! the pool's pods or already runs one. A pod is not replaced on a Kubernetes node that accepts no
+//! new pods, such as one that is being drained.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ use crate::observe::Pods;
 
 /// Kubernetes nodes that are listed at a time.
 const PAGE_MAX: u32 = 500;
-/// Most pages. Pools with `perMachine` are not suited for more Kubernetes nodes.
+/// The maximum number of pages. Pools with `perMachine` are not suited for larger Kubernetes
+/// clusters.
 const PAGES_MAX: usize = 20;
 
 /// Counts the nodes that `pool` should have.

@@ -14,16 +14,17 @@
 //! | `machines` | the number of nodes of a pool with `perMachine` |
 //! | `scaling` | the number of nodes of a pool with autoscaling |
 //! | `site` | CacheSite |
-//! | `listed` | the list of a cluster's sites, and which ones it accepts |
+//! | `listed` | the list of a cluster's sites, and which sites it accepts |
 //! | `takeover` | keeps a site from taking the clients of another namespace |
 //! | `zones` | writes the zone of each node |
 //! | `starting` | why a pod does not start |
 //! | `run` | CachePurge and CachePrefetch |
-//! | `trouble` | reports failures in conditions |
+//! | `failures` | reports failures in conditions |
 
 mod authority;
 mod certificates;
 pub mod cluster;
+pub mod failures;
 mod front;
 pub mod listed;
 mod machines;
@@ -36,7 +37,6 @@ pub mod site;
 mod starting;
 mod steps;
 mod takeover;
-pub mod trouble;
 mod zones;
 
 use http::Method;

@@ -17,12 +17,12 @@ use crate::plan::facts::{ObservedTier, TierReport};
 use crate::resources::config::{self, FORMER_TOKEN_KEY, SECRET_KEY, TOKEN_KEY};
 use crate::resources::{names, shared};
 
-/// Most earlier tokens that are kept, for members that were not restarted since.
+/// The maximum number of previous tokens that are kept for members that have not restarted yet.
 const FORMER_TOKENS_MAX: usize = 8;
 
-/// Creates and updates the objects. A new cluster is founded only after all of them exist. Later,
-/// the refusal of one object does not prevent the others. Pods need the first ones, so the order
-/// matters.
+/// Creates and updates the objects. A new cluster is founded only after all of them exist. After
+/// the founding, a refused object does not block the others. The order matters, because pods depend
+/// on the objects that come first.
 pub(super) async fn ensure(
     parts: &mut ReconcileParts<'_, CacheCluster>,
     seen: &ClusterSnapshot,
@@ -68,7 +68,7 @@ async fn apply<K: Writable>(context: &Context, wanted: K, doing: &'static str) -
 }
 
 /// Creates the cluster's secret, which never changes, and the operator's token, which is replaced
-/// for another `tokenRevision`. Members that were not restarted since then know an earlier token.
+/// when `tokenRevision` changes. Members know only a previous token until they restart.
 async fn secrets(context: &Context, cluster: &CacheCluster) -> Result {
     let name = &cluster.name_any();
     let revision = cluster.spec.token_revision.unwrap_or_default().to_string();

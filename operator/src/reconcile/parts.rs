@@ -4,7 +4,7 @@
 use kube::ResourceExt;
 use kube::runtime::events::EventType;
 
-use super::trouble;
+use super::failures;
 use crate::apply::Writable;
 use crate::context::{ConditionReason, Context, Result};
 
@@ -37,7 +37,7 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
         Ok(())
     }
 
-    /// Runs the part `name`, unless it failed a moment ago.
+    /// Runs the part `name`, unless it is still backing off after a failure.
     pub(super) async fn run(&mut self, name: &str, work: impl Future<Output = Result>) {
         let (context, object) = (self.context, self.object);
         let why = if context.remaining_backoff(object, name).is_some() {
@@ -49,7 +49,7 @@ impl<'a, K: Writable> ReconcileParts<'a, K> {
             };
             let kind = K::kind(&());
             context.metrics.failures.with_label_values(&[&*kind]).inc();
-            let why = trouble::condition_reason(&error);
+            let why = failures::condition_reason(&error);
             let wait = context.record_failure(object, name, why.clone());
             tracing::warn!(%kind, object = object.name_any(), part = name, %error, ?wait,
                 "part of a reconciliation failed; continuing with the rest");

@@ -1,5 +1,5 @@
-//! CachePool: brings the number and the settings of nodes to what the spec says. A node that leaves
-//! hands over its last copies first.
+//! Reconciles a CachePool, so that the number and settings of its nodes match the spec. A leaving
+//! node hands over its last copies first.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ use crate::status::{self, condition_update, count};
 const BUSY_WAIT: Duration = Duration::from_secs(5);
 const IDLE_WAIT: Duration = Duration::from_secs(30);
 
-/// What was read about a pool.
+/// The state of a pool at one moment.
 pub(super) struct PoolSnapshot {
     pub(super) now_s: i64,
     pub(super) pods: Pods,
@@ -102,7 +102,7 @@ pub async fn reconcile(pool: Arc<CachePool>, context: Arc<Context>) -> Result<Ac
     Ok(Action::requeue(if idle { IDLE_WAIT } else { BUSY_WAIT }))
 }
 
-/// Reports why nothing can be done without the cluster, and leaves everything as it is.
+/// Reports in the pool's status that it waits for its cluster, and changes nothing else.
 async fn wait_for_cluster(
     context: &Context,
     pool: &CachePool,
@@ -294,7 +294,7 @@ fn pool_status(
     facts: &ObservedPool,
     plan: &Plan,
     desired_size: DesiredSize,
-    trouble: Option<ConditionReason>,
+    problem: Option<ConditionReason>,
 ) -> PoolStatus {
     let before = pool.status.as_ref().map(|status| &*status.conditions).unwrap_or_default();
     let generation = pool.metadata.generation;
@@ -318,7 +318,7 @@ fn pool_status(
             true => condition_update("Progressing", true, "Waiting", summary),
             false => status::progress(plan),
         },
-        status::degraded(stalled.or(trouble)),
+        status::degraded(stalled.or(problem)),
     ];
     conditions.extend(desired_size.conditions(pool));
     let (cluster, name) = (&pool.spec.cluster_ref.name, pool.name_any());

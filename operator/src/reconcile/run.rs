@@ -20,13 +20,14 @@ use crate::observe;
 use crate::resources::names;
 use crate::status::{self, ConditionUpdate, condition_update};
 
-/// Wait before the next try while no node can be called, and while a prefetch runs.
-const AWAY_WAIT: Duration = Duration::from_secs(10);
+/// The delay before the next attempt while no node is reachable, and the poll interval while a
+/// prefetch runs.
+const RETRY_WAIT: Duration = Duration::from_secs(10);
 const RUN_WAIT: Duration = Duration::from_secs(3);
-/// A refused run is tried again until its object has this age, in seconds: its site may have been
-/// created at the same time, and not be known yet.
+/// A refused run is retried until its object has this age, in seconds. Its site may have been
+/// created at the same time, so nodes may not know it yet.
 const RETRY_REFUSED_S: i64 = 300;
-/// Most failures in a status.
+/// The maximum number of failures in a status.
 const FAILURES_MAX: usize = 10;
 
 /// Reconciles a purge.
@@ -54,7 +55,7 @@ pub async fn purge(purge: Arc<CachePurge>, context: Arc<Context>) -> Result<Acti
     status.observed_generation = generation;
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
     context.write_status(purge, &status).await.during("write a purge's status")?;
-    Ok(Action::requeue(if status.finished_at.is_some() { RUN_WAIT } else { AWAY_WAIT }))
+    Ok(Action::requeue(if status.finished_at.is_some() { RUN_WAIT } else { RETRY_WAIT }))
 }
 
 fn record_purge_result(
@@ -106,23 +107,24 @@ fn failure_condition<K: Resource>(
 /// # Errors
 /// When the reconciliation failed and must be retried.
 pub async fn prefetch(object: Arc<CachePrefetch>, context: Arc<Context>) -> Result<Action> {
-    let (context, of) = (&*context, &*object);
-    let mut status = of.status.clone().unwrap_or_default();
+    let (context, resource) = (&*context, &*object);
+    let mut status = resource.status.clone().unwrap_or_default();
     if let Some(at_s) = status.finished_at {
-        return delete_later(context, of, at_s, of.spec.ttl_seconds_after_finished).await;
+        return delete_later(context, resource, at_s, resource.spec.ttl_seconds_after_finished)
+            .await;
     }
-    let outcome = fetch(context, of, &mut status).await;
+    let outcome = fetch(context, resource, &mut status).await;
     let now_s = unix_s();
     let (condition, wait) = match outcome {
         Ok(run) => (record_prefetch_progress(&mut status, run, now_s), RUN_WAIT),
         Err(failure) => {
-            (failure_condition(of, &mut status.finished_at, failure, now_s)?, AWAY_WAIT)
+            (failure_condition(resource, &mut status.finished_at, failure, now_s)?, RETRY_WAIT)
         }
     };
-    let generation = of.metadata.generation;
+    let generation = resource.metadata.generation;
     status.observed_generation = generation;
     status.conditions = status::conditions(&status.conditions, now_s, generation, vec![condition]);
-    context.write_status(of, &status).await.during("write a prefetch's status")?;
+    context.write_status(resource, &status).await.during("write a prefetch's status")?;
     Ok(Action::requeue(wait))
 }
 

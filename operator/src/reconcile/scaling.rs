@@ -1,6 +1,6 @@
-//! Autoscaling: reads the nodes' counters at `/metrics`, lets `autoscale` decide by their increase
-//! since the last sample, and reports the decision in status and events. Values that change all the
-//! time are not reported.
+//! Autoscaling: scrapes the nodes' counters from `/metrics`, passes their rates since the last
+//! sample to `autoscale`, and reports the decision in the status and in events. Values that change
+//! constantly are not reported.
 
 use std::collections::HashMap;
 
@@ -48,7 +48,7 @@ impl DesiredSize {
         Self { size, status: None, limited: None, missing_metrics: None }
     }
 
-    /// The last decision, with what its sample shows.
+    /// The last decision, with the limit and the scrape errors from its sample.
     fn decided(size: usize, status: AutoscalingStatus, sample: &PoolSample) -> Self {
         let blind = (sample.incomplete_count >= INCOMPLETE_SAMPLES_REPORTED).then(|| {
             let why = sample.scrape_error.as_deref().unwrap_or("no node is ready for long enough");
@@ -153,7 +153,7 @@ fn targets(spec: &Autoscaling) -> Targets {
     }
 }
 
-/// Reads the counters of all nodes. Also returns why one of them provided none.
+/// Reads the counters of all nodes. Also returns the first scrape error.
 async fn read_counters(
     caller: &ControlClient,
     nodes: &[(String, AdminListener)],

@@ -139,7 +139,8 @@ async fn exists(sites: &SiteList<'_>, name: &str) -> bool {
     call::<StoredSite>(sites, Method::GET, name, Value::Null).await.is_ok()
 }
 
-/// Removes younger sites that have hosts of `site`. They return if they ask for other hosts.
+/// Removes younger sites that use hosts of `site`. They are served again once their CacheSites name
+/// other hosts.
 async fn displace(
     sites: &SiteList<'_>,
     site: &CacheSite,
@@ -187,13 +188,13 @@ fn document(site: &CacheSite) -> Value {
     Value::Object(all)
 }
 
-/// Whether the host names of the site's origins have addresses. Members may see more names than the
-/// operator, so nothing depends on it.
+/// Checks whether the host names of the site's origins resolve. The result is only informational,
+/// because members may resolve names that the operator cannot.
 async fn check_origin_dns(site: &CacheSite) -> ConditionUpdate {
     let namespace = listed::cluster_ref(site).0;
     for origin in site.spec.origin.iter().chain(site.spec.more_origins.iter().flatten()) {
         let Some((host, port)) = parse_host_port(origin) else { continue };
-        // A name without dots may belong to a service beside the members.
+        // A name without dots may be a Service in the members' namespace.
         let mut names = vec![host.to_owned()];
         names.extend((!host.contains('.')).then(|| format!("{host}.{namespace}.svc")));
         let mut found = Err("no answer in time".to_owned());

@@ -163,7 +163,7 @@ mod tests {
         assert_eq!(startup_problem(NOW_S, &waiting("ContainerCreating"), None), None);
     }
 
-    /// A service mesh puts its proxy before or behind the member.
+    /// A service mesh may inject its proxy container before or after the member's container.
     #[test]
     fn an_injected_container_is_not_the_member() {
         let status = |name: &str, state: Value| {

@@ -116,8 +116,8 @@ async fn start(
     context.create(&pod).await.during("create a super-node's pod").map(drop)
 }
 
-/// Asks the tier for a change of the membership `expect`. If it refuses, the next plan decides
-/// anew.
+/// Asks the tier to change the membership `expect`. If the tier refuses, the next plan decides
+/// again.
 async fn request_membership_change(
     context: &Context,
     cluster: &CacheCluster,

@@ -1,11 +1,12 @@
 //! Keeps a CacheSite from taking the clients of a site in another namespace.
 //!
 //! Invariants: a site keeps the hosts that it serves, so only added hosts are checked. The caller
-//! holds the cluster's lock for hosts from this check until the site is written and listed. Sites
+//! holds the cluster's host lock from this check until the site is written and listed. Sites
 //! without a CacheSite belong to the cluster's namespace.
 //!
-//! Whoever serves a host receives its clients' tokens. A site with `*` must therefore share hosts
-//! by an annotation. A host that a site gives up is free for any namespace.
+//! The site that serves a host receives the tokens of that host's clients. A wildcard site must
+//! therefore share hosts explicitly, with an annotation. A host that a site releases is free for
+//! any namespace.
 
 use http::Method;
 use kube::ResourceExt;

@@ -27,7 +27,7 @@ pub const TOKEN_KEY: &str = "operator-token";
 pub const FORMER_TOKEN_KEY: &str = "former-operator-token";
 /// Key of the CA's certificate, PEM.
 pub const CA_KEY: &str = "ca.crt";
-/// Most addresses in `cluster.super_nodes`.
+/// The maximum number of addresses in `cluster.super_nodes`.
 const SEEDS_MAX: usize = 64;
 
 /// The file for a cluster whose super-nodes are `members`.

@@ -1,4 +1,4 @@
-//! Kinds of other projects, as far as the operator writes them.
+//! Custom resources of other projects that the operator writes.
 
 use kube::CustomResource;
 use serde::{Deserialize, Serialize};

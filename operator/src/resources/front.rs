@@ -17,7 +17,7 @@ use crate::crd::{CacheCluster, CachePool};
 
 /// The port of services for HTTP.
 const HTTP: i32 = 80;
-/// Most host names of an HTTPRoute.
+/// The maximum number of host names in an HTTPRoute.
 const ROUTE_HOSTS_MAX: usize = 16;
 /// The host of a site that answers for all hosts.
 const ANY_HOST: &str = "*";

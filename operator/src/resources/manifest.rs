@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 /// The object that `manifest` describes. Fields that are null are left out.
 pub(super) fn object<K: Default + DeserializeOwned + Serialize>(manifest: Value) -> K {
     let object = K::deserialize(&manifest).unwrap_or_default();
-    // Every test run finds misspelt fields, which the types would ignore.
+    // Deserialization ignores misspelt fields, so debug builds check for them.
     debug_assert!(covers(&manifest, &json!(object)), "unknown fields in {manifest}");
     object
 }

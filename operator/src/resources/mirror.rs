@@ -1,9 +1,9 @@
-//! The container beside a node that configures the node as a registry mirror in containerd. It is
-//! the only container of Shoal that runs as root and has access to a folder of the Kubernetes node.
-//! It has no capabilities.
+//! Builds the sidecar container that configures a node as a registry mirror in containerd. It is
+//! Shoal's only container that runs as root and has access to a folder of the Kubernetes node. It
+//! has no capabilities.
 //!
-//! containerd reaches the node at the loopback address: no other machine can, and without a node
-//! the connection is refused at once.
+//! containerd reaches the node at the loopback address, which other machines cannot reach. If no
+//! node runs, the connection is refused at once.
 //!
 //! Because this is a host port, no other pod can receive the requests and credentials instead of
 //! the node. The network plug-in must support host ports. With IPv6, the machine's own address is
@@ -44,7 +44,7 @@ pub(super) fn add(
     let (port, report) = (mirror.port.to_string(), format!("{REPORT_DIR}/report"));
     let mut command = vec!["shoal", "registry-mirror", "--pool", &pool, "--port", &port];
     command.extend(["--address", LOOPBACK, "--hosts-dir", &mirror.hosts_dir, "--report", &report]);
-    // Mounted at its own path, which messages contain.
+    // The folder has the same path as on the host, so that paths in messages are correct.
     let mut mounts = vec![
         json!({ "name": HOSTS, "mountPath": mirror.hosts_dir }),
         json!({ "name": "registry-report", "mountPath": REPORT_DIR }),
@@ -74,7 +74,7 @@ pub(super) fn add(
             "requests": { "cpu": "10m", "memory": "32Mi" },
             "limits": { "memory": "128Mi" },
         },
-        // The operator reads errors there.
+        // The operator reads errors from the termination message.
         "terminationMessagePolicy": "FallbackToLogsOnError",
         "securityContext": {
             "runAsUser": 0,

@@ -39,7 +39,7 @@ pub const RENEW_AT: &str = "shoal.dev/renew-at";
 pub const ISSUED_AT: &str = "shoal.dev/issued-at";
 /// Annotation of the shared secret: the `tokenRevision` of its token.
 pub const TOKEN_REVISION: &str = "shoal.dev/token-revision";
-/// Annotation of applied objects: which fields they were given.
+/// Annotation of applied objects: a hash of the names of the applied fields.
 pub const FIELDS: &str = "shoal.dev/fields";
 /// Annotation of a CacheSite: the namespaces whose sites may take hosts under its wildcards,
 /// separated by commas, or `*`.

@@ -12,12 +12,12 @@ const LISTENERS: [(&str, u16); 3] =
 const TLS_LISTENER: (&str, u16) = ("SHOAL_EDGE_TLS_LISTEN", 8443);
 const TLS_CERT: &str = "SHOAL_EDGE_TLS_CERT";
 
-/// Peculiarities of a Kubernetes cluster.
+/// Properties of a Kubernetes cluster that affect members' pods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Platform {
     /// It assigns users to pods and refuses pods that name one, as OpenShift does.
     pub assigns_users: bool,
-    /// Pods are reached by IPv6, preferably or only.
+    /// Pods have IPv6 as their primary or only address family.
     pub ipv6: bool,
 }
 

@@ -1,8 +1,8 @@
-//! Pods of super-nodes and nodes. All comply with the Pod Security level "restricted".
+//! Builds the pods of super-nodes and nodes. All comply with the Pod Security level "restricted".
 //!
-//! The *startup* probe succeeds when the process is up, which may take longer than a later answer.
+//! The *startup* probe succeeds when the process is up, and allows more time than the other probes.
 //! The *readiness* probe succeeds while the member can do its work. The *liveness* probe only needs
-//! an answer: a tier without a quorum is no reason to restart members.
+//! a response, because a tier without a quorum is not a reason to restart members.
 
 use std::collections::BTreeMap;
 
@@ -150,7 +150,7 @@ struct PodParts {
 }
 
 impl PodParts {
-    /// What all members have. `data` is the source of the volume with the member's data.
+    /// The parts that all members have. `data` is the source of the volume with the member's data.
     fn new(cluster: &CacheCluster, name: &str, data: Value) -> Self {
         let cluster_name = cluster.name_any();
         let mut parts = Self {
@@ -294,9 +294,9 @@ fn source(secret: &Option<String>, config_map: &Option<String>, items: Value) ->
     json!({ "secret": secret, "configMap": config_map })
 }
 
-/// The resources of a container: those of the spec, or enough to start and at most what the
-/// member's own limits add up to. Without requests, the pod would be the first to be evicted;
-/// without a limit, it could displace others.
+/// The resources of a container: those of the spec, or else a request for the memory at startup and
+/// a limit at the member's peak memory. Without requests, the pod would be the first to be evicted;
+/// without a limit, it could displace other pods.
 fn resources_of(given: &Resources, memory: MemoryNeed) -> Value {
     if *given != Resources::default() {
         return json!(given);

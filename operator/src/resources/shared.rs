@@ -125,14 +125,16 @@ pub fn tier_budget(cluster: &CacheCluster, voters: usize) -> Option<PodDisruptio
     Some(budget(metadata, selector, most / 2 + 1, "IfHealthyBudget"))
 }
 
-/// The budget of a pool: evictions leave all but one of the wanted nodes, or of the ready ones if
-/// there are more, as while a pool becomes smaller. Nodes that are not ready yet do not count:
-/// otherwise an update that never becomes ready would keep Kubernetes nodes from being drained.
+/// The disruption budget of a pool: at most one of the desired nodes may be evicted, or one of the
+/// ready nodes if there are more, as during a scale-down. Nodes that are not ready yet do not
+/// count: otherwise an update that never becomes ready would block the draining of Kubernetes
+/// nodes.
 ///
-/// A number that is updated, and not `maxUnavailable`: for that, the disruption controller reads
-/// the pool's subresource `scale`. Right after the CRDs were installed it does not know the kind,
-/// allows no disruption, and tries again only when a pod or the budget changes. Besides,
-/// `spec.replicas` there is not the number of nodes of a pool with autoscaling or `perMachine`.
+/// The operator keeps `minAvailable` up to date instead of using `maxUnavailable`, for which the
+/// disruption controller reads the pool's `scale` subresource. Right after the CRDs are installed,
+/// that controller does not know the kind, allows no disruption, and retries only when a pod or the
+/// budget changes. Also, `spec.replicas` is not the number of nodes of a pool with autoscaling or
+/// `perMachine`.
 pub fn pool_budget(pool: &CachePool, wanted: usize, ready: usize) -> PodDisruptionBudget {
     let metadata =
         names::meta(pool, &pool.spec.cluster_ref.name, Some(names::NODE), pool.name_any());

@@ -13,17 +13,17 @@ pub(super) const STORE_BUDGET: &str = "SHOAL_STORE_BUDGET";
 const UNITS: [(u64, [&str; 6]); 2] =
     [(1_000, ["", "k", "M", "G", "T", "P"]), (1_024, ["", "Ki", "Mi", "Gi", "Ti", "Pi"])];
 const MIB: u64 = 1 << 20;
-/// What members use after their start, without bodies.
+/// A member's memory use at startup, without bodies.
 const START_BYTES: u64 = 256 * MIB;
-/// The following figures are those of "Sizes" in `docs/operations.md`.
+/// Memory per object. This and the following figures come from "Sizes" in `docs/operations.md`.
 const OBJECT_BYTES: u64 = 640;
 /// By default, a node has room for one object per this many bytes of its store, and for at least
 /// [`OBJECTS_MIN`].
 const MEAN_OBJECT_BYTES: u64 = 32 << 10;
 const OBJECTS_MIN: u64 = 1 << 20;
-/// More objects than that may use at most this part of a node's memory: 1 / 4.
+/// If the default exceeds [`OBJECTS_MIN`], objects may use at most a quarter of a node's memory.
 const OBJECTS_MEMORY_DIVISOR: u64 = 4;
-/// A response to a slow client, and the default limit of connections.
+/// The memory for a response to a slow client, and the default connection limit.
 const CONNECTION_BYTES: u64 = 64 << 10;
 const CONNECTIONS: u64 = 8_192;
 /// The default of `edge.buffer_memory`.
@@ -34,9 +34,9 @@ const FIXED_BYTES: u64 = 384 * MIB;
 /// The memory that a member needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryNeed {
-    /// After its start.
+    /// At startup.
     pub start_bytes: u64,
-    /// With everything that its limits allow.
+    /// At the peak that the member's limits allow.
     pub peak_bytes: u64,
 }
 
@@ -55,13 +55,13 @@ impl MemoryNeed {
         let by_size = store_budget(&pool.spec.storage.size) / MEAN_OBJECT_BYTES;
         let objects = match configured("SHOAL_STORE_OBJECTS") {
             Some(objects) => objects * OBJECT_BYTES,
-            // With less memory, the node would store fewer.
+            // With less memory, the node would store fewer objects.
             None if by_size > OBJECTS_MIN => by_size * OBJECT_BYTES * OBJECTS_MEMORY_DIVISOR,
             None => OBJECTS_MIN * OBJECT_BYTES,
         };
         let connections = configured("SHOAL_CONNECTIONS_MAX").unwrap_or(CONNECTIONS);
         let slow = bodies.max(64 * MIB) + connections * CONNECTION_BYTES;
-        // Members write `64MiB` for the quantity `64Mi`.
+        // Members' configuration uses `64MiB` where Kubernetes uses `64Mi`.
         let buffers = option("SHOAL_BUFFER_MEMORY")
             .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
         let most_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
@@ -81,7 +81,8 @@ pub fn fit_store_to_volume(pod: &mut Pod, volume: &PersistentVolumeClaim) {
     }
 }
 
-/// Bytes of bodies in a node's memory. Members refuse more than their store has.
+/// The memory for bodies, in bytes. It is capped at the store's budget, because members refuse a
+/// larger value.
 pub(super) fn memory(pool: &CachePool) -> u64 {
     parse_bytes(&pool.spec.memory.0).min(store_budget(&pool.spec.storage.size))
 }
@@ -107,8 +108,8 @@ pub fn parse_bytes(quantity: &str) -> u64 {
     whole.saturating_mul(factor).saturating_add(factor.saturating_mul(thousandths) / 1_000)
 }
 
-/// A size as the API server writes it, in the largest unit that gives a whole number. Written
-/// otherwise, it would always seem to differ.
+/// A size as the API server writes it, in the largest unit that gives a whole number. Any other
+/// form would always differ from the stored object.
 pub(super) fn canonical(size: &Quantity) -> Quantity {
     let (base, units) = UNITS[usize::from(size.0.ends_with('i'))];
     let (mut number, mut power) = (parse_bytes(&size.0), 0);

@@ -154,8 +154,8 @@ async fn verify(plane: &ControlPlane, fixture: &OperatorFixture, company: &str, 
     let mut openssl = Command::new("openssl");
     let output =
         openssl.args(["verify", "-CAfile"]).arg(ca).arg("-untrusted").arg(&member).arg(member);
-    let said = output.output().unwrap();
-    assert!(said.status.success(), "{said:?}");
+    let result = output.output().unwrap();
+    assert!(result.status.success(), "{result:?}");
 }
 
 /// Members read the token at their start: each is restarted once.

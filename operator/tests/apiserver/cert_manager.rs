@@ -1,6 +1,6 @@
 //! Tests certificates from cert-manager. The test defines the parts of the Certificate kind that
-//! the operator uses, with a server-side default, and acts as the issuer of chains that members
-//! would accept.
+//! the operator uses, with a server-side default, and issues the certificates itself, as valid
+//! chains.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -229,8 +229,8 @@ async fn rotates(fixture: &OperatorFixture, operator: &Operator, authority: &Aut
         all.iter().all(spec).then_some(())
     })
     .await;
-    let story = locked(&fixture.tier).history.clone();
-    assert!(story.iter().all(|line| !line.starts_with("end ")), "{story:?}");
+    let history = locked(&fixture.tier).history.clone();
+    assert!(history.iter().all(|line| !line.starts_with("end ")), "{history:?}");
 }
 
 /// cert-manager deletes no Secrets, but a member's Secret is still deleted with the member.

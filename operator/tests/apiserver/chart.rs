@@ -84,7 +84,7 @@ impl<'a> HelmRunner<'a> {
                 let Some(status) = child.try_wait().unwrap() else { continue };
                 let phase = if status.success() { "Succeeded" } else { "Failed" };
                 let patch = Patch::Merge(json!({ "status": { "phase": phase } }));
-                // It may be gone with its job by now.
+                // The pod may have been deleted with its job by now.
                 let _ = pods.patch_status(&name, &PatchParams::default(), &patch).await;
             } else {
                 let child = self.start_job_pod(&pod).await;
@@ -348,7 +348,7 @@ async fn chart_installs_upgrades_and_uninstalls() {
     assert_eq!(names::<CacheCluster>(&client).await, Vec::<String>::new());
     eventually("deletion of all objects of the release", || async {
         let left = remaining_objects(&plane);
-        // The manual names the lease.
+        // The manual documents that the lease remains.
         let known = [
             "configmap/kube-root-ca.crt",
             "lease.coordination.k8s.io/shoal-operator",

@@ -85,8 +85,8 @@ async fn definitions_are_updated_by_hand_and_outlive_the_operator() {
     .await;
 }
 
-/// Applies a folder as Argo CD does, and looks for what it would report as a difference: a field that the API
-/// server keeps in another way than it was written.
+/// Applies a folder as Argo CD does, and asserts that Argo CD would report no drift: the API server
+/// must store every field as it was written.
 fn assert_no_drift(plane: &ControlPlane, folder: &str) {
     let by = ["--server-side", "--force-conflicts", "--field-manager=argocd-controller"];
     kubectl(plane, &[&["apply"][..], &by[..], &["--kustomize", folder]].concat()).unwrap();
@@ -121,7 +121,7 @@ async fn all_manifests_and_examples_are_accepted() {
     install_crds(&plane.client().await).await;
     define_monitors(&plane).await;
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
-    // A dry run makes no namespace, and needs one for all that is in it.
+    // A dry run creates no namespace, but namespaced objects need theirs to exist.
     for owner in ["operator", "cluster"] {
         let file = deploy.join(format!("manifests/{owner}/namespace.yaml")).display().to_string();
         kubectl(&plane, &["apply", "--server-side", "--filename", &file]).unwrap();

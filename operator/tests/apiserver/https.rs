@@ -70,9 +70,9 @@ async fn members_change_to_https_and_back_one_by_one() {
         fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "False").await;
         fixture.wait_for_condition::<CacheCluster>("demo", "Ready", "True").await;
         fixture.wait_for_condition::<CachePool>("edge", "Ready", "True").await;
-        let story = locked(&fixture.tier).history.clone();
-        let ends = story.iter().filter(|line| line.starts_with("end demo-super")).count();
-        assert_eq!(ends, 3, "each super-node restarts once: {story:#?}");
+        let history = locked(&fixture.tier).history.clone();
+        let ends = history.iter().filter(|line| line.starts_with("end demo-super")).count();
+        assert_eq!(ends, 3, "each super-node restarts once: {history:#?}");
         let hosts = [format!("{site}.example.com")];
         let spec = with_cluster_ref(json!({ "hosts": hosts, "origin": "http://127.0.0.1:81" }));
         fixture.create::<CacheSite>(object(SPACE, "CacheSite", site, spec)).await;

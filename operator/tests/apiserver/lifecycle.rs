@@ -288,11 +288,11 @@ async fn restarts_one_by_one(fixture: &OperatorFixture) {
         (pods.len() == 5 && pods.iter().all(new)).then_some(())
     })
     .await;
-    let story = locked(&fixture.tier).history.clone();
-    let supers: Vec<_> = story.iter().filter(|line| line.contains("super")).collect();
+    let history = locked(&fixture.tier).history.clone();
+    let supers: Vec<_> = history.iter().filter(|line| line.contains("super")).collect();
     let ends = supers.iter().filter(|line| line.starts_with("end ")).count();
-    assert_eq!(ends, 3, "each super-node restarts once: {story:#?}");
-    assert!(story.iter().any(|line| line.contains("transfer")), "the leader last: {story:#?}");
+    assert_eq!(ends, 3, "each super-node restarts once: {history:#?}");
+    assert!(history.iter().any(|line| line.contains("transfer")), "the leader last: {history:#?}");
     let reported = fixture.events("demo", "DeletePod").await;
     for pod in fixture.pods("super").await {
         let own = |note: &&String| note.starts_with(&format!("{pod}: its pod is outdated"));
@@ -354,8 +354,8 @@ async fn loses_a_volume(fixture: &OperatorFixture) {
     volumes.patch(&claim, &PatchParams::default(), &free).await.unwrap();
     fixture.api::<Pod>().delete(&lost, &DeleteParams::default()).await.unwrap();
     eventually("the replacement", || async {
-        let story = locked(&fixture.tier).history.clone();
-        story.iter().any(|line| line.contains("replace")).then_some(())
+        let history = locked(&fixture.tier).history.clone();
+        history.iter().any(|line| line.contains("replace")).then_some(())
     })
     .await;
     fixture.wait_for_condition::<CacheCluster>("demo", "Progressing", "False").await;

@@ -1,5 +1,6 @@
-//! Fake members: the operator's pods "run" on loopback addresses of their own, and answer control
-//! calls as `docs/api.md` describes. One shared table replaces their communication with each other.
+//! Fake members: each of the operator's pods "runs" on its own loopback address, and answers
+//! control calls as `docs/api.md` describes. The members share one state table instead of
+//! communicating with each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -48,11 +49,11 @@ pub(crate) struct FakeTier {
     pub(crate) handoff_exempt: BTreeSet<String>,
     /// Drains never finish.
     pub(crate) drains_hang: bool,
-    /// Members report much origin traffic that a larger store would have avoided.
+    /// Members report heavy origin traffic that a larger store would have avoided.
     pub(crate) thrashes: bool,
     /// The number of the prefetch that never finishes.
     pub(crate) endless_run: Option<u64>,
-    /// Prefetches that were asked for.
+    /// The number of prefetches that were requested.
     pub(crate) runs: u64,
     /// The objection that every member raises against being stopped.
     pub(crate) refuses: Option<String>,
@@ -140,11 +141,11 @@ impl FakeTier {
         })
     }
 
-    fn change(&mut self, order: &Value) -> (u16, Value) {
-        if order["expect"] != self.mark() {
-            return refusal(409, "the membership is another");
+    fn change(&mut self, request: &Value) -> (u16, Value) {
+        if request["expect"] != self.mark() {
+            return refusal(409, "the membership has changed");
         }
-        let change = &order["change"];
+        let change = &request["change"];
         let named = |key: &str, tier: &Self| {
             let wanted = change[key].as_str()?.to_owned();
             let mut all = tier.voters.iter().chain(&tier.learners);
@@ -169,7 +170,7 @@ impl FakeTier {
             self.learners.retain(|name| Some(name) != found.as_ref());
             self.voters.extend(found);
         } else {
-            return refusal(404, "nobody has that id");
+            return refusal(404, "no member has that id");
         }
         self.position += 1;
         self.elect();
@@ -249,7 +250,7 @@ impl FakeTier {
             (_, Some(site)) => self.site(method, site, body),
             ("/v1/sites", _) => (200, json!({ "sites": self.sites.values().collect::<Vec<_>>() })),
             ("/v1/members", _) if !self.voters.contains(name) && !self.learners.contains(name) => {
-                refusal(503, "this node is no super-node")
+                refusal(503, "this node is not a super-node")
             }
             ("/v1/members", _) if !self.has_quorum() => refusal(503, "no leader"),
             ("/v1/members", _) if *method == Method::GET => (200, self.document()),
@@ -378,7 +379,7 @@ impl FakeKubelet {
         }
     }
 
-    /// An image with the tag `never` is in no registry.
+    /// Whether the pod can start. An image with the tag `never` cannot be pulled.
     async fn can_run(&self, pod: &Pod) -> bool {
         let name = pod.name_any();
         let idle = locked(&self.tier).never_run_prefix.clone();

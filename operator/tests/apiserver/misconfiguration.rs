@@ -89,13 +89,13 @@ async fn an_image_that_never_starts(fixture: &OperatorFixture) {
     assert_eq!(reported["reason"], "Image", "{reported}");
     assert!(text(&reported).contains("correct spec.image"), "{reported}");
     fixture.wait_for_condition::<CacheCluster>("demo", "Available", "True").await;
-    let told = eventually("the pool's Degraded condition", || async {
+    let degraded = eventually("the pool's Degraded condition", || async {
         fixture.touch().await;
         let pool = fixture.api::<CachePool>().get("edge").await.unwrap().status?;
         pool.conditions.into_iter().find(|c| c.type_ == "Degraded" && c.status == "True")
     })
     .await;
-    assert_eq!(told.reason, "Image", "{told:?}");
+    assert_eq!(degraded.reason, "Image", "{degraded:?}");
     tokio::time::sleep(Duration::from_secs(2)).await;
     let runs = running(fixture).await;
     let left = supers.iter().filter(|name| runs.contains(name)).count();
@@ -167,7 +167,8 @@ async fn a_missing_client_certificate(fixture: &OperatorFixture) {
 async fn a_missing_permission_to_list_machines(fixture: &OperatorFixture) {
     let machines: Api<Node> = Api::all(fixture.client.clone());
     let machine = |name: &str| {
-        // Nothing fits on it: the scheduler leaves it alone, and nobody waits for its kubelet.
+        // The taint keeps the scheduler from using this Kubernetes node, so no pod waits for its
+        // kubelet.
         let taint = json!({ "key": "bad", "effect": "NoSchedule" });
         serde_json::from_value::<Node>(json!({
             "metadata": { "name": name, "labels": { "for": "bad" } },

@@ -39,7 +39,7 @@ async fn sites_of_other_namespaces_are_served_if_the_cluster_allows_them() {
     let tasks = Tasks::new();
     let (fixture, fixture_env) = OperatorFixture::new(&plane, &tasks, (SPACE, SPACE)).await;
     namespace(&fixture.client, TEAM).await;
-    // An operator of both namespaces.
+    // This operator manages both namespaces.
     let operator_env = OperatorEnv { kubeconfig: plane.file("kubeconfig"), ..fixture_env };
     let operator = Operator::start_with(&plane, SPACE, &operator_env, &["--namespaces", TEAM]);
     let image = json!({ "repository": "registry.example.com/shoal", "tag": "1" });
@@ -109,7 +109,7 @@ async fn the_older_site_has_the_host(fixture: &OperatorFixture) {
     fixture.api::<CacheSite>().patch("young", &by, &own).await.unwrap();
     fixture.wait_for_condition::<CacheSite>("young", "Ready", "True").await;
 
-    // The older one asks for more, but it is in another namespace.
+    // The older site requests more hosts, but it is in another namespace.
     let sites: Api<CacheSite> = Api::namespaced(fixture.client.clone(), TEAM);
     let hosts = |hosts: &[&str]| Patch::Merge(json!({ "spec": { "hosts": hosts } }));
     let wildcard = hosts(&["young.test", "*.young.test"]);

@@ -54,7 +54,7 @@ pub(crate) fn free_port() -> u16 {
 }
 
 impl ControlPlane {
-    /// The control plane that the tests which run now share.
+    /// The control plane that all running tests share.
     pub(crate) fn shared() -> Arc<Self> {
         let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(plane) = shared.upgrade() {

@@ -73,8 +73,8 @@ pub(crate) async fn scale_by_load(fixture: &OperatorFixture) {
             .then_some(())
     })
     .await;
-    let told = fixture.wait_for_condition::<CachePool>("edge", "ScalingLimited", "True").await;
-    assert!(told["message"].as_str().unwrap().contains("maxReplicas, 4"), "{told}");
+    let limited = fixture.wait_for_condition::<CachePool>("edge", "ScalingLimited", "True").await;
+    assert!(limited["message"].as_str().unwrap().contains("maxReplicas, 4"), "{limited}");
     fixture.wait_for_condition::<CachePool>("edge", "ScalingActive", "True").await;
     let events = fixture.events("edge", "Scaled").await;
     assert!(events.iter().any(|note| note.starts_with("from 2 to 4 nodes: ")), "{events:#?}");
@@ -165,7 +165,8 @@ pub(crate) async fn volumes_outlive_a_change(fixture: &OperatorFixture) {
     fixture.assert_no_faults();
 }
 
-/// A node learns the zone of the Kubernetes node where its pod was placed, whatever the version.
+/// A node learns the zone of the Kubernetes node that its pod was scheduled on, with any Kubernetes
+/// version.
 pub(crate) async fn learns_its_zone(fixture: &OperatorFixture) {
     let read_nodes = json!({ "apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"] });
     grant(&fixture.client, fixture.space, read_nodes).await;

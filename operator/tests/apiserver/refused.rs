@@ -282,9 +282,9 @@ async fn retries_back_off(fixture: &OperatorFixture, operator: &Operator) {
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     let now = read_counters();
-    let (looks, writes) = (now.0 - before.0, now.1 - before.1);
-    assert!(looks >= 4.0, "{looks} reconciliations");
+    let (rounds, writes) = (now.0 - before.0, now.1 - before.1);
+    assert!(rounds >= 4.0, "{rounds} reconciliations");
     // Three volumes are refused.
-    assert!(writes < 2.0 * looks, "{writes} writes in {looks} reconciliations");
+    assert!(writes < 2.0 * rounds, "{writes} writes in {rounds} reconciliations");
     fixture.wait_for_condition::<CacheCluster>("demo", "Degraded", "True").await;
 }

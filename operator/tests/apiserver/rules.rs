@@ -194,8 +194,8 @@ async fn invalid_objects_are_refused_with_a_remedy() {
     }
 }
 
-/// A node test checks its configuration against the same values, so members accept whatever the API
-/// server accepts.
+/// A test of the node checks its configuration against the same values, so members accept every
+/// value that the API server accepts.
 #[tokio::test]
 async fn otlp_validation_matches_the_members() {
     let values = include_str!("../../../cache-node/tests/otlp-values.json");

@@ -176,7 +176,7 @@ impl RenamedKind {
     }
 }
 
-/// The API server writes whole numbers without a point.
+/// The API server writes whole numbers without a decimal point.
 fn as_stored(spec: &Value) -> Value {
     serde_json::from_str(&spec.to_string().replace(":60.0", ":60")).unwrap()
 }
@@ -202,7 +202,7 @@ async fn sites_of_released_crds_stay_valid_and_keep_every_field() {
                 Err(error) => assert!(spec["hosts"].is_null(), "{spec}: {error}"),
             }
         }
-        // Nodes refuse this site, but its status must still say so.
+        // Nodes refuse this site, but the operator must still be able to write its status.
         let mistyped = spec_with(json!({ "key": { "ignore": "utm_*" } }));
         stored.push(("mistyped".to_owned(), kind.create("mistyped", &mistyped).await.unwrap()));
 

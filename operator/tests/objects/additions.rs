@@ -85,7 +85,8 @@ fn pods_get_affinity_and_spread_constraints() {
     assert!(node.pod_anti_affinity.is_some(), "still one per Kubernetes node");
 }
 
-/// Pods without any request are the first to be evicted. The limit is what the node's own limits add up to.
+/// Pods without any request are the first to be evicted. The memory limit is the sum of the node's
+/// own limits.
 #[test]
 fn pods_have_requests_and_a_limit_that_fits() {
     let effective = |resources: serde_json::Value| {

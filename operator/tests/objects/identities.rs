@@ -1,4 +1,4 @@
-//! What a cloud needs to give nodes an identity: annotations, labels and the list of hosts.
+//! Tests the settings that give nodes a cloud identity: annotations, labels and the list of hosts.
 
 use kube::ResourceExt;
 use serde_json::json;

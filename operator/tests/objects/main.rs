@@ -93,7 +93,7 @@ fn pods_are_restricted() {
 /// A terminating pod keeps serving briefly and finishes its requests before it can be killed.
 #[test]
 fn grace_period_covers_stop_wait_and_requests() {
-    let [of_tier, node] = both(&cluster(json!({ "drain": { "graceSeconds": 100 } })));
+    let [super_node, node] = both(&cluster(json!({ "drain": { "graceSeconds": 100 } })));
     let grace_s = |pod: &Pod| pod.spec.as_ref().unwrap().termination_grace_period_seconds.unwrap();
     let seconds = |name: &str| -> i64 {
         let text = variable(&node, name).unwrap();
@@ -103,7 +103,7 @@ fn grace_period_covers_stop_wait_and_requests() {
     assert!(wait_s >= 5, "{wait_s} s is too short for endpoint updates to spread");
     assert_eq!(finish_s, 100);
     assert!(grace_s(&node) > wait_s + finish_s, "{} s", grace_s(&node));
-    assert!(grace_s(&of_tier) > finish_s, "{} s", grace_s(&of_tier));
+    assert!(grace_s(&super_node) > finish_s, "{} s", grace_s(&super_node));
 }
 
 /// Pods of each role are spread over zones and machines, but are still scheduled where that is
@@ -207,7 +207,7 @@ fn admin_https_switches_listeners_and_probes() {
 }
 
 #[test]
-fn only_what_matters_restarts_a_pod() {
+fn only_pod_settings_change_the_template_hash() {
     let plain = template::super_template(&cluster(json!({})));
     for same in [json!({ "paused": true }), json!({ "superNodes": { "replicas": 5 } })] {
         assert_eq!(template::super_template(&cluster(same.clone())), plain, "{same}");
@@ -330,7 +330,7 @@ fn tier_budget_keeps_a_quorum_of_current_and_desired_voters() {
 }
 
 #[test]
-fn the_pools_budget_lets_one_node_go() {
+fn pool_budget_allows_one_eviction() {
     let least = |wanted: usize, ready: usize| {
         let pool = pool(json!({ "clusterRef": { "name": "demo" }, "replicas": 7 }));
         let spec = shared::pool_budget(&pool, wanted, ready).spec.unwrap();

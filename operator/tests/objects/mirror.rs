@@ -7,12 +7,12 @@ use shoal_operator::resources::{mirror, pods};
 
 use crate::{assert_restricted, cluster, pool};
 
-fn node(of_cluster: Value, mirror: Option<Value>) -> Pod {
+fn node(cluster_spec: Value, mirror: Option<Value>) -> Pod {
     let mut spec = json!({ "clusterRef": { "name": "demo" }, "perMachine": true });
     if let Some(mirror) = mirror {
         spec["registryMirror"] = mirror;
     }
-    pods::node(&cluster(of_cluster), &pool(spec), "edge-x")
+    pods::node(&cluster(cluster_spec), &pool(spec), "edge-x")
 }
 
 fn sidecar(pod: &mut Pod) -> Container {
@@ -40,10 +40,10 @@ fn containerd_reaches_the_node_only_on_loopback() {
     let spec = serde_json::to_value(pod.spec.unwrap()).unwrap();
     let port = &spec["containers"][0]["ports"][0];
     assert_eq!((&port["hostIP"], &port["hostPort"]), (&json!("127.0.0.1"), &json!(7_480)));
-    let of_machine: Vec<&Value> =
+    let host_volumes: Vec<&Value> =
         spec["volumes"].as_array().unwrap().iter().filter(|it| !it["hostPath"].is_null()).collect();
-    assert_eq!(of_machine.len(), 1);
-    assert_eq!(of_machine[0]["hostPath"]["path"], "/etc/containerd/certs.d");
+    assert_eq!(host_volumes.len(), 1);
+    assert_eq!(host_volumes[0]["hostPath"]["path"], "/etc/containerd/certs.d");
     let mounts = spec["containers"][0]["volumeMounts"].to_string();
     assert!(!mounts.contains("registry"), "the node itself sees none of it: {mounts}");
     let rights = sidecar.security_context.unwrap();
@@ -58,11 +58,12 @@ fn sidecar_follows_admin_https_and_ipv6() {
     let mirror = json!({ "registries": ["docker.io"], "port": 9_000 });
     let mut pod = node(json!({ "tls": { "adminHttps": true } }), Some(mirror.clone()));
     let https = command(&sidecar(&mut pod));
-    let asks = "--admin https://127.0.0.1:9400 --admin-ca /etc/shoal/ca/ca.crt";
-    assert!(https.contains(asks) && https.contains("--port 9000"), "{https}");
+    let admin_flags = "--admin https://127.0.0.1:9400 --admin-ca /etc/shoal/ca/ca.crt";
+    assert!(https.contains(admin_flags) && https.contains("--port 9000"), "{https}");
     let volumes = serde_json::to_value(pod.spec.unwrap().volumes).unwrap();
-    let of_ca = volumes.as_array().unwrap().iter().find(|it| it["name"] == "registry-ca").unwrap();
-    assert_eq!(of_ca["secret"]["items"], json!([{ "key": "ca.crt", "path": "ca.crt" }]));
+    let ca_volume =
+        volumes.as_array().unwrap().iter().find(|it| it["name"] == "registry-ca").unwrap();
+    assert_eq!(ca_volume["secret"]["items"], json!([{ "key": "ca.crt", "path": "ca.crt" }]));
 
     let mut pod = node(json!({}), Some(mirror));
     Platform { assigns_users: false, ipv6: true }.adapt(&mut pod);

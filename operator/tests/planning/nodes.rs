@@ -6,7 +6,7 @@ use crate::world::ROUND_S;
 use shoal_operator::plan::pool::{DrainReport, DrainState, ObservedPool, PoolNodeFacts};
 use shoal_operator::plan::{Op, Step};
 
-/// A node; without its pod there is only its volume.
+/// A node. If it has no pod, only its volume remains.
 #[derive(Clone, Debug, Default)]
 struct ModelPoolNode {
     pod: Option<ModelNodePod>,
@@ -14,7 +14,7 @@ struct ModelPoolNode {
     last_copies: u64,
     /// Its cluster was deleted and re-created under the same name.
     earlier: bool,
-    /// The machine with its volume is gone for good.
+    /// The machine with its volume is permanently lost.
     stranded: bool,
 }
 

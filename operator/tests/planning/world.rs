@@ -61,7 +61,7 @@ pub(crate) struct ClusterModel {
     leader_since: i64,
     /// Rounds that a pod takes to stop.
     pub(crate) grace: u8,
-    /// Super-nodes ask for a vote by themselves, as the real ones do.
+    /// Super-nodes request promotion to voter on their own, as real ones do.
     pub(crate) eager: bool,
 }
 
@@ -92,10 +92,10 @@ impl ClusterModel {
     }
 
     fn name_of(&self, id: &str) -> String {
-        let of = |m: &ModelSuperNode| {
+        let has_id = |m: &ModelSuperNode| {
             m.recorded_id.as_deref() == Some(id) || m.volume.as_deref() == Some(id)
         };
-        let found = self.members.iter().find(|(_, m)| of(m));
+        let found = self.members.iter().find(|(_, m)| has_id(m));
         found.map_or_else(|| format!("gone-{id}"), |(name, _)| name.clone())
     }
 
@@ -150,7 +150,7 @@ impl ClusterModel {
         StopConsent::Said(objections)
     }
 
-    /// Whether a step stops or takes out a super-node of the tier that is up and did not agree.
+    /// Whether a step stops or removes a super-node that is up and has not consented.
     pub(crate) fn lacks_consent(&self, step: &Step) -> bool {
         if !matches!(step.op, Op::DeletePod { .. } | Op::Remove { .. }) {
             return false;

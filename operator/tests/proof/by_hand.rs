@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
+use crate::faults::pods;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, POOL, name};
 use crate::objects::{self, HOST, ORIGIN};
 use crate::steps;
-use crate::trouble::pods;
 
 /// The two Helm programs, each with the namespace of its release.
 const HELMS: [(&str, &str); 2] = [("helm3", "shoal-helm3"), ("helm", "shoal-helm4")];

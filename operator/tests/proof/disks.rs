@@ -1,4 +1,4 @@
-//! A pool with a volume for each node: a change of its pods keeps the volumes, and what is on them.
+//! Tests a pool with a volume for each node: a rolling update keeps the volumes and their data.
 
 use serde_json::{Value, json};
 

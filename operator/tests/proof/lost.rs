@@ -22,13 +22,13 @@ const LOAD_TIMEOUT_S: u64 = 30;
 /// Timeout for Kubernetes to delete the lost machine's pods, and for new members to start.
 const REPLACED_WITHIN_S: f64 = 420.0;
 
-fn of_pool(pod: &Value, pool: &str) -> bool {
+fn is_in_pool(pod: &Value, pool: &str) -> bool {
     pod["metadata"]["labels"]["shoal.dev/pool"] == pool
 }
 
 fn disks_on(kube: &Kube) -> Vec<(String, String)> {
     let pods = kube.list("pods", &format!("shoal.dev/cluster={CLUSTER}"));
-    let own = pods.iter().filter(|pod| of_pool(pod, disks::POOL) && serves(pod));
+    let own = pods.iter().filter(|pod| is_in_pool(pod, disks::POOL) && serves(pod));
     own.map(|pod| (name(pod), pod["spec"]["nodeName"].as_str().unwrap_or_default().to_owned()))
         .collect()
 }
@@ -62,7 +62,7 @@ pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
         }
     })?;
     let noticed_s = watch.seconds();
-    // As a cloud's controller does, or an administrator.
+    // Delete the Node object, as a cloud controller or an administrator would.
     kube.kubectl(&["delete", "node", &lost, "--wait=false"])?;
     sleep_s(LOAD_TIMEOUT_S);
     Ok(format!("{lost} with {members} members; Kubernetes noticed after {noticed_s:.0} s"))

@@ -3,18 +3,19 @@
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
+use crate::faults::pods;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, POOL, name, serves, sleep_s};
 use crate::mirror;
 use crate::objects;
 use crate::private;
 use crate::steps;
-use crate::trouble::pods;
 
 /// The rate and duration of a load on the node-local service: more than any other node receives in
 /// that time.
 const LOCAL_RATE: u64 = 300;
 const LOCAL_S: u64 = 4;
-/// Even a busy machine answers this many, which is still more than the background load sends.
+/// The minimum number of verified responses. Even a busy machine reaches it, and it exceeds what
+/// the background load sends.
 const LOCAL_ANSWERS_MIN: u64 = 250;
 /// Requests from outside the cluster to a machine's address.
 const FROM_OUTSIDE: u64 = 300;

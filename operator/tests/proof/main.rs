@@ -14,7 +14,7 @@
 //! | `objects` | the objects that the test creates |
 //! | `load` | the load and its totals |
 //! | `origin` | the origin's access log |
-//! | `steps`, `trouble`, `versions` | steps: upgrades, scaling, losses |
+//! | `steps`, `faults`, `versions` | steps: upgrades, scaling, losses |
 //! | `by_hand`, `disks`, `machines`, `monitoring`, `runs` | further steps, by subject |
 //! | `mirror`, `private` | registries behind Shoal |
 //! | `lost` | the loss of a machine |
@@ -24,6 +24,7 @@
 
 mod by_hand;
 mod disks;
+mod faults;
 mod kube;
 mod load;
 mod lost;
@@ -37,7 +38,6 @@ mod report;
 mod runs;
 mod settings;
 mod steps;
-mod trouble;
 mod versions;
 
 use kube::Kube;
@@ -66,11 +66,11 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "pool 2 to 6", act: steps::more_nodes },
     ProofStep { name: "pool 6 to 2", act: steps::fewer_nodes },
     ProofStep { name: "restart on volumes", act: disks::roll },
-    ProofStep { name: "lose a volume", act: trouble::lose_volume },
-    ProofStep { name: "delete a node", act: trouble::delete_node },
-    ProofStep { name: "kill the operator", act: trouble::kill_operator },
-    ProofStep { name: "certificates", act: trouble::rotate_certificates },
-    ProofStep { name: "site", act: trouble::change_site },
+    ProofStep { name: "lose a volume", act: faults::lose_volume },
+    ProofStep { name: "delete a node", act: faults::delete_node },
+    ProofStep { name: "kill the operator", act: faults::kill_operator },
+    ProofStep { name: "certificates", act: faults::rotate_certificates },
+    ProofStep { name: "site", act: faults::change_site },
     ProofStep { name: "purge and prefetch", act: runs::purge_and_prefetch },
     ProofStep { name: "load test", act: runs::load_test },
     ProofStep { name: "kubectl shoal", act: by_hand::plugin },
@@ -79,20 +79,20 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "drain two machines", act: machines::drain_two },
     ProofStep { name: "a node on every machine", act: machines::node_local },
     ProofStep { name: "versions apart", act: versions::version_skew },
-    ProofStep { name: DEATH, act: lost::kill_machine },
+    ProofStep { name: MACHINE_LOSS_STEP, act: lost::kill_machine },
     ProofStep { name: "replace its members", act: lost::replace },
 ];
 
 /// The only step that may lose requests: those in flight to the machine, and those that Kubernetes
-/// still sends there. That is at most every second request for half a minute.
-const DEATH: &str = "a machine dies";
+/// still sends there. That is at most half of the requests for 30 seconds.
+const MACHINE_LOSS_STEP: &str = "a machine dies";
 const LOST_MAX: u64 = 1_000;
 
 /// A negative control that runs only when named: the site is not served for a while, and the load
 /// must notice.
-const CONTROL: ProofStep = ProofStep { name: "control", act: trouble::lose_host };
+const CONTROL: ProofStep = ProofStep { name: "control", act: faults::lose_host };
 /// The same fault as an ordinary step, which must make the test fail.
-const FAULT: ProofStep = ProofStep { name: "fault", act: trouble::lose_host };
+const FAULT: ProofStep = ProofStep { name: "fault", act: faults::lose_host };
 
 fn origin_bytes_sent(kube: &Kube) -> u64 {
     origin::OriginAccessLog::read(kube).map_or(0, |log| log.bytes())
@@ -122,7 +122,7 @@ fn no_request_fails() {
         let failures = load.failures();
         let row = StepRow::new(step.name, found, (took_s, origin_bytes), (&before, &after));
         let row = match step.name {
-            DEATH => row.allow_losses(LOST_MAX),
+            MACHINE_LOSS_STEP => row.allow_losses(LOST_MAX),
             name if name == CONTROL.name => row.control(),
             _ => row,
         };

@@ -8,19 +8,19 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
+use crate::faults::pods;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name, serves};
 use crate::machines::sum_metric;
 use crate::objects;
 use crate::private;
-use crate::trouble::pods;
 
 /// The example's file for containerd, and the registry that it names.
 const HOSTS: &str = include_str!("../../../deploy/examples/registry-mirror/hosts.toml");
 const REGISTRY: &str = "registry.example.com";
-/// Where `operator/tests/e2e/cluster.sh` serves it, and its image.
+/// The URL at which `operator/tests/e2e/cluster.sh` serves the registry, and the registry's image.
 const ORIGIN: &str = "http://registry.e2e:5000";
 const IMAGE: &str = "registry.example.com/pulled:1";
-/// Where the machines' containerd looks for files like that one.
+/// The folder in which the machines' containerd looks for `hosts.toml` files.
 pub(crate) const HOSTS_DIR: &str = "run/containerd/certs.d";
 /// The image's minimum size: the script's random data.
 pub(crate) const IMAGE_BYTES: u64 = 3_000_000;
@@ -52,7 +52,8 @@ pub(crate) fn in_url(address: &str) -> String {
     if address.contains(':') { format!("[{address}]") } else { address.to_owned() }
 }
 
-/// Tells a machine's containerd that Shoal is a mirror of a registry, by the example's file.
+/// Writes the example's `hosts.toml`, which makes a machine's containerd use Shoal as a registry
+/// mirror.
 fn write_hosts(folder: &Path, machine: &str, address: &str) -> Result<(), String> {
     if !HOSTS.contains("SERVICE_ADDRESS") || !HOSTS.contains(REGISTRY) {
         return Err(

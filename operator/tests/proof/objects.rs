@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
 
-/// The objects that the origin has and the load asks for.
+/// The objects that the origin serves and the load requests.
 const OBJECTS: &[&str] =
     &["--objects=200", "--sizes=4KiB:60,64KiB:30,1MiB:8,4MiB:2", "--seed=7", "--prefix=proof"];
 /// The site's host name.

@@ -16,7 +16,7 @@ use crate::objects;
 /// The registry's name in images.
 const REGISTRY: &str = "private.example.com";
 const SITE: &str = "private";
-/// The most that a further machine may fetch from the registry, in percent of the first pull.
+/// The maximum that each later pull may fetch from the registry, in percent of the first pull.
 const AGAIN_PERCENT_MAX: u64 = 1;
 
 /// The registry's description of itself.

@@ -1,4 +1,5 @@
-//! Prints the result table, and writes the JSON file to which runs of single steps add.
+//! Prints the result table, and writes the JSON report. Runs of single steps add their rows to the
+//! existing report.
 
 use std::fs;
 use std::io::{Write, stdout};
@@ -10,7 +11,7 @@ use crate::StepOutcome;
 use crate::load::LoadTotals;
 use crate::settings::ProofSettings;
 
-/// Most failures printed per step; the JSON file has all of them.
+/// The maximum number of failures printed per step; the JSON file has all of them.
 const SHOWN_MAX: usize = 8;
 
 /// A step's results.

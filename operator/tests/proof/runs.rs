@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
+use crate::faults::pods;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
 use crate::objects::HOST;
 use crate::origin::OriginAccessLog;
 use crate::steps;
-use crate::trouble::pods;
 
 /// URLs of the prefetch.
 const URLS: usize = 20;
@@ -134,7 +134,7 @@ fn load_test_report(kube: &Kube) -> Result<Value, String> {
         let over = |which| condition(&status, which).is_some_and(|it| it["status"] == "True");
         if over("Complete") || over("Failed") { Ok(()) } else { Err(status.to_string()) }
     })?;
-    // Pods that came before the site was known have failed, and have no report.
+    // Pods that started before the site was applied have failed, and have no report.
     let mut log = String::new();
     for pod in kube.list("pods", &format!("batch.kubernetes.io/job-name={job}")) {
         let pod_log = kube.kubectl(&["logs", &name(&pod), "-c", "load-test"]);

@@ -6,16 +6,16 @@ use std::path::Path;
 use serde_json::json;
 
 use crate::StepOutcome;
+use crate::faults::{pods, under_kills};
 use crate::kube::{CLUSTER, Kube, NAMESPACE, OPERATOR, POOL, ProofStopwatch, name, serves};
 use crate::machines::requests_served;
 use crate::objects::{self, HOST, ORIGIN};
 use crate::origin;
-use crate::trouble::{pods, under_kills};
 
 /// Release of the operator.
 const OPERATOR_RELEASE: &str = "shoal";
-/// The most that the origin may resend while new nodes warm up: two of the largest objects. Nodes
-/// that fetched from the origin instead of from peers would need several times as much.
+/// The maximum that the origin may resend while new nodes warm up: two of the largest objects.
+/// Nodes that fetched from the origin instead of from peers would need several times as much.
 pub(crate) const WARM_UP_BYTES_MAX: u64 = 8 << 20;
 /// Requests that each node answers until it counts as warm.
 const WARM_UP_REQUESTS: u64 = 60;
@@ -58,12 +58,13 @@ fn cluster(kube: &Kube, version: &str) -> Result<(), String> {
     kube.helm(&args, &values).map(|_| ())
 }
 
-/// Installs everything; the seconds until the first answer.
+/// Installs everything, and returns the seconds until the first response, with a note for the
+/// report.
 pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
     let space = objects::namespace;
     kube.apply(&[space(NAMESPACE), space(OPERATOR)])?;
     if let Some(definitions) = &kube.settings.definitions {
-        // With them the chart makes its objects for Prometheus.
+        // With these CRDs, the chart creates its Prometheus objects.
         let definitions = definitions.display().to_string();
         kube.kubectl(&["apply", "--server-side", "-f", &definitions])?;
         kube.kubectl(&["wait", "--for=condition=Established", "-f", &definitions])?;
@@ -106,7 +107,7 @@ pub(crate) fn serving(kube: &Kube) -> BTreeMap<(String, String), usize> {
 /// Rolls all tiers to the next version; both versions have to be seen serving side by side.
 pub(crate) fn upgrade(kube: &Kube) -> StepOutcome {
     let new = &kube.settings.versions[1];
-    // Helm waits until all of the operator's pods are ready: they are killed after that.
+    // Helm waits until all of the operator's pods are ready, so the kills start only afterwards.
     operator(kube, new)?;
     cluster(kube, new)?;
     under_kills(kube, || wait_for_rollout(kube))

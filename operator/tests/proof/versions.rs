@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use serde_json::json;
 
 use crate::StepOutcome;
+use crate::faults::{self, pods};
 use crate::kube::{CLUSTER, Kube, POOL, ProofStopwatch, sleep_s};
 use crate::steps;
-use crate::trouble::{self, pods};
 
 /// If the operator restarted members because of its own version, one would be gone within this
 /// time.
@@ -29,7 +29,8 @@ fn versions(kube: &Kube) -> Result<(String, String), String> {
     }
 }
 
-/// The operator does its work on members of the other version, and members of both work together.
+/// Checks that the operator can manage members of the other version, and that members of both
+/// versions work together.
 pub(crate) fn version_skew(kube: &Kube) -> StepOutcome {
     let (members, other) = versions(kube)?;
     let before = uids(kube);
@@ -43,7 +44,7 @@ pub(crate) fn version_skew(kube: &Kube) -> StepOutcome {
     let first_s = watch.seconds();
     steps::scale_pool(kube, 3)?;
     steps::scale_pool(kube, 2)?;
-    trouble::change_site(kube)?;
+    faults::change_site(kube)?;
     // Nodes of the other version beside super-nodes of this one.
     let repository = kube.settings.repository("shoal");
     let policy = &kube.settings.pull_policy;

@@ -34,8 +34,8 @@ impl ViewChanges {
     /// Adds a part of a change; returns the changed `view` after the last part.
     ///
     /// # Errors
-    /// When a part breaks a limit, or the result has another number of members than the
-    /// super-node's view. The next change must then begin from scratch.
+    /// When a part exceeds a limit, or the result's member count differs from that of the
+    /// super-node's view. The next change must then be a full view.
     pub fn add_part(
         &mut self,
         view: &ClusterView,
@@ -73,7 +73,7 @@ impl ViewChanges {
         }
         let mut members = match position >= self.position {
             true => merge(&view.members, parts)?,
-            // A super-node that is behind.
+            // The change comes from a super-node that is lagging: keep the known members.
             false => view.members.to_vec(),
         };
         if position >= self.position && members.len() != count {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     /// Applies a change that has a single part.
-    fn take(changes: &mut ViewChanges, view: &mut ClusterView, change: v1::ViewChange) {
+    fn apply_change(changes: &mut ViewChanges, view: &mut ClusterView, change: v1::ViewChange) {
         *view = changes.add_part(view, change).unwrap().unwrap();
     }
 
@@ -154,13 +154,13 @@ mod tests {
     fn members_are_added_updated_and_removed() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[5, 1, 3], 3) };
-        take(&mut changes, &mut view, first);
+        apply_change(&mut changes, &mut view, first);
         assert_eq!(ids(&view), [(1, true), (3, true), (5, true)]);
         let second = v1::ViewChange { down: vec![1], removed: vec![5], ..change(7, &[4], 3) };
-        take(&mut changes, &mut view, second);
+        apply_change(&mut changes, &mut view, second);
         assert_eq!(ids(&view), [(1, false), (3, true), (4, true)]);
         assert_eq!((changes.position(), view.epoch), (7, 7));
-        take(&mut changes, &mut view, v1::ViewChange { up: vec![1], ..change(8, &[], 3) });
+        apply_change(&mut changes, &mut view, v1::ViewChange { up: vec![1], ..change(8, &[], 3) });
         assert_eq!(ids(&view)[0], (1, true));
     }
 
@@ -170,7 +170,11 @@ mod tests {
         let (scratch, more) = (true, true);
         let part = v1::ViewChange { from_scratch: scratch, continues: more, ..change(3, &[1], 2) };
         assert_eq!(changes.add_part(&view, part).unwrap(), None);
-        take(&mut changes, &mut view, v1::ViewChange { down: vec![1], ..change(3, &[2], 2) });
+        apply_change(
+            &mut changes,
+            &mut view,
+            v1::ViewChange { down: vec![1], ..change(3, &[2], 2) },
+        );
         assert_eq!(ids(&view), [(1, false), (2, true)]);
     }
 
@@ -178,8 +182,12 @@ mod tests {
     fn change_from_lagging_super_node_is_ignored() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(9, &[1, 2], 2) };
-        take(&mut changes, &mut view, first);
-        take(&mut changes, &mut view, v1::ViewChange { down: vec![1], ..change(8, &[], 7) });
+        apply_change(&mut changes, &mut view, first);
+        apply_change(
+            &mut changes,
+            &mut view,
+            v1::ViewChange { down: vec![1], ..change(8, &[], 7) },
+        );
         assert_eq!((ids(&view), changes.position()), (vec![(1, true), (2, true)], 9));
     }
 
@@ -187,7 +195,7 @@ mod tests {
     fn missed_change_is_detected() {
         let (mut changes, mut view) = (ViewChanges::default(), ClusterView::default());
         let first = v1::ViewChange { from_scratch: true, ..change(3, &[1, 2], 2) };
-        take(&mut changes, &mut view, first);
+        apply_change(&mut changes, &mut view, first);
         let error = changes.add_part(&view, change(9, &[4], 4)).unwrap_err();
         assert_eq!((error.field, changes.position()), ("members", 0));
     }
@@ -200,9 +208,9 @@ mod tests {
             member.info.as_mut().unwrap().role = v1::Role::Super.into();
         }
         first.voter_node_ids = vec![1, 3];
-        take(&mut changes, &mut view, first);
+        apply_change(&mut changes, &mut view, first);
         assert_eq!(view.voters().map(|member| member.id.0).collect::<Vec<_>>(), [1]);
-        take(
+        apply_change(
             &mut changes,
             &mut view,
             v1::ViewChange { voter_node_ids: vec![2], ..change(4, &[], 3) },

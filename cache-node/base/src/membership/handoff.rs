@@ -18,7 +18,7 @@ const COPY_TIMEOUT_MS: u64 = 3_000;
 /// Slowest expected copy, in bytes per second.
 const SLOWEST_BYTES_S: u64 = 256 * 1024;
 /// Delay before the same node is asked again after it has refused, in milliseconds.
-const REFUSED_MS: u64 = 500;
+const RETRY_DELAY_MS: u64 = 500;
 
 /// The next step for one object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl HandOff {
     pub fn record_request(&mut self, now: Duration, key: ObjectKey, accepted_bytes: Option<u64>) {
         let timeout_ms = match accepted_bytes {
             Some(bytes) => COPY_TIMEOUT_MS + bytes.saturating_mul(1_000) / SLOWEST_BYTES_S,
-            None => REFUSED_MS,
+            None => RETRY_DELAY_MS,
         };
         let until = now + Duration::from_millis(timeout_ms);
         let attempts = self.requests.get(&key).map_or(0, |before| before.attempts) + 1;

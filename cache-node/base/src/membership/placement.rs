@@ -16,7 +16,7 @@ pub fn first(key: &ObjectKey, candidates: impl IntoIterator<Item = NodeId>) -> O
 }
 
 fn score(key: &ObjectKey, id: NodeId) -> u64 {
-    // The key's ranking of thousands of nodes takes one short hash for each of them.
+    // One short hash per node keeps ranking cheap, even with thousands of nodes.
     let hash = blake3::keyed_hash(key.as_bytes(), &id.0.to_le_bytes());
     hash.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes)
 }

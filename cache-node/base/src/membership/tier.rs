@@ -6,8 +6,9 @@
 //! wrote far fewer than a million entries per second, so positions of these two tiers can be
 //! compared. Positions of any other two tiers cannot, and a node never switches between such tiers.
 //!
-//! A tier replaces an earlier replacement only if it names that one. Otherwise a setting that was
-//! left in a file would let a founder with an empty disk take the nodes from a working tier.
+//! A tier can replace an earlier replacement only if it names that tier explicitly. Otherwise, with
+//! a setting left over in a configuration file, a founder with an empty disk could take over the
+//! nodes of a working tier.
 
 use std::fmt;
 use std::str::FromStr;
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_follows_its_own_tier_and_what_replaces_it() {
+    fn node_follows_only_its_own_tier_or_its_replacement() {
         let (first, stray, next) = (tier(100, false), tier(200, false), tier(300, true));
         assert_eq!(stray.admits(None, 0), Ok(()), "it has never followed any");
         assert_eq!(first.admits(Some(&first), 90), Ok(()));

@@ -30,7 +30,7 @@ pub struct SiteCounters {
     pub origin_bytes: IntCounter,
     /// Failed requests to the site's origins.
     pub origin_failures: IntCounter,
-    /// Redirects that sent a client past the cache.
+    /// Redirects that made a client bypass the cache.
     pub unfollowed_redirects: IntCounter,
     /// Responses 429 from the site's origins.
     pub origin_throttled: IntCounter,

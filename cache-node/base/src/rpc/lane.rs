@@ -35,7 +35,7 @@ pub trait ServesLanes: Send + Sync + 'static {
     fn serve(&self, lane: Lane, stop: CancellationToken) -> BoxFuture<'static, ()>;
 }
 
-/// The calling side of a lane.
+/// The client side of a lane.
 pub type LaneEnd = tokio_rustls::client::TlsStream<BufReader<TcpStream>>;
 
 /// Adjusts a lane's receive low-water mark, so that a reader that expects much data is woken once
@@ -62,7 +62,7 @@ impl ReceiveWatermark {
     /// # Errors
     /// When the system refuses.
     pub fn set_expected_bytes(&mut self, bytes: usize) -> io::Result<()> {
-        // Up to one record of 16 KiB may be in the buffers of TLS already.
+        // Up to one record of 16 KiB may already be in the TLS buffers.
         let mark = match bytes {
             81_920.. => 65_536,
             32_768.. => 16_384,
@@ -76,7 +76,7 @@ impl ReceiveWatermark {
     }
 }
 
-/// The called side of a lane.
+/// The server side of a lane.
 pub struct Lane {
     /// The connection, after the handshake.
     pub stream: tokio_rustls::server::TlsStream<TcpStream>,

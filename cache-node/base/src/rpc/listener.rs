@@ -35,7 +35,7 @@ const LANES_MAX: u32 = 1_024;
 /// Pause after a failed accept, in milliseconds.
 const PAUSE_MS: u64 = 50;
 /// Time for tasks to end after they were stopped, in milliseconds.
-const END_MS: u64 = 500;
+const SHUTDOWN_MS: u64 = 500;
 
 /// A listener together with the services behind it.
 pub struct ClusterListener {
@@ -106,7 +106,7 @@ pub async fn serve_at(
         served = serving => served,
         () = async { stop.cancelled().await; tokio::time::sleep(grace).await } => Ok(()),
     };
-    tasks.shutdown(Duration::from_millis(END_MS)).await;
+    tasks.shutdown(Duration::from_millis(SHUTDOWN_MS)).await;
     served
 }
 

@@ -1,11 +1,11 @@
 //! Responses for streams that stay open for days and are mostly idle.
 //!
-//! tonic encodes a stream into one buffer, which keeps its largest size until the stream ends. After
-//! a list of members that is 64 to 128 KiB, for each of thousands of sessions. Here each message has
-//! its own allocation, which is freed once the message is sent.
+//! tonic encodes a stream into one buffer, which keeps its largest size until the stream ends. Once
+//! a member list has been sent, that buffer takes 64 to 128 KiB in each of thousands of sessions.
+//! Here each message has its own allocation, which is freed once the message is sent.
 //!
-//! A generated service cannot return its own body. So the body travels as an extension of an empty
-//! response, and the layer of [`super::server`] puts it in place.
+//! A generated service cannot return a custom body. The body is therefore attached to an empty
+//! response as an extension, and the layer of [`super::server`] installs it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ pub fn respond_unbuffered<M: Message + 'static>(
     response
 }
 
-/// Puts the body of [`respond_unbuffered`] in place. Leaves other responses unchanged.
+/// Installs the body that [`respond_unbuffered`] attached. Leaves other responses unchanged.
 pub(super) fn install_body(response: &mut http::Response<Body>) {
     let extension = response.extensions_mut().remove::<BodyExtension>();
     if let Some(body) = extension.and_then(|extension| extension.0.lock().take()) {
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_stream_keeps_no_memory_of_a_message_and_ends_with_its_status() {
+    async fn stream_frees_sent_messages_and_ends_with_its_status() {
         let too_long = Ok("x".repeat(MESSAGE_BYTES_MAX));
         let ends = [
             (None, Code::Ok),

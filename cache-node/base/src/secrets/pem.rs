@@ -87,8 +87,8 @@ fn check_length(der: &[u8]) -> Option<()> {
     (rest.len() == content).then_some(())
 }
 
-/// Finds the first section that begins at `at` or later, and moves `at` behind it. Lines end with LF,
-/// CR LF or CR.
+/// Finds the first section that begins at `at` or later, and advances `at` past it. Lines end with
+/// LF, CR LF or CR.
 fn next_section<'a>(bytes: &'a [u8], at: &mut usize) -> Result<Option<Section<'a>>, LocatedFault> {
     let end = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
     let number = |at: usize| bytes[..at].iter().filter(|byte| **byte == end).count() + 1;

@@ -59,8 +59,8 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// Starts to export the spans of this process, which is a member called `name` of the cluster
-    /// with the id `cluster`, and has this version of Shoal.
+    /// Starts exporting the spans of this process. Spans are labelled with the member's `name`, the
+    /// `cluster` id and Shoal's `version`.
     ///
     /// # Errors
     /// When the endpoint is invalid.

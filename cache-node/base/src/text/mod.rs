@@ -6,7 +6,7 @@ pub mod table;
 
 pub use shoal_proto::units;
 
-/// Describes a JSON error without quoting values, as `serde_json`'s own messages do.
+/// Describes a JSON error. Unlike `serde_json`'s own messages, the description quotes no values.
 pub fn json_fault(error: &serde_json::Error) -> String {
     let what = if error.is_data() { "JSON with unexpected content" } else { "not JSON" };
     format!("{what} (line {}, column {})", error.line(), error.column())

@@ -8,7 +8,7 @@ use rustls::{AlertDescription, CertificateError, InvalidMessage};
 
 use super::TlsFiles;
 
-/// The remedy where only one side uses TLS.
+/// The remedy when only one side uses TLS.
 const PLAIN_REMEDY: &str = "cluster.insecure has to be the same everywhere";
 
 /// Why a certificate was refused.

@@ -77,7 +77,7 @@ impl Trace {
         &self.0.id
     }
 
-    /// The same request, with another span as the parent of its next steps.
+    /// Returns the trace of the same request, with `context` as the parent span of further steps.
     fn within_span(&self, context: SpanContext) -> Self {
         let TraceInner { id, log_span: lines, .. } = &*self.0;
         Self(Arc::new(TraceInner { id: id.clone(), context, log_span: lines.clone() }))
@@ -150,7 +150,7 @@ pub fn current() -> Option<Trace> {
     CURRENT.try_with(Clone::clone).ok().flatten()
 }
 
-/// Lets `work` continue in another task on behalf of the current request.
+/// Wraps `work` so that it keeps the current request's trace when it runs in another task.
 pub fn carried<F: Future>(work: F) -> impl Future<Output = F::Output> {
     carried_by(current(), work)
 }

@@ -26,7 +26,7 @@ pub fn is_exported() -> bool {
 /// A step of a request, which ends when this is dropped.
 #[derive(Debug)]
 pub struct Span {
-    /// Boxed, since most steps have none.
+    /// Boxed, since most steps are not exported.
     inner: Option<Box<SdkSpan>>,
     trace: Trace,
 }

@@ -38,7 +38,8 @@ use crate::trace::{self, REQUEST_ID};
 
 /// Bytes per read: most heads fit.
 const READ_BYTES: usize = 4 * 1024;
-/// Longest body that is copied behind its head: sending two pieces takes longer.
+/// Longest body that is copied into the head's buffer, because one write is faster than a vectored
+/// write.
 const COPIED_BYTES_MAX: usize = 4 * 1024;
 /// Headers that affect message framing or the connection, and therefore need hyper.
 const FRAMING: [HeaderName; 4] = [CONTENT_LENGTH, TRANSFER_ENCODING, EXPECT, UPGRADE];
@@ -259,7 +260,7 @@ impl PlainClient {
     }
 }
 
-/// The header lines of a request, and the empty line.
+/// The header lines of a request, including the terminating empty line.
 struct ParsedHeaders {
     text: Vec<u8>,
     headers: HeaderMap,

@@ -99,7 +99,7 @@ impl Default for EdgeConfig {
     }
 }
 
-/// What the edge needs of the read path.
+/// The read path's interface, as used by the edge.
 pub trait ReadPath: Send + Sync + 'static {
     /// Returns the response for a key if it is available without waiting. On `None`, call
     /// [`ReadPath::get`].
@@ -153,7 +153,7 @@ impl ReadPath for Fetcher {
 
 /// The HTTP server on top of a read path. Set the public fields before serving clients.
 pub struct Edge<R> {
-    /// Gets a line per response.
+    /// The access log, which receives one line per response.
     pub access: Option<Arc<AccessLog>>,
     /// Which tokens may purge.
     pub token_purges: Option<TokenPurges>,
@@ -182,7 +182,8 @@ pub struct Edge<R> {
 }
 
 impl<R: ReadPath> Edge<R> {
-    /// An edge for the current `sites`; `secret` is the cluster's, for keys.
+    /// Creates an edge for the current `sites`. `secret` is the cluster's secret, with which cache
+    /// keys are hashed.
     pub fn new(
         config: EdgeConfig,
         sites: Arc<Current<Sites>>,

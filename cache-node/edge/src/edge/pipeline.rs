@@ -199,7 +199,7 @@ async fn dispatch<R: ReadPath>(
     {
         return tunnel::open(edge, request, protocol, upgrade).await;
     }
-    // A `GET` with a body means something only to its origin.
+    // Only the origin can interpret a `GET` with a body.
     let reads = request.method == Method::GET || request.method == Method::HEAD;
     if reads && !request.site.bypass && body.is_end_stream() {
         let cached = request.cached.take();

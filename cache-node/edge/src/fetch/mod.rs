@@ -100,10 +100,10 @@ pub(crate) struct FetcherState {
     gatherer: Gatherer,
     flights: Arc<Flights>,
     recent: Mutex<SharingHistory>,
-    /// Ensure that only one reader at a time fetches an object's missing chunks.
+    /// Locks that let only one reader at a time fetch an object's missing chunks.
     chunk_locks: Locks<ObjectId>,
     permissions: Permissions,
-    /// Ensure that only one request at a time asks the origin for a given permission.
+    /// Locks that let only one request at a time ask the origin for a given permission.
     probes: Locks<PermissionKey, SharedProbe>,
     recorder: FindingRecorder,
     slow_origins: SlowOrigins,
@@ -120,7 +120,7 @@ impl Deref for FetcherState {
 }
 
 impl Fetcher {
-    /// A read path whose flights belong to `tasks`.
+    /// Creates a read path whose flights run in `tasks`.
     pub fn new(parts: FetchParts, tasks: Tasks) -> Self {
         let (me, view) = (parts.directory.node_id(), parts.directory.watch_view());
         let inner = FetcherState {

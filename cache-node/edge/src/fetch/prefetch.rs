@@ -63,7 +63,7 @@ impl Fetcher {
         let locator = self.inner.find_locator(&request).await.map_err(|error| error.to_string())?;
         let request = request.with_locator(secret, locator);
         let before = self.missing_bytes(&request.key).await;
-        // No client gets these bytes, so none needs a permission.
+        // Prefetched bytes reach no client, so no permission is needed.
         let object = match self.read(request).await.map_err(|error| error.to_string())? {
             Fetched::Object(object) => object,
             Fetched::Pass(response) => {

@@ -32,7 +32,7 @@ pub(crate) type AdmissionLock = Arc<RwLock<()>>;
 pub(crate) type Admission = OwnedRwLockReadGuard<()>;
 
 impl FetcherState {
-    /// A URL with all its variants, as purges name it.
+    /// Builds the purge target for a URL and all its variants.
     fn purge_target(&self, site: &Site, key: ObjectKey) -> UrlPurge {
         let variants = label::variants_label(&self.secret, site.name(), &key);
         UrlPurge { key, site: site.name().to_owned(), variants }
@@ -75,7 +75,7 @@ impl FetcherState {
         }
     }
 
-    /// Removes a stored object that a fence covers; true when it did.
+    /// Removes a stored object if a fence covers it; returns true if it was removed.
     pub(crate) async fn remove_if_purged(&self, head: &ObjectHead) -> bool {
         let gone = self.directory.verdict(head) == FenceVerdict::Gone;
         if gone {
@@ -141,7 +141,8 @@ impl Fetcher {
             }
             after = Some(last);
         }
-        // No object enters between the moment when the mark is computed and when it is written.
+        // Block admissions, so that no object enters the store between computing the mark and
+        // writing it.
         let _admissions_blocked = self.inner.admission_lock.write().await;
         let mark = self.inner.directory.fences_mut(|fences| fences.end_pass(pass));
         if let Err(error) = self.inner.store.set_mark(mark).await {
@@ -152,8 +153,8 @@ impl Fetcher {
         }
     }
 
-    /// Removes those of the keys' objects that fences cover; returns how many, or `None` when some
-    /// could not be read or removed.
+    /// Removes the objects under `keys` that a fence covers. Returns how many were removed, or
+    /// `None` if some could not be read or removed.
     async fn remove_fenced(&self, keys: Vec<ObjectKey>) -> Option<u64> {
         let directory = Arc::clone(&self.inner.directory);
         // A newer object under the same key is not covered, and stays.
@@ -220,8 +221,8 @@ impl Fetcher {
         Ok(PurgeResult { found, ..PurgeResult::merge(replies.into_iter().map(PurgeResult::from)) })
     }
 
-    /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4): no node serves its
-    /// object, or a variant of it, from here on.
+    /// Invalidates a URL after a successful unsafe request (RFC 9111 section 4.4). Afterwards no
+    /// node serves its object or any variant of it.
     pub async fn invalidate(&self, site: &Site, key: ObjectKey) {
         if let Err(error) = self.inner.store.remove(&key).await {
             tracing::warn!(%error, "an invalidated object could not be removed");

@@ -47,9 +47,9 @@ enum ReadState {
     LookUp,
     /// Join the key's flight, or start it.
     Join,
-    /// Something was found, which may be another variant, or too old for the client.
+    /// Check the object that was found: it may be another variant, or too old for the client.
     Check(FoundObject),
-    /// The response that it waited for was an error, or for one user.
+    /// The request waited for a response that turned out to be an error, or private to one user.
     Unshared,
     /// No shared response applies: ask the origin, which may confirm the object that was found.
     Validate(Option<FoundObject>),
@@ -226,7 +226,7 @@ impl Fetcher {
             stale = self.wait_for_stale(request, flights.age(&request.key)) => return Ok(ReadState::Check(stale)),
         };
         if let Some(Ok(response)) = own_response.as_mut().map(|response| response.try_recv()) {
-            // That `304` answers this node's own conditions.
+            // A `304` may answer this node's conditions rather than the client's.
             let is_for_client = response.status != StatusCode::NOT_MODIFIED
                 || allows_not_modified(&request.conditions);
             return Ok(if is_for_client {

@@ -1,8 +1,8 @@
 //! Applies a request's policy around the exchange with its upstream: prepares the request, follows
 //! redirects, and adapts the response.
 //!
-//! Invariant: a changed document has the length of the original, and a weak entity-tag, so that no range
-//! of the original continues it.
+//! Invariant: a changed document has the length of the original and a weak entity-tag, so that it
+//! can never be resumed with a range of the original.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use shoal_http::caching::ttl_bounds::LifetimeBounds;
 use shoal_http::message::digest::DIGEST_HEADERS;
 use shoal_http::message::hop;
 use shoal_http::rewrite::follow;
-use shoal_http::rewrite::json_filter::Blanker;
+use shoal_http::rewrite::json_filter::JsonMemberFilter;
 use shoal_http::site::Site;
 use shoal_http::upstream::{AdaptedRequest, ProbeMethod, packages};
 use shoal_http::uri::resource::ResourceKind;
@@ -56,7 +56,7 @@ impl OriginClient {
             && policy.is_hidden_listing(response.status, &response.headers)
         {
             Arc::make_mut(&mut again.policy).resource = ResourceKind::Listing;
-            // The first response must return its part of the budget.
+            // Release the first response's budget permit before sending another request.
             drop(response);
             response = Box::pin(self.exchange(site, again, follows)).await?;
         }
@@ -94,7 +94,8 @@ impl OriginClient {
         Ok(response)
     }
 
-    /// Answers a conditional `GET` by a `HEAD`; `None` unless that shows the same entity-tag.
+    /// Sends a `HEAD` instead of a conditional `GET`. Returns a `304` if the entity-tag is
+    /// unchanged, and otherwise `None`.
     async fn validate_by_head(
         &self,
         site: &Site,
@@ -113,7 +114,8 @@ impl OriginClient {
 }
 
 impl OriginRequest {
-    /// Whether this is a validation at an upstream that counts each `GET`, also one that gets `304`.
+    /// Whether this is a validation at an upstream whose quota counts every `GET`, even one
+    /// answered with `304`.
     fn can_validate_by_head(&self) -> bool {
         let has = |name| self.headers.contains_key(name);
         self.policy.probe == ProbeMethod::Head
@@ -139,7 +141,7 @@ fn without_members(
     members: &'static [&'static str],
 ) -> OriginResponse {
     mark_as_changed(&mut response.headers);
-    let mut blanker = Blanker::new(members);
+    let mut blanker = JsonMemberFilter::new(members);
     let pieces = response.body.map(Some).chain(stream::iter([None]));
     let body = Box::pin(pieces.map(move |piece| match piece {
         Some(piece) => piece.map(|piece| Bytes::from(blanker.push(&piece))),

@@ -1,8 +1,8 @@
-//! Decodes responses that travel compressed although their links are rewritten here.
+//! Decodes gzip responses from origins, so that this node can rewrite their links.
 //!
-//! Invariants: a body that is damaged or incomplete ends in an error. Each decoded piece is bounded,
-//! however well the body compresses. The entity-tag becomes weak, so that no range of the encoded
-//! bytes continues the decoded ones.
+//! Invariants: a body that is damaged or incomplete ends in an error. Each decoded piece is
+//! bounded, however well the body compresses. The entity-tag becomes weak, so that the decoded body
+//! can never be resumed with a range of the encoded one.
 
 use std::io::Write;
 
@@ -15,7 +15,7 @@ use http::header::{ACCEPT_RANGES, CONTENT_ENCODING};
 use super::adapt::mark_as_changed;
 use super::{BodyError, BodyStream, OriginResponse};
 
-/// Most encoded bytes that are decoded at a time. They grow to about 1 MiB at most.
+/// Maximum encoded bytes per decoding step. They expand to about 1 MiB at most.
 const STEP_BYTES_MAX: usize = 1_024;
 /// Number of decoded bytes at which a piece is emitted.
 const PIECE_BYTES: usize = 64 * 1_024;
@@ -49,7 +49,7 @@ struct Decoding {
     body: BodyStream,
     /// `None` after the end.
     decoder: Option<MultiGzDecoder<Vec<u8>>>,
-    /// What has arrived and is not decoded yet.
+    /// Received bytes that have not been decoded yet.
     encoded: Bytes,
 }
 

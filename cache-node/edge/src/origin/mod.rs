@@ -93,7 +93,7 @@ pub struct OriginRequest {
     pub headers: HeaderMap,
     /// Its body, if any.
     pub body: Option<RequestBody>,
-    /// Where informational responses go, if anybody waits for them.
+    /// The queue for informational responses, if a client can receive them.
     pub interims: Option<Interims>,
     /// The origin has confirmed that the client may read the target, so that the site's own
     /// credentials may replace the client's.
@@ -180,7 +180,7 @@ pub enum OriginError {
     },
 }
 
-/// A result, or why an origin gave no response.
+/// The result type of the origin client.
 type Result<T, E = OriginError> = std::result::Result<T, E>;
 /// The response to a request, or why there is none.
 pub type OriginResult = Result<OriginResponse>;
@@ -271,7 +271,7 @@ impl OriginClient {
             return self.send_to_site(site, request).await;
         };
         let request = OriginRequest { target: target.into_owned(), ..request };
-        // Boxed, so that other requests need no room for it.
+        // Boxed, to keep the future small for all other requests.
         let sent = Box::pin(async {
             let linked_site = site.for_other_host(origin.clone());
             self.send_to_site(&linked_site, request).await
@@ -312,7 +312,7 @@ impl OriginClient {
             self.metrics.for_site(site.label()).count_response(response.status().as_u16());
             response::check(response, &method).map_err(|reason| to.malformed(reason.to_owned()))
         };
-        if site.http2 && origin.scheme == Scheme::HTTPS && !self.has_hidden_target(&head) {
+        if site.http2 && origin.scheme == Scheme::HTTPS && !self.has_encoded_target(&head) {
             let pools = self.select_pools(site, head.uri()).await.map_err(fail)?;
             let sent = pools.http2.send(site, head, body).await;
             if !matches!(sent, Ok(http2::Http2Outcome::WantsHttp1(..))) {

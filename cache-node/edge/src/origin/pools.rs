@@ -26,7 +26,7 @@ use crate::generations::Generations;
 use crate::secrets::SecretFile;
 use crate::tasks::{self, Tasks};
 
-/// Time for which the files of a site are not read again.
+/// Minimum interval between two reads of a site's TLS files.
 const READ_EVERY: Duration = Duration::from_secs(1);
 /// Maximum number of settings and origin pairs per generation.
 const POOLS_MAX: usize = 1_024;
@@ -86,7 +86,7 @@ impl OriginClient {
         let origin = OriginUrl { scheme: Scheme::HTTPS, authority: authority.clone() };
         let tls =
             if site.is_own_origin(&origin) { site.tls.clone() } else { site.tls.for_other_hosts() };
-        // Boxed, so that other requests need no room for it.
+        // Boxed, to keep the future small for all other requests.
         Box::pin(self.load_pools(tls, origin)).await.map_err(|reason| {
             self.logins.report(site, &reason);
             SendFailure::Connection(reason.into())

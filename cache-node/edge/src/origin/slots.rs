@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{OriginClient, OriginError, OriginLimit, Result};
 
-/// Most open requests of a site: the default number of an edge's connections.
+/// Maximum open requests per site. Equals the edge's default connection limit.
 const OPEN_MAX: usize = 16_384;
 
 /// The slots of all sites, by label.

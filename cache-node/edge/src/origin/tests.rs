@@ -38,7 +38,8 @@ impl Drop for OriginRig {
 }
 
 impl OriginRig {
-    /// An origin that gives the nth request the nth answer, and the last one from then on.
+    /// Starts an origin that answers the nth request with the nth entry of `script`, and then
+    /// repeats the last entry.
     pub(super) async fn new(script: &'static [(&'static str, AfterResponse)]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let rig = Self::at(listener.local_addr().unwrap().to_string());
@@ -244,7 +245,7 @@ async fn incomplete_body_ends_in_an_error() {
             AfterResponse::Keep,
             Ok("ok"),
         ),
-        // What follows the declared length is no part of the body.
+        // Bytes beyond the declared length are not part of the body.
         ("HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nokay", AfterResponse::Keep, Ok("ok")),
         (
             "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhello",
@@ -340,7 +341,7 @@ async fn unresponsive_origins_give_descriptive_errors() {
     assert!(matches!(silent, Err(OriginError::Timeout { waited_ms: 100, .. })), "{silent:?}");
     assert_eq!(rig.client.metrics.failures.get(), 1);
 
-    // TCP opens, TLS never does.
+    // The TCP connection opens, but the TLS handshake never completes.
     let tls = site(&format!("https://{}", rig.address), "connect_timeout_ms = 100");
     let stuck = rig.send_to(&tls, "GET", None).await.unwrap_err();
     assert!(stuck.to_string().ends_with("no connection within 100 ms"), "{stuck}");

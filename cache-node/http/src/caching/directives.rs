@@ -44,7 +44,7 @@ pub struct ResponseDirectives {
     /// The directives come from a targeted field, so `Cache-Control` and `Expires` are ignored (RFC
     /// 9213 section 2.2).
     pub targeted: bool,
-    /// `max_age` is a setting of the site.
+    /// `max_age` comes from the site's settings, not from the response.
     pub is_site_ttl: bool,
 }
 

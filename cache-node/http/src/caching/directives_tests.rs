@@ -101,7 +101,7 @@ fn stale_windows_are_read() {
 }
 
 #[test]
-fn cdn_cache_control_overrides_both_ways_or_not_at_all() {
+fn cdn_cache_control_overrides_cache_control_unless_malformed() {
     for (cdn, max_age, no_store) in [
         ("max-age=60", Some(60), false),
         ("no-store", None, true),
@@ -132,7 +132,7 @@ fn cdn_cache_control_overrides_both_ways_or_not_at_all() {
 }
 
 #[test]
-fn request_directives_are_read_as_far_as_the_site_honours_them() {
+fn only_request_directives_that_the_site_honours_are_read() {
     let request = headers("cache-control", &["No-Cache, min-fresh=5, max-age=0", "only-if-cached"]);
     let read = RequestDirectives::from_headers(&request, ClientDirectives::All);
     assert!(read.no_cache && read.only_if_cached && !read.no_store);

@@ -1,13 +1,13 @@
-//! Computes lifetime and age of a response in a shared cache (RFC 9111 section 4.2).
+//! Computes the lifetime and age of a response in a shared cache (RFC 9111 section 4.2).
 //!
-//! Of several `Age` values the first is used, and a malformed one is ignored (section 5.1). Nine
-//! tests of the public suite need `unclear_age = "stale"` instead.
+//! If there are several `Age` values, the first is used, and a malformed one is ignored (section
+//! 5.1). Nine tests of the public HTTP cache test suite need `unclear_age = "stale"` instead.
 //!
 //! If the origin confirms each use, content without a lifetime stays in the index for 30 days, so
 //! that other nodes can fetch its bytes although it is never fresh.
 //!
 //! Invariants: no heuristics (section 4.2.2). Malformed or contradictory values result in no
-//! lifetime. Dates of the origin are only compared with each other, so an inaccurate clock has no
+//! lifetime. The origin's dates are only compared with each other, so an inaccurate clock has no
 //! effect.
 
 use http::header::{AGE, DATE, ETAG, EXPIRES, LAST_MODIFIED};
@@ -42,7 +42,7 @@ pub fn freshness(headers: &HeaderMap, times: ExchangeTimes, rules: &CachingRules
     let window = |seconds: Option<u64>| seconds.unwrap_or(0).saturating_mul(SECOND_MS);
     let stated = Freshness {
         response_time_ms: times.response_ms,
-        // The site's own lifetimes count from the receipt.
+        // A lifetime that the site sets starts when the response is received.
         initial_age_ms: match directives.is_site_ttl {
             true => 0,
             false => initial_age_ms(headers, times, rules.unclear_age),
@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn facts_are_complete_and_saturate() {
+    fn freshness_has_all_fields_set_and_saturates() {
         let control = "max-age=99999999999999999999, stale-while-revalidate=2, stale-if-error=3";
         let facts = freshness(
             &headers(&[("cache-control", control), ("age", "10")]),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sites_lifetime_counts_from_the_receipt() {
+    fn site_ttl_starts_when_the_response_is_received() {
         let rules = CachingRules { default_ttl_s: Some(5), ..CachingRules::default() };
         let forced = CachingRules { forced_ttl_s: Some(5), ..CachingRules::default() };
         let (old, stated) = (("age", "900"), ("cache-control", "max-age=5"));

@@ -1,20 +1,21 @@
-//! PURE. Large objects of which clients first request a range: they are stored in parts, each an
-//! object of its own, while an outline is stored under the URL's key.
+//! PURE. Stores a large object in parts when the first request for it is a range request. Each part
+//! is a separate object, and an outline is stored under the URL's key.
 //!
 //! A part's key is derived from the URL's key, the length of the whole body and its strong
 //! validator, so parts of two versions never mix. A part is an ordinary object with one fill in the
 //! cluster, holders, copies, purges and eviction. The *outline* contains the status and headers of
-//! the whole response, and a mark with its length.
+//! the whole response, and a marker header with its length.
 //!
-//! A signed range cannot be widened to whole parts. Its first and last bytes are stored as *cut* parts,
-//! whose keys also contain their range.
+//! A signed range cannot be widened to whole parts. Its first and last bytes are stored as *cut*
+//! parts, whose keys also contain their range.
 //!
-//! Parts exist because a manifest needs the hashes of all chunks. They are used from 8 MiB; 10 GiB
-//! in parts take 2 MiB in the index. An object stays in parts until it is stale. A cut part
-//! answers only ranges with the same ends.
+//! Parts exist because a manifest needs the hashes of all chunks. They are used for bodies of at
+//! least 8 MiB; 10 GiB in parts take 2 MiB in the index. An object stays in parts until it is
+//! stale. A cut part answers only ranges with the same bounds.
 //!
 //! Invariants: without a strong validator nothing is stored in parts. A response to a range request
-//! is used only if it matches the request exactly. The mark is never accepted from an origin.
+//! is used only if it matches the request exactly. The marker header is never accepted from an
+//! origin.
 
 use std::ops::Range;
 
@@ -73,7 +74,7 @@ impl ObjectPart {
         self.cut.clone().unwrap_or(start..(start + PART_BYTES).min(self.total))
     }
 
-    /// The part with only those of its bytes that lie in `wanted`; `None` if that is all or nothing.
+    /// Trims the part to the bytes that lie in `wanted`; `None` if all or none of its bytes do.
     pub fn cut_to(&self, wanted: &Range<u64>) -> Option<Self> {
         let all = self.range();
         let cut = all.start.max(wanted.start)..all.end.min(wanted.end);
@@ -105,8 +106,8 @@ impl ObjectPart {
         [header("etag", &self.tag)].into_iter().chain(modified).collect()
     }
 
-    /// The freshness of a part. What matters is the outline's freshness: another validator results
-    /// in other keys.
+    /// The freshness of a part. Only the outline's freshness matters, since a new validator results
+    /// in new part keys.
     pub fn freshness(response_time_ms: u64) -> Freshness {
         Freshness { response_time_ms, lifetime_ms: PART_LIFETIME_MS, ..Freshness::default() }
     }
@@ -130,7 +131,7 @@ pub fn total(head: &ObjectHead) -> Option<u64> {
     std::str::from_utf8(mark).ok()?.parse().ok().filter(|total| *total <= OBJECT_BYTES_MAX)
 }
 
-/// Replaces the mark in stored headers, or removes it if `total` is `None`.
+/// Replaces the marker header in stored headers, or removes it if `total` is `None`.
 pub fn marked(mut headers: Vec<Header>, total: Option<u64>) -> Vec<Header> {
     headers.retain(|header| header.name != PARTS_HEADER);
     headers.extend(total.map(|total| Header {

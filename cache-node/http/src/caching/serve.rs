@@ -64,8 +64,8 @@ pub fn is_ever_fresh(stored: &Freshness) -> bool {
 }
 
 /// Whether a response that was fetched for one request may also answer another one. `waited` means
-/// that the other request arrived before the response; then any lifetime is enough, since the origin
-/// would have given that request nothing younger.
+/// that the other request arrived before the response; then any lifetime is enough, since the
+/// origin would not have given that request a newer response.
 pub fn may_answer_other_request(head: &ObjectHead, waited: bool, now_ms: u64) -> bool {
     head.freshness.is_fresh(now_ms) || (waited && is_ever_fresh(&head.freshness))
 }

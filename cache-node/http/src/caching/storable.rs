@@ -177,15 +177,15 @@ pub fn storable(
         return Err(NotStorable::TooLarge);
     }
     let block: usize = response.headers.iter().map(|(n, v)| n.as_str().len() + v.len()).sum();
-    // A variant gets two more headers with its marks.
+    // A variant is stored with two additional marker headers.
     if response.headers.len() + 1 >= HEADERS_MAX || block > HEADER_BLOCK_BYTES_MAX {
         return Err(NotStorable::HeadersTooLarge);
     }
     Ok(())
 }
 
-/// Whether the URL's digest or these headers name the bytes of a response at a site whose origin
-/// authorises each client.
+/// Whether the URL's digest or these headers identify the content of a response, at a site whose
+/// origin authorises each client.
 pub fn names_content(site: &Site, headers: &HeaderMap) -> bool {
     site.rules.lifetimes == LifetimeMode::Immutable || ContentVersion::is_named_in(headers)
 }

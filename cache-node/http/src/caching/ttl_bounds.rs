@@ -43,8 +43,8 @@ impl LifetimeBounds {
         Self { min_s, max_s: site.ttl.max_s }
     }
 
-    /// Prepares the response of a redirect's target host. Such object stores mark every signed
-    /// download as `private`, although the origin redirects all clients there.
+    /// Prepares a response from the host that the origin redirected to. Object stores mark every
+    /// signed download as `private`, although the origin redirects all clients there.
     pub fn apply_behind_redirect(
         self,
         site: &Site,
@@ -70,7 +70,7 @@ impl LifetimeBounds {
             return;
         }
         if is_update && stated_ms.is_none() && !headers.contains_key(CACHE_CONTROL) {
-            // The stored response keeps its bounded lifetime, which begins again.
+            // The stored response keeps its bounded lifetime, which restarts.
             return drop(headers.remove(AGE));
         }
         let rules = site.rules.for_status(if is_update { StatusCode::OK } else { status });

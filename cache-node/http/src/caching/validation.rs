@@ -47,8 +47,9 @@ impl Validation {
     /// Creates the conditions from the client's, adding the validator of `stored` if possible.
     pub fn new(client: &HeaderMap, stored: Option<&ObjectHead>) -> Self {
         let mut headers = client.clone();
-        let about =
-            stored.map_or(ValidatedCopies::Client, |stored| add(&mut headers, client, stored));
+        let about = stored.map_or(ValidatedCopies::Client, |stored| {
+            add_stored_validator(&mut headers, client, stored)
+        });
         Self { headers, validated: about }
     }
 
@@ -69,7 +70,11 @@ impl Validation {
 }
 
 /// Adds the stored response's validator to the client's conditions, if possible.
-fn add(headers: &mut HeaderMap, client: &HeaderMap, stored: &ObjectHead) -> ValidatedCopies {
+fn add_stored_validator(
+    headers: &mut HeaderMap,
+    client: &HeaderMap,
+    stored: &ObjectHead,
+) -> ValidatedCopies {
     if client.contains_key(IF_MATCH) || client.contains_key(IF_UNMODIFIED_SINCE) {
         return ValidatedCopies::Client;
     }
@@ -83,7 +88,7 @@ fn add(headers: &mut HeaderMap, client: &HeaderMap, stored: &ObjectHead) -> Vali
             ValidatedCopies::Stored
         }
         (Some(named), _) => match tag {
-            Some(_) if names(client, &IF_NONE_MATCH, stored) => {
+            Some(_) if lists_stored_tag(client, &IF_NONE_MATCH, stored) => {
                 // `*` or a list of several tags may match another version.
                 match Some(named) == tag && client.get_all(IF_NONE_MATCH).iter().count() == 1 {
                     true => ValidatedCopies::Stored,
@@ -109,7 +114,7 @@ fn add(headers: &mut HeaderMap, client: &HeaderMap, stored: &ObjectHead) -> Vali
 }
 
 /// Whether the header contains the stored response's entity-tag, by weak comparison.
-fn names(headers: &HeaderMap, name: &HeaderName, stored: &ObjectHead) -> bool {
+fn lists_stored_tag(headers: &HeaderMap, name: &HeaderName, stored: &ObjectHead) -> bool {
     any_tag(headers, name, |tag| tag.matches_weakly(stored_tag(stored)))
 }
 

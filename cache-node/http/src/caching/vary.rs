@@ -1,16 +1,16 @@
 //! PURE. Selects the stored response for a request by `Vary` (RFC 9111 section 4.1).
 //!
-//! A response that varies is stored with the mark of its request: a keyed hash of the headers named
-//! by `Vary`, so that no client data is stored. It answers all requests with the same mark. Other
-//! variants have their own keys, derived from the URL's key and their mark.
+//! A response that varies is stored with the *mark* of its request: a keyed hash of the headers
+//! named by `Vary`, so that no client data is stored. It answers all requests with the same mark.
+//! Other variants have their own keys, derived from the URL's key and their mark.
 //!
 //! `Accept-Encoding` is treated differently, since its values differ between clients: there is one
 //! copy per encoding that the origin produces, and it answers all clients that accept this
 //! encoding.
 //!
-//! If a client that accepts only gzip comes first, no br copy is fetched until the gzip copy is
-//! stale. A node needs the first variant to find the others, and follows at most four differing
-//! `Vary` headers, with sixteen names.
+//! If the first client accepts only gzip, no br copy is fetched until the gzip copy is stale. A
+//! node needs the first variant to find the others. It follows at most four different `Vary`
+//! headers, each with at most sixteen names.
 //!
 //! Invariants: an invalid header name in `Vary` is treated as `*`. An absent header differs from an
 //! empty one. Normalisation never changes the meaning of a value.
@@ -86,7 +86,7 @@ pub fn marked(mut stored: Vec<Header>, secret: &[u8; 32], request: &HeaderMap) -
     push(mark(secret, &names, request).to_hex().to_string());
     if let Some(others) = without_encoding(&names) {
         let others = mark(secret, &others, request).to_hex().to_string();
-        // A validation without gzip does not change that the origin was once asked with gzip.
+        // The mark keeps recording that gzip was requested, even after a validation without gzip.
         let known = before.is_some_and(|before| before.asked_gzip && before.others == others);
         push(EncodingMark { asked_gzip: known || codings::names_gzip(request), others }.to_mark());
     }

@@ -113,7 +113,7 @@ fn mark_depends_on_the_secret_and_replaces_the_old_one() {
     assert_ne!(marks[0].value, mark);
 }
 
-/// An origin that compresses if it can, behind the store of a cluster.
+/// Simulates a cluster's store in front of an origin that compresses whenever it can.
 struct CompressingOrigin {
     produces: &'static [&'static str],
     vary: &'static str,
@@ -191,7 +191,7 @@ fn an_origin_is_asked_once_for_each_encoding_it_produces() {
                 let silent = request.get(ACCEPT_ENCODING).is_none();
                 assert!(!silent || encoding.is_empty(), "the client did not request {encoding:?}");
             }
-            // If nothing is compressed, one further request to the origin shows that.
+            // If the origin compresses nothing, one more request is needed to find that out.
             let most = (produces.len() + 1).max(2);
             assert!(
                 origin.requests <= most,

@@ -11,7 +11,7 @@ use crate::message::resume::ResponseHead;
 /// The validators that identify the bytes of a response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ContentVersion {
-    /// The strong entity-tag, without its quotes: some servers send none.
+    /// The strong entity-tag without its quotes, which some servers omit.
     pub(crate) tag: Option<Vec<u8>>,
     pub(crate) digest: Option<Sha256>,
     /// The length of the whole body.
@@ -22,8 +22,8 @@ pub struct ContentVersion {
 
 fn strong_tag(value: &[u8]) -> Option<Vec<u8>> {
     let opaque = value.strip_prefix(b"\"").and_then(|tag| tag.strip_suffix(b"\"")).unwrap_or(value);
-    let is_one = !opaque.is_empty() && !opaque.contains(&b'"') && opaque != b"*";
-    (is_one && !value.starts_with(b"W/")).then(|| opaque.to_vec())
+    let is_single_tag = !opaque.is_empty() && !opaque.contains(&b'"') && opaque != b"*";
+    (is_single_tag && !value.starts_with(b"W/")).then(|| opaque.to_vec())
 }
 
 impl ContentVersion {

@@ -10,11 +10,11 @@ use super::rules::LifetimeMode;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
-    /// Nobody: only responses that HTTP allows to share are stored.
+    /// No authorisation: only responses that HTTP allows a cache to share are stored.
     #[default]
     Shared,
-    /// The origin, which is asked for each client. Private content is stored once for all who may
-    /// read it.
+    /// The origin authorises each client. Private content is stored once for all authorised
+    /// clients.
     Origin,
 }
 
@@ -37,7 +37,7 @@ pub enum OutagePolicy {
     Refuse,
     /// Content that the origin has served to clients without credentials.
     Public,
-    /// Also what the client itself was allowed to read before.
+    /// Also content that this client was allowed to read before.
     Allow,
 }
 

@@ -1,8 +1,9 @@
-//! PURE. Times and sizes in the settings of sites: a number in the unit that ends the setting's name
-//! (`_s`, `_ms`, `_bytes`), or a text with a unit of its own, such as "5min" or "1GiB".
+//! PURE. Times and sizes in the settings of sites: a number in the unit given by the suffix of the
+//! setting's name (`_s`, `_ms`, `_bytes`), or a string with an explicit unit, such as "5min" or
+//! "1GiB".
 //!
-//! Every such setting names one of the functions here in `deserialize_with`; a test finds those that do
-//! not.
+//! Every such setting names one of the functions here in `deserialize_with`; a test finds those
+//! that do not.
 
 use std::collections::BTreeMap;
 use std::fmt;

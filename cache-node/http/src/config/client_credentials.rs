@@ -18,8 +18,8 @@ use crate::uri::target;
 /// Most names in each of a site's lists.
 const NAMES_MAX: usize = 64;
 
-/// Query parameters that are credentials or parts of a signature, in lower case. A dash at the end
-/// stands for all names that begin so.
+/// Query parameters that are credentials or parts of a signature, in lower case. A trailing dash
+/// matches all names with that prefix.
 const PARAMETERS: [&str; 19] = [
     "__token__",
     "access_token",
@@ -100,8 +100,8 @@ const HARMLESS: [&str; 45] = [
     "x-request-id",
 ];
 
-/// Harmless headers by which package managers and the hub's client describe themselves and their
-/// command.
+/// Harmless headers in which package managers and the Hugging Face client describe themselves and
+/// their command.
 const HARMLESS_OF_PACKAGE_MANAGERS: [&str; 11] = [
     "cache-store",
     "cargo-protocol",
@@ -226,12 +226,14 @@ impl IdentityRules {
         }
     }
 
-    /// The target without credentials and harmless parameters: what selects the content.
+    /// The target without credentials and harmless parameters, which leaves the parts that select
+    /// the content.
     pub fn resource<'a>(&self, target: &'a str) -> Cow<'a, str> {
         self.keep(target, |kind| kind == Parameter::Unknown)
     }
 
-    /// The target without harmless parameters: what selects the content or the client.
+    /// The target without harmless parameters, which leaves the parts that select the content or
+    /// identify the client.
     pub(crate) fn claimed<'a>(&self, target: &'a str) -> Cow<'a, str> {
         self.keep(target, |kind| kind != Parameter::Harmless)
     }

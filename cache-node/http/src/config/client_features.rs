@@ -22,7 +22,7 @@ const RANGES_MAX: usize = 64;
 const PROTOCOLS_MAX: usize = 8;
 /// Longest name of a protocol, in bytes.
 const PROTOCOL_BYTES_MAX: usize = 64;
-/// The form of `upgrade`.
+/// Describes the valid values of `upgrade`, for error messages.
 pub(crate) const UPGRADE_FORM: &str = "write at most 8 protocols such as \"websocket\" (never h2c), \
                                        a max of 1 to 16384 and an idle_ms of 1000 to 86400000";
 

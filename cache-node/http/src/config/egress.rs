@@ -21,7 +21,7 @@ use crate::uri::address::{OriginUrl, host_is_valid, parse_origin};
 pub struct Proxy {
     /// Its address.
     pub url: OriginUrl,
-    /// `USER:PASSWORD`, if it wants a login.
+    /// `USER:PASSWORD`, if the proxy requires authentication.
     pub login: Option<Vec<u8>>,
 }
 
@@ -57,7 +57,7 @@ pub struct ProxyExemption {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ExemptHosts {
     All,
-    /// A name and all names below it.
+    /// A domain and all its subdomains.
     Domain(String),
     Addresses(IpRange),
 }

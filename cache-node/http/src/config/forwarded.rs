@@ -1,9 +1,9 @@
-//! PURE. Tells origins how clients reached a site, if the site wants that: `X-Forwarded-For`,
-//! `-Proto` and `-Host`, or `Forwarded` (RFC 7239).
+//! PURE. Optional headers that tell origins how clients reached a site: `X-Forwarded-For`, `-Proto`
+//! and `-Host`, or `Forwarded` (RFC 7239).
 //!
 //! Invariants: disabled by default. Scheme and host are those of the client's own connection,
-//! whatever it claims, unless the site trusts its address as a proxy. Requests whose response may
-//! be shared do not contain the client's address, unless the site enables that.
+//! whatever its headers claim, unless the site trusts its address as a proxy. Requests whose
+//! response may be shared do not contain the client's address, unless the site enables that.
 
 use std::net::IpAddr;
 

@@ -10,7 +10,7 @@ use crate::uri::address::{canonical, host_is_valid, host_of};
 /// Most hosts in one list.
 const HOSTS_MAX: usize = 64;
 
-/// Host names in lower case: exact, or `*.example.com` for all names below.
+/// Host names in lower case: exact, or `*.example.com` for all subdomains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostList(Vec<String>);
 
@@ -18,7 +18,7 @@ impl HostList {
     /// Validates the names of a list.
     ///
     /// # Errors
-    /// When one is invalid, or there are too many: the name, and the remedy.
+    /// If a name is invalid, or there are too many. The error has the value and the remedy.
     pub fn read(hosts: &[String]) -> Result<Self, InvalidSetting> {
         if hosts.len() > HOSTS_MAX {
             return Err((format!("{} hosts", hosts.len()), "name at most 64 hosts"));
@@ -49,7 +49,7 @@ impl HostList {
 pub struct LinkHosts {
     /// Hosts by port; without one, the port is that of the link's scheme.
     by_port: BTreeMap<Option<u16>, HostList>,
-    /// Changes with the list.
+    /// A string that changes whenever the list does.
     pub(crate) version: String,
 }
 

@@ -9,7 +9,7 @@ use shoal_proto::ObjectKey;
 
 use super::client_credentials::IdentityRules;
 use super::options::{InvalidSetting, KeyConfig, LIST_MAX, header_name, read_list};
-use super::query::{QueryConfig, QueryWord};
+use super::query::{QueryConfig, QueryKeyword};
 use crate::hash::{add_part, to_key};
 use crate::message::hop;
 use crate::uri::glob::glob_matches;
@@ -25,7 +25,8 @@ pub struct KeyRules {
     pub(crate) headers: Vec<HeaderName>,
     pub(crate) cookies: Vec<String>,
     pub(crate) scheme: bool,
-    /// The credentials to leave out, if clients with different ones read the same content.
+    /// Identifies the credentials to omit from the key, if clients with different credentials share
+    /// content.
     pub(crate) bare: Option<IdentityRules>,
 }
 
@@ -131,8 +132,8 @@ pub(crate) fn read_key(config: &KeyConfig) -> Result<KeyRules, InvalidSetting> {
     headers.dedup();
     let normal = |name: &String| target::normalize(name).into_owned();
     let query = match query {
-        QueryConfig::Word(QueryWord::All) => None,
-        QueryConfig::Word(QueryWord::None) => Some(BTreeSet::new()),
+        QueryConfig::Word(QueryKeyword::All) => None,
+        QueryConfig::Word(QueryKeyword::None) => Some(BTreeSet::new()),
         QueryConfig::Names(names) => Some(names.iter().map(normal).collect()),
     };
     Ok(KeyRules {

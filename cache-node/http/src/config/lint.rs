@@ -43,7 +43,8 @@ fn prefix_fault(rule: &PathConfig) -> Option<Lint> {
     Some((prefix.clone(), "write the prefix without '*', or `glob` for a pattern"))
 }
 
-/// Rules for paths that an earlier rule covers: the first that matches applies.
+/// Finds rules that never apply, because the first matching rule wins and an earlier rule covers
+/// their paths.
 fn hidden_rules(rules: &[PathConfig]) -> Vec<Lint> {
     const REMEDY: &str = "an earlier rule applies to all of these paths; put this one before it";
     let mut earlier: Vec<PathPattern> = Vec::with_capacity(rules.len());

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use super::query::{QueryConfig, QueryWord};
+pub use super::query::{QueryConfig, QueryKeyword};
 
 use super::amounts;
 use crate::message::hop::may_change;
@@ -24,7 +24,7 @@ const PATTERN_BYTES_MAX: usize = 1_024;
 /// Longest lifetime that a site may set, in seconds: ten years.
 pub(crate) const TTL_S_MAX: u64 = 10 * 366 * 86_400;
 
-/// The form of `health`.
+/// Describes the valid values of `health`, for error messages.
 pub(crate) const HEALTH_FORM: &str = "write failures of 1 to 1000, retry_ms and every_ms of 100 to \
                                       600000, and a path that begins with '/'";
 
@@ -267,7 +267,7 @@ pub(crate) fn read_tags(names: &[String]) -> Result<Vec<HeaderName>, InvalidSett
 pub(crate) fn read_methods(names: &[String]) -> Result<Vec<Method>, InvalidSetting> {
     const WRITE: &str = "write methods such as \"GET\", at most 64; CONNECT and TRACE are refused";
     read_list(names, (LIST_MAX, "methods"), WRITE, |name| {
-        // Methods are case-sensitive, and those in use have capital letters.
+        // Methods are case-sensitive, and all common ones are in upper case.
         let method = name.trim().to_ascii_uppercase().parse().ok();
         method.filter(|method| ![Method::CONNECT, Method::TRACE].contains(method))
     })
@@ -297,7 +297,7 @@ pub(crate) fn read_paths(config: &PathConfig) -> Result<PathPattern, InvalidSett
     if !is_valid || text.len() > PATTERN_BYTES_MAX || text.contains(['?', '#']) {
         return Err((text.clone(), WRITE));
     }
-    // Paths of requests are compared in this spelling.
+    // Request paths are normalised the same way before they are compared.
     Ok(paths(target::normalize(&text.replace(' ', "%20")).into_owned()))
 }
 
@@ -319,7 +319,7 @@ pub(crate) fn check_health(config: &HealthConfig) -> Result<(), InvalidSetting> 
 pub enum InParts {
     /// None: a range request fills the whole object.
     Off,
-    /// Objects of which a range is requested first.
+    /// Objects whose first request is a range request.
     #[default]
     Ranges,
     /// All: several nodes that need an object at once each fill some of its parts.

@@ -19,7 +19,7 @@ pub enum Balance {
     /// The first origin that is up gets all requests.
     #[default]
     Failover,
-    /// The origins that are up take turns.
+    /// Requests rotate over the origins that are up.
     RoundRobin,
 }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// The tables in which a user sets single keys, and the preset fills in the others.
+/// The tables that are merged key by key: the preset fills in the keys that the user has not set.
 pub const MERGED_TABLES: [&str; 2] = ["rights", "ttl"];
 
 /// A kind of upstream.
@@ -17,7 +17,7 @@ pub struct SitePreset {
     pub name: &'static str,
     /// Its keys, as TOML.
     pub keys: &'static str,
-    /// What to set on clients; `{url}` stands for the cache.
+    /// Instructions for configuring clients; `{url}` stands for the cache.
     pub client: &'static str,
 }
 
@@ -35,7 +35,7 @@ impl SitePreset {
     /// Finds a preset by name.
     ///
     /// # Errors
-    /// When there is none: what to write instead.
+    /// If the preset does not exist. The error lists the valid names.
     pub fn find(name: &str) -> Result<&'static Self, String> {
         PRESETS.iter().find(|preset| preset.name == name).ok_or_else(|| {
             let names: Vec<_> = PRESETS.iter().map(|preset| preset.name).collect();
@@ -55,7 +55,7 @@ impl SitePreset {
         all.unwrap_or_default().remove(self.name).unwrap_or_default()
     }
 
-    /// What to set on clients that reach `origin` through the cache at `url`.
+    /// Instructions for configuring clients that reach `origin` through the cache at `url`.
     pub fn client(&self, url: &str, origin: &str) -> String {
         self.client
             .replace("{url}", url.trim_end_matches('/'))

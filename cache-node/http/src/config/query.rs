@@ -12,7 +12,7 @@ use serde::de::{Deserialize, Deserializer, Error, SeqAccess, Unexpected, Visitor
 #[serde(untagged)]
 pub enum QueryConfig {
     /// `all` or `none`.
-    Word(QueryWord),
+    Word(QueryKeyword),
     /// Only these parameters.
     Names(Vec<String>),
 }
@@ -20,7 +20,7 @@ pub enum QueryConfig {
 /// All parameters, or none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum QueryWord {
+pub enum QueryKeyword {
     /// The whole query.
     All,
     /// No parameter.
@@ -39,7 +39,7 @@ impl QueryConfig {
 
 impl Default for QueryConfig {
     fn default() -> Self {
-        Self::Word(QueryWord::All)
+        Self::Word(QueryKeyword::All)
     }
 }
 
@@ -74,8 +74,8 @@ impl<'de> Visitor<'de> for QueryVisitor {
 
     fn visit_str<E: Error>(self, word: &str) -> Result<QueryConfig, E> {
         match word {
-            "all" => Ok(QueryConfig::Word(QueryWord::All)),
-            "none" => Ok(QueryConfig::Word(QueryWord::None)),
+            "all" => Ok(QueryConfig::Word(QueryKeyword::All)),
+            "none" => Ok(QueryConfig::Word(QueryKeyword::None)),
             _ => Err(E::invalid_value(Unexpected::Str(word), &self)),
         }
     }

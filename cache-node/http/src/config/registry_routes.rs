@@ -1,14 +1,15 @@
 //! PURE. How the clients of a mirror select a registry, and which registries a site lists.
 //!
-//! containerd adds the query parameter `ns`. Other clients put the registry before the repository, as in
-//! `/v2/ghcr.io/team/app/manifests/1`. The edge turns that prefix into `ns`, so both share cache keys.
+//! containerd adds the query parameter `ns`. Other clients put the registry before the repository,
+//! as in `/v2/ghcr.io/team/app/manifests/1`. The edge turns that prefix into `ns`, so both share
+//! cache keys.
 //!
 //! `ns` stays in the target until the request goes to the registry, so copies, prefetches and
 //! purges need no field for the registry. A site's `key` does not apply to its registries.
 //!
-//! A client that uses a prefix logs in as `/v2/` directs it, which is at another registry.
-//! Anonymous tokens therefore replace its credentials, and private images need the site's secret
-//! or a separate site.
+//! A client that uses a prefix follows the login challenge of `/v2/`, which comes from another
+//! registry. Anonymous tokens therefore replace its credentials, and private images need the site's
+//! secret or a separate site.
 //!
 //! Invariant: a name that matches a wildcard consists of host name characters, so it cannot lead to
 //! another host.
@@ -25,7 +26,7 @@ use crate::uri::target;
 
 /// Most registries of a site.
 const REGISTRIES_MAX: usize = 32;
-/// The registry whose name is not that of its host.
+/// Docker Hub's name and URL. It is the only registry whose name differs from its host.
 pub(crate) const DOCKER_HUB: (&str, &str) = ("docker.io", "https://registry-1.docker.io");
 /// Replaces the colon before a port in a prefix, since repository names cannot contain one.
 const PORT_MARK: &str = "__";
@@ -152,7 +153,8 @@ pub(crate) fn replace_prefix(target: &str) -> Option<String> {
     Some(with_selection(&target, Some(&name)))
 }
 
-/// Makes a reference select `registry` by a prefix. A relative path stays below the prefix by itself.
+/// Makes a reference select `registry` by a prefix. A relative path needs no change, since it
+/// resolves below the prefix.
 pub(crate) fn with_prefix(reference: &str, registry: &str) -> String {
     let reference = with_selection(reference, None);
     let end = reference.find('#').unwrap_or(reference.len());

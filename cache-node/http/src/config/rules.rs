@@ -14,8 +14,8 @@ use super::options::{InvalidSetting, SetCookie, header_name, read_list};
 /// Most targeted fields of a site.
 const TARGETED_MAX: usize = 8;
 
-/// The default targeted fields in order of precedence (RFC 9213 section 2.2): Shoal's own, that of
-/// all CDNs, and that of the W3C's Edge Architecture, which many origins still send.
+/// The default targeted fields in order of precedence (RFC 9213 section 2.2): Shoal's own, the
+/// standard CDN field, and the field of the W3C's Edge Architecture, which many origins still send.
 const TARGETED: [&str; 3] = ["shoal-cache-control", "cdn-cache-control", SURROGATE_CONTROL];
 
 /// The default headers with tags; the first separates them with spaces, the second with commas.

@@ -46,11 +46,12 @@ pub fn value_types(schema: &Value) -> Vec<&str> {
     types.iter().filter_map(Value::as_str).filter(|name| *name != "null").collect()
 }
 
-/// Brings the derived schema of the setting `key`, and those inside it, into the form of this module.
+/// Removes alternatives and unused keywords from the derived schema of the setting `key`, and from
+/// nested schemas.
 fn simplify(key: &str, schema: &mut Value) {
     let is_amount = amounts::takes_unit(key) && value_types(schema) == ["integer"];
     let is_nullable = schema["type"].as_array().is_some_and(|types| types.contains(&json!("null")));
-    let words = enum_words(schema);
+    let words = enum_values(schema);
     let Some(keywords) = schema.as_object_mut() else { return };
     if is_amount {
         let mut types = vec!["integer", "string"];
@@ -79,7 +80,7 @@ fn simplify(key: &str, schema: &mut Value) {
 }
 
 /// The values of an enum or an optional enum, which is derived as one alternative per variant.
-fn enum_words(schema: &Value) -> Option<Vec<Value>> {
+fn enum_values(schema: &Value) -> Option<Vec<Value>> {
     let variants = schema.get("oneOf").or_else(|| schema.pointer("/anyOf/0/oneOf"))?;
     variants.as_array()?.iter().map(|variant| variant.get("const").cloned()).collect()
 }

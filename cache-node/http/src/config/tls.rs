@@ -30,7 +30,7 @@ pub struct OriginTls {
 }
 
 impl OriginTls {
-    /// The settings for other hosts than the site's own origins.
+    /// The settings for hosts other than the site's own origins.
     #[must_use]
     pub fn for_other_hosts(&self) -> Self {
         Self { ca: self.ca.clone(), ..Self::default() }

@@ -33,7 +33,8 @@ pub fn object_key(
     request_key(secret, site, client_authority, target, upstream::shared_digest(site, target))
 }
 
-/// The key of `target` for a request that is classified already, with the digest that replaces its URL.
+/// The key of `target` for a request that has already been classified. `digest`, if any, replaces
+/// the URL in the key.
 pub fn request_key(
     secret: &[u8; 32],
     site: &Site,
@@ -45,7 +46,7 @@ pub fn request_key(
     key_for_spelling(secret, (domain, site), client_authority, &target::normalize(target), digest)
 }
 
-/// The key of the content that a redirect leads to, below the key of the requested URL.
+/// The key of the content that a redirect leads to, derived from the key of the requested URL.
 pub fn redirected_key(secret: &[u8; 32], key: &ObjectKey, destination: &[u8; 32]) -> ObjectKey {
     let mut hasher = blake3::Hasher::new_keyed(secret);
     to_key(hasher.update(b"shoal redirected v1").update(key.as_bytes()).update(destination))
@@ -64,8 +65,8 @@ fn domain(site: &Site, target: &str) -> &'static [u8] {
     } else if site.credentials.is_open_to_all()
         && !site.credentials.may_read(target, upstream::resource(site, target))
     {
-        // Release 0.1 read such URLs with the site's credentials, as did the site itself before
-        // their use was limited.
+        // Such URLs were fetched with the site's credentials by release 0.1, or before the site
+        // restricted their use.
         b"shoal closed v1"
     } else if upstream::has_adapter(site) {
         // Release 0.1 stored private responses for these sites.

@@ -44,16 +44,16 @@ pub fn labels(secret: &[u8; 32], site: &str, target: &str, headers: Tagged<'_>) 
 /// Adds the labels of the tags in a `304` response. Existing labels are kept.
 pub fn validated(labels: &Labels, secret: &[u8; 32], site: &str, headers: Tagged<'_>) -> Labels {
     let mut labels = labels.clone();
-    // If the labels are unknown, all purges match the object, and must continue to.
+    // An object with unknown labels matches every purge, and must continue to do so.
     if !labels.hashes.is_empty() {
         add_tags(&mut labels, secret, site, headers);
     }
     labels
 }
 
-/// Adds the labels by which purges match an object under other names than its own: `urls`, the keys
-/// of its URL that differ from the object's key, and the path as release 0.1 spelled it. Every
-/// version purges a URL by its key and by the [`variants_label`] of that key.
+/// Adds the labels by which purges match an object under its other names: `urls`, the keys of its
+/// URL that differ from the object's key, and the path as release 0.1 spelled it. Every version
+/// purges a URL by its key and by the [`variants_label`] of that key.
 pub fn add_aliases(
     mut labels: Labels,
     secret: &[u8; 32],

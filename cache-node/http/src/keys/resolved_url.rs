@@ -31,7 +31,7 @@ pub struct ResolvedUrl {
 pub struct ResolveError {
     /// What is wrong.
     pub problem: String,
-    /// What would help.
+    /// How to fix it.
     pub remedy: String,
 }
 
@@ -53,7 +53,7 @@ impl ResolvedUrl {
         if authority.contains('@') {
             return Err(malformed());
         }
-        let site = sites.find(&authority).ok_or_else(|| unknown(sites, &authority))?;
+        let site = sites.find(&authority).ok_or_else(|| unknown_host_error(sites, &authority))?;
         let (site, target) = upstream::route(site, target::with_slash(target));
         let secure = uri.scheme() == Some(&Scheme::HTTPS);
         Ok(Self { site, authority, target: target.into_owned(), secure })
@@ -80,7 +80,7 @@ impl ResolvedUrl {
         self.target.split('?').next().unwrap_or(&self.target)
     }
 
-    /// The target for requests to the origin, encoded like browsers do.
+    /// The target for requests to the origin, encoded as a browser would encode it.
     pub fn sent_target(&self) -> String {
         target::normalize(&self.target).into_owned()
     }
@@ -97,10 +97,10 @@ fn split_target(url: &str) -> Option<(&str, &str)> {
     sendable.then_some((front, target))
 }
 
-fn unknown(sites: &Sites, authority: &str) -> ResolveError {
+fn unknown_host_error(sites: &Sites, authority: &str) -> ResolveError {
     ResolveError {
         problem: format!("no site serves {authority:?}"),
-        remedy: format!("name a host of a site; the sites are: {}", names(sites)),
+        remedy: format!("name a host of a site; the sites are: {}", site_names(sites)),
     }
 }
 
@@ -111,11 +111,11 @@ fn unknown(sites: &Sites, authority: &str) -> ResolveError {
 pub fn site(sites: &Sites, name: &str) -> Result<Arc<Site>, ResolveError> {
     sites.get(name).ok_or_else(|| ResolveError {
         problem: format!("there is no site {name:?}"),
-        remedy: format!("name one of {}", names(sites)),
+        remedy: format!("name one of {}", site_names(sites)),
     })
 }
 
-fn names(sites: &Sites) -> String {
+fn site_names(sites: &Sites) -> String {
     let mut names: Vec<_> = sites.iter().map(|site| site.name()).collect();
     names.sort_unstable();
     names.join(", ")

@@ -5,7 +5,7 @@ use sfv::{BareItem, Item};
 
 use super::hop::HeaderLookup;
 
-/// Headers with digests of a body, which differ once it is changed here.
+/// Headers with digests of a body, which become invalid if Shoal changes the body.
 pub const DIGEST_HEADERS: [HeaderName; 4] = [
     HeaderName::from_static("content-digest"),
     HeaderName::from_static("content-md5"),
@@ -87,7 +87,7 @@ pub(crate) fn read_prefixed(reference: &str) -> Option<Sha256> {
     read_hex(hex.strip_prefix(':').or_else(|| hex.strip_prefix("%3A"))?)
 }
 
-/// Reads 64 digits in lower case.
+/// Parses 64 lower-case hexadecimal digits.
 pub(crate) fn read_hex(hex: &str) -> Option<Sha256> {
     let is_lower = !hex.bytes().any(|byte| byte.is_ascii_uppercase());
     // BLAKE3's hashes have the same length.

@@ -156,16 +156,16 @@ pub fn conditions(client: &HeaderMap) -> HeaderMap {
     headers
 }
 
-/// Adds `Content-Length: 0` to a request without a body that came over HTTP/2, where the end of the
-/// stream says the same: over HTTP/1.1 some servers answer 411 to these methods without a length
-/// (RFC 9110 section 8.6).
+/// Adds `Content-Length: 0` to a request without a body that arrived over HTTP/2, which needs no
+/// such header. Over HTTP/1.1, some servers answer 411 to these methods without a length (RFC 9110
+/// section 8.6).
 pub fn add_zero_length(method: &Method, headers: &mut HeaderMap) {
     if [Method::POST, Method::PUT, Method::PATCH].contains(method) {
         headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
     }
 }
 
-/// Removes all but the end-to-end headers of an origin's response, and `Content-Length`.
+/// Removes `Content-Length` and all headers that are not end-to-end from an origin's response.
 pub fn keep_end_to_end(headers: &mut HeaderMap) {
     strip(headers);
     headers.remove(CONTENT_LENGTH);

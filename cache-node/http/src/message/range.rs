@@ -20,7 +20,8 @@ const GAP_BYTES: u64 = 80;
 
 /// Headers with digests of exactly the bytes of a message.
 const DIGESTS: [&str; 2] = ["content-digest", "content-md5"];
-/// How the names of S3's checksum headers begin. Clients compare them with the bytes they receive.
+/// The prefix of S3's checksum headers. Clients compare these checksums with the bytes they
+/// receive.
 const S3_CHECKSUM: &str = "x-amz-checksum-";
 
 /// The response to a `Range` header.
@@ -146,7 +147,7 @@ pub fn matches_request(content_range: Option<&[u8]>, requested: &Range<u64>, len
     received.is_some_and(|(range, whole)| range == *requested && whole == length)
 }
 
-/// Removes the digests of a whole body from the headers of a part of it.
+/// Removes the digests of the whole body from the headers of a partial response.
 pub fn remove_digests(headers: &mut HeaderMap) {
     let is_digest = |name: &str| DIGESTS.contains(&name) || name.starts_with(S3_CHECKSUM);
     retain(headers, |name| !is_digest(name.as_str()));
@@ -214,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn several_ranges_are_kept_apart_or_become_one() {
+    fn several_ranges_are_merged_only_if_they_are_close() {
         let select_range = |range: &str| select(Some(range.as_bytes()), Some(1000));
         let several = |ranges: &[Range<u64>]| RangeSelection::Several(ranges.to_vec());
         assert_eq!(select_range("bytes=0-9, 500-509 ,-10"), several(&[0..10, 500..510, 990..1000]));
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_are_described() {
+    fn content_range_headers_are_formatted() {
         assert_eq!(content_range(&(2..6), 10), "bytes 2-5/10");
         assert_eq!(unsatisfied(10), "bytes */10");
     }

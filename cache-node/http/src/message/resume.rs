@@ -22,7 +22,8 @@ const REQUESTS_MAX: u32 = 16;
 const PAUSE_MS: u64 = 100;
 /// A body without readers is completed if at most this many bytes are missing.
 const FINISH_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// A long body without readers is completed if at most one in this many bytes is missing.
+/// A long body without readers is completed if the missing bytes are at most its length divided by
+/// this number.
 const FINISH_SHARE: u64 = 10;
 
 /// Limits the requests for the rest of an interrupted body.
@@ -84,7 +85,8 @@ pub fn headers(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
     headers
 }
 
-/// The same without a validator, for content that is verified against the digest in its URL.
+/// Like [`headers`], but without a validator, for content that is verified against the digest in
+/// its URL.
 pub fn range_header(head: &ObjectHead, part: &Range<u64>) -> HeaderMap {
     let mut headers = HeaderMap::new();
     let Some(length) = head.length else { return headers };
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_body_is_continued_a_few_times() {
+    fn resume_attempts_back_off_and_are_limited() {
         let mut attempts = ResumeAttempts::default();
         let pauses: Vec<_> = std::iter::from_fn(|| attempts.next_delay(false)).collect();
         assert_eq!(pauses, [0, 100, 400, 1600].map(Duration::from_millis));
@@ -239,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_exact_rest_of_the_same_version_continues() {
+    fn continuation_needs_the_exact_range_of_the_same_version() {
         let check = |status, tag, range, length| {
             check_continuation(
                 &head("\"1\""),

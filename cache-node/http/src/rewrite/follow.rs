@@ -62,11 +62,11 @@ const HOST_SPECIFIC: [HeaderName; 8] = [
 /// The relations of links between the pages of a listing.
 const PAGE_RELATIONS: [&str; 5] = ["first", "last", "next", "prev", "previous"];
 
-/// Beginnings of the names of headers by which a redirect identifies the content.
+/// Name prefixes of the headers by which a redirect identifies the content.
 const IDENTITY: [&str; 6] =
     ["docker-", "x-checksum-", "x-error-", "x-linked-", "x-repo-commit", "x-xet-"];
 
-/// Headers that say how long a response may be used, besides those that a site chooses.
+/// Headers that say how long a response may be used, besides the site's targeted fields.
 const CACHING: [HeaderName; 5] = [AGE, CACHE_CONTROL, DATE, EXPIRES, PRAGMA];
 
 /// Where a response came from, which determines the URL that its entity-tag is valid for.
@@ -163,8 +163,9 @@ pub fn resolve_redirect(
     })
 }
 
-/// The other host to which a response sends its client past the cache. Sites without a preset or
-/// `follow` have none: their redirects usually lead to other pages, not to their own content.
+/// The other host to which a response redirects its client, bypassing the cache. Always `None` for
+/// sites without a preset or `follow`: their redirects usually lead to other pages, not to their
+/// own content.
 pub fn find_bypass(site: &Site, status: StatusCode, headers: &HeaderMap) -> Option<OriginUrl> {
     if !status.is_redirection() || !(is_enabled(site) || site.preset.is_some()) {
         return None;
@@ -183,8 +184,8 @@ fn follows(site: &Site, authority: &str, is_own: bool) -> bool {
     site.follow.contains(authority) || (is_own && upstream::follows_own_redirects(site))
 }
 
-/// The entity-tag that a redirect gives the file it leads to. The redirect's own `ETag` may be that of
-/// its hypertext.
+/// The entity-tag that a redirect states for its target file. The redirect's own `ETag` may
+/// describe only the redirect's body.
 pub fn linked_tag(redirect: &HeaderMap) -> Option<HeaderValue> {
     let tag = redirect.get(LINKED_ETAG)?;
     match only_tag(tag.as_bytes()) {
@@ -293,7 +294,7 @@ pub fn page_links(destination: &RequestDestination, response: &HeaderMap) -> Vec
         let lower = parameters.to_ascii_lowercase();
         let relations = lower.split(';').find_map(|part| part.trim().strip_prefix("rel="))?;
         let is_page = relations.split(['"', ' ']).any(|name| PAGE_RELATIONS.contains(&name));
-        // The client would resolve it against the URL that it has requested.
+        // The client would resolve a relative link against the URL that it requested.
         let url = match split_reference(url) {
             (None, None, path) => relative(path, &destination.target),
             _ => url.to_owned(),
@@ -304,7 +305,7 @@ pub fn page_links(destination: &RequestDestination, response: &HeaderMap) -> Vec
     lines.flat_map(|line| link_members(line.as_bytes())).filter_map(resolve).collect()
 }
 
-/// Adds links to a response, in one line with those that it has.
+/// Adds links to a response, joined with its existing links in one header line.
 pub fn add_links(headers: &mut HeaderMap, links: &[String]) {
     if !links.is_empty() {
         let own = headers.get_all(LINK).iter().map(HeaderValue::as_bytes);
@@ -362,7 +363,7 @@ fn stricter_limit(
     })
 }
 
-/// How far a response may be used, the strictest first.
+/// A limit on the reuse of a response, ordered from strictest to weakest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ReuseLimit {
     /// It may not be stored for others.

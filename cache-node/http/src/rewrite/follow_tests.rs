@@ -64,7 +64,8 @@ fn only_listed_hosts_are_followed() {
         ("https://127.0.0.1/é", "https://127.0.0.1 /%C3%A9"),
         ("https://cdn.test/y", "not https://cdn.test"),
         ("https://evil.test/x.cdn.test", "not https://evil.test"),
-        // No plain text after TLS, no user, and no address that an origin may not have.
+        // Refused: a downgrade from TLS, user information, and addresses that are forbidden for
+        // origins.
         ("http://x.cdn.test/y", "not http://x.cdn.test"),
         ("https://u:p@x.cdn.test/y", "not an address that no origin may have"),
         ("https://169.254.169.254/y", "not an address that no origin may have"),
@@ -185,7 +186,7 @@ fn identity_headers_come_from_the_redirect_and_others_from_the_final_response() 
     ]);
     let rules = CachingRules::default();
     assert_eq!(merge_headers((StatusCode::FOUND, &redirect), &answer, &rules), expected);
-    // Without a tag for the file, that of the last response identifies it.
+    // If the redirect states no entity-tag for the file, the final response's tag is used.
     let plain =
         merge_headers((StatusCode::FOUND, &headers(&[("etag", "\"text\"")])), &answer, &rules);
     assert_eq!(plain["etag"], "\"cdn\"");

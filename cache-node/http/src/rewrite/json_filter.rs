@@ -7,20 +7,21 @@
 /// Longest text from the comma before a member to the colon after its name.
 const HELD_BYTES_MAX: usize = 256;
 
-/// Blanks the members with these names.
+/// Overwrites the JSON members that have the given names with spaces.
 #[derive(Debug)]
-pub struct Blanker {
+pub struct JsonMemberFilter {
     names: &'static [&'static str],
     /// In a string: whether the next byte is escaped.
     text: Option<bool>,
-    /// Bytes from a comma on, or after an opening brace, that may become a member to remove.
+    /// Held-back bytes, starting at a comma or after an opening brace, that may turn out to be a
+    /// member to remove.
     held: Option<Vec<u8>>,
-    /// In the value of a member that is removed: how many brackets are open, and whether the comma
-    /// after the value goes too, since the member was the first.
+    /// In the value of a removed member: how many brackets are open, and whether the following
+    /// comma is removed too, because the member was the first.
     removed: Option<(u32, bool)>,
 }
 
-impl Blanker {
+impl JsonMemberFilter {
     /// Removes the members with one of these names, which need no escapes.
     pub fn new(names: &'static [&'static str]) -> Self {
         Self { names, text: None, held: None, removed: None }
@@ -90,7 +91,7 @@ impl Blanker {
         }
     }
 
-    /// Whether the name of a member to remove is held.
+    /// Whether the held-back bytes are the name of a member to remove.
     fn holds_name(&self) -> bool {
         let held = self.held.as_deref().unwrap_or_default();
         let name = held.strip_prefix(b",").unwrap_or(held).trim_ascii();
@@ -109,7 +110,7 @@ mod tests {
     const NAMES: &[&str] = &["xetHash", "xetEnabled"];
 
     fn blanked(text: &str, piece: usize) -> String {
-        let mut blanker = Blanker::new(NAMES);
+        let mut blanker = JsonMemberFilter::new(NAMES);
         let mut out = Vec::new();
         for bytes in text.as_bytes().chunks(piece) {
             out.extend(blanker.push(bytes));

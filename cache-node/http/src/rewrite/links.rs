@@ -30,9 +30,10 @@ use crate::upstream::link_routes::{PREFIX, route};
 use crate::upstream::packages;
 use crate::uri::reference::without_default_port;
 use crate::uri::target;
-/// Longest start of a link, up to the byte behind the port: `https:\/\/`, a host name and a port.
+/// Longest start of a link, including the byte after the port: `https:\/\/`, a host name and a
+/// port.
 const START_BYTES_MAX: usize = 10 + 253 + 6 + 1;
-/// How absolute references begin, in JSON with escaped slashes too.
+/// The prefixes of absolute references, including their JSON forms with escaped slashes.
 const STARTS: [&[u8]; 6] =
     [b"http://", b"https://", b"//", br"http:\/\/", br"https:\/\/", br"\/\/"];
 
@@ -83,7 +84,7 @@ pub(crate) fn rewrite_reference<'a>(
     };
     let is_own = |origin: &OriginUrl| {
         let named = without_default_port(authority, &origin.scheme);
-        // A reference without a scheme has that of any origin.
+        // A reference without a scheme matches an origin with either scheme.
         let same = slashes == 0 || origin.scheme == scheme;
         same && named.eq_ignore_ascii_case(origin.authority.as_str())
     };

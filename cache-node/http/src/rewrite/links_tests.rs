@@ -81,7 +81,7 @@ fn slashes_may_be_escaped() {
 }
 
 #[test]
-fn everything_else_in_a_document_stays() {
+fn text_other_than_listed_links_is_unchanged() {
     for text in [
         r#""https://other.test/a""#,
         r#""https://files.test:8443/a""#,
@@ -158,7 +158,7 @@ fn headers(lines: &[(&'static str, &'static str)]) -> HeaderMap {
 }
 
 #[test]
-fn documents_are_known_by_their_type() {
+fn documents_are_recognised_by_content_type() {
     let is = |links: &str, status: u16, lines: &[(&'static str, &'static str)]| {
         let headers = headers(lines);
         is_document(&site(links), status, &headers)

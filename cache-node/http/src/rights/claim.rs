@@ -24,12 +24,12 @@ pub struct AccessClaim {
     pub scope: Option<ScopeClaim>,
 }
 
-/// The permissions within a scope, whose content is the same for all who may read it.
+/// The permissions within a scope, whose content is the same for all authorised readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScopeClaim {
-    /// For an anonymous client and this URL. It covers everybody, unless `presence` decides.
+    /// For an anonymous client and this URL. It covers all clients, unless `presence` is set.
     pub anonymous: PermissionKey,
-    /// For the whole scope: this client's, then an anonymous client's.
+    /// For the whole scope: this client's permission, then an anonymous client's.
     pub readers: [PermissionKey; 2],
     /// Records that the URL, which names a digest, exists in the scope. It is valid only together
     /// with one of `readers`.

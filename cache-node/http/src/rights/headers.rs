@@ -3,8 +3,8 @@
 //! Bodies are shared, headers are not: a client gets the headers of the origin's response to its
 //! own request. From a stored response it gets only headers that are known to describe the content.
 //!
-//! The reason is that origins add account names, quotas and cookies to shared content. Under a
-//! remembered permission, unknown headers are missing.
+//! The reason is that origins add account names, quotas and cookies to shared content. A response
+//! under a remembered permission therefore omits unknown headers.
 
 use http::HeaderMap;
 use shoal_proto::{Header, ObjectHead};
@@ -54,8 +54,8 @@ fn audience(name: &str) -> Audience {
     }
 }
 
-/// Whether a header of a private response is stored. Those in `NEEDED_PER_CLIENT` show that each
-/// client needs more than a `304`.
+/// Whether a header of a private response is stored. The headers in `NEEDED_PER_CLIENT` are stored
+/// as a sign that each client needs more than a `304`.
 pub fn is_stored(site: &Site, name: &str) -> bool {
     audience(name) <= Audience::Readers
         || NEEDED_PER_CLIENT.contains(&name)

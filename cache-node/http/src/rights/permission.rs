@@ -82,7 +82,7 @@ pub fn may_serve(
         && permission.covers(policy, &version)
         // Content with a digest in its URL is never replaced.
         && (policy.digest.is_some() || !policy.is_rewritten(stored, &permission.headers));
-    // Content under its digest never expires, but the URL may stand for another digest by now.
+    // Content stored under its digest never expires, but the URL may now refer to another digest.
     let may_have_moved = matches!(place, Some(ContentLocator::Digest(_)))
         && !policy.digest_group.as_ref().is_some_and(|group| group.is_immutable);
     let needs_probe = may_have_moved || is_confirmed_per_use(&stored.freshness);

@@ -28,7 +28,7 @@ pub struct AuthProbe {
     pub is_unchanged: bool,
     /// The client's request has the same method, and no conditions.
     is_for_whole: bool,
-    /// It has the client's method, and no signature could make the origin refuse its changes.
+    /// The probe has the client's method, and no signature that its changes could invalidate.
     is_refused_alike: bool,
 }
 
@@ -37,7 +37,8 @@ pub struct AuthProbe {
 pub enum ProbeResult {
     /// The client may read the version that the response identifies.
     Allowed,
-    /// The client may not read it, or there is nothing to read. Every redirect counts as this.
+    /// The client may not read the content, or it does not exist. Every redirect counts as a
+    /// refusal.
     Refused,
     /// The origin cannot decide now.
     Unavailable,

@@ -23,7 +23,7 @@ use crate::site::Site;
 
 /// Longest record, in bytes: it is sent inline with its manifest.
 pub const RECORD_BYTES_MAX: usize = INLINE_BODY_BYTES_MAX as usize;
-/// A record that is confirmed is written again after this time at the latest, in milliseconds.
+/// Longest time after which a confirmed record is written again, in milliseconds.
 const RENEWAL_MS_MAX: u64 = 3_600_000;
 
 /// How long the site's records are valid during an outage, in milliseconds; `None` if it keeps
@@ -156,7 +156,7 @@ impl PublicRecord {
         now_ms.saturating_sub(self.at_ms) < period_ms
     }
 
-    /// Whether this record has to be written although the cluster has `known`.
+    /// Whether this record must be written although the cluster already has the record `known`.
     pub fn replaces(&self, known: &Self, renewal_ms: u64) -> bool {
         // The body of an error may contain a request id.
         let is_same = (self.is_missing && known.is_missing)

@@ -196,7 +196,7 @@ impl Site {
         }
     }
 
-    /// The host in cache keys: the client's if the origin learns it.
+    /// The host in cache keys: the client's host if that is sent to the origin.
     pub(crate) fn host_in_keys<'a>(&'a self, client_authority: &'a str) -> Cow<'a, str> {
         match self.forwarded.is_enabled() {
             true => canonical(client_authority),

@@ -1,7 +1,7 @@
 //! PURE. The variants of a site for the registries that its clients select.
 //!
-//! Invariants: what is configured for the site's own origin reaches no other registry. Metric labels are
-//! configured patterns, never names from requests.
+//! Invariants: settings for the site's own origin never apply to another registry. Metric labels
+//! are configured patterns, never names from requests.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl Site {
         self.registry.as_ref()
     }
 
-    /// The name of that registry.
+    /// The name of the selected registry.
     pub fn registry_name(&self) -> Option<&str> {
         self.registry.as_ref().map(|registry| registry.name.as_str())
     }
@@ -79,8 +79,8 @@ impl Site {
         std::iter::once(self.label()).chain(self.by_registry.iter().map(|it| it.label.as_str()))
     }
 
-    /// The same variant for a client that named the registry in the path. Such a client has no token
-    /// for it, so the node gets one.
+    /// The same variant for a client that named the registry in the path. Such a client has no
+    /// token for that registry, so the node requests one.
     pub(crate) fn for_prefix(&self) -> Self {
         let registry = self.registry.clone().map(|it| SelectedRegistry { is_prefix: true, ..it });
         let credentials = self.credentials.for_anonymous_clients();

@@ -23,7 +23,7 @@ impl Sites {
     /// Validates the configured sites.
     ///
     /// # Errors
-    /// When any site is invalid: all errors.
+    /// If any site is invalid. All errors are returned.
     pub fn new(configs: Vec<SiteConfig>) -> Result<Self, Vec<SiteError>> {
         let mut sites = Self::default();
         let mut faults = SiteErrors::default();

@@ -40,7 +40,7 @@ const PLAIN_BYTES_MAX: u64 = 50_000_000_000;
 const COMMIT_S: u32 = 31_536_000;
 /// Lifetime of a file of a branch or tag, in seconds. It equals `ttl.max_s` of the other presets.
 const BRANCH_S: u32 = 9;
-/// Digits of a commit.
+/// Number of hexadecimal digits in a commit hash.
 const COMMIT_DIGITS: usize = 40;
 
 const REPO_COMMIT: HeaderName = HeaderName::from_static("x-repo-commit");
@@ -64,7 +64,8 @@ impl Upstream for ModelHub {
             ["api", "resolve-cache", ..] => ResourceKind::Content,
             ["api", "models" | "datasets" | "spaces", ref rest @ ..] => match rest {
                 [] => ResourceKind::Listing,
-                // What a client needs to download one repository, whose name may lack an owner.
+                // The metadata that a client needs to download one repository, whose name may lack
+                // an owner.
                 [_] | [_, _] | [_, "revision" | "tree", ..] | [_, _, "revision" | "tree", ..] => {
                     ResourceKind::Content
                 }

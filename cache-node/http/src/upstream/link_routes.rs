@@ -10,7 +10,7 @@ use crate::uri::target;
 /// The path prefix of rewritten links; scheme, host and the original path follow it.
 pub(crate) const PREFIX: &str = "/.shoal/";
 
-/// Slashes in front of the host's path.
+/// Number of slashes up to and including the first slash of the linked host's path.
 const SLASHES: usize = 4;
 
 /// The host that a request to `target` goes to, with the path and query there; `None` for the

@@ -50,8 +50,9 @@ const UPSTREAMS: [&dyn Upstream; 3] = [&hub::ModelHub, &s3::ObjectStore, &regist
 const RANGE_WAIT: Duration = Duration::from_secs(2);
 /// How long a fill without readers waits for the next reader.
 const READER_WAIT: Duration = Duration::from_secs(2);
-/// Both waits for content with a digest in its URL, which is always filled whole. Clients such as
-/// containerd request its ranges in parallel, and continue it after a break.
+/// The range wait and the reader wait for content with a digest in its URL, which is always filled
+/// whole. Clients such as containerd request its ranges in parallel, and resume interrupted
+/// downloads.
 const DIGEST_RANGE_WAIT: Duration = Duration::from_secs(20);
 const DIGEST_READER_WAIT: Duration = Duration::from_secs(30);
 
@@ -195,8 +196,8 @@ pub struct RequestPolicy {
     pub verifies_headers: bool,
     /// How the client's permission is probed at the origin.
     pub probe: ProbeMethod,
-    /// The set of URLs for which the upstream grants rights together, and which have the same content
-    /// for all who may read them.
+    /// The set of URLs for which the upstream grants access together, and which have the same
+    /// content for all authorised readers.
     pub scope: Option<String>,
     /// The client has signed its request, for one method and one URL.
     pub is_signed: bool,
@@ -407,7 +408,8 @@ pub fn withhold_credentials(site: &Site, headers: &mut HeaderMap) {
     }
 }
 
-/// The status and reason with which a request for an upstream that the site lacks is refused.
+/// The status and reason for refusing a request that selects an upstream which the site does not
+/// list.
 pub fn refusal(site: &Site, target: &str) -> Option<(StatusCode, &'static str)> {
     // containerd then falls back to the registry itself.
     site.lacks_registry(target).then_some((StatusCode::NOT_FOUND, registry::UNKNOWN_REGISTRY))

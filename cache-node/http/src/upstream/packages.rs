@@ -35,6 +35,6 @@ pub(crate) fn unquoted_type(site: &Site) -> Option<&'static str> {
 pub(crate) fn checksum_database<'a>(site: &Site, target: &'a str) -> Option<(&'a str, &'a str)> {
     let named = target.strip_prefix("/sumdb/").filter(|_| site.preset.as_deref() == Some("go"))?;
     let (name, rest) = named.split_at(named.find('/')?);
-    // `go` needs only a success, and a database has no such page.
+    // `go` needs only a successful status, and a checksum database has no `/supported` page.
     Some((name, if rest == "/supported" { "/latest" } else { rest }))
 }

@@ -142,7 +142,8 @@ fn describe_error(status: StatusCode, detail: &str) -> String {
         404 if detail == UNKNOWN_REGISTRY => "NAME_UNKNOWN",
         404 => "BLOB_UNKNOWN",
         429 => "TOOMANYREQUESTS",
-        // The specification has no code for these. This is the reference implementation's.
+        // The specification has no code for server errors, so use the code of the reference
+        // implementation.
         500.. => "UNAVAILABLE",
         _ => "UNSUPPORTED",
     };

@@ -86,8 +86,8 @@ impl Upstream for ObjectStore {
     }
 }
 
-/// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is part
-/// of the host name. If neither host nor name shows which it is, [`is_api_document`] decides.
+/// Whether a path names a bucket or the whole store. A single segment is a key if the bucket is
+/// part of the host name. If neither the host nor the name settles it, [`is_api_document`] decides.
 fn is_bucket(site: &Site, path: &str) -> bool {
     let path = percent_decode_str(path).decode_utf8_lossy();
     let name = path.trim_matches('/');

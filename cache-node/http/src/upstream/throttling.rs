@@ -4,7 +4,7 @@ use http::{HeaderMap, HeaderName, Method};
 
 use crate::site::Site;
 
-/// Headers that browsers send with every request, and by which origins do not count quotas.
+/// Headers that browsers send with every request, and that origins do not use to assign quotas.
 const BROWSER_HEADERS: [&str; 5] =
     ["referer", "origin", "dnt", "priority", "upgrade-insecure-requests"];
 

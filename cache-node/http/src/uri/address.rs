@@ -83,7 +83,7 @@ pub(crate) fn host_is_valid(pattern: &str) -> bool {
 /// Parses the base URL of an origin.
 ///
 /// # Errors
-/// When it is invalid: what to write instead.
+/// If the URL is invalid. The error says what to write instead.
 pub(crate) fn parse_origin(text: &str) -> Result<OriginUrl, &'static str> {
     const WRITE: &str = "write http:// or https://, a host and, where needed, a port";
     let (scheme, rest) = text.split_once("://").ok_or(WRITE)?;

@@ -20,7 +20,7 @@ const SECRET_PARTS: &str = "accessid accesskey apikey assertion authoriz bearer 
 /// A name with one of these words is secret: `api_key` and `authCode`, but not `keyword`.
 const SECRET_WORDS: &str = "appkey auth authcode authkey code hdnea hdntl hdnts jwe jws key nonce \
                             otp pass passcode pat pin pw pwd sas sess sid sig sign state ticket totp";
-/// Beginnings of the names of object stores' signature parameters.
+/// Name prefixes of object stores' signature parameters.
 const SECRET_PREFIXES: &str = "x-amz- x-goog- x-oss-";
 /// Common names that belong to a signature if the query has one: CloudFront's, S3's and Azure's.
 const BESIDE_SIGNATURE: &str =
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_targets_stay() {
+    fn targets_without_secrets_are_unchanged() {
         for target in [
             "",
             "/a?",
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_adds_names() {
+    fn extra_names_of_a_site_are_redacted() {
         let extra = ["MD5".to_owned(), "cdn-*".to_owned()];
         let redacted = redact_target("/a?md5=1&CDN-x=2&v=3&u=%2F%3Fmd5%3D4", &extra);
         assert_eq!(redacted, "/a?md5=*&CDN-x=*&v=3&u=*");

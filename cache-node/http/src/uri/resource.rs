@@ -3,10 +3,11 @@
 /// What a URL stands for. The site's credentials read content only.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResourceKind {
-    /// A file, an object, a blob or a manifest, or what a client needs to download one.
+    /// A file, an object, a blob or a manifest, or the metadata that a client needs to download
+    /// one.
     #[default]
     Content,
-    /// A list of what the caller can see.
+    /// A list of the resources that the caller can see.
     Listing,
     /// A token or a setting.
     Control,

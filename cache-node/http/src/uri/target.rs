@@ -14,8 +14,8 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_encode_byte;
 
-/// Characters that URLs may only contain encoded, but that some clients send plainly. The backslash
-/// is missing, since some servers treat it as a slash.
+/// Characters that URLs may only contain encoded, but that some clients send unencoded. The
+/// backslash is excluded, since some servers treat it as a slash.
 const NEVER_PLAIN: &[u8] = b"\"<>^`{|}";
 
 /// Normalises a target or a part of one. Does not allocate if it is normalised already.

@@ -13,7 +13,7 @@ use shoal_base::clock;
 pub const SLICE_MAX_BYTES: usize = 64 << 10;
 /// The smallest slice under a slow rate.
 pub const SLICE_MIN_BYTES: usize = 1 << 10;
-/// Slices per second that a slow rate is cut into, for a smooth flow.
+/// At a slow rate, each second is split into this many slices, for a smooth flow.
 const SLICES_PER_SECOND: u64 = 20;
 
 const _: () = assert!(SLICE_MIN_BYTES <= SLICE_MAX_BYTES);

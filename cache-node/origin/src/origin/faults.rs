@@ -47,17 +47,17 @@ impl OriginFaultState {
     /// On an unknown or invalid parameter, because a scenario that relies on it would
     /// silently test nothing.
     pub fn parse(query: &str) -> Result<Self, String> {
-        let mut trouble = Self::default();
+        let mut state = Self::default();
         for (name, value) in pairs(query) {
             match (name, value.parse().ok()) {
                 ("delay-ms", Some(ms @ 0..=WAIT_MAX_MS)) => {
-                    trouble.fault.delay = Duration::from_millis(ms);
+                    state.fault.delay = Duration::from_millis(ms);
                 }
                 ("status", Some(code @ 400..=599)) => {
-                    trouble.fault.status = StatusCode::from_u16(code as u16).ok();
+                    state.fault.status = StatusCode::from_u16(code as u16).ok();
                 }
-                ("close", Some(close @ 0..=1)) => trouble.fault.close = close == 1,
-                ("share", Some(share @ 1..=ALL_PCT)) => trouble.share_pct = share,
+                ("close", Some(close @ 0..=1)) => state.fault.close = close == 1,
+                ("share", Some(share @ 1..=ALL_PCT)) => state.share_pct = share,
                 _ => {
                     return Err(format!(
                         "trouble {name}={value} is refused; give delay-ms up to {WAIT_MAX_MS}, status from \
@@ -66,7 +66,7 @@ impl OriginFaultState {
                 }
             }
         }
-        Ok(trouble)
+        Ok(state)
     }
 
     /// The fault for request `number`.
@@ -88,12 +88,11 @@ mod tests {
 
     #[test]
     fn a_share_of_the_requests_is_hit_evenly() {
-        let trouble = OriginFaultState::parse("status=503&share=30&delay-ms=5").unwrap();
-        let hit = |from: u64| {
-            (from..from + 100).filter(|n| trouble.fault_for(*n) != ReplyFault::default())
-        };
+        let state = OriginFaultState::parse("status=503&share=30&delay-ms=5").unwrap();
+        let hit =
+            |from: u64| (from..from + 100).filter(|n| state.fault_for(*n) != ReplyFault::default());
         assert_eq!((hit(0).count(), hit(12_345).count()), (30, 30));
-        let fault = trouble.fault_for(0);
+        let fault = state.fault_for(0);
         assert_eq!((fault.status, fault.close), (Some(StatusCode::SERVICE_UNAVAILABLE), false));
         assert_eq!(fault.delay, Duration::from_millis(5));
         assert_eq!(OriginFaultState::default().fault_for(0), ReplyFault::default());

@@ -39,8 +39,8 @@ pub struct Knobs {
     pub stall: Duration,
 }
 
-/// Limit of `expires` in either direction: ten years. More tests nothing new and can overflow date
-/// formats.
+/// The limit of `expires` in either direction: ten years. Larger values test nothing new and can
+/// overflow date formats.
 const EXPIRES_MAX_S: i64 = 315_360_000;
 
 impl Knobs {

@@ -18,7 +18,7 @@ use crate::content::ObjectName;
 /// Last-Modified of every object without a version: 14 November 2023, 22:13:20 GMT.
 pub const LAST_MODIFIED_UNIX_S: u64 = 1_700_000_000;
 
-/// Versions have other dates, spread over the year that follows.
+/// Each version has its own date, within the year after [`LAST_MODIFIED_UNIX_S`].
 const VERSION_SPREAD_S: u32 = 365 * 24 * 3600;
 
 /// Echoes the value of the request header that `Vary` names.

@@ -42,7 +42,8 @@ pub struct StatsDocument {
     pub instance: String,
     /// How often the counts were cleared.
     pub resets: u64,
-    /// True if some paths were too many or too long to count individually.
+    /// True if some paths were not counted individually, because there were too many or they were
+    /// too long.
     pub paths_truncated: bool,
     /// By path with its query, as received.
     pub paths: BTreeMap<String, OriginCounters>,
@@ -150,7 +151,7 @@ impl RequestTally {
         self.open.concurrency
     }
 
-    /// Counts a request that no worker was free for.
+    /// Counts a request that was rejected because no worker was free.
     pub fn shed(&self) {
         self.document.lock().shed += 1;
     }
@@ -163,8 +164,8 @@ impl RequestTally {
     fn add(&self, count: impl Fn(&mut OriginCounters)) {
         let document = &mut *self.document.lock();
         if document.resets == self.resets {
-            let of_path = document.paths.get_mut(&self.path);
-            of_path.into_iter().chain([&mut document.totals]).for_each(count);
+            let path_counts = document.paths.get_mut(&self.path);
+            path_counts.into_iter().chain([&mut document.totals]).for_each(count);
         }
     }
 }

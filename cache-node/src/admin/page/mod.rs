@@ -1,5 +1,5 @@
-//! The status page: files within the binary, and the document that they show. It needs no other
-//! network access and contains no third-party scripts.
+//! The status page: its files, which are embedded in the binary, and the report that it shows. The
+//! page needs no other network access and contains no third-party scripts.
 //!
 //! Invariant: members are queried at most once per second, however many pages are open.
 
@@ -55,7 +55,7 @@ pub(super) fn file(path: &str) -> Option<Response<Full<Bytes>>> {
     let mut response = Response::new(Full::new(Bytes::from_static(content.as_bytes())));
     let headers = [
         (CONTENT_TYPE, *kind),
-        // Another version of the binary has other files under the same names.
+        // An upgrade changes the files but not their names.
         (CACHE_CONTROL, "no-cache"),
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),

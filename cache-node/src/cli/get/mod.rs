@@ -23,7 +23,7 @@ use super::run_on_current_thread;
 use crate::clock;
 use crate::text::cache_status::{self, CacheStatusEntry};
 
-/// Most queries for an object that was just filled.
+/// Most attempts to get the explanation of an object that was just filled.
 const EXPLAIN_ATTEMPTS_MAX: u32 = 10;
 /// Pause between these queries.
 const EXPLAIN_RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -171,7 +171,7 @@ async fn explain(
         if !explained["here"].is_null() || !is_stored || attempts == EXPLAIN_ATTEMPTS_MAX {
             return Ok(explained);
         }
-        // A response is in the store a moment after its last byte was sent.
+        // A response reaches the store shortly after its last byte was sent.
         tokio::time::sleep(EXPLAIN_RETRY_PAUSE).await;
     }
 }

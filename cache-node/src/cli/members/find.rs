@@ -25,7 +25,7 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, CliError>
     let (named, trust) = control.whom.listener()?;
     let status = match gather::fetch_status((&named, &trust), control.timeout).await {
         Ok(status) if status.role != "super" => status,
-        // If it does not answer, the call itself reports why.
+        // If the member does not answer, the control call will report why.
         _ => return Ok(control.clone()),
     };
     let supers = status.members.iter().filter(|member| member.role == "super");
@@ -69,7 +69,8 @@ pub(super) async fn fetch_members(
                     Ok(Ok(document)) => return Ok((found, document)),
                     Ok(Err(error)) => match error.code.as_str() {
                         "unavailable" => refusal_error(&error),
-                        // The tier denies it to a removed super-node, which may not know that yet.
+                        // The tier denies the call to a removed super-node, which may not know of
+                        // its removal yet.
                         "denied" if is_other => refusal_error(&error),
                         _ => return Err(refusal_error(&error)),
                     },

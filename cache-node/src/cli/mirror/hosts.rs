@@ -16,7 +16,7 @@ use crate::files::{self, PLAIN_MODE};
 
 /// containerd's name of the file.
 const FILE: &str = "hosts.toml";
-/// What the first line of each file begins with; the pool follows, then [`END`].
+/// The start of each file's first line; the pool's name and [`END`] follow.
 const MARK: &str = "# Written by Shoal for the pool ";
 const END: &str = "; changes are lost.";
 /// Longest file that can be ours, in bytes.

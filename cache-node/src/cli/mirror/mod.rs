@@ -39,7 +39,7 @@ pub(super) struct MirrorArgs {
     report: PathBuf,
 }
 
-/// Writes and removes the files until a signal.
+/// Writes and removes the files until a stop signal arrives.
 pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
     run_on_current_thread(async {
         let signals = listen_for_signals(false)?;

@@ -27,6 +27,7 @@ pub(in crate::cli) struct PurgeResults {
 
 /// One purge.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Purged")]
 pub(super) struct PurgeResult {
     /// The target: a URL, prefix, tag or site.
     #[serde(default)]
@@ -87,7 +88,7 @@ impl PurgeResults {
         };
         let done = purges.len() - failed;
         let sum = format!("{done} purged, {failed} failed, {took_ms:.1} ms in total\n");
-        // A purge of a URL without an object has no effect, which its caller may not expect.
+        // Purging a URL that has no object has no effect, which may surprise the user.
         let absent = purges.iter().filter(|purged| purged.found == Some(false));
         let absent = match list_first(absent.map(|purged| format!("\n  {}", purged.target)), "\n  ")
         {

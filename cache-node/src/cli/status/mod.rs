@@ -54,7 +54,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
             };
             has_reader = try_print(&match args.json {
                 true => text,
-                // Replaces the last report without a blank moment between them.
+                // Overwrites the previous report in place, to avoid flicker.
                 false if in_place => format!("\x1b[H{}\x1b[J", text.replace('\n', "\x1b[K\n")),
                 false => format!("\n{text}"),
             })?;
@@ -72,7 +72,7 @@ impl StatusArgs {
     }
 }
 
-/// The status of all members, or why the member with this `listener` returns none.
+/// Fetches the cluster's report through the member at `listener`, or returns why that failed.
 pub(super) async fn fetch_report(
     listener: AdminTarget<'_>,
     deadline: Duration,
@@ -82,7 +82,7 @@ pub(super) async fn fetch_report(
     Ok(ClusterReport::new(&first, &answers, clock::unix_ms()))
 }
 
-/// The failure for an address without a status.
+/// The error for an address that returned no status.
 pub(super) fn unreachable_error(address: &str, why: &str) -> CliError {
     CliError::run(format!(
         "no status from {}: {why}\n\

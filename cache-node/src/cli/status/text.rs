@@ -35,7 +35,7 @@ pub(super) fn format_report(report: &ClusterReport, colours: bool) -> String {
     if colours { colourise(&plain, report) } else { plain }
 }
 
-/// Which members run which build, where they differ, as during an upgrade.
+/// Lists the members per build if they run different builds, as during an upgrade.
 fn format_builds(report: &ClusterReport) -> Option<String> {
     let mut builds: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in report.members.iter().filter(|member| !member.seen.version.is_empty()) {

@@ -21,7 +21,8 @@ const CHARTS_LINES: (u16, u16) = (5, 9);
 
 /// Minimum and maximum width of the name column.
 const NAME_WIDTH: (usize, usize) = (8, 32);
-/// The same for the state column, which must fit "silent, standby" and a drain's progress.
+/// Minimum and maximum width of the state column, which must fit "silent, standby" and a drain's
+/// progress.
 const STATE_WIDTH: (usize, usize) = (15, 24);
 
 /// A sort order of members: its name, and the rate to sort by, highest first.

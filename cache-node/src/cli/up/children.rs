@@ -26,7 +26,7 @@ const STOP_DEADLINE: Duration = Duration::from_secs(10);
 /// Limits for the part of a log that errors quote.
 const TAIL_BYTES_MAX: usize = 4096;
 const TAIL_LINES_MAX: usize = 20;
-/// Variables that children do inherit.
+/// The `SHOAL_*` variables that children inherit.
 const INHERITED: [&str; 8] = [
     "SHOAL_LOG_LEVEL",
     "SHOAL_LOG_FORMAT",
@@ -42,7 +42,8 @@ const EXIT_WITH_PARENT: &str = "--exit-with-parent";
 /// The demo origin's name in messages and of its log.
 pub(super) const DEMO_ORIGIN_NAME: &str = "demo-origin";
 
-/// Children are stopped in this order: first those that use the others.
+/// The kinds of children, in the order in which they are stopped: each kind before those it depends
+/// on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ChildKind {
     Node,

@@ -168,7 +168,7 @@ impl ClusterLayout {
         // Members find the cluster through the super-nodes, or through the nodes if there are none.
         let seeds = if plan.super_nodes.is_empty() { &plan.nodes } else { &plan.super_nodes };
         let secrets_dir = args.secrets_dir.as_ref().map(|dir| {
-            // Members have another working directory.
+            // Members run in a different working directory.
             path(&std::path::absolute(dir).unwrap_or(dir.clone()))
         });
         let mut config = json!({
@@ -230,7 +230,8 @@ pub(super) fn write_file(path: &Path, text: &str) -> Result<(), CliError> {
     Ok(files::write_atomically(path, text.as_bytes(), files::PLAIN_MODE)?)
 }
 
-/// Members have this path in their configuration, and another working directory.
+/// Makes the path absolute, since it goes into the configuration of members, which run in a
+/// different working directory.
 fn absolute(folder: &Path) -> Result<PathBuf, CliError> {
     let path = std::path::absolute(folder).ok().filter(|path| path.to_str().is_some());
     path.ok_or_else(|| {

@@ -166,7 +166,8 @@ fn check(is_valid: bool, flag: &str, value: impl Display, expected: &str) -> Res
     Err(CliError::usage(format!("{flag} is {value}; expected {expected}")))
 }
 
-/// The numbers of super-nodes and of nodes; no super-nodes if the nodes choose them.
+/// Returns the numbers of super-nodes and of nodes; the first is 0 if the nodes choose the
+/// super-nodes.
 fn counts(args: &UpArgs, record: Option<&ClusterRecord>) -> Result<(u16, u16), CliError> {
     let is_auto = record.map(|record| record.super_nodes == 0);
     let other = match is_auto {
@@ -196,7 +197,7 @@ fn counts(args: &UpArgs, record: Option<&ClusterRecord>) -> Result<(u16, u16), C
     Ok((super_nodes, nodes))
 }
 
-/// The requested number, or else the existing one; a cluster can grow.
+/// Returns the requested number, or else the existing one. A cluster can grow, but not shrink.
 fn count(flag: &str, requested: Option<u16>, existing: Option<u16>) -> Result<u16, CliError> {
     match (requested, existing) {
         (Some(asked), Some(kept)) if asked < kept => Err(CliError::usage(format!(

@@ -63,7 +63,7 @@ pub(super) async fn wait(
 }
 
 /// Returns once all admin ports have refused connections for [`RESTART_WAIT`]. A member that was
-/// started by hand is no child of this process, so only its port shows that it runs.
+/// started by hand is not a child of this process, so only its port shows that it is running.
 pub(super) async fn wait_until_all_ended(plan: &LocalClusterPlan) {
     let mut last_seen = clock::monotonic();
     while clock::since(last_seen) < RESTART_WAIT {

@@ -112,7 +112,7 @@ impl LocalClusterSummary {
     }
 }
 
-/// What to set on clients of the first node.
+/// The preset's client settings, pointing at the first node.
 fn client(plan: &LocalClusterPlan) -> Option<String> {
     let preset = SitePreset::find(plan.site.preset.as_deref()?).ok()?;
     let edge = plan.nodes.first()?.edge?;

@@ -296,8 +296,8 @@ fn check_together(table: &v1::SiteTable, changed: &[&SiteWrite]) -> Result<(), C
     })
 }
 
-/// Checks that the caller may change every site that loses clients to the changed sites. A host
-/// that a site has already is its own, so overlaps that an administrator made remain valid.
+/// Checks that the caller may change every site that would lose clients to the changed sites. A
+/// site already owns its existing hosts, so overlaps that an administrator created remain valid.
 fn check_takeover(
     table: &v1::SiteTable,
     changed: &[&SiteWrite],

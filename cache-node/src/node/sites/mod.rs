@@ -132,8 +132,8 @@ impl SiteKeeper {
         is_complete
     }
 
-    /// Writes the newest table to disk, and adds to the index the sites that only the file has,
-    /// while it is polled.
+    /// Writes each new table to disk, and adds to the index the sites that only the file has; never
+    /// returns.
     pub(super) async fn persist_and_seed(self: Arc<Self>, directory: Arc<Directory>) {
         directory.wait_until_accepted().await;
         let mut applied = self.applied.subscribe();

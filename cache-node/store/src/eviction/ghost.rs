@@ -13,7 +13,8 @@ struct GhostEntry {
     bytes: u64,
 }
 
-/// A queue of fingerprints. An entry that returns leaves a tombstone, which is removed in its turn.
+/// A queue of fingerprints. An entry that returns leaves a tombstone, which is removed when it
+/// reaches the front.
 #[derive(Debug)]
 pub struct Ghost {
     bytes_max: u64,
@@ -76,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forgets_the_oldest_beyond_its_bytes() {
+    fn oldest_entry_is_forgotten_beyond_the_byte_limit() {
         let mut ghost = Ghost::new(10, usize::MAX);
         ghost.remember(&1, 6);
         ghost.remember(&2, 6);

@@ -1,8 +1,8 @@
-//! Selects what to evict: size-aware S3-FIFO (Yang et al., "FIFO queues are all you need for cache
-//! eviction", SOSP 2023). All sizes and bounds are in bytes.
+//! Selects the entries to evict: size-aware S3-FIFO (Yang et al., "FIFO queues are all you need for
+//! cache eviction", SOSP 2023). All sizes and bounds are in bytes.
 //!
-//! Pure: no I/O, clock, randomness or locks. The caller deletes what it selects. Both the disk
-//! (objects) and the memory cache (chunks) use it.
+//! Pure: no I/O, clock, randomness or locks. The caller deletes the selected entries. Both the disk
+//! (objects) and the memory cache (chunks) use this module.
 //!
 //! | queue | contents | entries leave |
 //! |---|---|---|

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use super::ghost::Ghost;
 
-/// One in this many bytes belongs to the small queue.
+/// The small queue gets the capacity divided by this number.
 const SMALL_PART: u64 = 10;
 /// Capacity of the ghost queue in halves of the cache's capacity. The paper uses the size of main.
 /// In replays of traces from a CDN, a shop and a block device at four capacities each, 1.5 times
@@ -19,8 +19,8 @@ const GHOST_HALVES: u64 = 3;
 const USES_MAX: u8 = 7;
 /// Uses in small that move an entry to main, as in the paper.
 const USES_TO_MAIN: u8 = 2;
-/// The same for entries below the mean size, which need little of main for each hit. In a CDN's
-/// trace, this reduced misses by 0.3 to 0.6 points at equal missed bytes.
+/// Like [`USES_TO_MAIN`], for entries below the mean size, which take little space in main per hit.
+/// In a CDN's trace, this reduced misses by 0.3 to 0.6 points at equal missed bytes.
 const USES_TO_MAIN_BELOW_MEAN: u8 = 1;
 
 /// Most entries that are spared in one search for a victim.
@@ -167,8 +167,8 @@ impl<K: Copy + Eq + Hash> S3Fifo<K> {
         order.iter().find_map(|queue| self.victim_in(*queue, &mut keep))
     }
 
-    /// Returns a victim of which only a part was evicted. The rest is evicted next, unless it is
-    /// used before.
+    /// Reinserts a victim of which only a part was evicted. The rest is evicted next, unless it is
+    /// used first.
     pub fn put_back(&mut self, key: K, bytes: u64) {
         self.ghost.recall(&key);
         let oldest_place = self.queues[SMALL].first_key_value().map_or(0, |(place, _)| *place);

@@ -107,7 +107,7 @@ fn requests() -> impl Iterator<Item = u64> {
 }
 
 #[test]
-fn misses_less_than_first_in_first_out() {
+fn s3_fifo_misses_less_than_plain_fifo() {
     const CAPACITY: u64 = 500;
     let (mut cache, mut misses) = (S3Fifo::new(CAPACITY), 0);
     let (mut fifo, mut fifo_keys, mut fifo_misses) = (Vec::new(), HashSet::new(), 0);

@@ -72,7 +72,7 @@ async fn removed_object_is_charged_until_its_reader_is_done() {
 }
 
 #[tokio::test]
-async fn a_growing_object_stops_at_the_budget_and_gives_back_its_space() {
+async fn growing_object_stops_at_the_budget_and_frees_its_space() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), cost(4 * CHUNK), 0).await;
     put(&store, 1, 3 * CHUNK).await;
@@ -143,7 +143,7 @@ async fn hot_objects_outlive_a_scan() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_budget_holds_while_many_fill_read_and_remove() {
+async fn budget_holds_under_concurrent_fills_reads_and_removals() {
     let dir = tempfile::tempdir().unwrap();
     let budget_bytes = 3 * MIB;
     let store = open(dir.path(), budget_bytes, MIB).await;

@@ -48,7 +48,7 @@ async fn damage_of_an_old_version_spares_the_new_one() {
 }
 
 #[tokio::test]
-async fn a_file_that_vanished_is_damage_too() {
+async fn missing_body_file_is_treated_as_damage() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     drop(put(&store, 1, CHUNK).await);
@@ -87,7 +87,7 @@ async fn manifest_of_another_object_is_rejected() {
 }
 
 #[tokio::test]
-async fn damage_while_filling_stops_the_finish() {
+async fn object_damaged_while_filling_cannot_be_finished() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, CHUNK);

@@ -1,5 +1,5 @@
-//! A full file system with free budget, mounted in a mount namespace of the test. Needs root, which
-//! CI has; prints a message otherwise.
+//! Tests on a full file system while the budget has room. Each test mounts it in its own mount
+//! namespace. That needs root, which CI has; otherwise the tests are skipped with a message.
 
 use std::process::Command;
 
@@ -9,8 +9,8 @@ const DIRECTORY: &str = "SHOAL_TEST_SMALL_DIRECTORY";
 
 const DISK_SIZE: &str = "200m";
 
-/// The directory of the small file system; without one, runs the named test in a child that has
-/// one.
+/// Returns a directory on the small file system. If none is mounted, runs the named test in a child
+/// process that mounts one, and returns `None`.
 fn small_directory(test: &str) -> Option<tempfile::TempDir> {
     if let Ok(at) = std::env::var(DIRECTORY) {
         let space = rustix::fs::statvfs(at.as_str()).unwrap();

@@ -1,5 +1,5 @@
-//! A disk that fails or loses data: the store keeps nothing wrong, and reports what it could not
-//! store.
+//! Tests with a disk that fails or loses data: the store keeps no wrong data, and reports the
+//! objects that it could not store.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,7 @@ pub(crate) enum FileOperation {
     Punch,
 }
 
-/// Injects faults into the file layer, and remembers what was never synced.
+/// Injects faults into the file layer, and tracks the files with unsynced writes.
 #[derive(Debug, Default)]
 pub(crate) struct DiskFaults {
     next: Mutex<Option<(FileOperation, Errno)>>,
@@ -25,7 +25,7 @@ pub(crate) struct DiskFaults {
 }
 
 impl DiskFaults {
-    /// Called before each operation; the announced one fails once.
+    /// Called before each operation; the one chosen by `fail_next` fails once.
     pub(crate) fn inject(&self, file: FileId, operation: FileOperation) -> io::Result<()> {
         let mut next = lock(&self.next);
         if let Some((_, errno)) = next.take_if(|(wanted, _)| *wanted == operation) {
@@ -64,7 +64,7 @@ async fn chunk_is_missing_after_a_failed_write() {
 }
 
 #[tokio::test]
-async fn a_write_that_finds_the_disk_full_evicts_and_goes_on() {
+async fn write_to_a_full_disk_evicts_and_succeeds() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     drop(put(&store, 1, 2 * CHUNK).await);
@@ -125,7 +125,7 @@ async fn large_body_is_synced_during_the_fill() {
 }
 
 #[tokio::test]
-async fn a_read_that_fails_gives_no_bytes() {
+async fn failed_read_returns_an_error_and_no_bytes() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let object = put(&store, 1, CHUNK).await;

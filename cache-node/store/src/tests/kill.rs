@@ -1,5 +1,5 @@
-//! Real kills: a child process stores, replaces, removes and evicts until it is killed. Everything
-//! that it reported as finished must be there, and nothing incomplete.
+//! Kill tests: a child process stores, replaces, removes and evicts objects until it is killed.
+//! Every object that it reported as finished must survive, and no object may be incomplete.
 
 use std::io::{BufRead, BufReader, Write};
 use std::ops::Range;
@@ -7,14 +7,14 @@ use std::os::unix::fs::MetadataExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use super::partly::{assert_held, manifest};
+use super::missing_chunks::{assert_held, manifest};
 use super::*;
 use crate::clock;
 
 const DIRECTORY: &str = "SHOAL_TEST_KILL_DIRECTORY";
 const SEED: &str = "SHOAL_TEST_KILL_SEED";
 const FINISHED_BEFORE_KILL: usize = 25;
-/// Kills of processes that use one directory, one after the other.
+/// How many processes use one directory and are killed, one after the other.
 const KILLS_PER_DIRECTORY: u64 = 50;
 /// Small, so that almost every object evicts another one.
 const BUDGET: usize = 3 * MIB;
@@ -120,7 +120,7 @@ async fn run_random_operation(store: &Arc<Store>, draw: &mut SeededRandom) {
     match draw.below(11) {
         8 | 9 => add_random_chunks(store, number, draw).await,
         10 => {
-            // An existing object leaves first, so that the new file begins without chunks.
+            // The outline replaces any existing object, so that the new file begins without chunks.
             if length(number) > 64 * KIB {
                 let _ = store.outline(manifest(number, length(number))).await;
             }

@@ -46,7 +46,7 @@ async fn objects_with_other_holders_are_evicted_first() {
         "a spared object needs a new holder count"
     );
 
-    // Spares are limited.
+    // An object is spared only a limited number of times.
     for number in 0..20 * ROOM {
         // New objects that are requested twice replace them.
         put(&store, 200 + number, SMALL).await;

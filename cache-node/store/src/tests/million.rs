@@ -23,7 +23,7 @@ const SMALL: usize = 2 * KIB;
 
 fn record(number: u64, length: u64) -> ObjectRecord {
     let object_id = ObjectId::new(*blake3::hash(&number.to_le_bytes()).as_bytes());
-    let (file, chunks, stored_ms) = (FileId::draw().unwrap(), 1, number);
+    let (file, chunks, stored_ms) = (FileId::random().unwrap(), 1, number);
     let charge_bytes = length + 600;
     let (absent, chunk_size) = (Vec::new(), CHUNK as u32);
     ObjectRecord { file, object_id, length, chunks, stored_ms, charge_bytes, absent, chunk_size }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_restart_keeps_what_was_finished() {
+async fn finished_objects_survive_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, MIB).await;
     for (number, length) in [(1, 0), (2, 500), (3, 2 * CHUNK + 1)] {
@@ -22,9 +22,9 @@ async fn a_restart_keeps_what_was_finished() {
     }
 }
 
-/// A copy of the directory in use equals what a kill at that moment leaves.
+/// A copy of the directory in use has the same state that a kill at that moment would leave.
 #[tokio::test]
-async fn a_kill_loses_nothing_finished_and_keeps_nothing_else() {
+async fn only_finished_objects_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, MIB).await;
     put(&store, 1, 2 * CHUNK + 1).await;
@@ -100,7 +100,7 @@ async fn a_smaller_budget_keeps_the_newest() {
     let store = open(dir.path(), 64 * MIB, 0).await;
     for number in 1..=4 {
         put(&store, number, CHUNK).await;
-        // The order of finishing is stored in milliseconds.
+        // Finish times are stored with a resolution of one millisecond.
         tokio::time::sleep(Duration::from_millis(3)).await;
     }
     store.close().await;
@@ -113,7 +113,7 @@ async fn a_smaller_budget_keeps_the_newest() {
 }
 
 #[tokio::test]
-async fn a_second_opening_is_refused() {
+async fn opening_a_directory_in_use_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), MIB, 0).await;
     let refused = try_open(dir.path(), MIB, 0).await.unwrap_err();

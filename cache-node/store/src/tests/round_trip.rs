@@ -25,7 +25,7 @@ async fn bodies_of_every_size_round_trip() {
 }
 
 #[tokio::test]
-async fn chunks_come_in_any_order_and_twice() {
+async fn chunks_may_be_written_in_any_order_and_twice() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), 64 * MIB, 0).await;
     let body = body(1, 2 * CHUNK + 9);

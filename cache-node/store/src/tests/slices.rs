@@ -20,7 +20,7 @@ async fn slow_readers_hold_slices_once_memory_is_short() {
     }
     let bytes: usize = held.iter().map(|(_, held)| held.len()).sum();
     assert!(bytes < 64 * MIB + 2 * CHUNK + READERS * SLICE_BYTES, "{bytes} bytes held");
-    // Each continues from its position and gets the right bytes.
+    // A reader continues from its position and gets the right bytes.
     let (mut slices, first) = held.pop().unwrap();
     assert_eq!(first.len(), SLICE_BYTES);
     let mut read = first.to_vec();

@@ -53,7 +53,7 @@ async fn longer_headers_of_a_refresh_stay_charged() {
 }
 
 #[tokio::test]
-async fn a_store_of_nothing_but_headers_is_bounded_too() {
+async fn objects_with_only_headers_stay_within_the_budget() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path(), MIB, 0).await;
     let mut before = 0;

@@ -198,10 +198,10 @@ async fn next_piece(
 
 /// Serves a lane until it ends, and reports the reason to all open requests.
 async fn drive(end: LaneEnd, mut to_send: mpsc::Receiver<Frame>, requests: Requests) {
-    let patience = ReceiveWatermark::new(&end);
+    let watermark = ReceiveWatermark::new(&end);
     let (mut reader, mut writer) = tokio::io::split(end);
     let reading = async {
-        let mut patience = match patience {
+        let mut patience = match watermark {
             Ok(patience) => patience,
             Err(error) => return lost(error),
         };
@@ -234,7 +234,7 @@ impl From<BadFrame> for RpcError {
 
 async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
-    patience: &mut ReceiveWatermark,
+    watermark: &mut ReceiveWatermark,
     requests: &Requests,
 ) -> Result<(), RpcError> {
     let mut header = [0; HEADER_BYTES];
@@ -249,11 +249,11 @@ async fn read_frame(
                 Some(waiting.to.clone())
             });
             let to = to.ok_or(BadFrame::Order("a chunk that was not requested"))?;
-            let data = read_bytes(reader, patience, length).await.map_err(lost)?;
+            let data = read_bytes(reader, watermark, length).await.map_err(lost)?;
             let _ = to.send(Ok(Some((index, data)))).await;
         }
         FrameKind::End | FrameKind::Refused => {
-            let refused = read_bytes(reader, patience, length).await.map_err(lost)?;
+            let refused = read_bytes(reader, watermark, length).await.map_err(lost)?;
             let ended = match kind {
                 FrameKind::End => Ok(None),
                 _ => match LaneRefusal::decode(refused) {
@@ -275,7 +275,7 @@ async fn read_frame(
 /// Reads exactly `length` bytes into their final buffer.
 async fn read_bytes(
     reader: &mut (impl AsyncRead + Unpin),
-    patience: &mut ReceiveWatermark,
+    watermark: &mut ReceiveWatermark,
     length: u32,
 ) -> io::Result<Bytes> {
     let length = length as usize;
@@ -283,12 +283,12 @@ async fn read_bytes(
     while bytes.len() < length {
         let missing = length - bytes.len();
         let mut rest = (&mut bytes).limit(missing);
-        patience.set_expected_bytes(missing)?;
+        watermark.set_expected_bytes(missing)?;
         if tokio::time::timeout(IDLE, reader.read_buf(&mut rest)).await?? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
-    patience.set_expected_bytes(0)?;
+    watermark.set_expected_bytes(0)?;
     Ok(bytes.freeze())
 }
 

@@ -23,7 +23,7 @@ use crate::tests::{KEY, LENGTH, TestPeer, body, member, node_by};
 use crate::tls::Security;
 use crate::{Lanes, Peers};
 
-/// A deadline that is never reached normally.
+/// A deadline that a passing test never reaches.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 async fn holder_and_taker() -> (TestPeer, TestPeer, Manifest, Bytes) {
@@ -69,11 +69,11 @@ async fn serve(
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let member = member(id, listener.local_addr().unwrap());
     let router = rpc::server(refusals.clone()).add_routes(tonic::service::Routes::default());
-    let door =
+    let acceptor =
         ClusterListener::new(listener, &TestTransport::Lane.security(id), Some(lanes), refusals);
     let stop = tasks.token();
     tasks.spawn("door", async move {
-        rpc::serve_at(router, door, stop, Duration::from_millis(100)).await.unwrap();
+        rpc::serve_at(router, acceptor, stop, Duration::from_millis(100)).await.unwrap();
     });
     member
 }
@@ -102,7 +102,7 @@ async fn members_without_lanes_or_tls_are_called_by_grpc() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let older = member(1, listener.local_addr().unwrap());
     let server = rpc::server(RefusalRecorder::default()).add_service(holder.grpc());
-    let door = ClusterListener::new(
+    let acceptor = ClusterListener::new(
         listener,
         &TestTransport::Lane.security(1),
         None,
@@ -110,7 +110,7 @@ async fn members_without_lanes_or_tls_are_called_by_grpc() {
     );
     let stop = holder.tasks.token();
     holder.tasks.spawn("older", async move {
-        rpc::serve_at(server, door, stop, Duration::from_millis(100)).await.unwrap();
+        rpc::serve_at(server, acceptor, stop, Duration::from_millis(100)).await.unwrap();
     });
     for _ in 0..2 {
         let got = take(&taker.peers, &older, wanted(&manifest), &[2]).await.unwrap();
@@ -180,7 +180,7 @@ async fn more_requests_than_a_lane_holds_are_refused_at_once() {
     }
 }
 
-/// A header with invalid numbers.
+/// Encodes a header from arbitrary values, which may be invalid.
 fn raw(kind: u8, number: u32, length: u32) -> Vec<u8> {
     let mut bytes = vec![kind, 0, 0, 0];
     bytes.extend(number.to_be_bytes());

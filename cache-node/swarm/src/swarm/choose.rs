@@ -18,20 +18,21 @@ const REQUEST_CHUNKS_MAX: usize = 4;
 const IN_FLIGHT_BYTES_MAX: u32 = 32 * 1024 * 1024;
 /// Fewest chunks in flight that are allowed, regardless of their size.
 const IN_FLIGHT_CHUNKS_MIN: u32 = 16;
-/// As many chunks are in flight as arrive within this time, in milliseconds. Earlier requests would
-/// wait in one peer's queue while others could serve them.
+/// The chunks in flight are limited to the number that arrives within this time, in milliseconds.
+/// Further requests would wait in one peer's queue while other peers could serve them.
 const AHEAD_MS: u64 = 800;
 /// A node requests a chunk from mates only if its rank is at most this many times the number of
 /// mates with the chunk.
-const ASKED_BY_MAX: u32 = 2;
+const RANKS_PER_COPY_MAX: u32 = 2;
 /// With fewer chunks in flight, or for the chunk that a client waits for, a node ignores ranks.
 const IN_FLIGHT_FEW: u32 = 8;
-/// When all missing chunks are requested, chunks that take longer than this, and than this many
-/// average chunks, are requested from a second peer.
+/// Once all missing chunks are requested, a chunk is also requested from a second peer if it takes
+/// longer than both `ENDGAME_MS` and the time of `ENDGAME_CHUNKS` average chunks.
 const ENDGAME_MS: u64 = 300;
 const ENDGAME_CHUNKS: u64 = 30;
-/// While nothing is in flight, a node may fetch chunks of the next rank from outside its circle
-/// each time that this period, and this many average chunks, have passed.
+/// While nothing is in flight, a node may fetch chunks of one more rank from outside its circle
+/// after each period. The period is the longer of `PATIENCE_MS` and the time of `PATIENCE_CHUNKS`
+/// average chunks.
 const PATIENCE_MS: u64 = 500;
 const PATIENCE_CHUNKS: u64 = 40;
 
@@ -59,13 +60,14 @@ impl Swarm {
         let mut missing = self.known.window(self.first_missing);
         missing.remove(&self.here);
         missing.remove(&self.asked);
-        let mut ripe = missing;
-        ripe.keep(&self.eligible, self.reader);
-        // From outside the circle, `is_mine` decides; it allows no other chunks before a rank has passed.
+        let mut eligible = missing;
+        eligible.keep(&self.eligible, self.reader);
+        // For peers outside the circle, `is_mine` decides. It allows only eligible chunks until
+        // this node has been idle for one period.
         let from = |outside: bool| match outside {
             false if self.in_flight < IN_FLIGHT_FEW => &missing,
             true if self.ranks_passed(now_ms) > 0 => &missing,
-            _ => &ripe,
+            _ => &eligible,
         };
         let may_repeat = !self.slow.is_empty() || self.is_endgame();
         // After most events no chunk is needed, so skip the scan of the peers.
@@ -117,10 +119,11 @@ impl Swarm {
         self.zones.get(&zone).copied().unwrap_or_default()
     }
 
-    /// Assigns ranks to chunks that became known. The members of the circle form rounds of as many
-    /// chunks, in which each member is first for one chunk, second for another, and so on. With
-    /// random assignment, some would wait long for their first chunk to share. The order is
-    /// shuffled for every round, so that nobody always replaces the same member.
+    /// Assigns ranks to newly known chunks. Chunks are grouped into rounds, with one chunk per
+    /// member of the circle. In a round, each member is first for one chunk, second for another,
+    /// and so on. With random assignment, some members would wait long for their first chunk to
+    /// share. The order is shuffled for every round, so that no member always replaces the same
+    /// other member.
     pub(super) fn rank_chunks(&mut self) {
         let new = self.ranked..self.spread.len() as u32;
         if new.is_empty() {
@@ -133,7 +136,7 @@ impl Swarm {
             let round = chunk / near;
             let seat = match drawn {
                 Some((of, seat)) if of == round => seat,
-                _ => self.seat(round),
+                _ => self.round_position(round),
             };
             drawn = Some((round, seat));
             self.spread[chunk as usize].rank = (seat + near - chunk % near) % near;
@@ -141,13 +144,13 @@ impl Swarm {
         }
     }
 
-    fn seat(&self, round: u32) -> u32 {
+    fn round_position(&self, round: u32) -> u32 {
         if let Some(place) = self.place {
-            return seat(place, mix(self.salt ^ u64::from(round)));
+            return permute_position(place, mix(self.salt ^ u64::from(round)));
         }
-        let mine = self.share(round, self.me);
+        let mine = self.draw(round, self.me);
         let near = self.members.iter().filter(|(_, zone)| **zone == self.zone);
-        near.filter(|(id, _)| self.share(round, **id) > mine).count() as u32
+        near.filter(|(id, _)| self.draw(round, **id) > mine).count() as u32
     }
 
     /// Selects at most `count` of these chunks, the most important first.
@@ -156,7 +159,7 @@ impl Swarm {
         chunks.for_each(|chunk| {
             let need = self.priority(chunk);
             if best.get(count - 1).is_none_or(|(last, ..)| need <= *last) {
-                let order = (need, self.share(chunk, self.me), chunk);
+                let order = (need, self.draw(chunk, self.me), chunk);
                 best.insert(best.partition_point(|other| *other < order), order);
                 best.truncate(count);
             }
@@ -164,18 +167,19 @@ impl Swarm {
         best.into_iter().map(|(.., chunk)| chunk).collect()
     }
 
-    /// The lower, the sooner a chunk is needed: those of a waiting client, then the rarest.
+    /// A chunk's priority; lower values come first. Chunks for a waiting client precede all others,
+    /// then the rarest follow.
     fn priority(&self, chunk: u32) -> u32 {
         let ahead = chunk.checked_sub(self.reader).filter(|ahead| *ahead < URGENT_CHUNKS);
         ahead.unwrap_or_else(|| URGENT_CHUNKS + u32::from(self.spread[chunk as usize].copies))
     }
 
-    /// Selects chunks that another peer takes too long for.
+    /// Selects overdue chunks of other peers that may also be requested from `peer`.
     fn hedge_candidates(&self, now_ms: u64, peer: &PeerState, count: usize) -> Vec<u32> {
         let slow = self.slow.iter().copied().filter(|chunk| peer.has.contains(*chunk));
         let mut chunks = self.best(slow.filter(|chunk| self.may_hedge(*chunk, peer)), count);
         if chunks.is_empty() && peer.in_flight == 0 && self.is_endgame() {
-            chunks.extend(self.longest_asked(now_ms, peer));
+            chunks.extend(self.oldest_requested(now_ms, peer));
         }
         chunks
     }
@@ -186,7 +190,7 @@ impl Swarm {
     }
 
     /// The chunk that was requested longest ago, if that is long enough and the peer has it.
-    fn longest_asked(&self, now_ms: u64, peer: &PeerState) -> Option<u32> {
+    fn oldest_requested(&self, now_ms: u64, peer: &PeerState) -> Option<u32> {
         let after_ms = ENDGAME_MS.max(self.chunks_ms(ENDGAME_CHUNKS));
         let old = self.requests.values().filter(|r| now_ms >= r.since_ms + after_ms);
         let chunks = old.flat_map(|request| request.left.iter().map(|c| (request.since_ms, *c)));
@@ -224,7 +228,7 @@ impl Swarm {
         let Some(ChunkSpread { inside, rank, .. }) = self.spread.get(chunk as usize) else {
             return;
         };
-        if *rank <= u32::from(*inside) * ASKED_BY_MAX {
+        if *rank <= u32::from(*inside) * RANKS_PER_COPY_MAX {
             self.eligible.insert(chunk);
         } else {
             self.eligible.remove(chunk);
@@ -237,14 +241,14 @@ impl Swarm {
     }
 
     /// A pseudo-random number for a member and a chunk or round, equal on all nodes.
-    fn share(&self, chunk: u32, member: NodeId) -> u64 {
+    fn draw(&self, chunk: u32, member: NodeId) -> u64 {
         mix(self.salt ^ mix(u64::from(chunk) ^ mix(member.0)))
     }
 }
 
 /// Permutes the positions of members that do not know all other members, so that each gets a
-/// distinct seat.
-fn seat(place: ZonePosition, draw: u64) -> u32 {
+/// distinct position in a round.
+fn permute_position(place: ZonePosition, draw: u64) -> u32 {
     let of = u64::from(place.total);
     let shares_no_factor = |step: &u64| {
         let (mut a, mut b) = (of, *step);

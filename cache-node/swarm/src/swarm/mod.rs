@@ -42,12 +42,12 @@ pub(crate) use self::choose::choose_mates;
 pub(crate) const STUCK_AFTER_MS: u64 = 10_000;
 /// Interval at which a session needs ticks, in milliseconds.
 pub(crate) const TICK_MS: u64 = 50;
-/// A request is slow if it takes longer than this time, than this many average chunks, and than
-/// this multiple of what its peer's rate suggests.
+/// A request is slow if it takes longer than all of these: `SLOW_MS_MIN`, the time of `SLOW_CHUNKS`
+/// average chunks, and `SLOW_TIMES` times the duration that its peer's rate suggests.
 const SLOW_MS_MIN: u64 = 750;
 const SLOW_CHUNKS: u64 = 60;
 const SLOW_TIMES: u64 = 3;
-/// Time between two chunks: the initial estimate, and the most that counts after a pause.
+/// Time between two chunks: the initial estimate, and the cap on a single sample after a pause.
 const GAP_FIRST_US: u64 = 50_000;
 const GAP_MS_MAX: u64 = 500;
 /// Number of consecutive failures after which a peer is no longer used.
@@ -65,7 +65,7 @@ pub(crate) struct PeerInfo {
     pub(crate) mate: bool,
 }
 
-/// A node's place among the nodes of its zone that fetch the object.
+/// A node's position among the nodes of its zone that fetch the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ZonePosition {
     /// Counted from 0, in the order of their ids.
@@ -176,7 +176,7 @@ pub(crate) struct Swarm {
     members: BTreeMap<NodeId, u32>,
     /// The number of these nodes per zone.
     zones: BTreeMap<u32, u32>,
-    /// This node's place, if `members` are only some of them.
+    /// This node's position in its zone, if `members` is only a subset.
     place: Option<ZonePosition>,
     /// The number of chunks whose ranks are up to date.
     ranked: u32,

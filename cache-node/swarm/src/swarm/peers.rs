@@ -8,8 +8,8 @@ use super::chunks::Chunks;
 const WINDOW_FIRST: u32 = 1;
 /// Most chunks that are requested from a peer at a time.
 const WINDOW_MAX: u32 = 16;
-/// As many chunks are requested from a peer as it sends within this time, in milliseconds, so that
-/// it is never idle.
+/// A peer's window holds the number of chunks that it sends within this time, in milliseconds, so
+/// that the peer is never idle.
 const AHEAD_MS: u64 = 250;
 /// Number of chunks over which times are averaged.
 const AVERAGED: u64 = 8;

@@ -128,8 +128,8 @@ fn a_peer_cannot_claim_more_chunks_than_an_object_can_have() {
     assert_eq!(swarm.peers[&NodeId(9)].has.len(), CHUNKS_MAX as usize);
 }
 
-/// `SWARM=1000,128 cargo test --release -p shoal-swarm --lib -- --ignored --nocapture of_any_size`: so many
-/// nodes and chunks of 1 MiB, over connections of 1 Gbit/s.
+/// `SWARM=1000,128 cargo test --release -p shoal-swarm --lib -- --ignored --nocapture of_any_size`
+/// simulates 1,000 nodes and 128 chunks of 1 MiB, over connections of 1 Gbit/s.
 #[test]
 #[ignore = "takes minutes"]
 fn a_swarm_of_any_size() {

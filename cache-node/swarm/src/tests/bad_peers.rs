@@ -6,18 +6,18 @@ use super::*;
 /// Deadline of a transfer in which some peers send nothing.
 const PULL_DEADLINE: Duration = Duration::from_secs(60);
 
-async fn pull_with_liar(way: TestTransport, lie: PeerLie) -> TestPeer {
-    let (honest, taker) = (node_by(way, 1).await, node_by(way, 2).await);
+async fn pull_with_liar(transport: TestTransport, lie: PeerLie) -> TestPeer {
+    let (honest, taker) = (node_by(transport, 1).await, node_by(transport, 2).await);
     let body = body(LENGTH);
     let manifest = honest.hold(&body).await;
-    let liar = liar(way, (body.clone(), lie), &honest.tasks).await;
+    let liar = liar(transport, (body.clone(), lie), &honest.tasks).await;
     let live = taker.begin(Some(LENGTH), None).await;
     let (holders, gatherer) = ([honest.me.clone(), liar], taker.gatherer(&[]));
     let pull = gatherer.pull(&manifest, &holders, &live);
     let pulled = tokio::time::timeout(PULL_DEADLINE, pull).await;
     pulled
         .expect("the pull never ends")
-        .unwrap_or_else(|error| panic!("{way:?}, {lie:?}: {error}"));
+        .unwrap_or_else(|error| panic!("{transport:?}, {lie:?}: {error}"));
     live.finish(LENGTH as u64).await.unwrap();
     taker.assert_holds(&body).await;
     taker
@@ -46,8 +46,8 @@ async fn pull_succeeds_with_one_honest_peer_despite_any_lie() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn holder_that_lost_the_object_causes_no_extra_bytes() {
-    for way in TestTransport::ALL {
-        let taker = pull_with_liar(way, PeerLie::Gone).await;
+    for transport in TestTransport::ALL {
+        let taker = pull_with_liar(transport, PeerLie::Gone).await;
         assert_eq!(taker.metrics.bytes_in.get(), LENGTH as u64);
     }
 }

@@ -37,11 +37,11 @@ impl RefusalFixture {
         let address = listener.local_addr().unwrap().to_string();
         let refusals = RefusalRecorder::new(metrics.clone());
         let router = rpc::server(refusals.clone()).add_service(service.into_servers().0);
-        let door = ClusterListener::new(listener, &Security::Insecure, None, refusals);
+        let acceptor = ClusterListener::new(listener, &Security::Insecure, None, refusals);
         let (tasks, grace) = (Tasks::new(), Duration::from_millis(100));
         let stop = tasks.token();
         tasks.spawn("peer", async move {
-            rpc::serve_at(router, door, stop, grace).await.unwrap();
+            rpc::serve_at(router, acceptor, stop, grace).await.unwrap();
         });
         Self { address, metrics, store, tasks, _dir: dir }
     }
@@ -78,7 +78,7 @@ impl RefusalFixture {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_requests_have_a_status_of_their_own_and_are_counted() {
+async fn bad_requests_get_specific_statuses_and_are_counted() {
     let node = RefusalFixture::start().await;
     let mut client = node.client();
     let short = v1::GetManifestRequest { key: vec![1; 31].into(), ..Default::default() };

@@ -58,10 +58,10 @@ impl TestTransport {
         let me = member(id, listener.local_addr().unwrap());
         let refusals = RefusalRecorder::default();
         let router = rpc::server(refusals.clone()).add_service(service);
-        let door = ClusterListener::new(listener, &self.security(id), Some(lanes), refusals);
+        let acceptor = ClusterListener::new(listener, &self.security(id), Some(lanes), refusals);
         let stop = tasks.token();
         tasks.spawn("peer", async move {
-            rpc::serve_at(router, door, stop, Duration::from_millis(100)).await.unwrap();
+            rpc::serve_at(router, acceptor, stop, Duration::from_millis(100)).await.unwrap();
         });
         me
     }

@@ -1,9 +1,10 @@
-//! The catalogue of upstreams: for each kind, a random site and resources that behave like those
-//! of the real services.
+//! The catalogue of upstreams: for each kind, a random site and resources that behave like those of
+//! the real services.
 //!
-//! An upstream here may be careless, but it does not lie: a strong `ETag` never names two bodies of
-//! one URL, and a validator that all users have in common comes with `private`. Registries and
-//! git-lfs servers never allow a `HEAD` where they refuse the `GET`, as their protocols define.
+//! An upstream here may have quirks, but its headers are never wrong: a strong `ETag` never
+//! identifies two different bodies of one URL, and a validator that all users have in common comes
+//! with `private`. Registries and git-lfs servers never allow a `HEAD` where they refuse the `GET`,
+//! as their protocols define.
 
 mod bucket;
 mod hub;
@@ -29,7 +30,7 @@ const PUBLIC_CACHING: [&str; 11] = [
     "no-cache",
     "",
 ];
-/// From this length on, Shoal stores objects in parts.
+/// Shoal stores objects of at least this length in parts.
 pub(crate) const PARTS_FROM_BYTES: usize = 8 << 20;
 
 /// A scenario without steps.
@@ -77,7 +78,8 @@ impl UpstreamBuilder<'_> {
         self.add_group(readers)
     }
 
-    /// Adds a resource with each of the `possible` quirks at the percentage beside it.
+    /// Adds a resource. It gets each of the `possible` quirks with the given probability, in
+    /// percent.
     fn add(&mut self, mut resource: Resource, possible: &[(usize, Quirk)]) -> usize {
         let common = [(25, Slow), (35, NamesUser)];
         for (percent, quirk) in possible.iter().chain(&common) {
@@ -124,7 +126,7 @@ impl UpstreamBuilder<'_> {
             self.maybe_set(15, "rights.harmless_headers = [\"x-build\"]");
         }
         if self.scenario.sets("preset") {
-            // No run lasts for the presets' own 9 s.
+            // The presets' own lifetime of 9 s is longer than any run.
             self.maybe_set(60, "ttl.min_s = 1");
             self.maybe_set(60, "ttl.max_s = 1");
         }

@@ -26,7 +26,8 @@ impl UpstreamBuilder<'_> {
         }
         let (length, team) = (self.pick_length(), self.add_private_group());
         self.add_repository((MockHost::Origin, "team{run}/app", team), length, 0);
-        // Another repository, or the same name in another registry, mostly without that content.
+        // A second repository, or the same name in another registry. It usually lacks the first
+        // repository's content.
         let readers = self.rng.pick(&[&User::ALL[..], &[Bob, User::Mallory, Site]]);
         let group = self.add_group(readers);
         let (host, name) = self.rng.pick(&[
@@ -75,7 +76,8 @@ impl UpstreamBuilder<'_> {
             Denial::Status(404),
             Denial::LoginPage,
         ]);
-        // The site's token must follow such redirects, and few sites have one.
+        // Make these redirects more likely: the site's token must follow them, and few generated
+        // sites have a token.
         if self.scenario.sets("credentials.secret") && self.rng.chance(60) {
             layer.delivery = self.rng.pick(&[Delivery::Relative, Delivery::Absolute]);
             (layer.validator, layer.denial) = (Validator::Strong, Denial::Status(401));

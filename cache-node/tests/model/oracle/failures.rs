@@ -1,5 +1,5 @@
-//! The failure rule: a temporary failure of the origin never removes or hides a stored copy.
-//! Neither a failure, nor a slow origin, nor one user's private answer changes what is shared.
+//! Rules for origin failures: a temporary failure never removes or hides a stored copy. Failures, a
+//! slow origin and one user's private response must not change which responses are shared.
 
 use super::RuleViolation;
 use super::lifetime::find_reuse_limits;
@@ -69,8 +69,9 @@ fn is_anonymous_read(client: &ClientExchange) -> bool {
     client.visit == Visit::plain(User::Anonymous, resource, node)
 }
 
-/// For each crowd that waited for a stalled response with a lifetime: the transfers of that content
-/// while the crowd ran. All its clients had arrived long before the first transfer began.
+/// For each group of concurrent clients that waited for a stalled response with a lifetime, lists
+/// the transfers of that content while they waited. All clients of a group had arrived long before
+/// the first transfer began.
 fn list_stalled_crowds(history: &RunHistory) -> Vec<Vec<&HostExchange>> {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let find_transfers = |first: &HostExchange| {
@@ -142,8 +143,9 @@ pub(super) fn check_site_lifetimes_ignore_age(history: &RunHistory) -> Vec<RuleV
     events.clients.iter().filter(expires_early).map(report).collect()
 }
 
-/// The refresh of a public response has none of its visitor's cookies, since no site of the model has
-/// cookies in its key. So the origin never sees a cookie whose requests were all hits.
+/// The background refresh of a public response carries no client cookies, since no site of the
+/// model has cookies in its key. The origin therefore never sees a cookie if all requests with that
+/// cookie were hits.
 pub(super) fn check_refreshes_have_no_cookies(history: &RunHistory) -> Vec<RuleViolation> {
     let events = &history.events;
     // With `access = "origin"`, a hit may follow a probe.

@@ -1,4 +1,5 @@
-//! For how long an answer may be reused without the origin: RFC 9111 and the site's `ttl`.
+//! Computes how long a response may be reused without contacting the origin, according to RFC 9111
+//! and the site's `ttl`.
 //!
 //! Where the manual leaves a choice, these functions return the longer time.
 
@@ -93,8 +94,8 @@ pub(super) fn find_reuse_limits(
     let stated = chain().filter_map(remaining_lifetime).min();
     let answers_waiting = chain().filter_map(stated_lifetime).min().is_some_and(|it| !it.is_zero());
     let mut fresh = forced.or(stated).or(by_default).unwrap_or_default();
-    // Without `access = "origin"`, what an upstream's protocol implies holds only for content
-    // that needed no credentials.
+    // Without `access = "origin"`, the lifetimes that an upstream's protocol implies apply only to
+    // content that needed no credentials.
     let is_public = strip_credentials(request) == *request || (hub_file && ending.as_site);
     let missing_from_commit = hub_file && last.status == 404 && last.headers.has("x-repo-commit");
     if (last.status == 200 || missing_from_commit) && (site.origin_authorises() || is_public) {

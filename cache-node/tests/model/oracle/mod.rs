@@ -27,8 +27,8 @@ pub(crate) struct RuleViolation {
     /// Shrinking keeps a smaller scenario only if it breaks the same rule.
     pub(crate) rule: &'static str,
     pub(crate) detail: String,
-    /// An overloaded machine can cause it, for example by a timeout between members. It counts
-    /// only if the scenario repeats it.
+    /// True if an overloaded machine can cause the violation, for example by a timeout between
+    /// members. Such a violation counts only if it occurs again when the scenario is repeated.
     pub(crate) needs_repeat: bool,
 }
 

@@ -1,4 +1,5 @@
-//! What the upstream would answer to a client's request, through a proxy that stores nothing.
+//! Computes the reference responses: those that a client would get from the upstream through a
+//! proxy that stores nothing.
 
 use super::lifetime::ends_in_digest;
 use super::site::SiteRules;
@@ -166,8 +167,8 @@ impl RedirectWalk<'_> {
         let next = WireRequest { target: target.to_owned(), ..request.clone() };
         self.request(next_host, &strip_credentials(&next), &redirects);
         if next_host == self.first.0 {
-            // The client's own credentials may return to the upstream. The site's may only stay
-            // there.
+            // The client's own credentials may follow a redirect back to the upstream. The site's
+            // credentials may only follow redirects that never leave the upstream.
             let own = self.first.1.headers.clone();
             if own_host && request.headers != own {
                 self.request(next_host, &next, &redirects);
@@ -211,8 +212,8 @@ impl UpstreamOutcome {
         if !((chunked || plain.body.is_empty()) && client.response.status == 200) {
             derived = derived.apply_range(wanted);
         }
-        // Shoal fetches content by digest whole, and replaces `If-None-Match` to validate its own
-        // copy. If it may not store the 200, it passes it on as it is.
+        // Shoal fetches digest-addressed content whole, and replaces `If-None-Match` to validate
+        // its own copy. If Shoal may not store the 200, it forwards the response unchanged.
         let fetched_whole = ends_in_digest(client.request.path()) || derived.status == 304;
         let passed_whole =
             fetched_whole && client.response.reports("pass") && derived.status != 412;

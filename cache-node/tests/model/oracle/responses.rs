@@ -51,8 +51,8 @@ struct ResponseCase<'a> {
 struct PastState<'a> {
     state: &'a UpstreamState,
     ended: Duration,
-    /// When the last request ended that may have received an answer from this state. A slow node
-    /// may begin to count a lifetime as late as that.
+    /// The end of the last request that may have received an answer from this state. A slow node
+    /// may start counting a lifetime as late as this.
     settled: Duration,
 }
 
@@ -72,7 +72,7 @@ impl ResponseCase<'_> {
         }
         let failed = matches!(response.status, NO_RESPONSE | 502 | 504);
         if (failed || response.cut) && self.may_fail() {
-            // What arrived before the failure must still be this client's.
+            // The bytes that arrived before the failure must still be correct for this client.
             if failed || response.body.is_empty() || self.is_explained(Some(FAILURE_GRACE)) {
                 return None;
             }
@@ -167,7 +167,7 @@ impl ResponseCase<'_> {
         let (world, path) = (&self.history.world, self.request.path());
         let resource = find_requested_resource(world, &self.request);
         let resource = resource.map(|index| &world.scenario.resources[index]);
-        // A login page or an echo under a URL with a digest does not have that digest.
+        // A login page or an echoed body does not match the digest in its URL.
         let lacks_digest = |past: &PastState<'_>| {
             list_outcomes(self.history, past.state, &self.request).iter().any(|ending| {
                 let content = ending.whole.edition.map(|it| &world.scenario.resources[it.resource]);
@@ -190,8 +190,9 @@ impl ResponseCase<'_> {
             || world.scenario.has_unusable_secret()
     }
 
-    /// The outcomes of `request` that explain the response. A `GET` shows all that a `HEAD` shows,
-    /// so it may answer a `HEAD`, unless a signature permits only one method.
+    /// The outcomes of `request` that explain the response. A `GET` response contains everything
+    /// that a `HEAD` response does, so it may answer a `HEAD`, unless a signature permits only one
+    /// method.
     fn matching_outcomes(
         &self,
         state: &UpstreamState,
@@ -360,7 +361,7 @@ impl ResponseCase<'_> {
             let strong = whole.headers.get("etag").is_some_and(|etag| !etag.starts_with("W/"));
             !ending.whole.damaged && (whole.status != 200 || strong || names_digest(ending))
         };
-        // In a registry, everybody may read what an anonymous client may read.
+        // In a registry, content that an anonymous client may read is readable by every client.
         let in_registry = self.site.is_registry() && repository_in(self.request.path()).is_some();
         let mut requests = vec![self.request.clone()];
         requests.extend(in_registry.then(|| strip_credentials(&self.request)));

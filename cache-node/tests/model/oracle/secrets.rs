@@ -50,7 +50,8 @@ pub(super) fn check_secrets_at_hosts(history: &RunHistory) -> Vec<RuleViolation>
     violations
 }
 
-/// The site's credentials only read, and with `everyone_may_read` only content within its paths.
+/// The site's credentials are used only for reads. With `everyone_may_read`, they are used only for
+/// content within `credentials.paths`.
 pub(super) fn check_site_credentials(history: &RunHistory) -> Vec<RuleViolation> {
     let (world, site) = (&history.world, SiteRules(&history.site));
     let is_misused = |seen: &&HostExchange| {

@@ -1,5 +1,5 @@
-//! Rules that a cache which stores nothing would break. They apply only where the manual promises
-//! sharing; see [`must_be_shared`].
+//! Rules that require caching, so that a cache that stores nothing fails the test. They apply only
+//! where the manual promises sharing; see [`must_be_shared`].
 
 use std::time::Duration;
 
@@ -49,7 +49,8 @@ struct SharedRead<'a> {
 pub(super) fn must_be_shared(history: &RunHistory, index: usize, until: Duration) -> bool {
     let (world, site, events) = (&history.world, SiteRules(&history.site), &history.events);
     let resource = &world.scenario.resources[index];
-    // A registry's layers are shared wherever it keeps them, and whatever it adds for one client.
+    // A registry's layers are shared regardless of where the registry stores them, and of the
+    // headers that it adds for one client.
     let is_layer = world.scenario.kind == UpstreamKind::Registry
         && site.origin_authorises()
         && resource.names_its_digest();
@@ -91,8 +92,8 @@ pub(super) fn must_be_shared(history: &RunHistory, index: usize, until: Duration
                     && it.done < until
             })
     });
-    // Repositories share a blob's cache key, so one that passes the blob through affects the
-    // others.
+    // Repositories share a blob's cache key, so a repository whose blob is not cacheable affects
+    // the others.
     let passed_twin = world
         .scenario
         .resources
@@ -153,8 +154,8 @@ fn find_shared_read<'a>(
     })
 }
 
-/// Pairs of reads in which the first has stored all that the second needs. Nothing else runs during
-/// the second, so every request at the upstream in that time is its own.
+/// Pairs of reads in which the first has stored everything that the second needs. Nothing else runs
+/// during the second read, so that read causes every upstream request in this period.
 fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<'_>)> {
     let clients = &history.events.clients;
     let mut pairs = Vec::new();
@@ -184,7 +185,7 @@ fn list_repeated_reads(history: &RunHistory) -> Vec<(SharedRead<'_>, SharedRead<
     pairs
 }
 
-/// How many responses of a history the rule of one transfer applies to.
+/// How many responses of a history [`check_single_transfer`] applies to.
 pub(crate) fn count_shared_reads(history: &RunHistory) -> usize {
     list_repeated_reads(history).len()
 }
@@ -237,7 +238,7 @@ pub(super) fn check_single_transfer(history: &RunHistory) -> Vec<RuleViolation> 
     violations
 }
 
-/// A client that repeats its request at the same node costs the origin nothing, even if a harmless
+/// A client that repeats its request at the same node causes no origin request, even if a harmless
 /// header differs.
 pub(super) fn check_remembered_permissions(history: &RunHistory) -> Vec<RuleViolation> {
     let site = SiteRules(&history.site);

@@ -106,8 +106,8 @@ impl Cluster {
         Client::new(self.edge_url(i))
     }
 
-    /// Adds a site for that origin under its own host name, and returns once every node serves it.
-    /// Test cases that kill nothing use a site each instead of a cluster each.
+    /// Adds a site for `origin` under its own host name, and returns once every node serves it.
+    /// Test cases that kill no member share a cluster, with one site each.
     pub(crate) fn add_site(&self, origin: &str) -> Site {
         self.add_site_with(origin, json!({}))
     }
@@ -157,7 +157,7 @@ impl Cluster {
         process
     }
 
-    /// Restarts a member with one more line in that table of its configuration.
+    /// Restarts a member after adding `line` to `table` in its configuration.
     pub(crate) fn restart_with(&self, name: &str, table: &str, line: &str) -> Process {
         self.stop_member(name);
         let file = self.config_file(name);

@@ -83,7 +83,7 @@ impl Client {
         Ok(Reply { head, body })
     }
 
-    /// Sends a request and hands the body to `sink` as it comes.
+    /// Sends a request and passes the body to `sink` as it arrives.
     pub(crate) fn stream(
         &mut self,
         method: &str,

@@ -37,7 +37,7 @@ const CLUSTER_RANGES: [Range<u16>; 2] = [18_800..26_000, 27_000..32_400];
 /// The ports for single servers. They lie below the system's ephemeral ports.
 const SINGLE_RANGE: Range<u16> = 32_400..32_768;
 
-/// The binary of that name, built into the same folder as `shoal`.
+/// The path of a workspace binary, which is built into the same folder as `shoal`.
 pub(crate) fn binary(name: &str) -> PathBuf {
     let path = PathBuf::from(env!("CARGO_BIN_EXE_shoal")).with_file_name(name);
     assert!(path.exists(), "{} is missing: cargo build --workspace", path.display());

@@ -75,8 +75,8 @@ impl Process {
         self.lines_until(deadline, |_| true).remove(0)
     }
 
-    /// Lines of its standard output up to one that `is_last`, each within `deadline`; later ones
-    /// are read and dropped.
+    /// Reads lines of standard output up to the first that `is_last` accepts, each within
+    /// `deadline`. Later lines are read and discarded.
     pub(crate) fn lines_until(
         &mut self,
         deadline: Duration,

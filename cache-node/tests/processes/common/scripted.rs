@@ -35,7 +35,7 @@ pub(crate) struct ScriptedOrigin {
 }
 
 impl ScriptedOrigin {
-    /// Answers with what `script` writes.
+    /// Starts an origin that answers each request with the bytes that `script` writes.
     pub(crate) fn start(
         script: impl Fn(&ScriptedRequest, &mut TcpStream) -> std::io::Result<AfterReply>
         + Send
@@ -60,7 +60,7 @@ impl ScriptedOrigin {
         &self.url
     }
 
-    /// How many requests it got so far.
+    /// The number of requests received so far.
     pub(crate) fn requests(&self) -> usize {
         self.received.lock().unwrap().len()
     }

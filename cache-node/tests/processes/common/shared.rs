@@ -12,10 +12,10 @@ use super::{Cluster, ClusterSetup, Turn, turn};
 /// The default site of a shared cluster is not used; nothing listens on this port.
 const NO_ORIGIN: &str = "http://127.0.0.1:1";
 
-/// Started by the first test that gets its turn.
+/// A cluster that is started by the first test that gets its turn.
 type LazyCluster = OnceLock<(Cluster, TempDir)>;
 
-/// By number of nodes. A cluster stops once no test uses it or waits for it.
+/// The shared clusters, by number of nodes. A cluster stops once no test uses it or waits for it.
 static CLUSTERS: Mutex<BTreeMap<usize, Weak<LazyCluster>>> = Mutex::new(BTreeMap::new());
 
 /// A test's turn on a cluster that other tests use at the same time.
@@ -24,7 +24,7 @@ pub(crate) struct SharedCluster {
     _turn: Turn,
 }
 
-/// Takes a turn, and joins or starts the cluster with one super-node and that many nodes.
+/// Waits for a turn, and joins or starts the shared cluster with one super-node and `nodes` nodes.
 pub(crate) fn share_cluster(nodes: usize) -> SharedCluster {
     let cluster = {
         let mut clusters = CLUSTERS.lock().unwrap_or_else(PoisonError::into_inner);

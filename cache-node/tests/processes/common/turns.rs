@@ -1,13 +1,14 @@
-//! Limits how many tests have clusters at a time, so that two cores are enough.
+//! Limits how many tests run clusters at a time, so that two cores are enough.
 //!
-//! Tests of faults mostly wait, and most other tests mostly compute. Each kind therefore has its own queue,
-//! and both run side by side. That works best if every test has a thread to wait in, as in `ci/tests.sh`.
+//! Fault tests mostly wait, while most other tests are CPU-bound. Each kind therefore has its own
+//! queue, and both run side by side. That works best if every test has a thread to wait in, as in
+//! `ci/tests.sh`.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 
 /// The machine's capacity, in slots. An ordinary test takes one.
 const SLOTS: usize = 7;
-/// The slots of a wide test: one that puts its cluster under load, or checks timeouts.
+/// The slots that a wide test takes. A wide test puts its cluster under load, or checks timeouts.
 const WIDE_SLOTS: usize = 3;
 /// The maximum number of concurrent wide tests. Three loaded clusters starve one another on two
 /// slow cores.
@@ -31,7 +32,7 @@ struct TurnQueue {
 }
 
 impl TurnQueue {
-    /// Tests that run or wait.
+    /// The number of tests that are running or waiting.
     fn count_unfinished(self) -> usize {
         self.running + self.tickets - self.admitted
     }
@@ -68,7 +69,7 @@ pub(crate) fn turn() -> Turn {
     acquire_turn(Width::Narrow)
 }
 
-/// Like [`turn`], for a test that loads its cluster, or checks its time-outs.
+/// Like [`turn`], for a test that puts its cluster under load, or checks timeouts.
 pub(crate) fn wide_turn() -> Turn {
     acquire_turn(Width::Wide)
 }

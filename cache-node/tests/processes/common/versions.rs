@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// Bytes of a body.
+/// The length of each response body.
 const BODY_BYTES: usize = 40_000;
-/// Pieces of a slow body, and the pause between two.
+/// The number of pieces in a slow body, and the pause between them.
 const PIECES: usize = 20;
 const PIECE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -94,7 +94,7 @@ fn serve(stream: TcpStream, counts: &VersionCounters) -> std::io::Result<()> {
 fn answer(
     out: &mut TcpStream,
     counts: &VersionCounters,
-    (target, known): (&str, &str),
+    (target, client_etag): (&str, &str),
     is_head: bool,
 ) -> std::io::Result<()> {
     let version = counts.version.load(Ordering::SeqCst);
@@ -104,7 +104,7 @@ fn answer(
     let head = format!(
         "etag: {etag}\r\ncache-control: max-age=3600\r\nsurrogate-key: all tag-{tag}\r\n\r\n"
     );
-    if known == etag {
+    if client_etag == etag {
         counts.not_modified.fetch_add(1, Ordering::SeqCst);
         return out.write_all(format!("HTTP/1.1 304 Not Modified\r\n{head}").as_bytes());
     }

@@ -22,7 +22,7 @@ const SUPER_DISK_SIZE: &str = "16m";
 const NODE_DISK_SIZE: &str = "160m";
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
 const BEFORE_FULL: Duration = Duration::from_secs(3);
-const FULL: Duration = Duration::from_secs(10);
+const FULL_DURATION: Duration = Duration::from_secs(10);
 
 /// A small file system mounted over a folder, visible only to commands wrapped by
 /// [`Self::wrap_command`]. It is unmounted on drop.
@@ -111,7 +111,7 @@ fn a_super_node_with_a_full_disk_fails_no_request() {
     until("the full disk is logged", SETTLE_DEADLINE, || {
         process.log_tail().contains("No space left").then_some(())
     });
-    std::thread::sleep(FULL);
+    std::thread::sleep(FULL_DURATION);
     drop(filler);
     // The process keeps running, and restarts its super-node on the same disk.
     cluster.until_ready(victim);
@@ -127,7 +127,7 @@ fn a_super_node_with_a_full_disk_fails_no_request() {
 
 /// The number of concurrent responses.
 const CLIENTS: usize = 12;
-/// More than a node holds of an object in memory.
+/// An object size larger than the part of an object that a node keeps in memory.
 const LARGE: usize = 9_000_000;
 const SMALL: usize = 1 << 20;
 
@@ -159,7 +159,7 @@ fn a_full_disk_truncates_no_response() {
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    // Slow enough for the disk to fill up meanwhile.
+    // The origin is slow enough for the disk to fill up during the downloads.
     let origin = Origin::start(&["--rate", "2MiB"]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let victim = "node-0";

@@ -1,4 +1,4 @@
-//! A cluster in a namespace whose only way to its origins is a real tinyproxy.
+//! Tests a cluster in a network namespace that can reach its origins only through a real tinyproxy.
 
 use std::fs;
 use std::path::Path;

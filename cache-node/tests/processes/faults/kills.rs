@@ -79,7 +79,7 @@ fn a_paused_leader_steps_down_when_it_wakes() {
     let paused = cluster.pause(&leader);
     let left = others(&leader);
     let (successor, newer) = until("a new leader", SETTLE_DEADLINE, || {
-        agreed_leader(&cluster, &left).filter(|(heir, _)| *heir != leader)
+        agreed_leader(&cluster, &left).filter(|(candidate, _)| *candidate != leader)
     });
     assert!(newer > term, "{successor} leads in term {newer}, {leader} led in {term}");
     std::thread::sleep(PAUSE);

@@ -15,8 +15,8 @@ const DURATION: &str = "10m";
 const RUN_AFTER_FAULTS: Duration = Duration::from_secs(5);
 /// The deadline for a load to exit after its last request.
 const END_DEADLINE: Duration = Duration::from_secs(120);
-/// The load test reads its list of edges again every 200 ms.
-const EDGES_READ_AGAIN: Duration = Duration::from_millis(400);
+/// Time for the load test to notice a new list of edges, which it rereads every 200 ms.
+const EDGES_RELOAD_DELAY: Duration = Duration::from_millis(400);
 /// Requests per second: enough for misses throughout the run, and low enough for two cores.
 const RATE: &str = "50";
 const OBJECTS: &str = "600";
@@ -62,7 +62,7 @@ impl RunningLoad {
     /// Switches to other edges, and returns once the load has read the new list.
     pub(super) fn use_edges(&self, edges: &[&str]) {
         write_edge_list(&self.edges, edges);
-        std::thread::sleep(EDGES_READ_AGAIN);
+        std::thread::sleep(EDGES_RELOAD_DELAY);
     }
 
     /// Stops the load after a short wait, and asserts that every request was served.

@@ -35,8 +35,8 @@ fn get_from_all_nodes(cluster: &Cluster, targets: &[String]) {
             }
         })
     });
-    let asked: Vec<_> = threads.collect();
-    asked.into_iter().for_each(|thread| thread.join().unwrap());
+    let running: Vec<_> = threads.collect();
+    running.into_iter().for_each(|thread| thread.join().unwrap());
 }
 
 fn targets(name: &str) -> Vec<String> {
@@ -115,7 +115,7 @@ fn the_tier_is_lost_and_comes_back_under_load() {
 }
 
 #[test]
-fn an_invalidation_without_the_tier_reaches_it_later() {
+fn invalidation_during_a_tier_outage_is_applied_afterwards() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);

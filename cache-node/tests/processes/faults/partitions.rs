@@ -6,7 +6,7 @@ use super::lab::{LabCluster, is_root};
 use crate::common::{until, wide_turn};
 
 /// Longer than an election and than a session lease.
-const CUT: Duration = Duration::from_secs(10);
+const CUT_DURATION: Duration = Duration::from_secs(10);
 const BEFORE_CUT: Duration = Duration::from_secs(3);
 const SETTLE_DEADLINE: Duration = Duration::from_secs(40);
 const SUPERS: [&str; 3] = ["super-0", "super-1", "super-2"];
@@ -31,7 +31,7 @@ fn assert_survives(cluster: &LabCluster, origin_ratio: &str, cuts: impl Fn(&str)
     let load = cluster.load(origin_ratio);
     std::thread::sleep(BEFORE_CUT);
     cuts.iter().for_each(|(from, to)| cluster.lab.cut(from, to));
-    std::thread::sleep(CUT);
+    std::thread::sleep(CUT_DURATION);
     cuts.iter().for_each(|(from, to)| cluster.lab.heal(from, to));
     let (_, last) = until("all agree again", SETTLE_DEADLINE, || agreed_leader(cluster));
     assert!(last >= term, "the term went back from {term} to {last}");

@@ -6,7 +6,7 @@ use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 use crate::common::{ClusterSetup, Origin, wide_turn};
 
 /// How long a node gets no new requests before it is stopped, as behind a Kubernetes Service.
-pub(super) const DRAIN: Duration = Duration::from_millis(1_200);
+pub(super) const DRAIN_DELAY: Duration = Duration::from_millis(1_200);
 
 #[test]
 fn a_rolling_restart_fails_no_request() {
@@ -31,7 +31,7 @@ fn a_rolling_restart_fails_no_request() {
     for i in 0..3 {
         let left: Vec<_> = edges.iter().filter(|edge| **edge != edges[i]).copied().collect();
         load.use_edges(&left);
-        std::thread::sleep(DRAIN);
+        std::thread::sleep(DRAIN_DELAY);
         cluster.stop_member(&format!("node-{i}"));
         restarted.push(cluster.revive(&format!("node-{i}")));
         load.use_edges(&edges);

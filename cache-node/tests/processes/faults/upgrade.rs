@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
-use super::rolling::DRAIN;
+use super::rolling::DRAIN_DELAY;
 use crate::common::{
     Client, Cluster, ClusterSetup, Origin, VersionedOrigin, parse_version, until, wide_turn,
 };
@@ -16,10 +16,10 @@ const NODES: usize = 3;
 const DEADLINE: Duration = Duration::from_secs(30);
 /// The host of the site that the release creates, and that is purged at every stage.
 const HOST: &str = "purged.test";
-/// The same for a site with `access = "origin"`.
+/// The host of a second such site, which has `access = "origin"`.
 const PRIVATE_HOST: &str = "private.test";
 const PAGE: &str = "/pages/a";
-/// Versions differ in how they spell this path in keys.
+/// A path that the two versions encode differently in cache keys.
 const ENCODED_PAGE: &str = "/pages/a%2fb";
 
 fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
@@ -27,7 +27,7 @@ fn control(cluster: &Cluster, node: usize, arguments: &[&str]) {
     assert_eq!(done.code, Some(0), "node-{node}: {arguments:?}: {}{}", done.output, done.errors);
 }
 
-/// The version of the page that a node serves; `None` unless a site leads to the
+/// The version of the page that a node serves; `None` unless the host's site points to the
 /// [`VersionedOrigin`].
 fn fetch_version(cluster: &Cluster, node: usize, (host, path): (&str, &str)) -> Option<u64> {
     let mut client = Client::for_host(cluster.edge_url(node), host);
@@ -55,7 +55,8 @@ fn add_site(cluster: &Cluster, node: usize, (name, host): (&str, &str), pages: &
 fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
     println!("stage {stage}");
     for node in 0..NODES {
-        // Release 0.1 validates a private page for each request once it has changed, so these are new.
+        // Once a private page has changed, release 0.1 revalidates it for every request, so each
+        // stage uses new paths.
         let private = ["url", "prefix"].map(|by| format!("/{by}/{stage}/{node}"));
         let private_url = format!("http://{PRIVATE_HOST}{}", private[0]);
         let purges: [((&str, &str), &[&str]); 7] = [
@@ -70,7 +71,8 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
         for (page, purge) in purges {
             let served =
                 || Vec::from_iter((0..NODES).map(|node| fetch_version(cluster, node, page)));
-            // Otherwise the new version would be served without any purge.
+            // Wait until all nodes have cached the page. Otherwise the new version would be served
+            // without any purge.
             let version = until(&format!("{stage}: all nodes cache {page:?}"), DEADLINE, || {
                 let (before, version) = (served(), pages.change());
                 (served() == before).then_some(version)
@@ -86,7 +88,7 @@ fn check_stage(cluster: &Cluster, pages: &VersionedOrigin, stage: &str) {
     }
 }
 
-/// The members that report this tree's version.
+/// The members that report the version being built.
 fn list_upgraded(cluster: &Cluster) -> BTreeSet<String> {
     let status = cluster.status("node-0");
     let members = status["members"].as_array().unwrap().iter();
@@ -123,7 +125,7 @@ fn upgrade(order: [&str; 6]) {
             let mut others = edges.clone();
             others.remove(node.parse().unwrap());
             load.use_edges(&others);
-            std::thread::sleep(DRAIN);
+            std::thread::sleep(DRAIN_DELAY);
         }
         cluster.stop_member(member);
         processes.push(cluster.revive(member));

@@ -4,15 +4,16 @@
 use std::io::Write;
 use std::net::TcpStream;
 
-use super::{LoginFixture, PASSWORD, answer, header};
+use super::{LoginFixture, PASSWORD, header, write_response};
 use crate::common::{AfterReply, Client, Reply, ScriptedOrigin, ScriptedRequest, turn};
 
-/// In lower case, because the scripted origin records and quotes heads in lower case.
+/// The token is in lower case, because the scripted origin records and echoes request heads in
+/// lower case.
 const TOKEN: &str = "hf_4711token";
 const OPEN: &str = "credentials.secret=login credentials.everyone_may_read=true";
 
 fn serve_plain(_: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
-    answer(out, "200 OK", "", b"content")
+    write_response(out, "200 OK", "", b"content")
 }
 
 fn get_with(bench: &LoginFixture, site: &str, target: &str, headers: &[(&str, &str)]) -> Reply {
@@ -29,7 +30,7 @@ fn a_client_cannot_change_what_the_secret_does() {
     let more = "credentials.scheme=bearer credentials.paths=[\"/pub/*\",\"/api/*\"] \
                 path=[{prefix=\"/api/\",bypass=true}] upgrade.protocols=[\"websocket\"] \
                 key.headers=[\"x-theme\"] request_headers.set.x-own=site";
-    bench.set("api", origin.url(), &format!("{OPEN} {more}"));
+    bench.set_site("api", origin.url(), &format!("{OPEN} {more}"));
     let sent = |target: &str, headers: &[(&str, &str)]| {
         get_with(&bench, "api", target, headers);
         origin.requests_for(target).pop().unwrap()
@@ -45,10 +46,14 @@ fn a_client_cannot_change_what_the_secret_does() {
     let mut headers = vec![("x-theme", "dark"), ("accept", "a/b"), ("upgrade", "h2c")];
     headers.extend(foreign.map(|name| (name, "chosen")));
     for target in ["/pub/a", "/api/a"] {
-        let asked = sent(target, &headers);
-        assert!(header(&asked, "authorization").contains(TOKEN), "{}", asked.head);
-        assert!(!asked.head.contains("chosen") && !asked.head.contains("h2c"), "{}", asked.head);
-        let kept = ["x-theme", "accept", "x-own"].map(|name| header(&asked, name));
+        let received = sent(target, &headers);
+        assert!(header(&received, "authorization").contains(TOKEN), "{}", received.head);
+        assert!(
+            !received.head.contains("chosen") && !received.head.contains("h2c"),
+            "{}",
+            received.head
+        );
+        let kept = ["x-theme", "accept", "x-own"].map(|name| header(&received, name));
         assert_eq!(kept, ["dark", "a/b", "site"]);
     }
     for (target, headers) in [
@@ -65,7 +70,7 @@ fn a_client_cannot_change_what_the_secret_does() {
     }
 }
 
-/// Quotes the request in the way that the path names.
+/// Echoes the request back, in the part of the response that the path selects.
 fn echo_request(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Result<AfterReply> {
     let head = &request.head;
     let quote =
@@ -74,16 +79,20 @@ fn echo_request(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Resu
     match request.target.trim_start_matches("/bucket") {
         "/s3" => {
             let body = format!("<Error><Code>NoSuchKey</Code><Request>{head}</Request></Error>");
-            answer(out, "404 Not Found", &lines, body.as_bytes())
+            write_response(out, "404 Not Found", &lines, body.as_bytes())
         }
         "/registry" => {
             let body = format!("{{\"errors\":[{{\"code\":\"DENIED\",\"detail\":{head:?}}}]}}");
-            answer(out, "403 Forbidden", &lines, body.as_bytes())
+            write_response(out, "403 Forbidden", &lines, body.as_bytes())
         }
-        "/page" => answer(out, "500 Oops", &lines, head.as_bytes()),
-        "/moved" => answer(out, "302 Found", &format!("{lines}location: /b\r\n"), head.as_bytes()),
-        "/location" => answer(out, "302 Found", &format!("location: /b?was={quote}\r\n"), b""),
-        "/debug" => answer(out, "200 OK", "", head.as_bytes()),
+        "/page" => write_response(out, "500 Oops", &lines, head.as_bytes()),
+        "/moved" => {
+            write_response(out, "302 Found", &format!("{lines}location: /b\r\n"), head.as_bytes())
+        }
+        "/location" => {
+            write_response(out, "302 Found", &format!("location: /b?was={quote}\r\n"), b"")
+        }
+        "/debug" => write_response(out, "200 OK", "", head.as_bytes()),
         _ => {
             write!(out, "HTTP/1.1 103 Early Hints\r\n{lines}\r\n")?;
             write!(
@@ -96,7 +105,7 @@ fn echo_request(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Resu
     }
 }
 
-/// Every byte of the response, also of one that is aborted.
+/// Returns every byte of the response, even if it is aborted.
 fn raw_response(bench: &LoginFixture, site: &str, target: &str) -> String {
     let address = bench.cluster.edge_url(0).trim_start_matches("http://");
     let mut stream = TcpStream::connect(address).unwrap();
@@ -114,9 +123,9 @@ fn no_response_reveals_the_secret() {
     let bench = LoginFixture::new(&origin, 1);
     bench.write_secret("login", TOKEN);
     bench.write_secret("key", &format!("id:secret:{TOKEN}"));
-    bench.set("hub", origin.url(), &format!("{OPEN} credentials.scheme=bearer"));
+    bench.set_site("hub", origin.url(), &format!("{OPEN} credentials.scheme=bearer"));
     let more = "credentials.scheme=s3 credentials.secret=key bypass=true";
-    bench.set("bucket", origin.url(), &format!("credentials.everyone_may_read=true {more}"));
+    bench.set_site("bucket", origin.url(), &format!("credentials.everyone_may_read=true {more}"));
     for site in ["hub", "bucket"] {
         for (target, parts) in [
             ("/s3", &["1.1 404", "<Code>NoSuchKey</Code>"][..]),
@@ -142,24 +151,29 @@ fn the_password_reaches_only_servers_that_site_and_owner_list() {
     let _turn = turn();
     let other = ScriptedOrigin::start(serve_plain);
     let elsewhere = format!("location: {}/stolen\r\n", other.url());
-    let tokens = ScriptedOrigin::start(move |asked, out| match asked.target.contains("moved") {
-        true => answer(out, "307 Temporary Redirect", &elsewhere, b""),
-        false => answer(out, "200 OK", "", b"{\"token\":\"issued\"}"),
-    });
+    let tokens =
+        ScriptedOrigin::start(move |request, out| match request.target.contains("moved") {
+            true => write_response(out, "307 Temporary Redirect", &elsewhere, b""),
+            false => write_response(out, "200 OK", "", b"{\"token\":\"issued\"}"),
+        });
     let challenge = format!(
         "www-authenticate: Bearer realm=\"{}/token\",scope=\"repository:all:pull,push\"\r\n",
         tokens.url()
     );
     let origin = ScriptedOrigin::start(move |asked, out| match header(asked, "authorization") {
         "bearer issued" => serve_plain(asked, out),
-        _ => answer(out, "401 Unauthorized", &challenge, b""),
+        _ => write_response(out, "401 Unauthorized", &challenge, b""),
     });
     let bench = LoginFixture::new(&origin, 1);
     let set = |site: &str, hosts: &str, more: &str| {
         bench.write_secret(site, PASSWORD);
         bench.write_secret(&format!("{site}.hosts"), hosts);
         let credentials = "credentials.scheme=registry credentials.everyone_may_read=true";
-        bench.set(site, origin.url(), &format!("{credentials} credentials.secret={site}{more}"));
+        bench.set_site(
+            site,
+            origin.url(),
+            &format!("{credentials} credentials.secret={site}{more}"),
+        );
     };
     let (listed, manifest) = (" credentials.token_hosts=[\"127.0.0.1\"]", "/v2/app/manifests/1");
     set("port", "127.0.0.1", "");

@@ -29,7 +29,7 @@ fn header<'a>(request: &'a ScriptedRequest, name: &str) -> &'a str {
     lines.clone().find(|(own, _)| *own == name).map_or("", |(_, value)| value)
 }
 
-fn answer(
+fn write_response(
     out: &mut TcpStream,
     status: &str,
     lines: &str,
@@ -65,7 +65,7 @@ impl LoginFixture {
         fs::rename(draft, self.secrets.join(name)).unwrap();
     }
 
-    fn set(&self, name: &str, origin: &str, more: &str) {
+    fn set_site(&self, name: &str, origin: &str, more: &str) {
         let (host, origin) = (format!("hosts=[\"{name}.test\"]"), format!("origin={origin}"));
         let words = ["site", "set", name, &host, &origin].into_iter().chain(more.split(' '));
         let done = self.cluster.control("node-0", &words.collect::<Vec<_>>());
@@ -123,14 +123,14 @@ fn serve_guarded(request: &ScriptedRequest, out: &mut TcpStream) -> std::io::Res
         _ => signature::is_valid(request),
     };
     match is_allowed {
-        true => answer(out, "200 OK", "cache-control: max-age=600\r\n", b"private"),
-        // A cache must not keep a refusal, whatever the origin says.
-        false => answer(out, "403 Forbidden", "cache-control: max-age=600\r\n", b"refused"),
+        true => write_response(out, "200 OK", "cache-control: max-age=600\r\n", b"private"),
+        // A cache must not store a refusal, even if the origin marks it as cacheable.
+        false => write_response(out, "403 Forbidden", "cache-control: max-age=600\r\n", b"refused"),
     }
 }
 
 #[test]
-fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
+fn site_credentials_are_accepted_by_the_origin_and_never_leak() {
     let _turn = turn();
     let origin = ScriptedOrigin::start(serve_guarded);
     let bench = LoginFixture::new(&origin, 2);
@@ -146,8 +146,8 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
             "credentials.secret={site}-login credentials.everyone_may_read=true \
              credentials.scheme={scheme}"
         );
-        bench.set(site, origin.url(), &more);
-        // Without the file there is an error, and no request.
+        bench.set_site(site, origin.url(), &more);
+        // Without the secret file, the node returns an error and sends no request to the origin.
         let before = origin.requests();
         assert_eq!(bench.status(site, target), 502, "{site}");
         let log = bench.log();
@@ -156,7 +156,7 @@ fn a_sites_credentials_open_its_origin_and_go_nowhere_else() {
             assert!(log.contains(&word), "{word} is missing: {log}");
         }
         assert_eq!(origin.requests(), before, "{site}");
-        // A wrong secret is refused by the origin, each time.
+        // The origin refuses a wrong secret, and the refusal is not cached.
         let wrong = secret.replace("4711", "4712").replace("EXAMPLE", "EXAMPEL");
         bench.write_secret(&format!("{site}-login"), &wrong);
         until("the wrong secret is used", DEADLINE, || {
@@ -203,13 +203,13 @@ fn serve_registry(
         std::thread::sleep(Duration::from_millis(300));
         let login = format!("basic {PASSWORD_BASE64}").to_ascii_lowercase();
         if header(request, "authorization") != login {
-            return answer(out, "401 Unauthorized", "", b"");
+            return write_response(out, "401 Unauthorized", "", b"");
         }
         let mut issued = issued.lock().unwrap();
         issued.push(scope.to_owned());
         let lifetime_s = if scope == "repository:brief:pull" { 2 } else { 300 };
         let token = format!("{{\"token\":\"t{}\",\"expires_in\":{lifetime_s}}}", issued.len());
-        return answer(out, "200 OK", "", token.as_bytes());
+        return write_response(out, "200 OK", "", token.as_bytes());
     }
     let name = request.target.split('/').nth(2).unwrap();
     let scope = format!("repository:{name}:pull");
@@ -217,7 +217,7 @@ fn serve_registry(
     let token_number = token.and_then(|number| number.parse::<usize>().ok());
     let issued = issued.lock().unwrap();
     if token_number.and_then(|number| issued.get(number - 1)) == Some(&scope) {
-        return answer(out, "200 OK", "cache-control: max-age=600\r\n", b"layer");
+        return write_response(out, "200 OK", "cache-control: max-age=600\r\n", b"layer");
     }
     // The same server issues the tokens, under another host name.
     let port = host.rsplit(':').next().unwrap();
@@ -225,7 +225,7 @@ fn serve_registry(
         "www-authenticate: Bearer realm=\"http://localhost:{port}/token\",service=\"r\",\
          scope=\"{scope}\"\r\n"
     );
-    answer(out, "401 Unauthorized", &challenge, b"")
+    write_response(out, "401 Unauthorized", &challenge, b"")
 }
 
 #[test]
@@ -233,18 +233,18 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
     let _turn = turn();
     let issued: std::sync::Arc<Mutex<Vec<String>>> = std::sync::Arc::default();
     let seen = issued.clone();
-    let origin = ScriptedOrigin::start(move |asked, out| serve_registry(asked, out, &seen));
+    let origin = ScriptedOrigin::start(move |request, out| serve_registry(request, out, &seen));
     let bench = LoginFixture::new(&origin, 1);
     bench.write_secret("hub", PASSWORD);
     let credentials = "credentials.scheme=registry credentials.secret=hub \
                        credentials.everyone_may_read=true";
-    bench.set("hub", origin.url(), credentials);
+    bench.set_site("hub", origin.url(), credentials);
     // The host that issues tokens gets the password only if the site lists it.
     assert_eq!(bench.status("hub", "/v2/app/blobs/0"), 401);
     let log = bench.log();
     assert!(log.contains("to credentials.token_hosts"), "{log}");
     assert!(issued.lock().unwrap().is_empty());
-    bench.set(
+    bench.set_site(
         "hub",
         origin.url(),
         &format!("{credentials} credentials.token_hosts=[\"localhost\"]"),
@@ -260,8 +260,8 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
                 let target = format!("/v2/{name}/blobs/{layer}");
                 scope.spawn(move || assert_eq!(bench.get(0, "hub", &target).body, b"layer"))
             });
-            let asked: Vec<_> = threads.collect();
-            asked.into_iter().for_each(|thread| thread.join().unwrap());
+            let running: Vec<_> = threads.collect();
+            running.into_iter().for_each(|thread| thread.join().unwrap());
         });
     };
     many("one");
@@ -281,15 +281,15 @@ fn tokens_of_a_registry_are_requested_once_for_each_repository() {
         "registries=[\"hub.test={url}\",\"other.test={url}\"] credentials.everyone_may_read=true \
          credentials.registries={{\"hub.test\"=\"hub\"}} credentials.token_hosts=[\"localhost\"]"
     );
-    bench.set("mirror", url, &more);
+    bench.set_site("mirror", url, &more);
     for (ns, status) in [("hub.test", 200), ("other.test", 401)] {
         assert_eq!(bench.status("mirror", &format!("/v2/app/blobs/7?ns={ns}")), status, "{ns}");
     }
     bench.assert_no_leak(&[PASSWORD.split(':').nth(1).unwrap(), PASSWORD_BASE64]);
 }
 
-/// A registry that requires a token for everything. Anybody gets one, but it opens only public
-/// images.
+/// A registry that requires a token for everything. Anybody can get a token, but it grants access
+/// only to public images.
 fn serve_public_registry(
     request: &ScriptedRequest,
     out: &mut TcpStream,
@@ -299,7 +299,7 @@ fn serve_public_registry(
         return Ok(AfterReply::Close);
     }
     if request.target.starts_with("/token") {
-        return answer(out, "200 OK", "", b"{\"token\":\"anybody\",\"expires_in\":300}");
+        return write_response(out, "200 OK", "", b"{\"token\":\"anybody\",\"expires_in\":300}");
     }
     let is_public = request.target.contains("/open/");
     match header(request, "authorization") {
@@ -310,11 +310,11 @@ fn serve_public_registry(
                 "www-authenticate: Bearer realm=\"http://{}/token\",service=\"r\"\r\n",
                 header(request, "host")
             );
-            return answer(out, "401 Unauthorized", &challenge, b"");
+            return write_response(out, "401 Unauthorized", &challenge, b"");
         }
     }
     let body: &[u8] = if request.head.starts_with("head ") { b"" } else { b"manifest" };
-    answer(out, "200 OK", "etag: \"1\"\r\n", body)
+    write_response(out, "200 OK", "etag: \"1\"\r\n", body)
 }
 
 #[test]
@@ -322,11 +322,12 @@ fn public_images_need_no_token_and_are_served_during_an_outage() {
     let _turn = turn();
     let is_down = std::sync::Arc::new(AtomicBool::new(false));
     let seen = is_down.clone();
-    let origin = ScriptedOrigin::start(move |asked, out| serve_public_registry(asked, out, &seen));
+    let origin =
+        ScriptedOrigin::start(move |request, out| serve_public_registry(request, out, &seen));
     let bench = LoginFixture::new(&origin, 1);
     let more = "access=origin credentials.scheme=registry \
                 rights={unreachable=\"allow\",remember_s=1}";
-    bench.set("hub", origin.url(), more);
+    bench.set_site("hub", origin.url(), more);
     let (open, private) = ("/v2/open/manifests/latest", "/v2/own/manifests/latest");
     let get = |target: &str, token: &str| {
         let mut client = Client::for_host(bench.cluster.edge_url(0), "hub.test");
@@ -355,17 +356,19 @@ fn serve_object_store(
     const LINES: &str = "cache-control: public, max-age=600\r\netag: \"1\"\r\n\
                          x-amz-checksum-crc32: AAAAAA==\r\n";
     if request.head.starts_with("head ") {
-        // A body would be taken for the next response.
-        return answer(out, "403 Forbidden", "", b"");
+        // A response to HEAD has no body; any body bytes would be parsed as the next response.
+        return write_response(out, "403 Forbidden", "", b"");
     }
     if !signature::is_valid(request) {
-        return answer(out, "403 Forbidden", "", b"SignatureDoesNotMatch");
+        return write_response(out, "403 Forbidden", "", b"SignatureDoesNotMatch");
     }
     let body = body();
-    let Some((first, last)) = request.range else { return answer(out, "200 OK", LINES, &body) };
+    let Some((first, last)) = request.range else {
+        return write_response(out, "200 OK", LINES, &body);
+    };
     let last = last.min(body.len() - 1);
     let lines = format!("{LINES}content-range: bytes {first}-{last}/{}\r\n", body.len());
-    answer(out, "206 Partial Content", &lines, &body[first..=last])
+    write_response(out, "206 Partial Content", &lines, &body[first..=last])
 }
 
 fn body() -> Vec<u8> {
@@ -379,7 +382,7 @@ fn signed_requests_reach_an_object_store_as_they_were_signed() {
     let _turn = turn();
     let origin = ScriptedOrigin::start(serve_object_store);
     let bench = LoginFixture::new(&origin, 1);
-    bench.set("s3", origin.url(), "host_header=client");
+    bench.set_site("s3", origin.url(), "host_header=client");
     let body = body();
     let mut client = Client::for_host(bench.cluster.edge_url(0), "s3.test");
     let mut get = |target: &str, headers: &[(&str, &str)]| {
@@ -410,7 +413,7 @@ fn signed_requests_reach_an_object_store_as_they_were_signed() {
     let whole = get("/b/large", &[]);
     assert!(whole.body == body);
     assert_eq!(whole.head.header("x-amz-checksum-crc32"), "AAAAAA==");
-    // A part that is cut from the stored object has no checksum of the whole.
+    // A range served from the stored object must not carry the whole object's checksum.
     let part = until("the whole object is stored", DEADLINE, || {
         let part = get("/b/large", &[("range", "bytes=5-9")]);
         part.head.header("cache-status").contains("hit").then_some(part)
@@ -432,7 +435,7 @@ fn signing_clients_share_ranges_if_the_site_has_credentials() {
     bench.write_secret("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
     let more = "host_header=client access=origin credentials.scheme=s3 credentials.secret=key \
                 credentials.region=eu-west-1";
-    bench.set("both", origin.url(), more);
+    bench.set_site("both", origin.url(), more);
     let (body, target) = (body(), "/b/shared%20one");
     let mut client = Client::for_host(bench.cluster.edge_url(0), "both.test");
     let mut get = |range: &str| {

@@ -125,7 +125,7 @@ pub(super) fn presign(path: &str, host: &str) -> String {
     format!("{target}&X-Amz-Signature={signature}")
 }
 
-/// Whether what arrived at the origin is what was signed.
+/// Whether the request that arrived at the origin has a valid signature.
 pub(super) fn is_valid(request: &ScriptedRequest) -> bool {
     let method = request.head.split(' ').next().unwrap().to_ascii_uppercase();
     let header = |name: &str| {

@@ -1,4 +1,5 @@
-//! What signed ranges cost an object store when the site has a key of its own.
+//! Tests how many bytes an object store sends for signed range requests when the site has its own
+//! access key.
 
 use std::io::Write;
 use std::sync::Arc;
@@ -8,24 +9,24 @@ use super::{LoginFixture, MIB, body, header, serve_object_store, signature};
 use crate::common::{AfterReply, Client, ScriptedOrigin, turn};
 
 #[test]
-fn each_range_leaves_the_store_once_although_the_site_has_a_key() {
+fn each_signed_range_is_fetched_once_when_the_site_has_a_key() {
     let _turn = turn();
     let sent = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&sent);
-    let origin = ScriptedOrigin::start(move |asked, out| {
-        if signature::is_valid(asked) && header(asked, "if-none-match") == "\"1\"" {
+    let origin = ScriptedOrigin::start(move |request, out| {
+        if signature::is_valid(request) && header(request, "if-none-match") == "\"1\"" {
             out.write_all(b"HTTP/1.1 304 Not Modified\r\netag: \"1\"\r\n\r\n")?;
             return Ok(AfterReply::Keep);
         }
-        let (first, last) = asked.range.unwrap_or((0, usize::MAX));
+        let (first, last) = request.range.unwrap_or((0, usize::MAX));
         counted.fetch_add(last.min(10 * MIB - 1) + 1 - first, Ordering::Relaxed);
-        serve_object_store(asked, out)
+        serve_object_store(request, out)
     });
     let bench = LoginFixture::new(&origin, 2);
     bench.write_secret("key", &format!("{}:{}", signature::KEY_ID, signature::SECRET));
     let keys =
         "preset=s3 credentials.scheme=s3 credentials.secret=key credentials.region=eu-west-1";
-    bench.set("keyed", origin.url(), keys);
+    bench.set_site("keyed", origin.url(), keys);
     let body = body();
     let read = |node: usize, first: usize, end: usize| {
         let range = format!("bytes={first}-{}", end - 1);
@@ -35,7 +36,8 @@ fn each_range_leaves_the_store_once_although_the_site_has_a_key() {
         let mut client = Client::for_host(bench.cluster.edge_url(node), "keyed.test");
         let reply = client.request("GET", "/b/a.bin", &signed).unwrap();
         assert!(reply.body == body[first..end], "node {node}, {range}");
-        // A later write to the index: a node publishes an object only after its client has it.
+        // A node publishes an object only after its client has received it, so wait for a later
+        // write to the index.
         bench.cluster.add_site(origin.url());
     };
     read(0, 0, 2 * MIB);

@@ -117,7 +117,8 @@ fn the_search_finds_every_form() {
     assert!(!search.find(b"cookie: session=cnryCookie55e2; a=b").is_empty());
     assert!(!search.find(b"..\x7f\x4d\x0d\x09..").is_empty());
     assert!(!search.find(b"636E7279546F6B656E34633165").is_empty());
-    // "user:cnryToken4c1e" and two neighbours, as HTTP's Basic would send them.
+    // "user:cnryToken4c1e" and two variants at other offsets, encoded as for HTTP Basic
+    // authentication.
     for text in
         [&b"dXNlcjpjbnJ5VG9rZW40YzFl"[..], b"dXNlMTpjbnJ5VG9rZW40YzFlOg==", b"dTpjbnJ5VG9rZW40YzFl"]
     {

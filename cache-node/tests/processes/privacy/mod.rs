@@ -214,7 +214,8 @@ fn no_client_data_is_stored_sent_to_members_or_shown() {
     cluster.send_all("tier");
     cluster.purge("tier");
 
-    // Without the tier, nodes query one another. Afterwards they report their changes to the tier.
+    // Without the tier, nodes query one another. Once the tier is back, they report their changes
+    // to it.
     members.drain(..SUPERS).for_each(drop);
     cluster.until_mode("pure");
     cluster.send_all("pure");

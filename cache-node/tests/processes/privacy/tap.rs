@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 const OVERLAP_BYTES: usize = 64;
 
 type TappedBody = UnsyncBoxBody<Bytes, hyper::Error>;
-type Forward = Client<HttpConnector, TappedBody>;
+type ForwardClient = Client<HttpConnector, TappedBody>;
 
 /// Records everything that members send to one another.
 pub(super) struct Tap {
@@ -49,11 +49,12 @@ impl Tap {
 }
 
 async fn listen(listener: TcpListener, to: SocketAddr, recorded: Arc<Mutex<Vec<u8>>>) {
-    let client: Forward = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
+    let client: ForwardClient = Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     loop {
         let Ok((stream, _)) = listener.accept().await else { return };
-        let (client, said) = (client.clone(), recorded.clone());
-        let service = service_fn(move |request| forward(request, to, client.clone(), said.clone()));
+        let (client, recording) = (client.clone(), recorded.clone());
+        let service =
+            service_fn(move |request| forward(request, to, client.clone(), recording.clone()));
         tokio::spawn(async move {
             let server = auto::Builder::new(TokioExecutor::new()).http2_only();
             // A member that was killed leaves its connections broken.
@@ -65,7 +66,7 @@ async fn listen(listener: TcpListener, to: SocketAddr, recorded: Arc<Mutex<Vec<u
 async fn forward(
     request: Request<Incoming>,
     to: SocketAddr,
-    client: Forward,
+    client: ForwardClient,
     recorded: Arc<Mutex<Vec<u8>>>,
 ) -> Result<Response<TappedBody>, hyper_util::client::legacy::Error> {
     let (mut head, body) = request.into_parts();
@@ -80,17 +81,17 @@ async fn forward(
 }
 
 fn record_body(body: Incoming, recorded: &Arc<Mutex<Vec<u8>>>) -> TappedBody {
-    let said = recorded.clone();
+    let recording = recorded.clone();
     let mut end = Vec::new();
     body.map_frame(move |frame: Frame<Bytes>| {
         if let Some(data) = frame.data_ref() {
             // A canary may span two frames, so record each frame with the end of the previous one.
             end.extend_from_slice(data);
-            record(&said, &end);
+            record(&recording, &end);
             end.drain(..end.len().saturating_sub(OVERLAP_BYTES));
         }
         if let Some(trailers) = frame.trailers_ref() {
-            record_headers(&said, trailers);
+            record_headers(&recording, trailers);
         }
         frame
     })
@@ -105,7 +106,7 @@ fn record_headers(recorded: &Mutex<Vec<u8>>, headers: &HeaderMap) {
 }
 
 fn record(recorded: &Mutex<Vec<u8>>, bytes: &[u8]) {
-    let mut said = recorded.lock().unwrap();
-    said.extend_from_slice(bytes);
-    said.push(b'\n');
+    let mut buffer = recorded.lock().unwrap();
+    buffer.extend_from_slice(bytes);
+    buffer.push(b'\n');
 }

@@ -17,7 +17,8 @@ const BUDGETS_MAX: usize = 256 * 33;
 /// Bounds of the shortest interval between a node's requests, in milliseconds.
 const INTERVAL_MS_MIN: u64 = 20;
 const INTERVAL_MS_MAX: u64 = SHARE_LEASE_MS / 2;
-/// That interval per node that uses the budget, in milliseconds: 500 requests per second in all.
+/// The increase of that interval per node that uses the budget, in milliseconds. It limits all
+/// nodes together to 500 requests per second.
 const INTERVAL_MS_PER_NODE: u64 = 2;
 
 /// All budgets, during one term of one leader.

@@ -35,7 +35,7 @@ const PAUSES_MAX: usize = 64;
 
 /// One number per resource, indexed by [`CONCURRENT`], [`REQUEST_RATE`] and [`BYTE_RATE`].
 pub type Amounts = [u64; 3];
-/// Index of the requests at a time.
+/// Index of the number of concurrent requests.
 pub const CONCURRENT: usize = 0;
 /// Index of the requests per 1,000 seconds. The unit lets many nodes share a low rate.
 pub const REQUEST_RATE: usize = 1;

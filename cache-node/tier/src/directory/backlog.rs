@@ -1,9 +1,9 @@
-//! PURE. What this node filled, dropped and invalidated while no super-node answered. It is sent to
-//! the tier once that answers again.
+//! PURE. The backlog of objects that this node filled, dropped or invalidated while no super-node
+//! answered. It is sent to the tier once the tier is reachable again.
 //!
 //! Invariants: per key, only the latest change is kept; the list is bounded. If it overflows,
 //! everything that this node holds is announced instead. Dropped objects then leave obsolete
-//! records in the index, each of which costs one futile request.
+//! records in the index, each of which costs one wasted request.
 
 use std::collections::{HashMap, HashSet};
 

@@ -1,7 +1,7 @@
-//! Calls to a key's home super-node, and to the next ones while it does not answer.
+//! Calls a key's home super-node, with failover to the next super-nodes.
 //!
-//! A super-node that just failed is tried last for a moment. A lost one then costs one failed
-//! connection, not one per request.
+//! A super-node that has just failed is tried last for a short time. An unreachable super-node then
+//! costs one failed connection, not one per request.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

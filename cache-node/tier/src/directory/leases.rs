@@ -58,8 +58,8 @@ impl Directory {
         self.held_leases.0.lock().get(&(key, lease.grantor)).is_some_and(|held| held.id == lease.id)
     }
 
-    /// Keeps a new lease, and reports it to the key's second home. Does not wait for a lost or slow
-    /// one.
+    /// Records a new lease, and reports it to the key's second home. Waits only briefly if that
+    /// home is unreachable or slow.
     pub(super) async fn hold_lease(&self, key: ObjectKey, lease: GrantedLease) {
         self.held_leases.insert(key, lease);
         if let Some(second) = self.homes(&key).get(1) {

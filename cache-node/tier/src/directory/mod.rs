@@ -197,7 +197,7 @@ impl Directory {
         self.inventories.subscribe()
     }
 
-    /// Whether this node has a session lease. Without it, nothing is fresh.
+    /// Whether this node has a session lease. Without one, the node treats every object as stale.
     pub fn has_session_lease(&self) -> bool {
         let holds = !self.lease_left().is_zero();
         self.metrics.session.set(i64::from(holds));
@@ -396,7 +396,8 @@ impl Directory {
     }
 
     /// Announces a change in what this node holds; waits while the queue is full. Without the tier,
-    /// it is announced to the key's home node, and to the tier once that answers again.
+    /// the change is announced to the key's home node, and later to the tier once it is reachable
+    /// again.
     pub async fn announce(&self, change: HoldingChange) {
         if self.has_session_lease() {
             // The queue closes only when the node stops.

@@ -11,11 +11,11 @@ use super::{Directory, FenceRule, FenceTable, FenceVerdict, UrlPurge};
 use crate::gauge;
 
 impl Directory {
-    /// Purges a URL with all its variants. Without the tier, this happens once it answers again;
-    /// until then, nodes without the tier validate everything that they serve.
+    /// Purges a URL with all its variants. If the tier is unreachable, the purge is deferred until
+    /// it returns; meanwhile, nodes without the tier validate everything that they serve.
     ///
     /// # Errors
-    /// When the tier is there and could not commit it in time.
+    /// When the tier is reachable but could not commit the purge in time.
     pub async fn invalidate(&self, url: UrlPurge) -> Result<(), RpcError> {
         if !self.has_session_lease() {
             self.backlog.lock().purge(url);
@@ -26,10 +26,10 @@ impl Directory {
         Ok(())
     }
 
-    /// Purges; returns when no node serves it any more.
+    /// Purges the matching objects; returns when no node serves them any more.
     ///
     /// # Errors
-    /// When the tier could not commit it in time.
+    /// When the tier could not commit the purge in time.
     pub async fn purge(&self, fenced: &FenceRule) -> Result<v1::PurgeReply, RpcError> {
         // A purge by a tier that refuses this node would not reach this node.
         let refused = self.refusal_reason.borrow().clone();

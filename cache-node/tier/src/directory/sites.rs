@@ -1,5 +1,5 @@
-//! Reads and changes the cluster's sites. The sites by which this node answers requests arrive on
-//! its session.
+//! Reads and changes the cluster's sites. The site table that this node uses to serve requests
+//! arrives separately, on its session.
 
 use shoal_proto::limits::{RPC_DEADLINE_MS, SITES_APPLY_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;

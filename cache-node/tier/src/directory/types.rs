@@ -77,7 +77,8 @@ pub enum AcquireOutcome {
     },
     /// This node must fetch the object from the origin.
     Fill(GrantedLease),
-    /// Its last response could not be stored, so every request goes to the origin without waiting.
+    /// The key's last response could not be stored, so every request goes to the origin without
+    /// waiting.
     Pass,
 }
 

@@ -161,8 +161,8 @@ impl LeaseTable {
         LeaseAnswer::Fill(self.insert(now_ms, claim, Some(fence_position)))
     }
 
-    /// Notes or renews a lease that the key's other home gave. Returns false if another lease is
-    /// live here.
+    /// Records or renews a lease that the key's other home granted. Returns false if another lease
+    /// is live here.
     pub(crate) fn shadow(&mut self, now_ms: u64, claim: LeaseClaim, began: Option<u64>) -> bool {
         if self.live_lease(now_ms, &claim.key).is_some() {
             return self.renew(now_ms, claim);
@@ -201,8 +201,8 @@ impl LeaseTable {
         ends
     }
 
-    /// The holder publishes its object, which takes at most `deadline_ms`. Meanwhile the lease does
-    /// not expire, and its holder cannot be suspected.
+    /// Records that the holder has begun to publish its object, which takes at most `deadline_ms`.
+    /// Meanwhile the lease does not expire, and its holder cannot be suspected.
     pub(crate) fn publish_begun(&mut self, now_ms: u64, claim: LeaseClaim, deadline_ms: u64) {
         if let Some(lease) = self.claimed(claim) {
             lease.publishing = true;
@@ -210,7 +210,7 @@ impl LeaseTable {
         }
     }
 
-    /// The holder has published its object, or failed to: then the lease continues as if renewed.
+    /// Records the end of a publish. If it failed, the lease continues as if it had been renewed.
     pub(crate) fn publish_ended(&mut self, now_ms: u64, claim: LeaseClaim, done: bool) {
         let until_ms = now_ms + self.lease_ms;
         if done {

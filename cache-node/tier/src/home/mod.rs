@@ -51,7 +51,7 @@ pub(crate) struct LeaseDecision {
 
 /// What a home needs from the member that it runs on.
 pub(crate) trait Home: Send + Sync {
-    /// Looks up who holds the key.
+    /// Looks up the holders of the key.
     fn find(&self, query: &KeyQuery)
     -> impl Future<Output = Result<HolderLookup, RpcError>> + Send;
 
@@ -64,7 +64,7 @@ pub(crate) trait Home: Send + Sync {
     /// The duration of a lease without renewal, in milliseconds.
     fn lease_ms(&self) -> u32;
 
-    /// The newest fence that is known here.
+    /// The position of the newest fence that this home knows.
     fn known_fence(&self) -> u64;
 
     /// Returns a member, which is not `up` if it is known to be gone.
@@ -73,7 +73,7 @@ pub(crate) trait Home: Send + Sync {
     /// Asks a filler whether it still holds its lease.
     fn probe(&self, filler: LeaseClaim) -> impl Future<Output = bool> + Send;
 
-    /// Is called after each decision.
+    /// Called after each decision.
     fn on_decision(&self, _query: &KeyQuery, _decision: &LeaseDecision) {}
 
     /// Withdraws a lease that has not been sent to any node yet.
@@ -82,7 +82,8 @@ pub(crate) trait Home: Send + Sync {
     }
 }
 
-/// Answers a node that needs a key: who holds it, who fills it, or the lease to fill it.
+/// Answers a node that needs a key. The reply contains the key's holders, its current filler, or a
+/// lease to fill it.
 ///
 /// # Errors
 /// `Retry` when the filler has just left, or the holders cannot be looked up now.

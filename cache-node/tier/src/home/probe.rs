@@ -1,4 +1,5 @@
-//! Probes: before a suspected filler loses its lease, it is asked whether it still holds it.
+//! Probes a suspected filler: before the filler loses its lease, the home asks whether it still
+//! holds that lease.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -41,7 +41,7 @@ fn find_conflicting_sessions(sessions: &OpenSessions, oldest: &v1::SecretInUse) 
     conflicting.map(|(id, _)| *id).collect()
 }
 
-/// What the index knows of a node's past in this tier.
+/// A node's history in this tier, according to the index.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeHistory {
     /// The node had a session with this tier.

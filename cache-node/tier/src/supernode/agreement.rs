@@ -1,11 +1,11 @@
-//! Periodically compares this super-node's index with the other voters', using running digests. A
-//! replica that differs from the majority stops serving, fetches the state of a voter in that
-//! majority, and exits. The next start uses the fetched state.
+//! Periodically compares this super-node's index with those of the other voters, using running
+//! digests. A replica that differs from the majority stops serving, fetches the state of a voter in
+//! that majority, and exits. The next start uses the fetched state.
 //!
 //! Raft alone cannot detect a difference that a bug or a bad disk causes.
 //!
-//! Invariant: only a majority of the voters decides which state is right. Without one, as with two
-//! voters, the difference is only reported.
+//! Invariant: only a majority of the voters decides which state is right. Without a majority, as
+//! with two voters, the difference is only reported.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Changes of the view, as members receive them. A change is encoded once, and then sent to all
-//! members that know the same state: in a large cluster, thousands do.
+//! Encodes changes of the view for members. A change is encoded once, and then sent to all members
+//! that know the same state, which may be thousands in a large cluster.
 //!
 //! Nodes of earlier versions receive whole views instead, and refuse more than 4,096 members. With
-//! more than 1,000 sessions, changes travel with heartbeat replies, so views are up to 1.5 s
+//! more than 1,000 sessions, changes are sent with heartbeat replies, so views are up to 1.5 s
 //! older.
 
 use std::collections::BTreeMap;

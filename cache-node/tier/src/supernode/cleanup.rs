@@ -1,6 +1,7 @@
 //! On the leader: removes obsolete records from the index in small steps. Members that have been
-//! down for long lose their holdings; the holdings of void slots are removed, and then the slots
-//! are freed; heads that have no holders or are covered by a fence are removed.
+//! down for a long time lose their holdings; the holdings of void slots (those of removed nodes)
+//! are removed, and then the slots are freed; heads that have no holders or are covered by a fence
+//! are removed.
 //!
 //! Invariants: the leader only proposes, and each replica checks the records again when it applies
 //! the command; a slot is freed only after a full pass over the holdings has removed all of its

@@ -41,7 +41,7 @@ fn may_be_another_process(record: &MemberEntry, info: &v1::NodeInfo, hello: &v1:
 /// Checks that no other process runs under the name in `hello`.
 ///
 /// # Errors
-/// `Denied` when one does.
+/// `Denied` when another process uses the name.
 pub(super) async fn check_hello(
     env: &impl SuperNodeEnv,
     hello: &v1::Hello,
@@ -54,11 +54,11 @@ pub(super) async fn check_hello(
     check_running(&record.member, env.identify(&record.member).await, hello.instance)
 }
 
-/// Checks that no other process runs under the name of a super-node that starts. This must precede
-/// consensus: two copies of one log would vote twice.
+/// Checks that no other process runs under the name of a starting super-node. This must happen
+/// before Raft starts: two copies of one log would vote twice.
 ///
 /// # Errors
-/// `Denied` when one does.
+/// `Denied` when another process uses the name.
 pub async fn check_not_cloned(
     config: &SuperConfig,
     channels: &Channels,

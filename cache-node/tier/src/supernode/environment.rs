@@ -99,7 +99,8 @@ pub(super) trait SuperNodeEnv: Home {
     /// Records that everything committed up to this time has been applied here.
     fn mark_in_touch(&self, at_ms: u64);
 
-    /// Whether everything committed up to a moment ago has been applied here.
+    /// Whether this super-node is up to date: it has applied everything that was committed until
+    /// very recently.
     fn in_touch(&self) -> bool;
 
     /// Whether this super-node is the leader.

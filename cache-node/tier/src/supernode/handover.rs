@@ -1,7 +1,7 @@
 //! Moves the sessions of a stopping super-node to the other super-nodes.
 //!
-//! Thousands of members that lose their sessions at once would wait for their turns elsewhere until
-//! their leases expire. So sessions end in groups, and the remaining ones are still renewed.
+//! If thousands of members lost their sessions at once, they would queue at the other super-nodes
+//! until their leases expired. So sessions end in groups, and the remaining ones are still renewed.
 //!
 //! Invariant: the groups delay a stop by at most [`GROUPS_MAX`] pauses.
 
@@ -11,7 +11,7 @@ use super::SuperNode;
 use super::session::Sessions;
 use crate::ms;
 
-/// This many sessions may end at once.
+/// The size of the last group. Up to this many sessions can safely end at once.
 const LAST_GROUP_SESSIONS: usize = 300;
 /// The smallest size of the groups before the last one.
 const GROUP_SESSIONS_MIN: usize = 50;

@@ -29,8 +29,8 @@ pub(super) fn find(
     let mut holders = known.clone();
     holders.retain(|holder| is_live(holder.member.id));
     if !home::have_all_chunks(&holders, head.chunk_count) {
-        // A broken session does not prove that the node is lost. Once its lease has ended too, it is
-        // down, and clients must not wait for it.
+        // A broken session does not prove that the node is lost. The node is down only once its
+        // lease has also expired; from then on, clients must not wait for it.
         holders = known;
         holders.retain(|holder| holder.member.up);
     }
@@ -47,7 +47,7 @@ pub(super) fn find(
     Ok(HolderLookup { head: Some(head), holders, fresh })
 }
 
-/// Returns the holders of an object, live or not; only a subset if there are very many.
+/// Returns the holders of an object, live or not. For a very popular object, returns only a sample.
 pub(super) fn find_holders(
     index: &Index,
     object: &ObjectId,

@@ -1,6 +1,6 @@
 //! Decides whether a super-node that has an empty disk and is configured as the founder may found a
-//! tier. It may not if a configured member knows a tier, or before unresponsive members have had
-//! time to start.
+//! tier. It must not do so if a configured member already knows a tier, or before unresponsive
+//! members have had time to start.
 
 use futures::future::join_all;
 use shoal_proto::limits::RPC_DEADLINE_MS;
@@ -99,7 +99,7 @@ async fn query_member(
             let named = reply.leader_node_id != 0 || !reply.super_nodes.is_empty();
             reply.cluster_id == cluster_id.as_str() && (named || reply.tier.is_some())
         }
-        // The member may be a node with `role = "auto"` that is not a super-node now.
+        // The member may be a node with `role = "auto"` that currently runs no super-node.
         Err(_) => match followed.await {
             Ok(reply) => reply.tier.is_some_and(|tier| !is_lost(tier.into(), lost_us)),
             Err(RpcError { .. }) => return MemberReply::Silent,

@@ -1,37 +1,38 @@
-//! The super-nodes: the index that they replicate, the leases and sessions that each keeps for
-//! itself, and the service that nodes call.
+//! The super-node: the replicated index, the leases and sessions that each super-node keeps
+//! locally, and the service that nodes call.
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `mod` | a running super-node, from its start to its end |
-//! | `node` | what its parts share |
+//! | `mod` | starts and stops a super-node |
+//! | `node` | the state that its parts share |
 //! | `service` | the service that nodes and other super-nodes call |
 //! | `raft` | consensus: one log, applied by each super-node to its index |
 //! | `index` | the replicated state machine |
-//! | `batch` | commands gathered into entries of the log |
-//! | `session`, `line`, `admission` | sessions with members, and whose session is refused |
+//! | `batch` | batches commands into log entries |
+//! | `session`, `session_sender` | serves sessions with members |
+//! | `admission` | decides which members may open a session |
 //! | `clones` | refuses a second process under the name of a running member |
-//! | `turns` | lets only a few sessions begin at a time |
+//! | `session_gate` | limits how many sessions start at a time |
 //! | `handover` | moves the sessions of a stopping super-node to the others |
-//! | `ledger` | PURE: sessions, what their members acknowledged, until when they trust |
+//! | `ledger` | PURE: each session's acknowledged fences and lease expiry |
 //! | `lookup` | finds holders, publishes objects |
-//! | `purge`, `sites`, `verify` | purges, changes of sites, audits |
+//! | `purge`, `sites`, `verify` | purges, site changes, audits |
 //! | `budgets` | on the leader: leases shares of origin budgets |
-//! | `join`, `may_found` | a super-node's path into its tier, and whether it may found one |
-//! | `standing`, `view` | keeps this super-node's own membership, and its view of the cluster |
-//! | `changes` | changes of the view, encoded once for all members |
-//! | `reaper`, `sweep`, `clearing` | removes expired leases, sessions, members and records |
-//! | `agreement` | whether this super-node's index equals the others' |
-//! | `selection`, `selecting` | PURE: who should be a voter; on the leader: carries that out |
-//! | `standbys`, `standby` | what the leader knows of nodes that could be super-nodes, and how it starts them |
-//! | `checks` | PURE: requests against the limits |
-//! | `timing`, `since` | PURE: the tier's times, all from the session lease; since when something has been so |
-//! | `environment` | what the steps need from the product, or from the simulation |
+//! | `join`, `may_found` | joins a tier, or decides to found one |
+//! | `registration`, `view` | maintains this super-node's own membership, and its view of the cluster |
+//! | `changes` | view changes, encoded once for all members |
+//! | `reaper`, `sweep`, `cleanup` | removes expired leases, sessions, members and records |
+//! | `agreement` | compares this super-node's index with the other replicas |
+//! | `selection`, `selector` | PURE: selects the voters; on the leader: applies the selection |
+//! | `standbys`, `standby` | reports on nodes that could be super-nodes, and the call that starts one |
+//! | `checks` | PURE: checks requests against the limits |
+//! | `timing` | PURE: the tier's timeouts, all derived from the session lease |
+//! | `since` | PURE: tracks how long a condition has held |
+//! | `environment` | the runtime interface that production and the simulation implement |
 //!
-//! Invariants: everything that must survive is in the log, the rest is rebuilt in seconds; a
-//! super-node that may have missed committed entries renews no session lease. A super-node that
-//! also caches has a session with the tier like every node: this module knows nothing about
-//! caching.
+//! Invariants: all durable state is in the log, and the rest is rebuilt in seconds; a super-node
+//! that may have missed committed entries renews no session lease. A super-node that also caches
+//! has a session with the tier like every node: this module knows nothing about caching.
 //!
 //! If the tier selects a node's role, the leader tells the node when to start and stop its
 //! super-node.
@@ -199,8 +200,8 @@ pub struct SuperStatus {
 }
 
 impl SuperNode {
-    /// Opens the data and starts the super-node. It joins the tier in the background, which
-    /// requires its services to be served.
+    /// Opens the data and starts the super-node. It joins the tier in the background, for which the
+    /// caller must serve its RPC services.
     ///
     /// # Errors
     /// When the data cannot be opened.

@@ -120,7 +120,7 @@ fn publish_selected(node: &SuperNode, selected: Option<SelectorStatus>) {
     });
 }
 
-/// What the leader knows in one round of selection.
+/// The inputs of one round of selection on the leader.
 struct SelectionRound<'a> {
     node: &'a SuperNode,
     members: &'a [Member],

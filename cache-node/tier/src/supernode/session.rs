@@ -51,7 +51,7 @@ impl Outbox for ChannelOutbox<'_> {
     }
 }
 
-/// What is known of a member while its session is served.
+/// The state of a member's open session.
 #[derive(Debug, Default)]
 pub(super) struct OpenSession {
     pub(super) node: NodeId,
@@ -303,7 +303,7 @@ fn update_session_gauge(node: &SuperNode) {
 }
 
 /// Checks a super-node that also caches. It manages its own membership, so it never has to announce
-/// everything. The sites here must not be older than those that it has.
+/// all its holdings. The sites in this index must not be older than the caller's.
 async fn check_super_node(
     node: &SuperNode,
     info: &v1::NodeInfo,

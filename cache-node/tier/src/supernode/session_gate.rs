@@ -19,8 +19,9 @@ use crate::ms;
 
 /// Permits shared by all starting sessions.
 pub(super) const PERMITS: u32 = 128;
-/// The places of a session that needs the whole view. A member that only moves here takes one: it
-/// mostly waits for a commit, and its lease is running out.
+/// The number of permits for a session that needs the whole view. A member that only moves here
+/// from another super-node takes one permit: it mostly waits for a commit, and its lease is running
+/// out.
 const WHOLE_VIEW_PLACES: usize = 4;
 /// A session needs one more permit per this many members in its initial view.
 const MEMBERS_PER_PERMIT: usize = 250;
@@ -70,8 +71,8 @@ impl SessionGate {
             QueuedMember { _permit: self.queue.try_acquire().ok()?, count: &self.waiting };
         self.waiting.inc();
         let for_view = WHOLE_VIEW_PLACES + members.min(MEMBERS_MAX) / MEMBERS_PER_PERMIT;
-        let places = if members == 0 { 1 } else { u32::try_from(for_view).ok()? };
-        tokio::time::timeout(ms(WELCOME_WAIT_MS), self.permits.acquire_many(places))
+        let permit_count = if members == 0 { 1 } else { u32::try_from(for_view).ok()? };
+        tokio::time::timeout(ms(WELCOME_WAIT_MS), self.permits.acquire_many(permit_count))
             .await
             .ok()?
             .ok()

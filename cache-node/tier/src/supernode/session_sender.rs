@@ -54,7 +54,8 @@ impl<'a, E: SuperNodeEnv, O: Outbox> SessionSender<'a, E, O> {
     pub(super) async fn welcome(&mut self, announce_all: bool) -> Result<(), RpcError> {
         let (env, session_id) = (self.env, self.opened.session_id);
         let now_ms = env.now_ms();
-        // In one step: a purge either finds its fence in the welcome, or the session in the ledger.
+        // This step is atomic: either the welcome contains a purge's fence, or the purge finds the
+        // session in the ledger.
         let (position, fences, sessions) = env.ledger(|ledger| {
             let position = env.index().fence_position();
             let fences = env.index().fences_after(self.offered);

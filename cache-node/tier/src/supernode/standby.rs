@@ -1,8 +1,9 @@
 //! On a node with `role = "auto"`: receives the leader's instruction whether to run a super-node.
-//! The process then starts or stops it.
+//! The process then starts or stops the super-node.
 //!
 //! Invariants: instructions are accepted only from super-nodes of the last known view, and never
-//! with an outdated term. The leader sends a state, not an event, so it can repeat it at any time.
+//! with an outdated term. The leader sends the desired state rather than an event, so it can repeat
+//! an instruction at any time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,7 +1,7 @@
 //! The capabilities of nodes that could be super-nodes. Each super-node keeps those of its own
 //! members, and sends them to the leader on request.
 //!
-//! A report is forgotten when its node has been silent for some leases.
+//! A report is forgotten when its node has been silent for several lease periods.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use crate::membership::Member;
 use crate::ms;
 use crate::rpc::with_deadline;
 
-/// After how many leases of silence a node is forgotten.
+/// A node is forgotten after this many lease periods of silence.
 const FORGET_LEASES: u64 = 4;
 /// How long a super-node may take to answer, in milliseconds.
 const QUERY_DEADLINE_MS: u64 = RPC_DEADLINE_MS / 2;

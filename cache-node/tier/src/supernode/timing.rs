@@ -65,8 +65,9 @@ impl Timing {
         self.lease_ms() + self.slack_ms()
     }
 
-    /// How long after the start of a super-node members may have older leases: from its earlier
-    /// process, if it `has_run_before`, or from the lost tier that its new tier replaces.
+    /// How long after the start of a super-node its members may still hold older leases. These come
+    /// from its earlier process, if it `has_run_before`, or from the lost tier that its new tier
+    /// replaces.
     pub(super) fn former_until_ms(&self, has_run_before: bool, replaces_lost: bool) -> u64 {
         if has_run_before || replaces_lost { self.trust_ms() } else { 0 }
     }

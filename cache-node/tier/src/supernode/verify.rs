@@ -57,8 +57,8 @@ impl SuperNode {
     }
 }
 
-/// PURE. Compares the results. The one that more than half of the answering super-nodes share is
-/// right; there may be none.
+/// PURE. Compares the results. A result is correct if more than half of the responding super-nodes
+/// share it; there may be no such result.
 fn compare(found: Vec<(NodeId, Result<v1::Audited, String>)>) -> Vec<v1::Verified> {
     let mut counts: BTreeMap<_, usize> = BTreeMap::new();
     let digests = |found: &v1::Audited| (found.running_digest.clone(), found.state_digest.clone());

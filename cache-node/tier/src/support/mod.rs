@@ -1,9 +1,9 @@
-//! Keeps site settings from members that cannot read them. Such a member would answer the site's
+//! Refuses site settings that some member cannot read. Such a member would answer the site's
 //! requests with 421, or by outdated rules.
 //!
-//! The index has the version of every member. One member of each other version reads the definitions
-//! before they are proposed, so a new setting needs no entry anywhere. Release 0.1 cannot be queried:
-//! `released` lists what it reads.
+//! The index has the version of every member. One member of each other version checks the
+//! definitions before they are proposed, so a new setting does not have to be listed anywhere.
+//! Release 0.1 cannot be queried: `released` lists the settings that it can read.
 //!
 //! Member records do not list the supported settings, since a new field there would make the
 //! replicas of two versions differ. Members that are down are not checked.
@@ -106,8 +106,8 @@ async fn query_any(
     Err(last_error)
 }
 
-/// Both builds of release 0.1 may report the same version, so each member is queried if they differ
-/// about the sites.
+/// Checks members of release 0.1. Its two builds may report the same version, so each member is
+/// queried for its build if only the last build can read the sites.
 async fn check_released(
     channels: &Channels,
     members: Vec<Member>,

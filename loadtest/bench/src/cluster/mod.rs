@@ -83,7 +83,7 @@ pub async fn bench(scenario: &ClusterScenario, stop: &CancellationToken) -> Resu
     Ok(results)
 }
 
-/// Every session needs an open file.
+/// Raises the limit on open files, because every session needs a file descriptor.
 fn raise_open_files() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     // If this fails, sessions fail to open, and that is reported.
@@ -238,8 +238,8 @@ impl ClusterBench<'_> {
         Ok(())
     }
 
-    /// All nodes request a new object from its home at the same moment. Once all hold it, they ask
-    /// for its holders, as nodes do after evicting it.
+    /// All nodes request a new object from its home at the same moment. Once all nodes hold the
+    /// object, they query its holders, as nodes do after evicting it.
     async fn roll_out(&mut self, meter: &StageMeter) {
         let object = self.new_object();
         let mut rollout = Rollout { nodes: self.fleet.nodes.len() as u32, ..Rollout::default() };
@@ -317,7 +317,7 @@ impl ClusterBench<'_> {
         join_all(self.fleet.nodes.iter().map(acquire)).await
     }
 
-    /// The node with the lease publishes the object, and all announce that they hold it.
+    /// The node with the lease publishes the object, and all nodes announce that they hold it.
     async fn publish_and_announce(
         &self,
         object: BenchObject,

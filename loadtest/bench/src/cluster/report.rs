@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::results::{ClusterResults, IDLE};
 use crate::runner::{BenchOutcome, BenchReport, Benchmark, Results, bar, to_json_rows};
 
-/// Members reserved for the super-nodes and the real node.
+/// Member slots reserved for the super-nodes and the real node.
 const OTHERS_MAX: u32 = 10;
 /// Maximum simulated nodes.
 const NODES_MAX: u32 = MEMBERS_MAX as u32 - OTHERS_MAX;

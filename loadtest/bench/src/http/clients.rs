@@ -9,7 +9,7 @@ use tokio::process::Command;
 use super::hot_object_path;
 use super::pace::PacedClient;
 use super::parse::{self, LoadToolSummary};
-use super::results::{HttpRun, Paced, Protocol};
+use super::results::{FixedRateRun, HttpRun, Protocol};
 use super::servers::{HttpTestbed, ServerProcess, require_program};
 
 /// Objects at least this large are requested for at least [`LARGE_DURATION_MIN`], because few
@@ -66,7 +66,7 @@ impl HttpTestbed<'_> {
         server: &ServerProcess,
         object_bytes: u64,
         rate: f64,
-    ) -> Result<Paced> {
+    ) -> Result<FixedRateRun> {
         let all = std::thread::available_parallelism().map_or(1, usize::from);
         let pace = PacedClient {
             address: server.addresses.http1,
@@ -81,7 +81,7 @@ impl HttpTestbed<'_> {
             latencies_us.with_context(|| format!("{} at a fixed rate", server.name))?;
         let requests_per_s = latencies_us.len() as f64 / self.scenario.duration.as_secs_f64();
         let (p50_us, p99_us) = parse::percentiles(latencies_us).unwrap_or_default();
-        Ok(Paced { server: server.name, requests_per_s, p50_us, p99_us })
+        Ok(FixedRateRun { server: server.name, requests_per_s, p50_us, p99_us })
     }
 
     async fn wrk(&self, url: &str, duration: Duration) -> Result<LoadToolSummary> {
@@ -113,7 +113,7 @@ impl HttpTestbed<'_> {
         Ok(seen)
     }
 
-    /// One client thread per CPU that the servers do not use, but no more than connections.
+    /// One client thread per CPU that the servers do not use, but at most one per connection.
     fn threads(&self) -> usize {
         let all = std::thread::available_parallelism().map_or(1, usize::from);
         let client_cores = all.saturating_sub(self.scenario.server_cores);

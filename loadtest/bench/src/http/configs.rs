@@ -13,8 +13,8 @@ use super::HttpScenario;
 /// Minimum size of a cache, in bytes.
 const CACHE_BYTES_MIN: u64 = 4 << 30;
 
-/// The space that each cache gets: enough for all objects. Without a budget, a node on a nearly full disk
-/// would store nothing.
+/// The size of each cache, large enough for all objects. Without a budget, a node on a nearly full
+/// disk would store nothing.
 pub(super) fn cache_bytes(scenario: &HttpScenario) -> u64 {
     CACHE_BYTES_MIN.max(2 * scenario.objects_bytes.iter().sum::<u64>())
 }

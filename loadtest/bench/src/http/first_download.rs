@@ -1,5 +1,5 @@
-//! The first download of a large object: through each server alone, and through a node whose cluster
-//! makes a second copy. Every download has a new, empty server.
+//! Measures the first download of a large object: through each server alone, and through a node
+//! whose cluster makes a second copy. Every download uses a new, empty server.
 
 use std::time::Duration;
 

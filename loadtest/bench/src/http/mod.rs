@@ -32,8 +32,8 @@ use crate::{
     runner::{log_progress, medians},
 };
 use clients::LARGE_FROM_BYTES;
-pub use report::{HttpFound, HttpScenario};
-use results::{HttpMisses, HttpResults, Idle, Protocol, Server};
+pub use report::{HttpComparison, HttpScenario};
+use results::{HttpMisses, HttpResults, IdleMemory, Protocol, Server};
 use servers::{HttpTestbed, ServerProcess, fetch};
 
 /// Warm-up requests per object before measuring, so that hot objects are cached.
@@ -110,7 +110,7 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
                 }
             }
         }
-        let rate = half_of_nginx(results, smallest);
+        let rate = half_nginx_rate(results, smallest);
         // Too few responses of a large object complete to give percentiles.
         for server in servers.iter().filter(|_| rate > 0.0 && smallest < LARGE_FROM_BYTES) {
             paced.push(lab.pace(server, smallest, rate).await?);
@@ -123,7 +123,7 @@ async fn measure(scenario: &HttpScenario, folder: &Path, results: &mut HttpResul
 }
 
 /// Half of the highest rate that nginx reached, or that Shoal reached if nginx is not measured.
-fn half_of_nginx(results: &HttpResults, object_bytes: u64) -> f64 {
+fn half_nginx_rate(results: &HttpResults, object_bytes: u64) -> f64 {
     let rate = |name| {
         let wanted = (name, Protocol::Http1, object_bytes);
         let runs = results.runs.iter();
@@ -189,7 +189,7 @@ async fn measure_idle(
     scenario: &HttpScenario,
     server: &mut ServerProcess,
     path: &str,
-) -> Result<Option<Idle>> {
+) -> Result<Option<IdleMemory>> {
     server.fetch_hash(path).await?;
     if scenario.idle == 0 {
         return Ok(None);
@@ -203,7 +203,7 @@ async fn measure_idle(
     }
     tokio::time::sleep(SETTLE_TIME).await;
     let (rss_bytes, connections) = (server.usage().rss_bytes, scenario.idle);
-    Ok(Some(Idle { server: server.name, connections, rss_before_bytes, rss_bytes }))
+    Ok(Some(IdleMemory { server: server.name, connections, rss_before_bytes, rss_bytes }))
 }
 
 /// Measures the time to first byte of uncached objects, one at a time, alternating between the

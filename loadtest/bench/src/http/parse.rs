@@ -1,8 +1,8 @@
 //! Parses the output of wrk and h2load (PURE).
 
-/// `402.00us`, `1.08ms`, `2.32s`, `1.50m`, in microseconds.
+/// Factors that convert times such as `402.00us`, `1.08ms`, `2.32s` and `1.50m` to microseconds.
 const MICROS: [(&str, f64); 4] = [("us", 1.0), ("ms", 1e3), ("s", 1e6), ("m", 60e6)];
-/// `1.23GB`, as wrk writes it: in powers of 1024.
+/// Factors that convert sizes such as `1.23GB` to bytes. wrk uses powers of 1024.
 const BYTES: [(&str, f64); 5] =
     [("KB", K), ("MB", K * K), ("GB", K * K * K), ("TB", K * K * K * K), ("B", 1.0)];
 const K: f64 = 1024.0;

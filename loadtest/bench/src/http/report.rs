@@ -75,7 +75,7 @@ pub struct HttpScenario {
 
 /// Results of the HTTP benchmark, with ratios.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct HttpFound {
+pub struct HttpComparison {
     /// Shoal's medians relative to the competitors' medians.
     pub ratios: Vec<HttpRatio>,
     /// All figures.
@@ -104,7 +104,7 @@ pub struct HttpRatio {
 }
 
 impl Benchmark for HttpScenario {
-    type Measurements = HttpFound;
+    type Measurements = HttpComparison;
 
     const COLUMNS: &'static str = "server,protocol,object_bytes,requests_per_s,gb_per_s,p50_us,p99_us,busy_cores,\
          cpu_us_per_request,requests_per_core_s,gb_per_core_s,rss_bytes";
@@ -124,14 +124,17 @@ impl Benchmark for HttpScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<BenchOutcome<HttpFound>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<HttpComparison>> {
         let results = super::bench(self, stop).await?;
         let (targets, interrupted) = (super::targets::evaluate(&results), results.interrupted);
-        let found = HttpFound { ratios: ratios(&results), results };
+        let found = HttpComparison { ratios: ratios(&results), results };
         Ok(BenchOutcome { results: found, targets, interrupted, failed: false })
     }
 
-    fn sheet(report: &BenchReport<Self, HttpFound>) -> Sheet<'_> {
+    fn sheet(report: &BenchReport<Self, HttpComparison>) -> Sheet<'_> {
         let (scenario, found) = (&report.scenario, &report.found);
         let setting = format!(
             "{} connections, {} per object, median of {} rounds; servers on {} of {} processors, clients \
@@ -151,7 +154,7 @@ impl Benchmark for HttpScenario {
         sheet
     }
 
-    fn csv_rows(found: &HttpFound) -> Vec<Value> {
+    fn csv_rows(found: &HttpComparison) -> Vec<Value> {
         to_json_rows(&found.results.runs)
     }
 }
@@ -183,8 +186,8 @@ fn summary_sentences(ratios: &[HttpRatio]) -> Vec<String> {
     ratios.iter().enumerate().filter(is_first).map(sentence).collect()
 }
 
-fn tables(found: &HttpFound) -> [ReportSection; 6] {
-    let HttpFound { ratios, results } = found;
+fn tables(found: &HttpComparison) -> [ReportSection; 6] {
+    let HttpComparison { ratios, results } = found;
     let run = "server | protocol | object: object_bytes | req/s: requests_per_s | GB/s: gb_per_s | \
          p50: p50_us | p99: p99_us | cores: busy_cores | \
          CPU per request: cpu_us_per_request | GB/core s: gb_per_core_s | memory: rss_bytes";

@@ -84,7 +84,8 @@ pub struct HttpRun {
 
 /// A server's latency at half of the highest rate that nginx reached.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Paced {
+#[schemars(rename = "Paced")]
+pub struct FixedRateRun {
     /// The server.
     pub server: Server,
     /// Completed requests per second.
@@ -123,7 +124,8 @@ pub struct FirstDownload {
 
 /// Memory usage with idle connections.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
-pub struct Idle {
+#[schemars(rename = "Idle")]
+pub struct IdleMemory {
     /// The server.
     pub server: Server,
     /// Connections that sent one request and stay open.
@@ -143,13 +145,13 @@ pub struct HttpResults {
     pub runs: Vec<HttpRun>,
     /// Median figures for the smallest object over HTTP/1.1, at half of the highest rate that nginx
     /// reached (or Shoal, if nginx is not measured).
-    pub paced: Vec<Paced>,
+    pub paced: Vec<FixedRateRun>,
     /// Time to first byte for uncached objects.
     pub misses: Vec<HttpMisses>,
     /// With `--first-download`: medians of all rounds.
     pub first_downloads: Vec<FirstDownload>,
     /// Memory with connections that are idle.
-    pub idle: Vec<Idle>,
+    pub idle: Vec<IdleMemory>,
     /// True when a signal ended it early.
     pub interrupted: bool,
 }

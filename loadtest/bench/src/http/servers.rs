@@ -23,9 +23,9 @@ use crate::http::HttpScenario;
 /// How long a server may take to answer for the first time.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Longest wait for the head of an answer, and for each piece of its body.
+/// Timeout for the head of a response, and for each piece of its body.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(60);
-/// The node's connection limit, higher than the number of idle connections.
+/// The node's connection limit, which must exceed the number of idle connections.
 const CONNECTIONS_MAX: u32 = 30_000;
 
 /// A server that is measured.

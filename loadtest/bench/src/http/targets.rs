@@ -25,7 +25,7 @@ pub fn evaluate(results: &HttpResults) -> Vec<Target> {
     let (nginx, varnish) = (small(Server::Nginx), small(Server::Varnish));
     let large = |of| ratio(LARGE_BYTES, Server::Nginx, of);
     let (core, rate) = (large(|run| run.gb_per_core_s), large(|run| run.gb_per_s));
-    let (miss, idle) = (added_ms(results), idle_mib(results));
+    let (miss, idle) = (miss_overhead_ms(results), idle_mib(results));
     [
         ("1 KiB, requests per core relative to nginx", "", Higher, nginx, 1.0, 2.0),
         ("1 KiB, requests per core relative to Varnish", "", Higher, varnish, 1.0, 1.5),
@@ -39,7 +39,7 @@ pub fn evaluate(results: &HttpResults) -> Vec<Target> {
     .to_vec()
 }
 
-fn added_ms(results: &HttpResults) -> Option<f64> {
+fn miss_overhead_ms(results: &HttpResults) -> Option<f64> {
     let misses_for = |server| results.misses.iter().find(|misses| misses.server == server);
     let (shoal, origin) = (misses_for(Some(Server::Shoal))?, misses_for(None)?);
     Some((shoal.p50_us as f64 - origin.p50_us as f64) / 1e3)
@@ -53,7 +53,7 @@ fn idle_mib(results: &HttpResults) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::results::{HttpMisses, Idle, Paced};
+    use crate::http::results::{FixedRateRun, HttpMisses, IdleMemory};
     use crate::target::Verdict;
 
     #[test]
@@ -72,13 +72,14 @@ mod tests {
             gb_per_core_s: 0.0,
             rss_bytes: 0,
         };
-        let paced = |server, p99_us| Paced { server, requests_per_s: 1.0, p50_us: 1, p99_us };
+        let paced =
+            |server, p99_us| FixedRateRun { server, requests_per_s: 1.0, p50_us: 1, p99_us };
         let misses = |server, p50_us| HttpMisses { server, p50_us, p99_us: p50_us };
         let results = HttpResults {
             medians: vec![run(Server::Shoal, 30.0), run(Server::Nginx, 20.0)],
             paced: vec![paced(Server::Shoal, 500), paced(Server::Nginx, 1_000)],
             misses: vec![misses(None, 100), misses(Some(Server::Shoal), 2_000)],
-            idle: vec![Idle {
+            idle: vec![IdleMemory {
                 server: Server::Shoal,
                 connections: IDLE,
                 rss_before_bytes: 0,

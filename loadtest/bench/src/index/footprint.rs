@@ -13,7 +13,7 @@ use super::{IndexBench, log_progress, ms, results::Footprint};
 use crate::disk::bytes_in;
 use crate::tier::wire;
 
-/// How long a super-node may take to come back.
+/// How long a super-node may take to restart.
 const RESTART_DEADLINE: Duration = Duration::from_secs(180);
 /// Pause between attempts to write through a super-node.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);

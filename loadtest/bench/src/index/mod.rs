@@ -31,7 +31,7 @@ use crate::runner::{data_folder, log_progress};
 use crate::tier::LocalTier;
 use crate::tier::member::BenchMembers;
 use holdings::HolderLayout;
-pub use report::{Against, IndexScenario, Phase, Preset};
+pub use report::{IndexBaseline, IndexScenario, Phase, Preset};
 use results::{Cost, IndexMachine, IndexResults, Level, PhaseFailure};
 use targets::IndexRatios;
 use workers::{CallFactory, run_workers};
@@ -47,7 +47,7 @@ const MEMBERS_STOP_DEADLINE: Duration = Duration::from_secs(5);
 /// When setup fails.
 pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result<IndexResults> {
     let clock = Clock::start();
-    let find_etcd = |Against::Etcd| crate::etcd::find(scenario.etcd.as_deref());
+    let find_etcd = |IndexBaseline::Etcd| crate::etcd::find(scenario.etcd.as_deref());
     let etcd = scenario.against.map(find_etcd).transpose()?;
     let (folder, _temporary) = data_folder(scenario.data_dir.as_deref(), "shoal-index-")?;
     let machine = IndexMachine {

@@ -103,7 +103,8 @@ impl IndexBench<'_> {
         join_all(self.tier.super_nodes.iter().map(|one| ApplyPauses::fetch(&one.facts.admin))).await
     }
 
-    /// Counts snapshots as they appear, and cancels `enough` once there are enough.
+    /// Counts snapshots as they appear, and cancels `enough` once [`SNAPSHOTS_WANTED`] have been
+    /// taken and `--duration` has passed.
     async fn count_snapshots(&self, enough: &CancellationToken) -> u64 {
         let clock = Clock::start();
         let mut seen = self.snapshots();
@@ -118,7 +119,7 @@ impl IndexBench<'_> {
         (seen.len() - before) as u64
     }
 
-    /// Finished snapshots and when each was made.
+    /// The path and modification time of each finished snapshot.
     fn snapshots(&self) -> HashSet<(PathBuf, Option<SystemTime>)> {
         let folders = self.tier.super_nodes.iter().map(|one| one.data.join("raft/snapshots"));
         let entries = folders.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten();

@@ -40,7 +40,8 @@ pub enum Preset {
 /// What Shoal is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum Against {
+#[schemars(rename = "Against")]
+pub enum IndexBaseline {
     /// Three members of etcd, the key-value store of Kubernetes.
     Etcd,
 }
@@ -80,7 +81,7 @@ pub struct IndexScenario {
     pub super_nodes: u16,
     /// Compare with another store.
     #[arg(long, value_enum)]
-    pub against: Option<Against>,
+    pub against: Option<IndexBaseline>,
     /// What is measured besides loading records.
     #[arg(long, value_enum, value_delimiter = ',')]
     #[arg(default_value = "footprint,locates,leases,purges,pauses,failovers")]

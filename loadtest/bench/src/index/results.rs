@@ -98,7 +98,8 @@ pub struct Level {
 }
 
 impl Level {
-    /// Summarizes what `in_flight` workers did in calls of `units_per_call`.
+    /// Summarizes the results of `in_flight` workers whose calls each did `units_per_call` units of
+    /// work.
     pub(super) fn new(
         server: &str,
         in_flight: usize,

@@ -18,7 +18,7 @@ pub use self::report::PolicyScenario;
 
 /// The results of replaying a trace.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
-pub struct PolicyFound {
+pub struct PolicyResults {
     /// The policy's name.
     pub policy: &'static str,
     /// The trace's path as given; `-` for standard input.
@@ -30,7 +30,7 @@ pub struct PolicyFound {
 }
 
 /// Reads the trace and replays it once per capacity.
-fn run(args: &PolicyScenario) -> Result<PolicyFound> {
+fn run(args: &PolicyScenario) -> Result<PolicyResults> {
     let path = Some(args.trace.as_path()).filter(|path| *path != Path::new("-"));
     let name = args.trace.display().to_string();
     let trace = trace::open(path).and_then(trace::read);
@@ -39,5 +39,5 @@ fn run(args: &PolicyScenario) -> Result<PolicyFound> {
     let shape = summarize(&trace.requests);
     let sizes = args.capacity.iter().map(|capacity| capacity.to_bytes(shape.unique_bytes));
     let capacities = sizes.map(|bytes| replay(&trace.requests, &shape, bytes)).collect();
-    Ok(PolicyFound { policy: "s3-fifo", trace: name, shape, capacities })
+    Ok(PolicyResults { policy: "s3-fifo", trace: name, shape, capacities })
 }

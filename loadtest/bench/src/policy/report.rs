@@ -13,7 +13,7 @@ use shoal_load::tasks::run_blocking;
 use shoal_load::units::{parse_size, show_bytes, show_count, show_number};
 use tokio_util::sync::CancellationToken;
 
-use super::{PolicyFound, replay::PolicyMisses};
+use super::{PolicyResults, replay::PolicyMisses};
 use crate::runner::{BenchOutcome, BenchReport, Benchmark, bar, to_json_rows};
 
 /// Maximum capacities in one run.
@@ -78,7 +78,7 @@ impl FromStr for ReplayCapacity {
 }
 
 impl Benchmark for PolicyScenario {
-    type Measurements = PolicyFound;
+    type Measurements = PolicyResults;
 
     const COLUMNS: &'static str = "capacity_bytes,capacity_pct,misses,missed_bytes,object_miss_pct,byte_miss_pct,\
          evicted,too_large";
@@ -92,7 +92,10 @@ impl Benchmark for PolicyScenario {
         }
     }
 
-    async fn measure(&self, stop: &CancellationToken) -> anyhow::Result<BenchOutcome<PolicyFound>> {
+    async fn measure(
+        &self,
+        stop: &CancellationToken,
+    ) -> anyhow::Result<BenchOutcome<PolicyResults>> {
         let args = self.clone();
         // Run on a separate thread, so that a signal can interrupt the wait.
         let found = tokio::select! {
@@ -102,8 +105,8 @@ impl Benchmark for PolicyScenario {
         Ok(BenchOutcome { results: found, targets: Vec::new(), interrupted: false, failed: false })
     }
 
-    fn sheet(report: &BenchReport<Self, PolicyFound>) -> Sheet<'_> {
-        let PolicyFound { trace, policy, shape, capacities } = &report.found;
+    fn sheet(report: &BenchReport<Self, PolicyResults>) -> Sheet<'_> {
+        let PolicyResults { trace, policy, shape, capacities } = &report.found;
         let setting = format!(
             "{policy} on {trace}: {} requests, {} objects ({} requested once), {} in all, {} unique",
             show_count(shape.requests),
@@ -127,12 +130,12 @@ impl Benchmark for PolicyScenario {
         sheet
     }
 
-    fn csv_rows(found: &PolicyFound) -> Vec<Value> {
+    fn csv_rows(found: &PolicyResults) -> Vec<Value> {
         to_json_rows(&found.capacities)
     }
 }
 
-/// All bars share one scale, so that capacities can be compared.
+/// Builds the bars for one capacity. All bars share one scale, so that capacities can be compared.
 fn bars(misses: &PolicyMisses) -> [Bar; 2] {
     let capacity = show_bytes(misses.capacity_bytes);
     [("requests", true, misses.object_miss_pct), ("bytes", false, misses.byte_miss_pct)].map(

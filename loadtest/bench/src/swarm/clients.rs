@@ -22,7 +22,7 @@ use shoal_load::units::ms;
 use shoal_origin::content::{ContentGenerator, ObjectName};
 use tokio::sync::{mpsc, watch};
 
-use super::{netns, results::SwarmGet};
+use super::{netns, results::SwarmDownload};
 use crate::connection::BenchConnection;
 
 /// Bytes compared at a time.
@@ -30,7 +30,7 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The origin's seed.
 const SEED: u64 = 1;
 
-/// What every client of a round expects.
+/// The object that every client of a round must receive.
 #[derive(Debug)]
 pub(super) struct ExpectedObject {
     file: File,
@@ -56,7 +56,7 @@ pub(super) fn write_body(path: &str, mut file: File) -> io::Result<File> {
 /// A client on every node's host, all connected.
 pub(super) struct SwarmClients {
     /// Receives each client's result when it finishes.
-    pub(super) gets: mpsc::Receiver<SwarmGet>,
+    pub(super) gets: mpsc::Receiver<SwarmDownload>,
     /// Verified bytes so far, per client.
     progress: Vec<Arc<AtomicU64>>,
     barrier: watch::Sender<bool>,
@@ -64,7 +64,7 @@ pub(super) struct SwarmClients {
 
 impl SwarmClients {
     /// Connects a client on each host to the address that `to` returns. Traffic to a node on the
-    /// same host crosses no shaped link. Each client has `limit` to fetch the object.
+    /// same host crosses no shaped link. Each client must fetch the object within `limit`.
     pub(super) async fn connect(
         hosts: impl Iterator<Item = &LabHost>,
         to: impl Fn(&LabHost) -> SocketAddr,
@@ -76,7 +76,7 @@ impl SwarmClients {
             let connection =
                 connection.with_context(|| format!("no connection to {}", host.name))?;
             let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
-            let get = SwarmGet { node, zone, ..SwarmGet::default() };
+            let get = SwarmDownload { node, zone, ..SwarmDownload::default() };
             let (expected, progress) = (Arc::clone(expected), Arc::default());
             anyhow::Ok(SwarmClient { connection, expected, progress, get })
         });
@@ -111,12 +111,12 @@ struct SwarmClient {
     expected: Arc<ExpectedObject>,
     /// Verified bytes so far.
     progress: Arc<AtomicU64>,
-    get: SwarmGet,
+    get: SwarmDownload,
 }
 
 impl SwarmClient {
     /// Waits for the barrier, then fetches the object within `limit`.
-    async fn run(mut self, mut barrier: watch::Receiver<bool>, limit: Duration) -> SwarmGet {
+    async fn run(mut self, mut barrier: watch::Receiver<bool>, limit: Duration) -> SwarmDownload {
         // A dropped barrier also ends the wait; the benchmark is then shutting down.
         drop(barrier.wait_for(|open| *open).await);
         let clock = Clock::start();

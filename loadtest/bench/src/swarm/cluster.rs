@@ -17,7 +17,7 @@ use shoal_load::process::{ManagedProcess, find_shoal};
 use shoal_load::units::ms;
 use shoal_origin::origin::stats::{OriginCounters, StatsDocument};
 
-use super::{netns, results::NodeUse};
+use super::{netns, results::NodeTotals};
 use crate::swarm::SwarmScenario;
 
 /// How long a member may take to see all others, allowing for a cold start on few CPUs.
@@ -42,7 +42,7 @@ pub(super) struct NodeUsageSnapshot {
     usage: ResourceUsage,
 }
 
-/// All processes.
+/// The benchmark's processes and the network that they run in.
 pub(super) struct SwarmCluster {
     // Declared before the lab, so that processes are dropped before their hosts.
     pub(super) nodes: Vec<SwarmMember>,
@@ -182,9 +182,9 @@ impl NodeUsageSnapshot {
     }
 
     /// The usage of `node` since the snapshot `before`.
-    pub(super) fn since(&self, before: &Self, node: String) -> NodeUse {
+    pub(super) fn since(&self, before: &Self, node: String) -> NodeTotals {
         let counter = |name| self.counter(name).saturating_sub(before.counter(name));
-        NodeUse {
+        NodeTotals {
             node,
             fills: counter(FILLS),
             fills_resumed: counter("shoal_fills_resumed_total"),

@@ -32,8 +32,8 @@ use crate::runner::{data_folder, log_progress};
 use clients::{ExpectedObject, SwarmClients};
 use cluster::SwarmCluster;
 pub use competitors::CompetitorProgram;
-pub use report::{Contender, SwarmScenario};
-use results::{Contest, LineUse, SwarmResults, SwarmTimes, ZoneEntry};
+pub use report::{BuiltInCompetitor, SwarmScenario};
+use results::{CompetitorResults, LinkUtilization, SwarmResults, SwarmTimes, ZoneIngress};
 
 /// Poll interval for the clients' progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -80,7 +80,7 @@ async fn measure(scenario: &SwarmScenario, folder: &Path) -> Result<SwarmResults
         let entered = entered.iter().zip(cluster.lab.zone_ingress()).zip(0..);
         let entry = |((then, now), zone): ((&u64, u64), u16)| {
             let wire_bytes = now - then;
-            ZoneEntry { zone, wire_bytes, per_object: wire_bytes as f64 / objects }
+            ZoneIngress { zone, wire_bytes, per_object: wire_bytes as f64 / objects }
         };
         results.zones = entered.map(entry).collect();
     }
@@ -90,7 +90,7 @@ async fn measure(scenario: &SwarmScenario, folder: &Path) -> Result<SwarmResults
     for contest in competitors::run_all(scenario, folder).await? {
         let has_both = contest.times.count > 0 && results.times.count > 0;
         let p99_by_shoal = has_both.then(|| contest.times.p99 / results.times.p99);
-        results.against.push(Contest { p99_by_shoal, ..contest });
+        results.against.push(CompetitorResults { p99_by_shoal, ..contest });
     }
     Ok(results)
 }
@@ -153,8 +153,8 @@ async fn run_round(
     Ok(waited)
 }
 
-/// Waits until the clients have `wanted_bytes`, which is when `--kill` acts. Clients that have failed never
-/// get there, so the wait ends after `limit`.
+/// Waits until the clients have received `wanted_bytes`, the point at which `--kill` acts. Failed
+/// clients never reach that point, so the wait ends after `limit`.
 async fn wait_for_bytes(
     received_bytes: impl Fn() -> u64,
     wanted_bytes: u64,
@@ -176,13 +176,16 @@ async fn wait_for_bytes(
 }
 
 /// The utilization of the nodes' links between consecutive samples of their byte counters.
-fn link_utilization(scenario: &SwarmScenario, carried: &[(Duration, (u64, u64))]) -> Vec<LineUse> {
+fn link_utilization(
+    scenario: &SwarmScenario,
+    carried: &[(Duration, (u64, u64))],
+) -> Vec<LinkUtilization> {
     let bytes_per_s = scenario.rate_bits_per_s as f64 / 8.0 * f64::from(scenario.nodes);
     let uses = carried.iter().zip(carried.iter().skip(1)).map(|(before, after)| {
         let (from, until) = (before.0, after.0);
         let capacity_bytes = bytes_per_s * until.saturating_sub(from).as_secs_f64();
         let share = |then: u64, now: u64| now.saturating_sub(then) as f64 / capacity_bytes.max(1.0);
-        LineUse {
+        LinkUtilization {
             until_times_ideal: until.as_secs_f64() / scenario.ideal().as_secs_f64(),
             up: share(before.1.0, after.1.0),
             down: share(before.1.1, after.1.1),

@@ -15,7 +15,7 @@ use strum::IntoStaticStr;
 use tokio_util::sync::CancellationToken;
 
 use super::CompetitorProgram;
-use super::results::{LineUse, NodeUse, SwarmResults, SwarmTimes};
+use super::results::{LinkUtilization, NodeTotals, SwarmResults, SwarmTimes};
 use crate::runner::{
     BenchOutcome, BenchReport, Benchmark, Results, bar, check_range, parse_scaled, to_json_rows,
 };
@@ -24,15 +24,16 @@ use crate::runner::{
 const ZONES_MAX: u16 = 16;
 /// Allowed link rates, in bits per second.
 const RATES_BITS_PER_S: std::ops::RangeInclusive<u64> = 1_000_000..=100_000_000_000;
-/// A round may take `LIMIT_TIMES` times the ideal time, plus `LIMIT_MORE`.
-const LIMIT_TIMES: u32 = 20;
-const LIMIT_MORE: Duration = Duration::from_secs(60);
+/// A round may take `LIMIT_FACTOR` times the ideal time, plus `LIMIT_SLACK`.
+const LIMIT_FACTOR: u32 = 20;
+const LIMIT_SLACK: Duration = Duration::from_secs(60);
 
 /// What Shoal is compared with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, IntoStaticStr, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[strum(serialize_all = "lowercase")]
-pub enum Contender {
+#[schemars(rename = "Contender")]
+pub enum BuiltInCompetitor {
     /// BitTorrent: aria2 on every node, a seeder instead of the origin, and opentracker.
     Aria2,
     /// Every client fetches from the origin.
@@ -72,7 +73,7 @@ pub struct SwarmScenario {
     /// Compare with: aria2 (needs aria2c and opentracker), or origin (direct downloads; N nodes
     /// take N times as long).
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
-    pub against: Vec<Contender>,
+    pub against: Vec<BuiltInCompetitor>,
     /// Compare with a program of your own, as docs/load-testing.md explains; can be repeated.
     #[arg(long, value_name = "NAME=FILE", value_parser = CompetitorProgram::parse)]
     pub against_program: Vec<CompetitorProgram>,
@@ -105,7 +106,7 @@ impl SwarmScenario {
 
     /// How long a round may take.
     pub fn limit(&self) -> Duration {
-        self.ideal() * LIMIT_TIMES + LIMIT_MORE
+        self.ideal() * LIMIT_FACTOR + LIMIT_SLACK
     }
 }
 
@@ -238,7 +239,7 @@ fn tables(results: &SwarmResults) -> [ReportSection; 3] {
 }
 
 fn costs(results: &SwarmResults) -> Vec<(&'static str, String)> {
-    let sum = |of: fn(&NodeUse) -> u64| results.nodes.iter().map(of).sum::<u64>();
+    let sum = |of: fn(&NodeTotals) -> u64| results.nodes.iter().map(of).sum::<u64>();
     let chunks = format!("{}, {}", sum(|node| node.lane_chunks), sum(|node| node.grpc_chunks));
     let SwarmTimes { p50, p99, p99_9, max, .. } = results.times;
     vec![
@@ -258,7 +259,7 @@ fn costs(results: &SwarmResults) -> Vec<(&'static str, String)> {
 }
 
 /// Link utilization in percent, averaged over pairs of samples.
-fn percent(results: &SwarmResults, of: fn(&LineUse) -> f64) -> String {
+fn percent(results: &SwarmResults, of: fn(&LinkUtilization) -> f64) -> String {
     let pairs = results.line_use.chunks_exact(2);
     let means = pairs.map(|pair| pair.iter().map(of).sum::<f64>() / pair.len() as f64);
     means.map(|mean| format!("{:.0}", mean * 100.0)).collect::<Vec<_>>().join(" ")

@@ -6,7 +6,8 @@ use serde::Serialize;
 
 /// One node's client in one round.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
-pub struct SwarmGet {
+#[schemars(rename = "SwarmGet")]
+pub struct SwarmDownload {
     /// Which round, from 0.
     pub round: u16,
     /// The node.
@@ -57,7 +58,8 @@ impl SwarmTimes {
 
 /// Traffic into one zone.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
-pub struct ZoneEntry {
+#[schemars(rename = "ZoneEntry")]
+pub struct ZoneIngress {
     /// The zone.
     pub zone: u16,
     /// Bytes on the wire, including headers, index traffic and acknowledgements.
@@ -68,7 +70,8 @@ pub struct ZoneEntry {
 
 /// Mean utilization of the nodes' links during one sampling interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, JsonSchema)]
-pub struct LineUse {
+#[schemars(rename = "LineUse")]
+pub struct LinkUtilization {
     /// The interval's end, relative to the ideal time.
     pub until_times_ideal: f64,
     /// Bytes sent, including headers, as a fraction of the links' capacity.
@@ -79,7 +82,8 @@ pub struct LineUse {
 
 /// One node's totals over all rounds, or until it was killed.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
-pub struct NodeUse {
+#[schemars(rename = "NodeUse")]
+pub struct NodeTotals {
     /// The node.
     pub node: String,
     /// Fills started, including those taken over.
@@ -112,7 +116,8 @@ pub struct NodeUse {
 
 /// The results of one competitor.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
-pub struct Contest {
+#[schemars(rename = "Contest")]
+pub struct CompetitorResults {
     /// The competitor's name.
     pub name: String,
     /// Times of its clients that got everything, relative to the ideal time.
@@ -149,9 +154,9 @@ pub struct SwarmResults {
     /// The largest traffic into any zone, relative to the size; null with one zone.
     pub zone_bytes_per_object: Option<f64>,
     /// Traffic into each zone; empty with one zone.
-    pub zones: Vec<ZoneEntry>,
+    pub zones: Vec<ZoneIngress>,
     /// Mean utilization of the nodes' links over the first round.
-    pub line_use: Vec<LineUse>,
+    pub line_use: Vec<LinkUtilization>,
     /// The busiest node's chunk bytes to peers relative to the mean.
     pub busiest_upload: f64,
     /// Processor time of all nodes for each 10^9 bytes that clients received.
@@ -168,11 +173,11 @@ pub struct SwarmResults {
     /// Nodes that were killed, in order.
     pub killed: Vec<String>,
     /// The competitors' results, in the order of `--against`.
-    pub against: Vec<Contest>,
+    pub against: Vec<CompetitorResults>,
     /// Every client.
-    pub gets: Vec<SwarmGet>,
+    pub gets: Vec<SwarmDownload>,
     /// Every node's totals, up to its kill if it was killed.
-    pub nodes: Vec<NodeUse>,
+    pub nodes: Vec<NodeTotals>,
     /// True when a signal ended it early.
     pub interrupted: bool,
 }

@@ -45,7 +45,7 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after as many failures as there are super-nodes. It doubles while failures continue, as on
 /// real nodes.
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// The longest such pause.
+/// Upper limit of the doubled [`ROUND_PAUSE`].
 const ROUND_PAUSE_MAX: Duration = Duration::from_millis(1_600);
 /// How long a restarting node stays down: longer than the tier waits before it marks a node as
 /// down.
@@ -110,14 +110,15 @@ pub struct FleetNode {
     shared: Arc<FleetShared>,
     /// The super-node that the node has, or is opening, a session with.
     super_node_index: AtomicUsize,
-    /// How far it moves when it loses a super-node. As with real nodes, not all move to the same one.
+    /// How many positions the node advances in the list of super-nodes when it loses its session.
+    /// As with real nodes, not all move to the same super-node.
     step: usize,
     is_open: AtomicBool,
     /// A restart was requested, and the node has not stopped yet.
     is_restarting: AtomicBool,
     /// The log position up to which the node knows all members.
     position: AtomicU64,
-    /// The tier to whose log that position belongs.
+    /// The tier whose log `position` refers to.
     tier: Mutex<Option<v1::TierIdentity>>,
     restart: Notify,
 }
@@ -288,7 +289,7 @@ impl FleetNode {
         self.super_node_index.load(Relaxed) % self.shared.super_nodes.len()
     }
 
-    /// The number of the super-node that it tries when it loses its session.
+    /// The number of the super-node that the node tries next when it loses its session.
     pub fn next_super_node(&self) -> usize {
         (self.super_node() + self.step) % self.shared.super_nodes.len()
     }

@@ -1,4 +1,4 @@
-//! Reads from the metrics of a super-node how long applying log entries paused its index.
+//! Reads a super-node's metrics to find how long its index paused to apply log entries.
 
 use std::collections::BTreeMap;
 

@@ -28,11 +28,11 @@ use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::Way;
+use super::ChunkTransport;
 
 const KEY: ObjectKey = ObjectKey::new([5; 32]);
 const SECRET: [u8; 32] = [7; 32];
-/// The two ends' names as members.
+/// The member names of the two processes.
 const UPLOADER: &str = "uploader";
 const DOWNLOADER: &str = "downloader";
 /// Grace period for calls in progress when the listener stops.
@@ -58,7 +58,7 @@ pub struct TransferEndArgs {
     pub object: Option<ObjectId>,
     /// How to request chunks.
     #[arg(long, value_enum, default_value = "grpc")]
-    pub way: Way,
+    pub way: ChunkTransport,
     /// Bytes to fetch.
     #[arg(long, default_value_t = 0)]
     pub size: u64,
@@ -184,8 +184,8 @@ async fn download(
     let transfer = TransferMetrics::new(&metrics)?;
     let peers = Peers::new(Channels::new(security.clone()), Sealer::new(&SECRET), transfer);
     let peers = match args.way {
-        Way::Grpc => peers,
-        Way::Lane => peers.with_lanes(Lanes::new(&security, Tasks::new())),
+        ChunkTransport::Grpc => peers,
+        ChunkTransport::Lane => peers.with_lanes(Lanes::new(&security, Tasks::new())),
     };
     let cluster_address = peer.to_owned();
     let holder = Member { cluster_address, ..Member::node(NodeId(1), UPLOADER.to_owned()) };

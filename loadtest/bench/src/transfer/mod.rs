@@ -20,14 +20,14 @@ use tokio_util::sync::CancellationToken;
 
 use ends::{DownloadSummary, DownloaderReady, UploaderReady};
 pub use ends::{TransferEndArgs, run_end};
-pub use report::{TransferScenario, Way};
+pub use report::{ChunkTransport, TransferScenario};
 use results::{TransferResults, TransferRun};
 
 /// How long either process may take to report that it is ready.
 const READY_DEADLINE: Duration = Duration::from_secs(60);
-/// Extra time for a transfer, on top of what it takes at [`LEAST_BYTES_PER_S`].
+/// Extra time for a transfer, on top of the time that it takes at [`BYTES_PER_S_MIN`].
 const TIMEOUT_SLACK: Duration = Duration::from_secs(60);
-const LEAST_BYTES_PER_S: u64 = 5_000_000;
+const BYTES_PER_S_MIN: u64 = 5_000_000;
 
 /// Runs every transport in turn, once per round. All child processes have exited when it returns.
 ///
@@ -55,7 +55,11 @@ pub async fn bench(
     Ok(results)
 }
 
-async fn run_transfer(scenario: &TransferScenario, folder: &Path, way: Way) -> Result<TransferRun> {
+async fn run_transfer(
+    scenario: &TransferScenario,
+    folder: &Path,
+    way: ChunkTransport,
+) -> Result<TransferRun> {
     let program = std::env::current_exe()?;
     let object = [
         "transfer-end".to_owned(),
@@ -79,7 +83,7 @@ async fn run_transfer(scenario: &TransferScenario, folder: &Path, way: Way) -> R
     let mut downloader = start("downloader", &downloader_args)?;
     let DownloaderReady {} = downloader.read_json_line(READY_DEADLINE).await?;
     let before = usage::read_process(uploader.pid());
-    let limit = Duration::from_secs(scenario.size_bytes / LEAST_BYTES_PER_S) + TIMEOUT_SLACK;
+    let limit = Duration::from_secs(scenario.size_bytes / BYTES_PER_S_MIN) + TIMEOUT_SLACK;
     let summary: DownloadSummary = downloader.read_json_line(limit).await?;
     let (up, down) = (usage::read_process(uploader.pid()), usage::read_process(downloader.pid()));
     let gb = summary.bytes as f64 / 1e9;

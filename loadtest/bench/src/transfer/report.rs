@@ -19,11 +19,12 @@ use crate::runner::{BenchOutcome, BenchReport, Benchmark, Results, bar, to_json_
 /// The largest object, in bytes.
 const SIZE_MAX_BYTES: u64 = (CHUNKS_MAX as u64) << 20;
 
-/// A way to send chunks from one member to another.
+/// The transport that carries chunks from one member to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Display, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
-pub enum Way {
+#[schemars(rename = "Way")]
+pub enum ChunkTransport {
     /// gRPC calls to the peer service.
     Grpc,
     /// Shoal's own frames on a separate connection.
@@ -47,10 +48,10 @@ pub struct TransferScenario {
     /// The chunk size that an object of `size_bytes` would have.
     #[arg(skip)]
     pub chunk_bytes: u32,
-    /// Ways, in the order in which they take turns.
+    /// Transports to measure, in the order in which they take turns.
     #[arg(long, value_name = "WAY", value_delimiter = ',', default_value = "grpc,lane")]
-    pub ways: Vec<Way>,
-    /// Transfers per way.
+    pub ways: Vec<ChunkTransport>,
+    /// Transfers per transport.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = whole(1..=100_u16))]
     pub rounds: u16,
     /// Chunks that are requested and not received yet.
@@ -124,7 +125,7 @@ mod tests {
     fn chunk_size_follows_the_transfer_size() {
         let scenario = parse_flags::<TransferScenario>("").unwrap();
         assert_eq!((scenario.chunk_bytes, scenario.hot_bytes), (1 << 20, 64 << 20));
-        assert_eq!(scenario.ways, [Way::Grpc, Way::Lane]);
+        assert_eq!(scenario.ways, [ChunkTransport::Grpc, ChunkTransport::Lane]);
         let small = parse_flags::<TransferScenario>("--size 1MiB --ways lane").unwrap();
         assert_eq!((small.chunk_bytes, small.hot_bytes), (256 << 10, 1 << 20));
     }

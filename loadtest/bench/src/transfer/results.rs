@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::Way;
+use super::ChunkTransport;
 use crate::runner::median;
 
 /// One transfer.
@@ -13,7 +13,7 @@ pub struct TransferRun {
     /// Which round, from 0.
     pub round: u16,
     /// How the chunks were sent.
-    pub way: Way,
+    pub way: ChunkTransport,
     /// Bytes of verified chunks.
     pub bytes: u64,
     /// From the first request to the last chunk, in milliseconds.
@@ -30,11 +30,11 @@ pub struct TransferRun {
     pub down_rss_peak_bytes: u64,
 }
 
-/// All transfers of one way: medians, and peak memory.
+/// All transfers over one transport: medians, and peak memory.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct TransferSummary {
     /// How the chunks were sent.
-    pub way: Way,
+    pub way: ChunkTransport,
     /// 10^9 bytes per second.
     pub gb_per_s: f64,
     /// The uploader's processor time per 10^9 bytes.
@@ -52,9 +52,9 @@ pub struct TransferSummary {
 /// Results of the transfer benchmark.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
 pub struct TransferResults {
-    /// Medians and peak memory for each way.
+    /// Medians and peak memory for each transport.
     pub ways: Vec<TransferSummary>,
-    /// Processor time of the first way divided by that of the last; null with one way.
+    /// Processor time of the first transport divided by that of the last; null with one transport.
     pub cpu_ratio: Option<f64>,
     /// Every transfer, in order.
     pub runs: Vec<TransferRun>,
@@ -64,7 +64,7 @@ pub struct TransferResults {
 
 impl TransferResults {
     /// Computes the summaries and the CPU ratio from the runs.
-    pub fn summarize(&mut self, ways: &[Way]) {
+    pub fn summarize(&mut self, ways: &[ChunkTransport]) {
         self.ways = ways.iter().map(|way| self.summary(*way)).collect();
         self.cpu_ratio = match self.ways.as_slice() {
             [first, .., last] if last.cpu_s_per_gb > 0.0 => {
@@ -74,7 +74,7 @@ impl TransferResults {
         };
     }
 
-    fn summary(&self, way: Way) -> TransferSummary {
+    fn summary(&self, way: ChunkTransport) -> TransferSummary {
         let runs: Vec<&TransferRun> = self.runs.iter().filter(|run| run.way == way).collect();
         let median_of =
             |figure: fn(&TransferRun) -> f64| median(runs.iter().map(|run| figure(run)).collect());
@@ -95,7 +95,7 @@ impl TransferResults {
 mod tests {
     use super::*;
 
-    fn run(way: Way, cpu: f64, rss: u64) -> TransferRun {
+    fn run(way: ChunkTransport, cpu: f64, rss: u64) -> TransferRun {
         TransferRun {
             round: 0,
             way,
@@ -111,15 +111,15 @@ mod tests {
 
     #[test]
     fn summary_has_median_cpu_and_peak_memory() {
-        let grpc = [4.0, 9.0, 3.0].map(|cpu| run(Way::Grpc, cpu, cpu as u64));
-        let lane = [2.0, 1.0, 8.0].map(|cpu| run(Way::Lane, cpu, cpu as u64));
+        let grpc = [4.0, 9.0, 3.0].map(|cpu| run(ChunkTransport::Grpc, cpu, cpu as u64));
+        let lane = [2.0, 1.0, 8.0].map(|cpu| run(ChunkTransport::Lane, cpu, cpu as u64));
         let mut results =
             TransferResults { runs: [grpc, lane].concat(), ..TransferResults::default() };
-        results.summarize(&[Way::Grpc, Way::Lane]);
+        results.summarize(&[ChunkTransport::Grpc, ChunkTransport::Lane]);
         assert_eq!(results.ways[0].cpu_s_per_gb, 8.0);
         assert_eq!(results.ways[0].up_rss_peak_bytes, 9);
         assert_eq!(results.cpu_ratio, Some(2.0));
-        results.summarize(&[Way::Lane]);
+        results.summarize(&[ChunkTransport::Lane]);
         assert_eq!(results.cpu_ratio, None);
     }
 }

@@ -64,7 +64,7 @@ const LIMITS: ThresholdLimits = ThresholdLimits {
     rate_min_per_s: None,
 };
 
-fn missed(findings: &Findings) -> Vec<&'static str> {
+fn missed(findings: &RunEvaluation) -> Vec<&'static str> {
     findings.checks.iter().filter(|check| !check.met).map(|check| check.flag).collect()
 }
 
@@ -72,7 +72,7 @@ fn missed(findings: &Findings) -> Vec<&'static str> {
 fn fetching_each_byte_once_gives_a_ratio_of_one() {
     let before = counts(&[("/o/1000/load-1-0", 5000), ("/", 7)]);
     let after = counts(&[("/o/1000/load-1-0", 6000), ("/o/100/load-1-1", 100), ("/", 7)]);
-    let findings = Findings::new(&run(before, after), &LIMITS);
+    let findings = RunEvaluation::new(&run(before, after), &LIMITS);
     let origin = findings.origin.as_ref().unwrap().as_ref().unwrap();
     assert_eq!((findings.unique_bytes, findings.objects_touched), (1100, 2));
     assert_eq!((origin.requests, origin.origin_bytes, origin.elsewhere_bytes), (1, 1100, 0));
@@ -85,7 +85,7 @@ fn fetching_each_byte_once_gives_a_ratio_of_one() {
 #[test]
 fn the_worst_object_is_named_even_if_it_is_small() {
     let after = counts(&[("/o/1000/load-1-0", 900), ("/o/100/load-1-1", 200)]);
-    let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
+    let findings = RunEvaluation::new(&run(counts(&[]), after), &LIMITS);
     let origin = findings.origin.as_ref().unwrap().as_ref().unwrap();
     let worst = origin.worst_object.as_ref().unwrap();
     assert_eq!((worst.path.as_str(), worst.origin_bytes), ("/o/100/load-1-1", 200));
@@ -95,7 +95,7 @@ fn the_worst_object_is_named_even_if_it_is_small() {
 #[test]
 fn bytes_for_other_paths_are_counted_and_reported() {
     let after = counts(&[("/o/1000/load-1-0", 1000), ("/o/1000/other", 500)]);
-    let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
+    let findings = RunEvaluation::new(&run(counts(&[]), after), &LIMITS);
     let origin = findings.origin.as_ref().unwrap().as_ref().unwrap();
     assert_eq!((origin.origin_bytes, origin.elsewhere_bytes), (1500, 500));
     assert_eq!(missed(&findings), ["max-origin-ratio"]);
@@ -104,7 +104,7 @@ fn bytes_for_other_paths_are_counted_and_reported() {
 #[test]
 fn queries_that_a_cache_adds_belong_to_their_object() {
     let after = counts(&[("/o/1000/load-1-0", 1000), ("/o/1000/load-1-0?x=1", 1000)]);
-    let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
+    let findings = RunEvaluation::new(&run(counts(&[]), after), &LIMITS);
     let origin = findings.origin.as_ref().unwrap().as_ref().unwrap();
     assert_eq!(origin.worst_object.as_ref().unwrap().origin_bytes, 2000);
 }
@@ -115,7 +115,7 @@ fn origin_restart_or_reset_misses_all_origin_thresholds() {
     let restarted = StatsDocument { instance: "j".into(), ..counts(&[]) };
     let reset = StatsDocument { resets: 1, ..counts(&[]) };
     for (after, expected) in [(restarted, "restarted"), (reset, "reset")] {
-        let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
+        let findings = RunEvaluation::new(&run(counts(&[]), after), &LIMITS);
         let reason = findings.origin.as_ref().unwrap().as_ref().unwrap_err();
         assert!(reason.contains(expected), "{reason}");
         assert_eq!(missed(&findings), origin_thresholds);
@@ -129,7 +129,7 @@ fn unreadable_origin_counters_are_reported_and_miss_origin_thresholds() {
         counts: Some(counts),
         ..run(StatsDocument::default(), StatsDocument::default())
     };
-    let findings = Findings::new(&run, &LIMITS);
+    let findings = RunEvaluation::new(&run, &LIMITS);
     assert_eq!(findings.origin, Some(Err("no answer".to_owned())));
     assert_eq!(missed(&findings), ["max-origin-ratio", "max-object-ratio", "min-offload"]);
 }
@@ -137,13 +137,13 @@ fn unreadable_origin_counters_are_reported_and_miss_origin_thresholds() {
 #[test]
 fn truncated_paths_leave_the_worst_object_unknown() {
     let after = StatsDocument { paths_truncated: true, ..counts(&[("/o/100/load-1-1", 100)]) };
-    let findings = Findings::new(&run(counts(&[]), after), &LIMITS);
+    let findings = RunEvaluation::new(&run(counts(&[]), after), &LIMITS);
     assert_eq!(missed(&findings), ["max-object-ratio"]);
 }
 
 #[test]
 fn warm_cache_without_origin_traffic_meets_all_thresholds() {
-    let findings = Findings::new(&run(counts(&[]), counts(&[])), &LIMITS);
+    let findings = RunEvaluation::new(&run(counts(&[]), counts(&[])), &LIMITS);
     assert!(findings.ok(), "{:?}", missed(&findings));
 }
 
@@ -152,16 +152,16 @@ fn wrong_bytes_miss_max_failures_and_max_wrong_unless_allowed() {
     let mut run = run(counts(&[]), counts(&[]));
     let wrong = sample(0, &catalog(), Some(FailureKind::Wrong));
     run.recorder.record(wrong, false);
-    assert_eq!(missed(&Findings::new(&run, &LIMITS)), ["max-failures", "max-wrong"]);
+    assert_eq!(missed(&RunEvaluation::new(&run, &LIMITS)), ["max-failures", "max-wrong"]);
     let allowing = ThresholdLimits { failures_max: 1, wrong_max: 1, ..LIMITS };
-    assert!(Findings::new(&run, &allowing).ok());
+    assert!(RunEvaluation::new(&run, &allowing).ok());
 }
 
 #[test]
 fn origin_bytes_without_received_objects_miss_thresholds() {
     let mut run = run(counts(&[]), counts(&[("/o/1000/load-1-0", 1000)]));
     run.recorder = SampleRecorder::default();
-    let findings = Findings::new(&run, &LIMITS);
+    let findings = RunEvaluation::new(&run, &LIMITS);
     assert_eq!(missed(&findings), ["max-origin-ratio", "min-offload"]);
 }
 
@@ -180,14 +180,17 @@ fn latency_and_rate_thresholds_are_checked_and_missed_without_replies() {
         rate_min_per_s: Some(25.0),
         ..LIMITS
     };
-    let findings = Findings::new(&run, &fast);
+    let findings = RunEvaluation::new(&run, &fast);
     assert_eq!(missed(&findings), ["max-p99-9"], "{findings:?}");
     assert_eq!(
-        missed(&Findings::new(&run, &ThresholdLimits { rate_min_per_s: Some(26.0), ..LIMITS })),
+        missed(&RunEvaluation::new(
+            &run,
+            &ThresholdLimits { rate_min_per_s: Some(26.0), ..LIMITS }
+        )),
         ["min-rate"]
     );
     run.recorder = SampleRecorder::default();
-    let missed = missed(&Findings::new(&run, &fast));
+    let missed = missed(&RunEvaluation::new(&run, &fast));
     assert!(["max-p50", "max-p99", "min-rate"].iter().all(|flag| missed.contains(flag)));
 }
 

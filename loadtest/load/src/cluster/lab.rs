@@ -21,7 +21,7 @@ use crate::process::{ManagedProcess, find_program};
 
 /// Where `ip netns` keeps namespaces (ip-netns(8)).
 pub const NETNS_DIR: &str = "/run/netns";
-/// What every namespace's name starts with; this process's id follows.
+/// The prefix of every namespace's name, followed by this process's ID.
 const PREFIX: &str = "shoalswarm";
 /// The namespace with the bridges.
 const HUB: &str = "hub";

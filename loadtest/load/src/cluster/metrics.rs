@@ -14,7 +14,8 @@ pub async fn fetch_counter(admin: AdminTarget<'_>, name: &str) -> Option<u64> {
     read_counter(&fetch_page(admin).await?, name)
 }
 
-/// The value of the sample that begins with `name`, labels included; none when `page` lacks it.
+/// The value of the sample that begins with `name`, labels included; `None` if `page` has no such
+/// sample.
 pub fn read_counter(page: &str, name: &str) -> Option<u64> {
     let sample = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
     sample.trim().parse::<f64>().ok().map(|value| value as u64)

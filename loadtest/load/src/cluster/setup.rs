@@ -19,7 +19,7 @@ const UP_DEADLINE: Duration = Duration::from_secs(90);
 /// The range searched for free ports. It lies below the default ports of `shoal up`, those of the
 /// cluster tests, and ephemeral ports.
 const PORTS: Range<u16> = 10_000..17_000;
-/// Ports that `shoal up` may use, from the first one on.
+/// The number of consecutive ports that `shoal up` may use, starting at its base port.
 const PORTS_PER_CLUSTER: u16 = 600;
 
 /// The cluster that `shoal up` should create.
@@ -61,7 +61,7 @@ pub struct UpOutputMember {
     pub name: String,
     /// The process ID.
     pub pid: u32,
-    /// Base URL of its edge, where it has one.
+    /// Base URL of its edge, if it has one.
     pub edge: Option<String>,
     /// Base URL of its admin listener.
     pub admin: String,

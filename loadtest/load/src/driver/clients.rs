@@ -74,7 +74,7 @@ impl EdgeClients {
         Ok(Self { tls, protocol, clients: Arc::default(), served: Arc::default() })
     }
 
-    /// The client for the request `number` to an edge.
+    /// The client that sends request number `number` to an edge.
     pub(super) fn client_for(&self, (edge, url): (usize, &EdgeUrl), number: u64) -> HttpClient {
         let http2 = self.protocol.http2;
         let connections = if http2 { self.protocol.connections.max(1) as u64 } else { 1 };

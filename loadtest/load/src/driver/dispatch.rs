@@ -108,7 +108,7 @@ impl LoadRun {
         let own = |number: &usize| load.share.is_none_or(|share| share.contains(*number as u64));
         let own = (0..clients).filter(own).count();
         for _ in 0..own {
-            let (run, all, works) = (Arc::clone(self), Arc::clone(&all), alive.clone());
+            let (run, all, alive_guard) = (Arc::clone(self), Arc::clone(&all), alive.clone());
             requests.spawn(async move {
                 while !run.signals.stop.is_cancelled()
                     && run.clock.now() < run.scenario.load.duration
@@ -119,7 +119,7 @@ impl LoadRun {
                         tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
                     }
                 }
-                drop(works);
+                drop(alive_guard);
             });
         }
         drop(alive);

@@ -14,7 +14,7 @@ use crate::workload::RequestSpec;
 /// How many versions before the newest are searched for a matching tag.
 const VERSIONS_BACK_MAX: u32 = 256;
 /// A version that no object ever has, used to build a tag that never matches.
-const NEVER: u32 = u32::MAX;
+const IMPOSSIBLE_VERSION: u32 = u32::MAX;
 
 /// The parts of a reply's head that are checked.
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +26,7 @@ pub(super) struct ReceivedHead<'a> {
     pub(super) content_range: Option<&'a str>,
 }
 
-/// What a request asked for, and which versions may answer it.
+/// What a request asked for, and which versions are valid in its reply.
 #[derive(Debug)]
 pub(super) struct Expectation<'a> {
     pub(super) content: &'a ContentGenerator,
@@ -58,7 +58,7 @@ impl Expectation<'_> {
     fn conditional_version(&self) -> u32 {
         match self.spec {
             // A cache that missed the purge would still hold the previous version.
-            RequestSpec::IfOther => self.floor().checked_sub(1).unwrap_or(NEVER),
+            RequestSpec::IfOther => self.floor().checked_sub(1).unwrap_or(IMPOSSIBLE_VERSION),
             _ => self.floor(),
         }
     }
@@ -90,14 +90,14 @@ impl Expectation<'_> {
             (StatusCode::NOT_MODIFIED, RequestSpec::IfChanged | RequestSpec::IfOther) => {
                 self.check_not_modified(head)
             }
-            (StatusCode::OK, RequestSpec::Range { first, last }) => {
-                Err(status(format!("200 OK to the range bytes={first}-{last}; expected 206")))
-            }
-            (StatusCode::OK, wish) => {
+            (StatusCode::OK, RequestSpec::Range { first, last }) => Err(status_failure(format!(
+                "200 OK to the range bytes={first}-{last}; expected 206"
+            ))),
+            (StatusCode::OK, requested) => {
                 let version = self.identify_version(head)?;
-                if wish == RequestSpec::IfChanged && version == self.floor() {
+                if requested == RequestSpec::IfChanged && version == self.floor() {
                     let tag = self.tag(version);
-                    return Err(status(format!(
+                    return Err(status_failure(format!(
                         "200 OK to If-None-Match: {tag}, which matches the reply"
                     )));
                 }
@@ -107,7 +107,7 @@ impl Expectation<'_> {
             (StatusCode::PARTIAL_CONTENT, RequestSpec::Range { first, last }) => {
                 self.check_partial(head, first, last)
             }
-            (other, _) => Err(status(other.to_string())),
+            (other, _) => Err(status_failure(other.to_string())),
         }
     }
 
@@ -120,7 +120,7 @@ impl Expectation<'_> {
         let expected = format!("bytes {first}-{last}/{}", self.name.size_bytes());
         if head.content_range != Some(expected.as_str()) {
             let found = head.content_range.unwrap_or("missing");
-            return Err(wrong(format!("Content-Range is {found}, not {expected}")));
+            return Err(wrong_failure(format!("Content-Range is {found}, not {expected}")));
         }
         let version = self.identify_version(head)?;
         let body = self.content.open(&self.name.with_version(version), first);
@@ -131,12 +131,12 @@ impl Expectation<'_> {
         let asked = self.conditional_version();
         let tag = self.tag(asked);
         match (self.spec, head.etag) {
-            (RequestSpec::IfOther, _) if asked == NEVER => {
-                Err(wrong(format!("304 to If-None-Match: {tag}, a tag that the object never had")))
-            }
-            (RequestSpec::IfOther, _) => Err(stale(asked, self.floor())),
-            (_, Some(etag)) if strong(etag) != tag => {
-                Err(wrong(format!("304 with ETag {etag} to If-None-Match: {tag}")))
+            (RequestSpec::IfOther, _) if asked == IMPOSSIBLE_VERSION => Err(wrong_failure(
+                format!("304 to If-None-Match: {tag}, a tag that the object never had"),
+            )),
+            (RequestSpec::IfOther, _) => Err(stale_failure(asked, self.floor())),
+            (_, Some(etag)) if strip_weak_prefix(etag) != tag => {
+                Err(wrong_failure(format!("304 with ETag {etag} to If-None-Match: {tag}")))
             }
             _ => {
                 Ok(ExpectedBody { body: self.content.open(self.name, 0).up_to(0), version: asked })
@@ -148,35 +148,36 @@ impl Expectation<'_> {
     fn identify_version(&self, head: ReceivedHead<'_>) -> Result<u32, RequestFailure> {
         let Some(VersionWindow { floor, latest, .. }) = self.window else { return Ok(0) };
         let Some(etag) = head.etag else {
-            return Err(wrong("no ETag, so the version is unknown".to_owned()));
+            return Err(wrong_failure("no ETag, so the version is unknown".to_owned()));
         };
         let oldest = latest.saturating_sub(VERSIONS_BACK_MAX);
-        let found = (oldest..=latest).rev().find(|version| self.tag(*version) == strong(etag));
+        let found =
+            (oldest..=latest).rev().find(|version| self.tag(*version) == strip_weak_prefix(etag));
         match found {
-            Some(version) if version < floor => Err(stale(version, floor)),
+            Some(version) if version < floor => Err(stale_failure(version, floor)),
             Some(version) => Ok(version),
-            None => Err(wrong(format!("ETag {etag} matches no version up to {latest}"))),
+            None => Err(wrong_failure(format!("ETag {etag} matches no version up to {latest}"))),
         }
     }
 }
 
 /// Strips the `W/` prefix, because a cache may weaken the tags that it forwards.
-fn strong(etag: &str) -> &str {
+fn strip_weak_prefix(etag: &str) -> &str {
     etag.strip_prefix("W/").unwrap_or(etag)
 }
 
 /// The failure for a reply with a purged version.
-fn stale(version: u32, floor: u32) -> RequestFailure {
+fn stale_failure(version: u32, floor: u32) -> RequestFailure {
     let detail =
         format!("version {version}; the purge for version {floor} was already acknowledged");
     RequestFailure::new(FailureKind::Stale, detail)
 }
 
-fn status(detail: String) -> RequestFailure {
+fn status_failure(detail: String) -> RequestFailure {
     RequestFailure::new(FailureKind::Status, detail)
 }
 
-fn wrong(detail: String) -> RequestFailure {
+fn wrong_failure(detail: String) -> RequestFailure {
     RequestFailure::new(FailureKind::Wrong, detail)
 }
 
@@ -188,12 +189,12 @@ mod tests {
 
     /// Checks a reply, and returns its version and body length, or the failure kind.
     fn check(
-        wish: RequestSpec,
+        spec: RequestSpec,
         window: Option<(u32, u32)>,
         status: u16,
         version: Option<u32>,
     ) -> Result<(u32, u64), FailureKind> {
-        check_with_range(wish, window, (status, version), Some("bytes 10-19/100"))
+        check_with_range(spec, window, (status, version), Some("bytes 10-19/100"))
     }
 
     fn check_with_range(

@@ -212,9 +212,9 @@ async fn preflight(edges: &[EdgeUrl]) -> Result<()> {
             Err(_) => Err(format!("no answer within {PREFLIGHT_TIMEOUT_MS} ms")),
         }
     }));
-    let looks = probes.await;
-    if let (Some(edge), Some(Err(reason))) = (edges.first(), looks.first())
-        && looks.iter().all(Result::is_err)
+    let results = probes.await;
+    if let (Some(edge), Some(Err(reason))) = (edges.first(), results.first())
+        && results.iter().all(Result::is_err)
     {
         let more = match edges.len() {
             1 => String::new(),

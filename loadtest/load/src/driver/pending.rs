@@ -59,9 +59,9 @@ impl PendingFailures {
         let classified = self.waiting.drain(..).map(|sample| classify(sample, edges));
         let is_due =
             |(sample, abandoned): &ClassifiedSample| *abandoned || sample.finished + grace <= now;
-        let (judged, left): (Vec<_>, Vec<_>) = classified.partition(is_due);
+        let (due, left): (Vec<_>, Vec<_>) = classified.partition(is_due);
         self.waiting.extend(left.into_iter().map(|(sample, _)| sample));
-        judged
+        due
     }
 
     /// When the last grace period ends; `None` if no failure is pending.

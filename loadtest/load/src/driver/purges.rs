@@ -34,7 +34,7 @@ pub(super) fn read_token(file: Option<&PathBuf>) -> Result<Option<HeaderValue>> 
         .map_err(|error| anyhow!("{source}: {error}; purges need a token that allows them"))
 }
 
-/// Makes the purges of one run.
+/// Sends the purges of one run.
 pub(super) struct Purger {
     run: Arc<LoadRun>,
     /// Time before the first purge, and between purges.
@@ -109,9 +109,9 @@ impl Purger {
 
     async fn call(&self, admin: &EdgeUrl, body: &Value) -> Result<(), String> {
         let (path, token) = ("/v1/purge".to_owned(), self.token.clone());
-        let order = ControlRequest { method: Method::POST, path, body: body.clone(), token };
+        let request = ControlRequest { method: Method::POST, path, body: body.clone(), token };
         let (address, trust) = (admin.to_string(), self.run.scenario.edges.trust());
-        let answer = client::call((&address, &trust), order, PURGE_TIMEOUT).await;
+        let answer = client::call((&address, &trust), request, PURGE_TIMEOUT).await;
         let (status, body) = answer.map_err(|error| error.to_string())?;
         check_acknowledged(status, &body)
     }

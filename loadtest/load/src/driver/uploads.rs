@@ -27,7 +27,7 @@ pub async fn read(edges: &EdgeArgs) -> Option<Vec<u64>> {
 }
 
 impl Uploads {
-    /// What was sent between two readings of the same nodes (PURE).
+    /// The bytes that each node sent between two readings (PURE).
     pub fn between(before: &[u64], after: &[u64]) -> Self {
         let sent = |(before, after): (&u64, &u64)| after.saturating_sub(*before);
         let bytes: Vec<u64> = before.iter().zip(after).map(sent).collect();

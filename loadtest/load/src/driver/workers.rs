@@ -115,7 +115,7 @@ impl LoadWorker {
             "" => "its log is empty; check whether it ran out of memory, or give a smaller \
                  --workers"
                 .to_owned(),
-            said => said.to_owned(),
+            log_tail => log_tail.to_owned(),
         };
         let name = &self.name;
         bail!("--workers: {name} failed, so there is no report ({exit_status}): {reason}")

@@ -15,12 +15,13 @@ use shoal_node::admin::client::{self, ControlRequest};
 use tokio::process::Command;
 use tokio_util::sync::CancellationToken;
 
-use super::{Mark, ORIGIN, PlayCluster, send_signal};
+use super::{FaultMark, ORIGIN, PlayCluster, send_signal};
 use crate::clock::Clock;
 use crate::scenario::play::faults::{FaultKind, ScenarioFault};
 use crate::units::ms;
 
-/// Time for the load driver to notice that an edge has left the list, which it reads every 200 ms.
+/// Time for the load driver, which reads the edge list every 200 ms, to notice that an edge was
+/// removed.
 const EDGE_LIST_DELAY: Duration = Duration::from_millis(500);
 /// Timeout for a node to hand off its last copies.
 const DRAIN_DEADLINE: &str = "60s";
@@ -46,7 +47,7 @@ struct FaultInjector<'a> {
     cluster: &'a mut PlayCluster,
     clock: Clock,
     load_finished: CancellationToken,
-    marks: Vec<Mark>,
+    marks: Vec<FaultMark>,
     active: Vec<ActiveFault>,
 }
 
@@ -58,7 +59,7 @@ impl PlayCluster {
         faults: &[ScenarioFault],
         clock: Clock,
         load_finished: CancellationToken,
-    ) -> Vec<Mark> {
+    ) -> Vec<FaultMark> {
         let (marks, begun) = (Vec::new(), Vec::new());
         let mut injector =
             FaultInjector { cluster: self, clock, load_finished, marks, active: begun };
@@ -118,7 +119,8 @@ impl PlayCluster {
     /// Cuts or restores the links between `group` and all other members.
     async fn set_partition(&self, group: &[String], cut: bool) -> Result<()> {
         let lab = self.lab.as_ref().context("members have no hosts of their own")?;
-        let others = self.members.iter().map(|seat| &seat.name).filter(|it| !group.contains(it));
+        let others =
+            self.members.iter().map(|member| &member.name).filter(|it| !group.contains(it));
         let pairs = others.flat_map(|other| group.iter().map(move |one| (one, other)));
         for (from, to) in pairs.flat_map(|(one, other)| [(one, other), (other, one)]) {
             if let Some(args) = lab.link_args(from, to, cut) {
@@ -136,8 +138,8 @@ impl PlayCluster {
     /// Makes the control call `/_origin/{query}`.
     pub(super) async fn control_origin(&self, method: Method, query: &str) -> Result<()> {
         let path = format!("/_origin/{query}");
-        let order = ControlRequest { method, path, body: Value::Null, token: None };
-        let answer = client::call((&self.origin, &Trust::System), order, ORIGIN_DEADLINE).await;
+        let request = ControlRequest { method, path, body: Value::Null, token: None };
+        let answer = client::call((&self.origin, &Trust::System), request, ORIGIN_DEADLINE).await;
         let (status, _) = answer.context("the origin does not answer")?;
         ensure!(status == StatusCode::NO_CONTENT, "the origin refuses {query}: {status}");
         Ok(())
@@ -182,7 +184,7 @@ impl PlayCluster {
         self.set_lost(name, false).await
     }
 
-    /// Drains a node, and restarts it or a super-node with the next program.
+    /// Restarts a member with the next program. A node is drained first.
     async fn upgrade(&mut self, name: &str) -> Result<()> {
         let member = self.member(name)?;
         if let Some(admin) = (!member.is_super()).then(|| member.admin.clone()) {
@@ -199,7 +201,7 @@ impl FaultInjector<'_> {
     fn mark(&mut self, at: Duration, until: Option<Duration>, what: Result<String>) {
         let (done, until_ms) = (what.is_ok(), until.map(ms));
         let what = what.unwrap_or_else(|why| format!("{why:#}"));
-        self.marks.push(Mark { at_ms: ms(at), until_ms, what, done });
+        self.marks.push(FaultMark { at_ms: ms(at), until_ms, what, done });
     }
 
     async fn start_fault(&mut self, fault: &ScenarioFault) {
@@ -279,10 +281,10 @@ impl FaultInjector<'_> {
             match member.as_str() {
                 "leader" => names.push(self.cluster.leader().await?),
                 "paused" => {
-                    let last = self.active.iter().rfind(|begun| begun.kind == FaultKind::Pause);
+                    let last = self.active.iter().rfind(|fault| fault.kind == FaultKind::Pause);
                     names.extend(last.context("there is no member that is paused")?.names.clone());
                 }
-                "all" => names.extend(self.cluster.members.iter().map(|seat| seat.name.clone())),
+                "all" => names.extend(self.cluster.members.iter().map(|known| known.name.clone())),
                 name => names.push(name.to_owned()),
             }
         }
@@ -291,11 +293,11 @@ impl FaultInjector<'_> {
         Ok(names)
     }
 
-    /// Marks that these members are no longer paused.
+    /// Records in the report's marks that these members are no longer paused.
     fn end_pause(&mut self, names: &[String]) {
         let until_ms = Some(ms(self.clock.now()));
         let was_paused =
-            |begun: &mut ActiveFault| begun.kind == FaultKind::Pause && begun.names == names;
+            |fault: &mut ActiveFault| fault.kind == FaultKind::Pause && fault.names == names;
         for begun in self.active.extract_if(.., was_paused) {
             self.marks[begun.mark].until_ms = until_ms;
         }
@@ -303,7 +305,7 @@ impl FaultInjector<'_> {
 
     /// Undoes the faults that end at or before `by`.
     async fn undo_expired(&mut self, by: Duration) {
-        let is_over = |begun: &mut ActiveFault| begun.ends.is_some_and(|ends| ends <= by);
+        let is_over = |fault: &mut ActiveFault| fault.ends.is_some_and(|ends| ends <= by);
         let over: Vec<_> = self.active.extract_if(.., is_over).collect();
         for ActiveFault { kind, names, mark, .. } in over {
             let until_ms = ms(self.clock.now());

@@ -39,7 +39,7 @@ pub(super) struct PlayMember {
     /// The arguments of `shoal` that start it.
     pub(super) args: Vec<String>,
     folder: PathBuf,
-    /// None while it is a child of `shoal up`.
+    /// The member's process; `None` while the member is a child of `shoal up`.
     pub(super) process: Option<ManagedProcess>,
     pub(super) disk: Option<FillableDisk>,
 }

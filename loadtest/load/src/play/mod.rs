@@ -51,7 +51,8 @@ const HOST: &str = "localhost";
 
 /// An injected fault and its timing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
-pub struct Mark {
+#[schemars(rename = "Mark")]
+pub struct FaultMark {
     /// Start time, relative to the start of the load.
     pub at_ms: u64,
     /// End time, relative to the start of the load; null for permanent or instantaneous faults.
@@ -64,7 +65,7 @@ pub struct Mark {
 
 /// The programs that members run.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Programs<'a> {
+pub struct MemberPrograms<'a> {
     /// The initial program. Default: the `shoal` next to this executable or on `PATH`.
     pub shoal: Option<&'a Path>,
     /// The program used after a restart. Default: the initial program.
@@ -88,7 +89,7 @@ pub struct PlayCluster {
     pub token_file: PathBuf,
     origin: String,
     origin_pid: u32,
-    /// `shoal up`, or the origin.
+    /// The process of `shoal up`, or of the origin if members run on their own hosts.
     process: ManagedProcess,
     lab: Option<NetworkLab>,
 }
@@ -117,7 +118,7 @@ impl PlayCluster {
     /// When the cluster does not start.
     pub async fn start(
         scenario: &PlayScenario,
-        programs: Programs<'_>,
+        programs: MemberPrograms<'_>,
         folder: &Path,
         lab: Option<NetworkLab>,
     ) -> Result<Self> {
@@ -166,7 +167,7 @@ impl PlayCluster {
         };
         // Nodes first: they are restarted before the super-nodes that they depend on.
         let members = facts.nodes.iter().chain(&facts.super_nodes);
-        let mut stage = Self {
+        let mut started = Self {
             members: members.map(|member| PlayMember::new(&options, member)).collect(),
             program,
             next,
@@ -178,27 +179,28 @@ impl PlayCluster {
             process,
             lab,
         };
-        stage.move_to_hosts(&options).await?;
+        started.move_to_hosts(&options).await?;
         for fault in disks {
             for name in &fault.members {
-                stage.member(name)?.attach_disk(&options.program, fault.disk_bytes).await?;
+                started.member(name)?.attach_disk(&options.program, fault.disk_bytes).await?;
             }
         }
-        stage.apply_limits(cluster).await?;
-        stage.write_edges_file()?;
-        Ok(stage)
+        started.apply_limits(cluster).await?;
+        started.write_edges_file()?;
+        Ok(started)
     }
 
     /// Starts all members on their own hosts, if the scenario has hosts.
     async fn move_to_hosts(&mut self, options: &UpOptions) -> Result<()> {
         let Some(lab) = &self.lab else { return Ok(()) };
-        for seat in &mut self.members {
-            let host = lab.host(&seat.name)?;
-            seat.edge = seat.edge.take().map(|_| format!("http://{}:{EDGE_PORT}", host.address));
-            seat.admin = format!("http://{}:{ADMIN_PORT}", host.address);
-            seat.command_prefix = host.command_prefix().to_vec();
-            seat.args = hosts::member_args(lab, host, options)?;
-            seat.start(&options.program)?;
+        for member in &mut self.members {
+            let host = lab.host(&member.name)?;
+            member.edge =
+                member.edge.take().map(|_| format!("http://{}:{EDGE_PORT}", host.address));
+            member.admin = format!("http://{}:{ADMIN_PORT}", host.address);
+            member.command_prefix = host.command_prefix().to_vec();
+            member.args = hosts::member_args(lab, host, options)?;
+            member.start(&options.program)?;
         }
         for seat in &self.members {
             seat.wait_until_ready().await?;
@@ -218,17 +220,17 @@ impl PlayCluster {
 
     /// The nodes' admin listeners.
     pub fn admins(&self) -> impl Iterator<Item = &str> {
-        let nodes = self.members.iter().filter(|seat| !seat.is_super());
+        let nodes = self.members.iter().filter(|member| !member.is_super());
         nodes.map(|seat| seat.admin.as_str())
     }
 
     fn member(&mut self, name: &str) -> Result<&mut PlayMember> {
-        let found = self.members.iter_mut().find(|seat| seat.name == name);
+        let found = self.members.iter_mut().find(|candidate| candidate.name == name);
         found.with_context(|| format!("{name}: there is no such member"))
     }
 
     fn write_edges_file(&self) -> Result<()> {
-        let listed = self.members.iter().filter(|seat| !seat.lost);
+        let listed = self.members.iter().filter(|member| !member.lost);
         let lines: String =
             listed.filter_map(|seat| Some(format!("{}\n", seat.edge.as_ref()?))).collect();
         Ok(files::write_atomically(&self.edges_file, lines.as_bytes(), PLAIN_MODE)?)
@@ -237,7 +239,7 @@ impl PlayCluster {
     /// The current leader, according to the member with the highest term.
     async fn leader(&self) -> Result<String> {
         let query = async || {
-            let members = self.members.iter().filter(|seat| seat.is_super() && !seat.lost);
+            let members = self.members.iter().filter(|member| member.is_super() && !member.lost);
             let queries = members.map(async |seat| {
                 gather::fetch_status((&seat.admin, &Trust::System), STATUS_DEADLINE).await
             });
@@ -255,7 +257,7 @@ impl PlayCluster {
     pub async fn shut_down(mut self) -> Result<()> {
         self.process.stop().await?;
         // Restarted members have no clients left, so they need no graceful stop.
-        for process in self.members.iter_mut().filter_map(|seat| seat.process.as_mut()) {
+        for process in self.members.iter_mut().filter_map(|member| member.process.as_mut()) {
             process.kill().await?;
         }
         Ok(())
@@ -266,8 +268,8 @@ impl PlayCluster {
 async fn read_version(program: &Path) -> String {
     let output = tokio::process::Command::new(program).arg("--version").output();
     let stdout = tokio::time::timeout(VERSION_DEADLINE, output).await.ok().and_then(Result::ok);
-    let said = stdout.filter(|said| said.status.success()).map(|said| said.stdout);
-    String::from_utf8_lossy(&said.unwrap_or_default()).trim().to_owned()
+    let printed = stdout.filter(|said| said.status.success()).map(|said| said.stdout);
+    String::from_utf8_lossy(&printed.unwrap_or_default()).trim().to_owned()
 }
 
 fn send_signal(pid: u32, signal: Signal) -> io::Result<()> {

@@ -51,8 +51,8 @@ impl ManagedProcess {
         piped: bool,
     ) -> Result<Self> {
         let log_file = OpenOptions::new().append(true).create(true).open(log);
-        let said = log_file.with_context(|| format!("{name}: its log cannot be written"))?;
-        let out = said.try_clone()?;
+        let stderr_file = log_file.with_context(|| format!("{name}: its log cannot be written"))?;
+        let out = stderr_file.try_clone()?;
         let mut command = Command::new(program);
         for (variable, _) in std::env::vars_os() {
             let text = variable.to_string_lossy();
@@ -64,7 +64,7 @@ impl ManagedProcess {
             .args(args)
             .stdin(Stdio::piped())
             .stdout(if piped { Stdio::piped() } else { out.into() })
-            .stderr(said)
+            .stderr(stderr_file)
             // Ctrl-C must reach only the benchmark, which then stops its children gracefully.
             .process_group(0)
             .kill_on_drop(true);
@@ -170,7 +170,7 @@ impl ManagedProcess {
 impl Drop for ManagedProcess {
     fn drop(&mut self) {
         if let Some(pid) = self.live_pid() {
-            // Some programs' workers outlive them.
+            // Kill the whole group, because some programs leave worker processes behind.
             let _ = kill_process_group(pid, Signal::KILL);
         }
     }

@@ -8,16 +8,18 @@ use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
 use super::baseline::Comparison;
-use super::environment::{Environment, Played};
-use super::generator::Generator;
+use super::environment::{Environment, PlayedScenario};
+use super::generator::GeneratorStats;
 use super::over_time::{IntervalReport, build_intervals};
 use super::sources::{SourceReport, source_reports};
-use crate::audit::{Findings, OriginUse, ThresholdCheck};
+use crate::audit::{OriginTraffic, RunEvaluation, ThresholdCheck};
 use crate::clock;
 use crate::driver::LoadOutcome;
 use crate::driver::uploads::Uploads;
-use crate::play::Mark;
-use crate::sample::{FailureKind, LatencyHistogram, RequestCounts, RequestKind, Second, Times};
+use crate::play::FaultMark;
+use crate::sample::{
+    FailureKind, LatencyHistogram, RequestCounts, RequestKind, SecondTotals, Times,
+};
 use crate::scenario::RunScenario;
 use crate::units::ms;
 
@@ -42,7 +44,7 @@ pub struct RunReport {
     /// The machine and command line of the run.
     pub environment: Environment,
     /// The scenario of `play`; null for `run`.
-    pub played: Option<Played>,
+    pub played: Option<PlayedScenario>,
     /// True when every threshold is met; the exit code is then 0, else 2.
     pub ok: bool,
     /// True when a signal ended the run early.
@@ -54,7 +56,7 @@ pub struct RunReport {
     /// How many requests there were.
     pub requests: Requests,
     /// What was received.
-    pub received: Received,
+    pub received: ReceivedTotals,
     /// Scheduled time to last byte, for verified requests.
     pub latency: Times,
     /// Scheduled time to first body byte, for verified requests.
@@ -62,7 +64,7 @@ pub struct RunReport {
     /// Scheduled time to actual send, for all sent requests: the delay that the load tester added.
     pub send_lag: Times,
     /// The load tester's own CPU cost, and whether it kept up.
-    pub generator: Generator,
+    pub generator: GeneratorStats,
     /// Latency percentiles, evenly spaced on a scale of nines, as far as the number of requests
     /// allows.
     pub latency_curve: Vec<CurvePoint>,
@@ -82,7 +84,7 @@ pub struct RunReport {
     /// Every edge that was ever listed.
     pub edges: Vec<EdgeReport>,
     /// Origin traffic; null without `--origin`, or when the origin's counters are not comparable.
-    pub origin: Option<OriginUse>,
+    pub origin: Option<OriginTraffic>,
     /// Why the origin's counters are not comparable, such as a restart; otherwise null.
     pub origin_unknown_reason: Option<String>,
     /// Traffic between nodes, with `--admins`: `bytes` per node in the order given, and
@@ -92,12 +94,12 @@ pub struct RunReport {
     /// Every threshold of the run.
     pub thresholds: Vec<ThresholdCheck>,
     /// One entry for each second from the start; a request belongs to the second in which it ended.
-    pub timeline: Vec<Second>,
+    pub timeline: Vec<SecondTotals>,
     /// The run divided into at most 720 intervals of equal length, each with sources, latency and
     /// origin traffic.
     pub stretches: Vec<IntervalReport>,
     /// The faults that `shoal-loadtest play` injected; empty for `run`.
-    pub marks: Vec<Mark>,
+    pub marks: Vec<FaultMark>,
     /// With `--baseline FILE`: the comparison with that report; otherwise null.
     pub comparison: Option<Comparison>,
 }
@@ -128,7 +130,8 @@ pub struct Requests {
 
 /// Totals of the received data.
 #[derive(Clone, Copy, Debug, Serialize, JsonSchema)]
-pub struct Received {
+#[schemars(rename = "Received")]
+pub struct ReceivedTotals {
     /// Body bytes of all requests, failed ones too.
     pub bytes: u64,
     /// Body bytes per second of `elapsed_ms`.
@@ -244,7 +247,7 @@ impl RunReport {
     /// Builds the report from a run's scenario and outcome, and checks the thresholds.
     pub fn new(scenario: &RunScenario, outcome: &LoadOutcome) -> Self {
         let LoadOutcome { recorder, catalog, elapsed, .. } = outcome;
-        let findings = Findings::new(outcome, &scenario.limits);
+        let findings = RunEvaluation::new(outcome, &scenario.limits);
         let mut reported = scenario.clone();
         reported.load.catalog.objects = catalog.count();
         let per_s = |amount: u64| amount as f64 / elapsed.as_secs_f64().max(1e-6);
@@ -274,7 +277,7 @@ impl RunReport {
                 resent: recorder.resent,
                 verified_per_s: per_s(verified),
             },
-            received: Received {
+            received: ReceivedTotals {
                 bytes,
                 bytes_per_s: per_s(bytes),
                 objects_touched: findings.objects_touched,
@@ -283,7 +286,7 @@ impl RunReport {
             latency: Times::from(&recorder.latency),
             first_byte: Times::from(&recorder.first_byte),
             send_lag: Times::from(&recorder.send_lag),
-            generator: Generator::new(outcome),
+            generator: GeneratorStats::new(outcome),
             latency_curve: curve(&recorder.latency, &recorder.first_byte),
             failures: failures(outcome),
             failure_examples: examples(outcome),

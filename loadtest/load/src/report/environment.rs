@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::process::machine::{self, Machine};
 
-/// What is needed to repeat a run.
+/// The machine and command line needed to repeat a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Environment {
     /// The machine that sent the requests, without its name.
@@ -18,7 +18,8 @@ pub struct Environment {
 
 /// The scenario that was played.
 #[derive(Clone, Debug, Default, Serialize, JsonSchema)]
-pub struct Played {
+#[schemars(rename = "Played")]
+pub struct PlayedScenario {
     /// The scenario's name.
     pub name: String,
     /// The scenario's description.

@@ -17,7 +17,8 @@ const FULL_PCT: f64 = 95.0;
 
 /// The load tester's own cost and timeliness.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
-pub struct Generator {
+#[schemars(rename = "Generator")]
+pub struct GeneratorStats {
     /// CPU time of all load tester processes.
     pub cpu_ms: u64,
     /// Average number of CPUs that the load tester kept busy.
@@ -33,7 +34,7 @@ pub struct Generator {
     pub kept_up: bool,
 }
 
-impl Generator {
+impl GeneratorStats {
     /// Computes the figures for a run.
     pub fn new(outcome: &LoadOutcome) -> Self {
         let LoadOutcome { recorder, elapsed, cpu, .. } = outcome;
@@ -94,7 +95,7 @@ mod tests {
 
     #[test]
     fn warning_gives_the_cause_and_remedy() {
-        let generator = |held_back, busy, kept_up| Generator {
+        let generator = |held_back, busy, kept_up| GeneratorStats {
             cpu_ms: 0,
             busy_cpus: 0.0,
             cpu_us_per_request: None,

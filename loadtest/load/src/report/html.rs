@@ -54,7 +54,7 @@ impl Sheet<'_> {
         };
         let tiles: String = self.tiles.iter().map(tile).collect();
         let since = Duration::from_millis(self.made_at_unix_ms);
-        // A later time is shown as the epoch.
+        // A time after `DATE_MAX` is shown as the epoch.
         let since = if since > DATE_MAX { Duration::ZERO } else { since };
         let date = httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + since);
         let parts =

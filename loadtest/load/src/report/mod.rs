@@ -16,4 +16,4 @@ pub mod sheet;
 mod sources;
 mod summary;
 
-pub use self::{baseline::Baseline, document::RunReport, environment::Played};
+pub use self::{baseline::Baseline, document::RunReport, environment::PlayedScenario};

@@ -82,7 +82,7 @@ pub(super) fn build_intervals(
         let from = length * number;
         let until = (from + length).min(elapsed.max(from));
         let origin_totals = |at: Duration| traffic::interpolate(readings, at);
-        // A run's last moments have no reading after them.
+        // The end of a run may come after the last reading.
         let last = readings.last().map_or(until, |reading| reading.at).min(until);
         let origin = origin_totals(from).zip(origin_totals(last));
         let since = |(before, after): (f64, f64)| (after - before).max(0.0);

@@ -11,7 +11,7 @@ use super::document::{CurvePoint, RunReport};
 use super::over_time::IntervalReport;
 use super::sheet::{ReportSection, SectionVisibility, Sheet, format_value};
 use super::sources::SourceReport;
-use crate::sample::{ReplySource, RequestKind, Second, SourceSums};
+use crate::sample::{ReplySource, RequestKind, SecondTotals, SourceSums};
 use crate::units::{show_bytes, show_us};
 
 /// Maximum edges in the table; the JSON report has all of them.
@@ -56,7 +56,7 @@ impl RunReport {
         sheet
     }
 
-    /// A line of CSV for each second.
+    /// Formats the timeline as CSV, with one line per second.
     pub fn csv(&self) -> String {
         let columns = "second,verified,failed,abandoned,received_bytes,latency_max_us";
         let seconds = self.timeline.iter().enumerate();
@@ -141,7 +141,7 @@ impl RunReport {
             });
             all.filter(|(.., points)| points.iter().any(|point| point.2 > Some(0.0))).collect()
         };
-        let per_second = |class, name, value: fn(&Second) -> u64| -> Series {
+        let per_second = |class, name, value: fn(&SecondTotals) -> u64| -> Series {
             let point = |(at, second)| (at as f64, 1.0, Some(value(second) as f64));
             (class, name, self.timeline.iter().enumerate().map(point).collect())
         };
@@ -422,7 +422,7 @@ fn log_us(us: u64) -> f64 {
     (us.max(1) as f64).log10()
 }
 
-/// 90 % is 1, 99 % is 2, and so on.
+/// Converts a percentile to its number of nines: 90 % is 1, 99 % is 2, and so on.
 fn nines(percentile: f64) -> f64 {
     -(1.0 - percentile / 100.0).max(1e-9).log10()
 }

@@ -45,9 +45,9 @@ pub struct Sheet<'a> {
     pub title: String,
     /// A one-sentence description.
     pub about: &'a str,
-    /// What ran where, in one line.
+    /// A one-line summary of the setup.
     pub setting: String,
-    /// True when a signal ended it early.
+    /// True when a signal ended the run early.
     pub interrupted: bool,
     /// Whether the run passed, and the text of the verdict.
     pub verdict: Option<(bool, &'static str)>,
@@ -121,7 +121,7 @@ impl ReportSection {
         }
     }
 
-    /// Names and values; empty values are left out.
+    /// Builds a table of names and values; empty values are left out.
     pub fn facts(title: &str, facts: Vec<(&str, String)>) -> Self {
         let non_empty = facts.into_iter().filter(|(_, value)| !value.is_empty());
         Self {

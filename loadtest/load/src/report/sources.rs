@@ -88,7 +88,7 @@ fn report(source: &'static str, sums: &GroupSums, verified: u64, time: Duration)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sample::{CacheStatus, Handling, RequestSample};
+    use crate::sample::{CacheHandling, CacheStatus, RequestSample};
 
     #[test]
     fn time_shares_add_up_and_phases_are_averaged() {
@@ -104,7 +104,7 @@ mod tests {
                     first_byte: Some(ms(10 + wait_ms)),
                     finished: ms(11 + wait_ms),
                     received_bytes: 5,
-                    cache_status: CacheStatus { handling: Handling::Hit, source },
+                    cache_status: CacheStatus { handling: CacheHandling::Hit, source },
                     ..RequestSample::default()
                 },
                 false,

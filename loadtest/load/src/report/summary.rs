@@ -9,7 +9,7 @@ use crate::units::{show_bytes, show_count, show_number, show_us};
 
 /// A source is mentioned if its share of time exceeds its share of requests by more than this many
 /// percentage points.
-const NOTABLE_PTS: f64 = 10.0;
+const NOTABLE_EXCESS_POINTS: f64 = 10.0;
 
 impl RunReport {
     pub(super) fn summarise<'a>(&'a self, sheet: &mut Sheet<'a>) {
@@ -194,7 +194,7 @@ fn describe_slowest_source(sources: &[SourceReport]) -> Option<String> {
         "origin" => "the origin",
         _ => "an unstated source",
     };
-    (excess_pts(slowest) > NOTABLE_PTS).then(|| {
+    (excess_pts(slowest) > NOTABLE_EXCESS_POINTS).then(|| {
         format!(
             "Replies from {from} took {:.0} % of the time, and were {:.0} % of the requests.",
             slowest.time_pct, slowest.requests_pct

@@ -14,7 +14,7 @@ use strum::{EnumString, IntoStaticStr, VariantArray};
     Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, EnumString, IntoStaticStr,
 )]
 #[strum(serialize_all = "kebab-case")]
-pub enum Handling {
+pub enum CacheHandling {
     /// Served from the cache.
     Hit,
     /// `fwd=bypass`
@@ -43,7 +43,7 @@ pub enum Handling {
 }
 
 /// The name in reports: `hit`, `fwd=miss`, ...
-impl fmt::Display for Handling {
+impl fmt::Display for CacheHandling {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let is_reason = !matches!(self, Self::Hit | Self::Unstated | Self::None);
         write!(f, "{}{}", if is_reason { "fwd=" } else { "" }, <&str>::from(self))
@@ -90,7 +90,7 @@ impl ReplySource {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CacheStatus {
     /// What the cache did.
-    pub handling: Handling,
+    pub handling: CacheHandling,
     /// Where the bytes came from.
     pub source: ReplySource,
 }
@@ -101,9 +101,9 @@ impl CacheStatus {
         let text = lines.collect::<Vec<_>>().join(",");
         let Some(nearest) = cache_status::read(&text).pop() else { return Self::default() };
         let handling = match nearest.fwd {
-            _ if nearest.hit => Handling::Hit,
-            Some(reason) => reason.parse().unwrap_or(Handling::Other),
-            None => Handling::Unstated,
+            _ if nearest.hit => CacheHandling::Hit,
+            Some(reason) => reason.parse().unwrap_or(CacheHandling::Other),
+            None => CacheHandling::Unstated,
         };
         let source = nearest.detail.and_then(|detail| detail.parse().ok()).unwrap_or_default();
         Self { handling, source }

@@ -15,11 +15,11 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use strum::VariantArray;
 
-pub use self::cache_status::{CacheStatus, Handling, ReplySource};
+pub use self::cache_status::{CacheHandling, CacheStatus, ReplySource};
 pub use self::latency::{LatencyHistogram, Times};
 pub use self::recorder::{FailedRequest, RECENT_FAILURES_MAX, SampleRecorder};
 pub use self::sums::{GroupSums, Phases, PurgeSums, RequestCounts};
-pub use self::time_series::{IntervalSeries, IntervalTotals, Second, SourceSums, Timeline};
+pub use self::time_series::{IntervalSeries, IntervalTotals, SecondTotals, SourceSums, Timeline};
 
 /// The item at `index`; extends the vector with default items if necessary.
 fn slot<T: Default>(items: &mut Vec<T>, index: usize) -> &mut T {
@@ -106,7 +106,7 @@ pub struct RequestSample {
     pub sent: Duration,
     /// When the first body byte (or the head of an empty reply) arrived.
     pub first_byte: Option<Duration>,
-    /// When the last byte was verified, or the failure seen.
+    /// When the last byte was verified, or the failure was detected.
     pub finished: Duration,
     /// Body bytes received, verified or not.
     pub received_bytes: u64,

@@ -25,7 +25,7 @@ pub const RECENT_FAILURES_MAX: usize = 64;
 /// One failed request, kept for diagnosis.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedRequest {
-    /// Number of the edge; none for a request that was never sent.
+    /// Number of the edge; `None` for a request that was never sent.
     pub edge: Option<usize>,
     /// Number of the object.
     pub object: usize,
@@ -40,7 +40,7 @@ pub struct FailedRequest {
 pub struct SampleRecorder {
     /// Verified requests.
     pub verified: u64,
-    /// Requests whose edge went away while they were in flight.
+    /// Requests whose edge left the list while they were in flight.
     pub abandoned: u64,
     /// Resends after a reused connection closed before any response byte.
     pub resent: u64,

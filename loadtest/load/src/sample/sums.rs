@@ -99,7 +99,7 @@ pub struct PurgeSums {
     pub failed: u64,
     /// Time from request to acknowledgement, for acknowledged purges.
     pub took: LatencyHistogram,
-    /// The first reasons of failures.
+    /// The first distinct failure reasons.
     pub reasons: Vec<String>,
 }
 

@@ -13,12 +13,13 @@ use strum::VariantArray;
 use super::{ReplySource, RequestCounts, slot};
 
 /// Maximum length of the timeline; later events count in the last second. A run's duration has the
-/// same limit, so only its final requests can land there.
+/// same limit, so only its final requests can be affected.
 pub(super) const SECONDS_MAX: usize = 24 * 3600 + 600;
 
 /// Totals of the requests that ended within one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Second {
+#[schemars(rename = "Second")]
+pub struct SecondTotals {
     /// The results of these requests.
     #[serde(flatten)]
     pub requests: RequestCounts,
@@ -26,16 +27,16 @@ pub struct Second {
     pub latency_max_us: u64,
 }
 
-/// One [`Second`] per second, from the start of the run.
+/// One [`SecondTotals`] per second, from the start of the run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Timeline {
     /// Ends with the last second in which a request finished.
-    pub seconds: Vec<Second>,
+    pub seconds: Vec<SecondTotals>,
 }
 
 impl Timeline {
     /// The second that `at` falls into.
-    pub fn second_mut(&mut self, at: Duration) -> &mut Second {
+    pub fn second_mut(&mut self, at: Duration) -> &mut SecondTotals {
         let index = usize::try_from(at.as_secs()).unwrap_or(usize::MAX).min(SECONDS_MAX - 1);
         slot(&mut self.seconds, index)
     }

@@ -26,7 +26,7 @@ pub enum Spacing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Popularity {
-    /// A few very often and most of them rarely, by `--zipf`.
+    /// A few objects very often and most of them rarely, as set by `--zipf`.
     Zipf,
     /// All equally often.
     Uniform,
@@ -34,7 +34,8 @@ pub enum Popularity {
     Scan,
 }
 
-/// The part of a run's requests that one process sends: every `of`-th, starting with number `index`.
+/// The part of a run's requests that one process sends: one request in every `of`, starting with
+/// number `index`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
     /// The zero-based number of this share.

@@ -28,10 +28,10 @@ impl UsageError {
         Self(text.into())
     }
 
-    /// Checks rows of `(is_wrong, message)`.
+    /// Checks a list of `(is_wrong, message)` pairs.
     ///
     /// # Errors
-    /// The message of the first row that is wrong.
+    /// The message of the first pair whose `is_wrong` is true.
     pub fn check<const N: usize>(rows: [(bool, String); N]) -> Result<(), Self> {
         match rows.into_iter().find(|(is_wrong, _)| *is_wrong) {
             Some((_, text)) => Err(Self(text)),

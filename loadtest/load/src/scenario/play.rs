@@ -99,7 +99,7 @@ pub struct PlayScenario {
     pub about: String,
     /// The cluster to start.
     pub cluster: ScenarioCluster,
-    /// Ordered by time.
+    /// The faults, ordered by time.
     pub faults: Vec<ScenarioFault>,
     /// The load, whose edges and origin are not known yet.
     pub load: RunScenario,
@@ -109,15 +109,15 @@ pub struct PlayScenario {
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScenarioCluster {
-    /// 1, 3, 5 or 7.
+    /// Number of super-nodes: 1, 3, 5 or 7.
     pub super_nodes: u16,
-    /// At least one.
+    /// Number of nodes; at least one.
     pub nodes: u16,
     /// The origin's maximum bytes per second, such as `40MiB`; unlimited by default.
     pub origin_rate: Option<String>,
-    /// Each node's disk budget; the product's default when left out.
+    /// Each node's disk budget; Shoal's default if omitted.
     pub store_budget: Option<String>,
-    /// The origin answers requests beyond this many at a time with 429.
+    /// Maximum concurrent requests at the origin, which answers further requests with 429.
     pub origin_workers: Option<u64>,
     /// How long the origin works on each response, in milliseconds.
     pub origin_work_ms: Option<u64>,

@@ -24,7 +24,7 @@ pub const IN_FLIGHT_MAX: usize = 16_384;
 pub const CLOSE_EVERY_MAX: u64 = 1_000_000;
 /// The fastest rate.
 pub const RATE_MAX_PER_S: f64 = 100_000.0;
-/// From one request in a hundred seconds to the fastest rate.
+/// Allowed request rates: from one request in a hundred seconds to [`RATE_MAX_PER_S`].
 pub const RATES_PER_S: std::ops::RangeInclusive<f64> = 0.01..=RATE_MAX_PER_S;
 /// Maximum processes that share one run.
 pub const SHARES_MAX: u64 = 256;
@@ -66,7 +66,7 @@ pub struct RunScenario {
     #[command(flatten)]
     #[serde(flatten)]
     pub purges: LoadPurgeArgs,
-    /// What must hold at the end.
+    /// The thresholds that the run must meet.
     #[command(flatten)]
     #[serde(skip)]
     pub limits: ThresholdLimits,
@@ -95,7 +95,7 @@ pub struct RunScenario {
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub worker: Option<Share>,
-    /// Where such a process writes its sums.
+    /// The file to which a worker process writes its sums.
     #[arg(long, hide = true)]
     #[serde(skip)]
     pub worker_sums: Option<PathBuf>,
@@ -173,7 +173,7 @@ pub struct LoadPurgeArgs {
     pub token_file: Option<PathBuf>,
 }
 
-/// What must hold at the end.
+/// The thresholds that a run must meet.
 #[derive(Clone, Debug, PartialEq, Args)]
 #[command(next_help_heading = "Thresholds (exit code 2 when missed)")]
 pub struct ThresholdLimits {

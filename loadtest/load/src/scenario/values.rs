@@ -48,7 +48,7 @@ pub fn size(bounds: RangeInclusive<u64>) -> impl Parse<u64> {
     within(bounds, parse_size, |bytes| show_bytes(*bytes))
 }
 
-/// Serialises a duration as milliseconds; null for none.
+/// Serialises a duration as milliseconds, and `None` as null.
 pub fn ms<S: Serializer, T: Copy + Into<Option<Duration>>>(
     time: &T,
     serializer: S,

@@ -66,7 +66,8 @@ fn stream(scenario: &RunScenario, stream: RngStream) -> Xoshiro256 {
 }
 
 impl Workload {
-    /// The requests of `scenario` for the objects of `catalog`; with a trace, as recorded there.
+    /// Generates the requests of `scenario` for the objects of `catalog`, or replays `trace` if
+    /// there is one.
     pub fn new(
         scenario: &RunScenario,
         catalog: Arc<WorkloadCatalog>,
@@ -103,11 +104,11 @@ impl Workload {
             false => objects,
         };
         let rng = stream(scenario, RngStream::Specs);
-        let wishes = RequestSpecSampler::new(load.ranges_pct, load.conditionals_pct, rng);
+        let sampler = RequestSpecSampler::new(load.ranges_pct, load.conditionals_pct, rng);
         Self {
             arrivals: moments,
             objects,
-            specs: wishes,
+            specs: sampler,
             catalog,
             share: load.share,
             by_object,
@@ -150,7 +151,8 @@ impl Workload {
         let CatalogArgs { objects, sizes, workload_seed: seed, prefix, .. } = args;
         let mut rng = Xoshiro256::new(*seed, RngStream::Sizes as u64);
         let mut sizes = sizes.apportion(*objects);
-        // Popularity goes by number, so the order of sizes decides which sizes are popular.
+        // Objects are ranked in popularity by their number, so the order of sizes decides which
+        // sizes are popular.
         rng.shuffle(&mut sizes);
         WorkloadCatalog::new(prefix, *seed, sizes)
     }
@@ -170,12 +172,12 @@ impl Workload {
             let picked = self.objects.next()?;
             // A flash crowd requests the least popular object, which is unlikely to be cached.
             let object = if crowd { self.catalog.count().saturating_sub(1) } else { picked };
-            let wish = self.specs.draw(self.catalog.size_bytes(object));
+            let drawn_spec = self.specs.draw(self.catalog.size_bytes(object));
             let number = self.number;
             self.number += 1;
             let turn = if self.by_object { object as u64 } else { number };
             if self.share.is_none_or(|share| share.contains(turn)) {
-                return Some(ScheduledRequest { number, at, object, spec: wish });
+                return Some(ScheduledRequest { number, at, object, spec: drawn_spec });
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Reports to load balancers whether this node serves clients, on the port that clients use.
 //!
 //! Invariants: the answer does not depend on the requested host, which may be missing over
-//! HTTP/1.0. Neither site nor origin is involved. Only one path is answered, which no site can use.
+//! HTTP/1.0. Neither site nor origin is involved. Health checks have a single path, which is
+//! reserved on all sites.
 
 use std::sync::Arc;
 

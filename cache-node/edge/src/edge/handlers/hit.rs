@@ -63,8 +63,8 @@ pub(crate) fn reply<R: ReadPath, B: Body>(
     Either::Left(reply.filtered(site, front))
 }
 
-/// The response to a plain `GET` for the whole object, if it is in memory: the head as it is sent over
-/// HTTP/1.1, without its empty line, the body, and the status.
+/// The response to a plain `GET` for the whole object, if it is in memory. Returns the serialised
+/// HTTP/1.1 head without its final empty line, the body, and the status.
 pub(crate) fn serialized_response<R: ReadPath>(
     edge: &Edge<R>,
     address: &RequestRoute<'_>,

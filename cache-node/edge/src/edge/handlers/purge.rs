@@ -1,11 +1,11 @@
-//! The method `PURGE`, as in other caches: it removes the requested URL from the cache, where the
-//! site allows it.
+//! Handles the `PURGE` method, which removes the requested URL from the cache if the site allows
+//! it.
 //!
-//! Invariants: it is off unless a site names who may use it. A client is identified by the address
-//! of its connection, whatever headers say. The response is sent when no node serves the URL's
-//! object or its variants any more. No log contains the client's address, only the name of its
-//! token. `PURGE` never reaches an origin, unless a site lists it among its methods and does not
-//! use it for purges.
+//! Invariants: `PURGE` is disabled unless a site configures who may use it. A client is identified
+//! by its connection's address, never by forwarding headers. The response is sent only after all
+//! nodes have stopped serving the URL's object and its variants. Logs contain the name of the
+//! client's token, never its address. `PURGE` never reaches an origin, unless a site lists it among
+//! its methods and does not use it for purges.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -101,7 +101,7 @@ pub(crate) async fn handle<R: ReadPath>(edge: &Edge<R>, request: &ClientRequest)
     Reply::document(status, "application/json", format!("{body}\n"), "detail=purge")
 }
 
-/// The caller for the log, if it may purge.
+/// Returns the caller's name for the log, if the caller may purge.
 fn authorized_caller<R>(edge: &Edge<R>, request: &ClientRequest) -> Option<String> {
     let site = &request.site;
     if request.connection.client.is_some_and(|client| site.purge.allows(client)) {

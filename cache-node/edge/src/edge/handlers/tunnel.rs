@@ -136,7 +136,7 @@ pub(crate) async fn open<R: ReadPath>(
     reply
 }
 
-/// Carries bytes until either side ends or the tunnel is no longer needed.
+/// Copies bytes in both directions until either side closes or the tunnel is no longer needed.
 async fn relay(client: impl Duplex, origin: Box<dyn Duplex>, idle: Duration, leaving: &AtomicBool) {
     let moved = AtomicU64::new(0);
     let count = |read: &[u8]| {

@@ -24,7 +24,8 @@ pub(crate) struct ClientRequest {
     pub(crate) version: Version,
     /// Empty until `prepare_request` in `pipeline.rs` moves the headers here.
     pub(crate) headers: HeaderMap,
-    /// Whether the client used `https`, by its connection or by a proxy that the site trusts.
+    /// Whether the client used `https`, either on this connection or according to a proxy that the
+    /// site trusts.
     pub(crate) secure: bool,
     pub(crate) connection: Arc<ClientConnection>,
     /// The cache request, if the fast path has already computed it.

@@ -45,7 +45,7 @@ impl RequestTrace {
         span.trace().clone()
     }
 
-    /// Adds the id to the response, and the response's facts to the span.
+    /// Adds the id to the response, and the response's status and source to the span.
     pub(crate) fn record_response<B>(&mut self, response: &mut Response<B>, tier: ResponseSource) {
         if let Some(id) = &self.id {
             response.headers_mut().insert(REQUEST_ID, id.clone());

@@ -89,7 +89,7 @@ impl<'a> RequestRoute<'a> {
 
 /// The cache lookup for a request.
 pub(crate) struct CacheRequest<'a> {
-    /// The target without what the site's keys ignore.
+    /// The target without the parts that the site's cache keys ignore.
     pub(crate) target: Cow<'a, str>,
     pub(crate) key: ObjectKey,
     pub(crate) client: RequestDirectives,
@@ -142,14 +142,14 @@ pub(crate) fn route_request<'a, R, B>(
     })
 }
 
-/// The site of a request's host, also if the request is refused.
+/// Finds the site for a request's host, even if the request is refused.
 pub(crate) fn find_site<R, B>(edge: &Edge<R>, request: &Request<B>) -> Option<Arc<Site>> {
     let authority = authority(request).ok()?;
     edge.sites.with(|sites| sites.find(authority))
 }
 
-/// The requested authority (RFC 9112 section 3.2, RFC 9113 section 8.3.1); empty for a client of
-/// HTTP/1.0 that names none.
+/// The requested authority (RFC 9112 section 3.2, RFC 9113 section 8.3.1); empty if an HTTP/1.0
+/// client sends no host.
 fn authority<B>(request: &Request<B>) -> Result<&str, &'static str> {
     let mut hosts = request.headers().get_all(HOST).iter();
     let host = hosts.next();

@@ -220,7 +220,7 @@ pub(crate) struct PendingAccessEntry {
 }
 
 impl PendingAccessEntry {
-    /// Reads the facts from a request before it is validated.
+    /// Captures the logged fields of a request before it is validated.
     pub(crate) fn new<B>(
         log: &Arc<AccessLog>,
         start: Instant,

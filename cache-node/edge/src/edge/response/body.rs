@@ -30,7 +30,8 @@ pub(crate) struct ClientBody {
     left: Option<u64>,
     /// Counts what is sent.
     pub(crate) sent: Option<BodyByteCounters>,
-    /// Only the connection's end delimits the body, so that a failure has to reset the connection.
+    /// Whether a failure must reset the connection, because only the end of the connection delimits
+    /// the body.
     pub(crate) resets: bool,
     /// The response's line in the access log, written when the body ends or is dropped.
     pub(crate) log: Option<Box<PendingAccessEntry>>,
@@ -38,7 +39,7 @@ pub(crate) struct ClientBody {
     pub(crate) trailers: Option<Trailers>,
     /// Marks the request as in flight until the body ends.
     pub(crate) in_flight: Option<InFlightRequest>,
-    /// Ends with the body; reads for the body belong to its request.
+    /// The request's span, which ends with the body. Reads for the body are traced within it.
     pub(crate) span: Option<Span>,
 }
 
@@ -54,7 +55,7 @@ impl Default for ClientBodySource {
 }
 
 impl ClientBody {
-    /// All of a body at once.
+    /// Creates a body that is completely in memory.
     pub(crate) fn whole(bytes: impl Into<Bytes>) -> Self {
         let bytes = bytes.into();
         Self {

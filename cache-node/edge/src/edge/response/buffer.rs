@@ -2,12 +2,12 @@
 //! contacted, and an uncached response is read ahead of its client.
 //!
 //! Without buffers, two slow clients could block an origin with two workers. Files are not used,
-//! since they would compete with the store's budget. Uploads without a declared length always
-//! stream, since they may be full-duplex.
+//! since they would compete with the store's budget. Uploads without a declared length stream by
+//! default, since they may be full-duplex.
 //!
-//! Invariants: all buffers of a node share one limit, and nobody waits for memory. A body that does not
-//! fit continues as a stream with back-pressure. A piece of a response is available to the client as soon
-//! as it has arrived. A body that broke off never looks complete.
+//! Invariants: all buffers of a node share one limit, and no request waits for memory. A body that
+//! does not fit continues as a stream with back-pressure. A piece of a response is available to the
+//! client as soon as it has arrived. A truncated body never looks complete.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ use crate::fetch::{BodyError, BodyStream, RequestBody};
 use crate::metrics::ResponseSource;
 use crate::tasks::Tasks;
 
-/// What a buffered piece costs besides its bytes, so that tiny pieces cannot exceed the node's limit.
+/// The overhead charged for each buffered piece, so that many tiny pieces cannot exceed the node's
+/// limit.
 const PIECE_OVERHEAD_BYTES: u64 = 128;
 /// Maximum number of pieces queued for one response.
 const QUEUE_PIECES_MAX: usize = 65_536;
@@ -119,7 +120,7 @@ impl BufferPool {
                 break;
             };
             read_bytes += bytes.len() as u64;
-            // The original would keep the connection's whole read buffer alive.
+            // Copy the piece: the original would keep the connection's whole read buffer alive.
             pieces.push_back(self.hold(Bytes::copy_from_slice(&bytes)));
         }
         let buffered = stream::iter(pieces).map(|piece| Ok(piece.into_bytes()));

@@ -13,11 +13,11 @@ use shoal_http::message::range::content_range;
 use crate::clock;
 use crate::fetch::{BodyStream, FetchedObject};
 
-/// Random bytes of a boundary, so that no body can contain it.
+/// Number of random bytes in a boundary: enough that no body contains it by chance.
 const BOUNDARY_BYTES: usize = 16;
 
-/// A body with the `ranges` of an object of `length` bytes, its `Content-Type` and its length; `None` if
-/// the system has no random numbers.
+/// Builds the multipart body for `ranges` of an object of `length` bytes. Returns its
+/// `Content-Type`, length and stream; `None` if the system provides no randomness.
 pub(crate) fn body(
     object: FetchedObject,
     ranges: Vec<Range<u64>>,

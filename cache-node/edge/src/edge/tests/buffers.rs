@@ -10,7 +10,7 @@ use super::rig::{EdgeRig, bind, until};
 use crate::edge::EdgeConfig;
 
 const DEADLINE: Duration = Duration::from_secs(30);
-/// More than the sockets between an origin and a client hold.
+/// Larger than the socket buffers between an origin and a client.
 const LARGE_BYTES: usize = 48 << 20;
 
 async fn start(keys: &str) -> (EdgeRig, TcpListener) {
@@ -61,7 +61,7 @@ async fn a_slow_upload_reaches_the_origin_only_when_it_is_complete() {
 }
 
 #[tokio::test]
-async fn an_upload_that_breaks_off_in_the_buffer_frees_it() {
+async fn aborted_upload_frees_its_buffer() {
     let (rig, _origin) = start("buffer = { request_pause_ms = 600000 }").await;
     let client = send(&rig, "POST", "Content-Length: 4\r\n\r\nab").await;
     until(|| buffered_bytes(&rig) > 0).await;
@@ -92,8 +92,9 @@ async fn uploads_that_must_stream_reach_the_origin_before_their_end() {
     }
 }
 
-/// Lets the origin send [`LARGE_BYTES`] to a client that reads nothing for up to `pause`, and then all.
-/// Returns whether the origin finished during the pause, and the bytes buffered after it.
+/// Has the origin send [`LARGE_BYTES`] to a client that reads nothing for up to `pause`, and then
+/// reads everything. Returns whether the origin finished during the pause, and the bytes buffered
+/// after it.
 async fn download(
     (rig, origin): (EdgeRig, TcpListener),
     header: &str,
@@ -160,7 +161,7 @@ async fn a_buffered_response_streams_and_ends_with_its_client() {
     upstream.write_all(begun.as_bytes()).await.unwrap();
     read_until(&mut client, "first\r\n").await;
     drop(client);
-    // Sooner than the site's limit for a silent origin.
+    // The connection must close before the site's timeout for an idle origin.
     let closed = timeout(Duration::from_secs(15), upstream.read_u8()).await;
     closed.unwrap().unwrap_err();
 }

@@ -39,7 +39,8 @@ async fn parking_loses_no_request() {
     let request = |path| format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n\r\n");
     let (first, second) = (request("/2"), request("/3"));
     let (half, rest) = second.split_at(20);
-    // Sends a whole request; one with half of the next; the other half; and a last one.
+    // Four writes: a whole request, a request with half of the next, the other half, and a final
+    // request.
     let last = "GET /4 HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n";
     for sent in [request("/1"), format!("{first}{half}"), rest.to_owned(), last.to_owned()] {
         stream.write_all(sent.as_bytes()).await.unwrap();
@@ -56,7 +57,8 @@ async fn parking_loses_no_request() {
 async fn clients_that_never_finish_a_head_are_closed() {
     let config = EdgeConfig { head_ms: 150, ..EdgeConfig::default() };
     let rig = EdgeRig::with_origin("127.0.0.1:1", config).await;
-    // Nothing; half of HTTP/2's preface; half a head; an idle connection, which is parked meanwhile.
+    // The cases: no bytes, half of the HTTP/2 preface, half a head, and an idle connection that
+    // gets parked.
     for sent in ["", "PRI * HT", "GET / HTTP/1.1\r\nHo", "GET / HTTP/1.1\r\nHost: b\r\n\r\n"] {
         let mut stream = rig.connect().await;
         stream.write_all(sent.as_bytes()).await.unwrap();
@@ -112,7 +114,7 @@ async fn more_connections_than_the_cap_wait() {
     assert!(answer.starts_with("HTTP/1.1 421"), "{answer}");
 }
 
-/// An origin that answers when it is allowed to.
+/// Starts an origin that answers one request per permit of the returned semaphore.
 async fn gated() -> (EdgeRig, RequestLog, &'static Semaphore) {
     let gate: &'static Semaphore = Box::leak(Box::new(Semaphore::new(0)));
     let (rig, log) = EdgeRig::new(move |_| async move {

@@ -82,7 +82,7 @@ async fn continuation_flood_closes_the_connection() {
     let (rig, log) = EdgeRig::new(|_| async { Response::new(text("hello")) }).await;
     let mut stream = connect_http2(&rig).await;
     let mut flood = frame(HEADERS, END_STREAM, 1, &get());
-    // A literal header of a kilobyte (RFC 7541 section 6.2.2), again and again.
+    // A literal header of one kilobyte (RFC 7541 section 6.2.2), sent repeatedly.
     let literal = [&[0, 1, b'x', 0x7f, 0xe1, 6][..], &[b'y'; 992]].concat();
     for _ in 0..1_000 {
         flood.extend(frame(CONTINUATION, 0, 1, &literal));

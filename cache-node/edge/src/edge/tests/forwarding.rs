@@ -132,7 +132,7 @@ async fn invalid_request_is_rejected_immediately() {
     }
 }
 
-/// A redirect to the host that the origin was asked for, as web servers send it.
+/// A redirect to the requested host, as web servers send it.
 fn redirect(head: &str, _: &str) -> String {
     let host = header(head, "host").unwrap();
     let path = head.split(' ').nth(1).unwrap();
@@ -197,8 +197,8 @@ async fn http10_needs_no_host_with_a_wildcard_site() {
 /// A cacheable response that echoes the forwarding headers.
 fn echo_forwarded(head: &str, _: &str) -> String {
     let names = ["x-forwarded-for", "x-forwarded-proto", "x-forwarded-host", "forwarded"];
-    let told = names.map(|name| header(head, name).unwrap_or("-"));
-    response("200 OK", "Cache-Control: max-age=60\r\n", &told.join(" "))
+    let values = names.map(|name| header(head, name).unwrap_or("-"));
+    response("200 OK", "Cache-Control: max-age=60\r\n", &values.join(" "))
 }
 
 const SPOOFED_HEADERS: &str = "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\n\

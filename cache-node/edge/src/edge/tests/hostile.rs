@@ -83,7 +83,8 @@ async fn a_chunked_request_is_the_last_on_its_connection() {
     assert_eq!(*log.lock().unwrap(), ["POST /x"; 3]);
 }
 
-/// RFC 9112 section 7.1: a body's chunks are read strictly, and what surrounds them is bounded.
+/// RFC 9112 section 7.1: chunks are parsed strictly, and chunk extensions and trailers have size
+/// limits.
 #[tokio::test]
 async fn malformed_chunks_are_rejected() {
     let (rig, _) = EdgeRig::new(|request: Request<Incoming>| async move {

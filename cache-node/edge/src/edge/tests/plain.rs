@@ -1,4 +1,4 @@
-//! Hits on connections that stay open, which are answered without hyper.
+//! Tests of the fast path: hits on keep-alive connections, which are answered without hyper.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ async fn stalled_and_idle_clients_are_disconnected() {
     let (rig, _) = EdgeRig::new(paths).await;
     rig.get("/large", "").await;
     until(|| rig.edge.read_path.stored.lock().unwrap().len() == 1).await;
-    // 64 bytes, so that no read ends within a request.
+    // Pads the request to 64 bytes, so that no read ends within a request.
     let pad = "x".repeat(22);
     let request = format!("GET /large HTTP/1.1\r\nHost: a.test\r\nX: {pad}\r\n\r\n");
     let config = EdgeConfig { stall_ms: 200, head_ms: 400, ..EdgeConfig::default() };

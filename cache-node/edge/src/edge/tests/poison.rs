@@ -24,7 +24,8 @@ async fn account_origin(request: Request<Incoming>) -> Response<TestBody> {
     response.body(text(format!("{path} {sent_cookie}"))).unwrap()
 }
 
-/// Web cache deception: a name that looks static makes nothing shareable, however it is written.
+/// Web cache deception: a path that looks like a static file never makes a response shareable,
+/// however it is spelled.
 #[tokio::test]
 async fn static_looking_path_does_not_make_a_page_cacheable() {
     let (rig, _) = EdgeRig::new(account_origin).await;

@@ -29,7 +29,7 @@ use crate::fetch::{BodyError, FetchError, FetchedObject, Lookup, OriginRequest};
 use crate::metrics::{Metrics, OriginMetrics, ResponseSource, SiteMetrics};
 use crate::tasks::Tasks;
 
-/// Memory and origin: no peers, no disk, no collapsing, no revalidation.
+/// A read path with only memory and an origin: no peers, disk, request collapsing or revalidation.
 pub(super) struct FakeReadPath {
     origin: OriginClient,
     pub(super) stored: Mutex<HashMap<ObjectKey, (Arc<ObjectHead>, Bytes)>>,
@@ -159,7 +159,7 @@ impl ReadPath for Arc<FakeReadPath> {
 /// A body that an origin of these tests may send.
 pub(super) type TestBody = UnsyncBoxBody<Bytes, BodyError>;
 
-/// A body of that text.
+/// Creates a body with the given text.
 pub(super) fn text(body: impl Into<Bytes>) -> TestBody {
     Full::new(body.into()).map_err(|never| match never {}).boxed_unsync()
 }
@@ -296,7 +296,8 @@ impl EdgeRig {
         TcpStream::connect(self.address).await.unwrap()
     }
 
-    /// One raw exchange; `Connection: close` is added, so that the answer ends with the connection.
+    /// Sends a raw request and reads the response. Adds `Connection: close`, so that the response
+    /// ends with the connection.
     pub(super) async fn send(&self, request: &str) -> RawResponse {
         self.send_to(self.address, request).await
     }
@@ -312,7 +313,7 @@ impl EdgeRig {
         RawResponse { text: String::from_utf8(bytes).unwrap(), reset: ended.is_err() }
     }
 
-    /// `GET` of a path of `a.test`, with more header lines.
+    /// Sends a `GET` for a path of `a.test`, with additional header lines.
     pub(super) async fn get(&self, path: &str, lines: &str) -> RawResponse {
         self.send(&format!("GET {path} HTTP/1.1\r\nHost: a.test\r\n{lines}\r\n")).await
     }
@@ -370,7 +371,7 @@ impl RawResponse {
     }
 }
 
-/// A head and an HTTP/2 body, or how it failed.
+/// Collects the head and body of an HTTP/2 response.
 pub(super) async fn collect_response(
     answer: Result<Response<Incoming>, hyper::Error>,
 ) -> Result<(http::response::Parts, Bytes), hyper::Error> {

@@ -1,5 +1,5 @@
-//! Connections that switch protocols: only where the site allows it, within limits, and not for
-//! longer than the edge.
+//! Tests of protocol upgrades: tunnels open only if the site allows them, respect its limits, and
+//! close when the edge stops.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ async fn answer(mut stream: TcpStream, to: &'static str) {
     let _ = tokio::io::copy(&mut read, &mut write).await;
 }
 
-/// Reads up to a head's end.
+/// Reads up to the end of a message head.
 async fn head(stream: &mut TcpStream) -> String {
     let mut bytes = Vec::new();
     while !bytes.ends_with(b"\r\n\r\n") {

@@ -51,8 +51,8 @@ impl BodyBuffers {
         self.0.lock().clear();
     }
 
-    /// The buffer of which `piece` is a part, without a copy. h2 writes a buffer from its beginning to
-    /// its end.
+    /// Returns `piece` as a zero-copy slice of the tracked buffer that contains it. h2 writes each
+    /// buffer in order, from start to end.
     fn find(&self, piece: &[u8]) -> Option<Bytes> {
         if piece.len() < SHARED_BYTES_MIN {
             return None;
@@ -94,8 +94,8 @@ impl WriteBatch {
         self.copied.len() - self.sent + lent
     }
 
-    /// Accepts `pieces` into the batch, or sends the waiting bytes and `pieces` without copying the
-    /// latter. Returns how many bytes of `pieces` were accepted.
+    /// Adds `pieces` to the batch. If they do not fit, sends them together with the pending bytes,
+    /// without copying. Returns how many bytes of `pieces` were accepted.
     pub(crate) fn poll_write<W: AsyncWrite + Unpin>(
         &mut self,
         to: &mut W,

@@ -37,8 +37,8 @@ impl NextBodyLength {
     /// Later heads cannot be located.
     const OTHER: u64 = u64::MAX - 1;
 
-    /// Notes a request with a body of that length. A request with a body of unknown length is the
-    /// last one on its connection, as is one that switches to another protocol.
+    /// Records the body length of the request just parsed. A request with a body of unknown length
+    /// is the last one on its connection, as is one that switches to another protocol.
     pub(crate) fn set(&self, length: Option<u64>) {
         self.0.store(length.unwrap_or(Self::OTHER), Ordering::Relaxed);
     }
@@ -57,11 +57,11 @@ enum ScanState {
     Line,
     /// The header lines.
     Fields(HeadTail),
-    /// What follows the last head handed to hyper.
+    /// The byte right after the last head that was handed to hyper.
     Next,
     /// A body with this many bytes left.
     Body(u64),
-    /// Something else, which passes unchanged.
+    /// The position is unknown, so all bytes pass unchanged.
     Other,
 }
 
@@ -108,7 +108,7 @@ impl HeadScanner {
         }
     }
 
-    /// Keeps bytes that may not pass yet.
+    /// Buffers bytes that hyper may not receive yet.
     pub(crate) fn keep(&mut self, read: &[u8]) {
         self.read.extend_from_slice(read);
     }
@@ -182,7 +182,7 @@ impl ScanState {
         })
     }
 
-    /// Determines what comes next, if hyper has parsed the last head.
+    /// Advances to the body or the next request line, once hyper has parsed the last head.
     fn apply_body_length(&mut self, next_body: &NextBodyLength) {
         let body = next_body.0.load(Ordering::Relaxed);
         *self = match (*self, body) {
@@ -204,7 +204,7 @@ impl ScanState {
         read.len()
     }
 
-    /// The header lines up to the end of the head.
+    /// Scans header lines up to the end of the head, and returns the number of bytes scanned.
     fn scan_fields(&mut self, tail: HeadTail, read: &[u8], next_body: &NextBodyLength) -> usize {
         match find_end(tail, read) {
             Ok(end) => {
@@ -236,7 +236,8 @@ fn find_line(read: &[u8]) -> Option<usize> {
     (length > 0 && read[end - 1] == b'\n').then_some(end)
 }
 
-/// Returns the end of the empty line that ends a head, or how `read` ends.
+/// Returns the offset just past the empty line that ends a head. If the head is incomplete, returns
+/// how `read` ends.
 fn find_end(tail: HeadTail, read: &[u8]) -> Result<usize, HeadTail> {
     let (mut at, mut tail) = (0, tail);
     loop {

@@ -87,9 +87,9 @@ impl Http2Stream {
         let connection = ClientConnection::new(&socket, since, true);
         let (batch, stall) = (WriteBatch::default(), IdleTimer::new(limit));
         let state = Mutex::new(Http2SocketState { socket, read, batch, written: 0, stall });
-        let quiet = IdleWatchdog::new(since, limit);
-        let timer = Box::pin(tokio::time::sleep(quiet.check_interval()));
-        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: quiet, timer }
+        let idle_watchdog = IdleWatchdog::new(since, limit);
+        let timer = Box::pin(tokio::time::sleep(idle_watchdog.check_interval()));
+        Self { socket: Arc::new(Http2Socket { state, connection }), watchdog: idle_watchdog, timer }
     }
 
     pub(crate) fn connection(&self) -> &Arc<ClientConnection> {

@@ -76,8 +76,8 @@ mod tests {
     const IDLE: ConnectionActivity =
         ConnectionActivity { written: 0, begun: 1, busy: false, blocked: false };
 
-    /// The verdicts of each second with a limit of ten seconds, while `rate` bytes per second are
-    /// sent.
+    /// Checks the watchdog once per second, with a limit of ten seconds and `rate` bytes sent per
+    /// second. Returns all actions other than `Keep`.
     fn verdicts(
         activity: ConnectionActivity,
         rate: u64,
@@ -94,9 +94,9 @@ mod tests {
 
     #[test]
     fn idle_connection_is_closed_and_then_aborted() {
-        let told = verdicts(IDLE, 0, 22);
+        let actions = verdicts(IDLE, 0, 22);
         assert_eq!(
-            told,
+            actions,
             [(11, WatchdogAction::Close), (21, WatchdogAction::Abort), (22, WatchdogAction::Abort)]
         );
     }

@@ -1,9 +1,9 @@
-//! Sends informational responses (RFC 9110 section 15.2) to clients of HTTP/1.1. hyper's server
-//! cannot send them, so they are written to the connection while hyper has nothing to write.
+//! Sends informational responses (RFC 9110 section 15.2) to HTTP/1.1 clients. hyper's server cannot
+//! send them, so they are written to the connection while hyper has nothing to write.
 //!
 //! Invariants: an informational response is written completely, after everything before it. The
-//! sender waits until then, so that no final response can overtake it. It is neither stored nor
-//! merged into a final response. HTTP/2 is not supported, since hyper offers no way.
+//! sender waits for that write, so that no final response can overtake it. It is neither stored nor
+//! merged into a final response. HTTP/2 is not supported, since hyper has no API for it.
 
 use std::io;
 use std::pin::{Pin, pin};

@@ -42,7 +42,7 @@ pub(crate) struct ParkedConnection {
     pub(crate) socket: Socket,
     /// When the last request ended.
     pub(crate) since: Instant,
-    /// What the client has sent since.
+    /// Bytes received since the last request ended.
     pub(crate) read: BytesMut,
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct ClientStream {
     busy_at: Option<Instant>,
     /// hyper has written something, and a flush has not completed since.
     unflushed: bool,
-    /// The last received bytes ended a head: hyper has nothing left to read of it.
+    /// Whether the last received bytes completed a head, so that hyper has no partial head left to
+    /// read.
     at_end: bool,
     /// Runs while the client receives nothing.
     stall: IdleTimer,
@@ -186,7 +187,8 @@ impl ClientStream {
     }
 }
 
-/// Whether the client begins with HTTP/2's preface. Reads into `read` until that is clear.
+/// Whether the client begins with the HTTP/2 preface. Reads into `read` until the protocol is
+/// known.
 async fn begins_http2(socket: &mut Socket, read: &mut BytesMut) -> io::Result<bool> {
     read.reserve(FIRST_BYTES);
     while read.len() < PREFACE.len() && PREFACE.starts_with(read) {
@@ -259,7 +261,7 @@ impl Drop for ClientStream {
         if self.connection.resets.load(Ordering::Relaxed)
             && let Either::Left(socket) = &self.socket
         {
-            // Closing then resets the connection.
+            // With a linger time of zero, closing the socket resets the connection.
             let _ = tcp(socket).set_zero_linger();
         }
     }

@@ -55,7 +55,8 @@ pub(crate) struct Flights {
     growing: Mutex<HashMap<ObjectKey, (Weak<Live>, ResponseSource)>>,
     /// Flights that have landed without an object, and may still hold the key's lease.
     releasing: Mutex<HashMap<ObjectKey, watch::Receiver<FlightOutcome>>>,
-    /// Serialise validations per key. Requests that arrive during one wait, and share the next.
+    /// Locks that serialise validations per key. Requests that arrive during a validation wait, and
+    /// share the next one.
     pub(crate) validation_locks: Locks<ObjectKey>,
 }
 
@@ -66,7 +67,7 @@ struct FlightEntry {
     decided: bool,
     /// The flight does not ask the origin.
     is_lookup_only: bool,
-    /// The flight takes a copy, so its own request has no client's headers.
+    /// The flight makes a copy for another node, so its own request has no client headers.
     is_copy: bool,
     /// The request of the latest client that reads this copy.
     reader_request: Option<Box<FetchRequest>>,
@@ -123,7 +124,8 @@ impl Flights {
         self.by_key.lock().get(key).is_some_and(|flight| flight.is_lookup_only)
     }
 
-    /// Gives a client's request to the flight of its key, if that flight takes a copy.
+    /// Offers a client's request to the key's flight, if that flight makes a copy. The flight uses
+    /// it if it has to continue from the origin.
     pub(crate) fn lend_request(&self, request: &FetchRequest) {
         let mut by_key = self.by_key.lock();
         if let Some(flight) = by_key.get_mut(&request.key).filter(|flight| flight.is_copy) {
@@ -202,12 +204,12 @@ impl Flight {
         self.update_entry(|known| known.is_lookup_only = true);
     }
 
-    /// Lets clients lend their requests to this flight.
+    /// Marks the flight as a copy, so that clients can offer it their requests.
     pub(crate) fn mark_as_copy(&self) {
         self.update_entry(|known| known.is_copy = true);
     }
 
-    /// Takes the latest request that a client has lent to this flight.
+    /// Takes the latest request that a client has offered to this flight.
     pub(crate) fn take_reader_request(&self) -> Option<Box<FetchRequest>> {
         let mut request = None;
         self.update_entry(|known| request = known.reader_request.take());

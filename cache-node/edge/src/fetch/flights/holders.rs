@@ -37,7 +37,7 @@ pub(crate) struct RemoteFill {
     pub(crate) lease: LeaseId,
 }
 
-/// What a flight does about slow holders.
+/// How a flight handles slow holders.
 #[derive(Default)]
 pub(crate) enum SlowHolders {
     /// Abandon them when they are slow.

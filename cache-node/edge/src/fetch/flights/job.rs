@@ -46,7 +46,7 @@ pub(crate) enum FlightStep {
 pub(crate) enum FlightPurpose {
     /// The client that started it. A response that may not be stored is sent to it.
     Client(oneshot::Sender<OriginResponse>),
-    /// The store: no client waits for a validation in the background, or for a part of a response.
+    /// The store: a background validation or a part of a response, for which no client waits.
     Store,
     /// Another node, which asked this one to take a copy.
     Copy(Box<CopyRequest>),
@@ -68,7 +68,8 @@ pub(crate) struct FlightJob {
     pub(crate) live: Option<Arc<Live>>,
     /// The object is stale: it is stored, but does not answer requests that wait.
     pub(crate) hidden: bool,
-    /// A client has begun to read an object that this flight followed without one.
+    /// The flight followed a fill without a client, and a client has since begun to read the
+    /// object.
     pub(crate) gained_reader: bool,
     /// The flight begins by looking for a stale copy on other nodes.
     pub(crate) seeks_stale: bool,
@@ -89,7 +90,8 @@ pub(crate) struct FlightJob {
     pub(crate) checked_position: u64,
     /// When the flight began, in Unix milliseconds.
     pub(crate) started_ms: u64,
-    /// The first followed fill whose response was not shared, and how often this flight has met one.
+    /// The lease of the first followed fill whose response was not shared, and how many such fills
+    /// this flight has followed.
     pub(crate) unshared_fill: Option<(LeaseId, u32)>,
 }
 
@@ -132,7 +134,8 @@ impl FlightJob {
     /// Runs the flight in a task of its own, so that it outlives the request that started it.
     pub(crate) fn spawn(self, name: &'static str) {
         let tasks = self.inner.tasks.clone();
-        // Boxed: a flight may start flights, so that its type would contain itself.
+        // Boxed, because a flight may start other flights, which would make the future's type
+        // recursive.
         tasks.spawn(name, trace::carried(self.run().boxed()));
     }
 
@@ -219,7 +222,7 @@ impl FlightJob {
         FlightStep::Landed
     }
 
-    /// The error of an origin that cannot be reached.
+    /// Creates the error for an unreachable origin.
     pub(crate) fn unreachable(&self, reason: String) -> FetchError {
         OriginError::Unreachable { origin: self.request.site.origin(), reason }.into()
     }
@@ -260,9 +263,9 @@ impl FlightJob {
         &self,
         live: &Live,
         length: u64,
-        vouched: u64,
+        checked_position: u64,
     ) -> Option<Result<Arc<StoredObject>, StoreError>> {
-        let admission = self.inner.admit(live.head(), vouched).await;
+        let admission = self.inner.admit(live.head(), checked_position).await;
         if live.is_storing() && admission.is_none() {
             self.abort("it is older than the purges that this node remembers");
             return None;

@@ -28,7 +28,7 @@ impl FetchError {
 }
 
 impl FlightJob {
-    /// The flight's request, with a priority that follows the requests that wait for the flight.
+    /// The flight's request, with a priority that depends on the requests waiting for the flight.
     pub(crate) fn prioritised_request(&self) -> Cow<'_, FetchRequest> {
         if !self.request.site.budget.is_cluster_wide() {
             return Cow::Borrowed(&self.request);

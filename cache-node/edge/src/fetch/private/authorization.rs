@@ -2,9 +2,9 @@
 //! served.
 //!
 //! Invariants: a permission comes only from the final response to a request with the client's own
-//! URL and credentials. Requests of one identity that arrive together share one probe; for those
-//! that arrive after it was sent, its permission counts as remembered. A refusal goes to the client
-//! as the origin sent it.
+//! URL and credentials. Concurrent requests with the same identity share one probe. A request that
+//! arrives after the probe was sent treats the result as a remembered permission. A refusal goes to
+//! the client as the origin sent it.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -54,8 +54,8 @@ impl FetchRequest {
 }
 
 impl FetcherState {
-    /// Records the origin's response to a request with the client's own credentials and with
-    /// `conditions` as that client's permission.
+    /// Records the origin's response as the client's permission. The request was sent with the
+    /// client's own credentials and with `conditions`.
     pub(crate) fn record_permission(
         &self,
         request: &FetchRequest,

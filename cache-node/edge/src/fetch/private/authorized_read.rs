@@ -107,7 +107,8 @@ impl Fetcher {
             Ok(None) => self.pass_request(&request).await.map(Fetched::Pass),
             Err(error) => Err(error),
         };
-        // Bodies keep the request, and must not keep an unused connection to the origin with it.
+        // Bodies hold on to the request, so drop the unused probe response to free its origin
+        // connection.
         drop(request.take_probe_response());
         fetched
     }

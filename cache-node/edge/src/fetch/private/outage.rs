@@ -73,7 +73,7 @@ impl Fetcher {
                 && matches!(&fetched, Ok(Fetched::Pass(it)) if it.status == StatusCode::UNAUTHORIZED);
             let is_decided = self.inner.record(&request, arrival, finding).await;
             if !is_decided && is_challenge {
-                // The client would get no token either.
+                // The token server is down too, so the client could not answer the challenge.
                 let earlier = self.read_earlier(&request, &authorization, StaleReason::OriginError);
                 return Box::pin(earlier).await.map_or(fetched, Ok);
             }
@@ -156,8 +156,8 @@ impl Fetcher {
         std::future::pending().await
     }
 
-    /// Serves content that the origin served publicly before, or to this client if the site allows
-    /// that.
+    /// Serves content that the origin previously served publicly or, if the site allows it, to this
+    /// client.
     async fn read_earlier(
         &self,
         request: &FetchRequest,

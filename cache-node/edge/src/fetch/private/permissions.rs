@@ -20,7 +20,7 @@ const PERMISSIONS_MAX: usize = 32_768;
 /// A permission with more bytes of headers is not remembered.
 const HEADER_BYTES_MAX: usize = 4_096;
 
-/// A permission, the time of its request, and the period that its site had then.
+/// When a permission was requested, the permission, and its site's validity period at that time.
 type PermissionEntry = (Instant, Arc<Permission>, Duration);
 
 /// The remembered permissions.
@@ -66,8 +66,8 @@ impl Permissions {
         }
         let scope = claim.scope.as_ref();
         let reader = scope.map(|scope| scope.readers[0]).filter(|_| permission.proves_scope());
-        // A success for an unknown client may be a login page, so only a known reader proves what
-        // the scope contains.
+        // A successful response to an unknown client may be a login page, so only a known reader
+        // proves that the URL is in the scope.
         let known = scope.and_then(|scope| granted.get(&scope.readers[0]));
         let is_reader = reader.is_some()
             || known.is_some_and(|(at, ..)| sent.saturating_duration_since(*at) < period);

@@ -46,7 +46,7 @@ const FINDINGS_MAX: usize = 1_024;
 const RECORD_WAIT: Duration = Duration::from_secs(1);
 /// Most holders from which one record is requested.
 const HOLDERS_MAX: usize = 3;
-/// For how long a scope that has refused a guest is not probed again.
+/// How long to wait before probing a scope again after it has refused a guest.
 const PRIVATE_PERIOD: Duration = Duration::from_secs(60);
 /// Maximum number of such scopes per generation.
 const PRIVATE_SCOPES_MAX: usize = 4_096;
@@ -54,7 +54,7 @@ const PRIVATE_SCOPES_MAX: usize = 4_096;
 /// This node's state for recording findings.
 pub(crate) struct FindingRecorder {
     permits: Arc<Semaphore>,
-    /// Serialise recording per scope, or per URL if there is no scope.
+    /// Locks that serialise recording per scope, or per URL if there is no scope.
     locks: Locks<ObjectKey>,
     private_scopes: Mutex<Generations<ObjectKey, Instant, PRIVATE_SCOPES_MAX>>,
 }
@@ -66,7 +66,7 @@ impl Default for FindingRecorder {
     }
 }
 
-/// The origin's response to a client, as far as records are concerned.
+/// What an origin response reveals about whether content is public.
 pub(crate) enum Finding {
     Content(PublicRecord),
     Refusal(StatusCode),
@@ -90,11 +90,11 @@ pub(crate) struct RecordKeys {
 }
 
 impl RecordKeys {
-    /// Returns `None` if the client may get different content from the public.
+    /// Returns `None` if the client may get different content than an anonymous client would.
     pub(crate) fn new(inner: &FetcherState, request: &FetchRequest) -> Option<Self> {
         let FetchRequest { site, policy, key, client_authority, method, headers, .. } = request;
         let is_anonymous = site.identity.is_anonymous(request.own_target(), headers);
-        // An origin that learns the addresses of clients may trust the node's own more.
+        // An origin that sees client addresses may trust the node's address more than the client's.
         let has_guests = policy.scope.is_some() && !site.forwarded.is_enabled();
         if policy.is_signed || !(is_anonymous || has_guests) {
             return None;
@@ -249,7 +249,7 @@ impl RecordTask {
         true
     }
 
-    /// Records what a client with credentials has read, if a guest may read it too.
+    /// Records content that a client with credentials has read, if a guest may read it too.
     async fn record_if_public(&self, record: PublicRecord, known: ExistingRecords<'_>) {
         let FetchRequest { site, policy, .. } = &self.request;
         if record.permission().for_readers(policy).is_none() || self.is_private() {
@@ -265,7 +265,7 @@ impl RecordTask {
         }
     }
 
-    /// Records what a request without credentials has read.
+    /// Records content that was read without credentials.
     async fn record_public(&self, record: PublicRecord, (known, scope): ExistingRecords<'_>) {
         let permission = record.permission();
         if !permission.covers_any(&self.request.policy) && record.document().is_none() {

@@ -34,11 +34,12 @@ use crate::fetch::response::found::FoundObject;
 use crate::metrics::ResponseSource;
 use crate::store::StoredObject;
 
-/// Parts after a missing one that are looked up before a range of them is requested from the origin.
+/// Maximum number of parts after a missing one that are looked up before requesting a range from
+/// the origin.
 const CHECKED_PARTS_MAX: u32 = 1024;
 
 impl FlightJob {
-    /// The headers that request a range from the origin; none for the whole.
+    /// The headers that request a range from the origin; empty if the whole object is requested.
     pub(crate) fn choose_range(&mut self) -> HeaderMap {
         if let Extent::Part { part, reads } = &self.request.extent {
             let range = self.missing_from(part, reads.as_ref());
@@ -55,7 +56,7 @@ impl FlightJob {
             _ if range.is_some_and(|range| !range.as_bytes().contains(&b',')) => {
                 let mut own = conditions.clone();
                 if self.stale.is_some() {
-                    // The stored response is validated, and not the client's copy.
+                    // Validate the stored response, not the client's copy.
                     own.remove(IF_NONE_MATCH);
                     own.remove(IF_MODIFIED_SINCE);
                 }
@@ -196,16 +197,16 @@ impl FlightJob {
             return self.retry_whole("no room in the store");
         };
         let live = self.expose_growing(partial);
-        let mut poured = self.write_body(&live, classified.response.body, part.clone()).await;
-        if poured.as_ref().is_ok_and(|end| *end != part.end) {
-            poured = Err("the origin sent fewer bytes than it announced".to_owned());
+        let mut body_end = self.write_body(&live, classified.response.body, part.clone()).await;
+        if body_end.as_ref().is_ok_and(|end| *end != part.end) {
+            body_end = Err("the origin sent fewer bytes than it announced".to_owned());
         }
         for hole in [0..part.start, part.end..total] {
-            if poured.is_ok() {
-                poured = self.fetch_range(&live, hole).await;
+            if body_end.is_ok() {
+                body_end = self.fetch_range(&live, hole).await;
             }
         }
-        self.finish_fill(&live, poured.map(|_| total)).await
+        self.finish_fill(&live, body_end.map(|_| total)).await
     }
 
     fn retry_whole(&mut self, reason: &str) -> FlightStep {
@@ -256,10 +257,11 @@ impl FlightJob {
         FlightStep::Landed
     }
 
-    /// Stores what can be stored of the `206` to the client's own range.
+    /// Stores the cacheable parts of a `206` response to the client's own range.
     pub(crate) async fn fill_range(&mut self, classified: ClassifiedResponse) -> FlightStep {
         let (status, headers, length) = classified.response.head();
-        // An origin that sends another range than the client's cannot be relied on for the others.
+        // If the origin sends a different range than the client requested, its other ranges cannot
+        // be trusted either.
         let received = parts::received_range(headers, length).filter(|(range, total)| {
             self.request.range.is_some() && self.request.ranges(*total) == [range.clone()]
         });
@@ -347,7 +349,8 @@ impl FlightJob {
     }
 }
 
-/// Stores the parts that the response to a request for `rest` contains, while its client gets all of it.
+/// Stores the parts contained in the response for the range `rest`, while streaming the whole
+/// response to its client.
 pub(crate) async fn store_parts(
     rest: RemainingRange,
     classified: ClassifiedResponse,

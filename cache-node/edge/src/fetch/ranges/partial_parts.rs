@@ -1,7 +1,8 @@
-//! Stores the first and the last bytes of a signed range, which fill no whole part, as cut parts.
+//! Stores the two ends of a signed range, which do not fill a whole part, as truncated ("cut")
+//! parts.
 //!
-//! Invariants: the client gets its bytes whether they can be stored or not. One response holds less than
-//! one part in memory.
+//! Invariants: the client gets its bytes whether they can be stored or not. One response holds less
+//! than one part in memory.
 
 use std::collections::VecDeque;
 
@@ -53,7 +54,8 @@ impl CutCollector {
             let Some(cut) = self.cuts.pop_front_if(|_| range.end <= end) else { break };
             let body = Box::pin(stream::iter([Ok(std::mem::take(&mut self.collected).freeze())]));
             if let Some(mut outcome) = self.source.start_part(&self.rest, cut, body) {
-                // Once the client has its last byte, every node can find the part.
+                // Wait for the fill, so that every node can find the part by the time the client
+                // has its last byte.
                 let _ = tokio::time::timeout(LEASE_WAIT, wait_for_outcome(&mut outcome)).await;
             }
         }

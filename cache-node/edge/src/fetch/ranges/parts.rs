@@ -76,7 +76,7 @@ impl FetchRequest {
 #[derive(Clone)]
 pub(crate) struct Assembly {
     pub(crate) fetcher: Fetcher,
-    /// The request for the whole.
+    /// The request for the whole object.
     pub(crate) request: FetchRequest,
     /// The head of the whole object.
     pub(crate) head: Arc<ObjectHead>,
@@ -180,13 +180,13 @@ impl Assembly {
         }
     }
 
-    /// The bytes `range` of the whole. If a part is not available, the rest comes from the origin
-    /// directly.
+    /// Streams the bytes `range` of the whole object. If a part is not available, the rest comes
+    /// from the origin directly.
     pub(crate) fn stream(self, range: Range<u64>) -> BodyStream {
         let numbers = parts::covering(&range);
         let (inner, whole) = (self.fetcher.inner.clone(), ObjectHead::clone(&self.head));
         let rest = RemainingRange::new(&inner, &self.request, whole, range.clone());
-        // Dropped with the stream.
+        // Dropped with the stream, which tells the read-ahead task that the reader has left.
         let read = Arc::new(());
         let together = self.request.site.parts == InParts::All;
         if together && numbers.len() > 2 * PARTS_AHEAD {
@@ -209,7 +209,7 @@ impl Assembly {
         rest.resumable(Box::pin(bodies.try_flatten()), None)
     }
 
-    /// The bytes of a part that lie within `range` of the whole.
+    /// Streams the bytes of a part that lie within `range` of the whole object.
     async fn part_body(
         &self,
         number: u32,
@@ -231,7 +231,8 @@ impl Assembly {
         let me = directory.node_id();
         let nodes: Vec<_> = directory.view().nodes_up().map(|member| member.id).collect();
         let (secret, whole) = (*secret, self.clone());
-        // Looked up as the download goes on, since large clusters have many nodes for each part.
+        // Ranked lazily as the download proceeds, since each part has to rank all nodes of a
+        // possibly large cluster.
         let own = numbers.filter(move |number| {
             ObjectPart::from_head(&whole.head, *number).is_some_and(|part| {
                 let key = part.key(&secret, &whole.request.key);

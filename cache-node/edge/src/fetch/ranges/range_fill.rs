@@ -32,15 +32,16 @@ use crate::fetch::request::types::{
 };
 use crate::trace;
 
-/// Parts whose fills begin before their bytes arrive.
+/// Number of parts whose fills begin before their bytes arrive.
 const RESERVED_PARTS: usize = 8;
-/// Parts that are read ahead of the client.
+/// Number of parts that are read ahead of the client.
 const AHEAD_PARTS: u32 = 16;
-/// Parts that are in memory because they are not written yet.
+/// Maximum number of parts held in memory while they wait to be written.
 const UNWRITTEN_PARTS: usize = 4;
-/// Pieces of one part that wait to be read.
+/// Maximum number of queued pieces per part.
 const PIECES_MAX: usize = 1024;
-/// How long the tier may take to grant the leases of reserved parts before their bytes are shown.
+/// How long to wait for the tier to grant the leases of reserved parts before their bytes are
+/// forwarded.
 pub(crate) const LEASE_WAIT: Duration = Duration::from_millis(250);
 /// How often a range fill checks for readers while its next part is not needed.
 const READER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -253,8 +254,9 @@ impl RangeFill {
         Some((feed, self.source.start_part(&self.rest, part, body)?))
     }
 
-    /// Whether the next parts are all stored or filled elsewhere, so that the response is of no use. For a
-    /// range that a signature covers, these must be all parts: only the whole range could be requested again.
+    /// Whether the next parts are all stored or filled elsewhere, which makes the response
+    /// redundant. For a signed range this must hold for all remaining parts, since only the whole
+    /// range could be requested again.
     fn is_redundant(&self) -> bool {
         let elsewhere = |feed: &Option<Feed>| feed.as_ref().is_none_or(Feed::is_closed);
         let left = self.rest.range.start / PART_BYTES..u64::from(self.parts.end);

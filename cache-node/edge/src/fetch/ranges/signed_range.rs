@@ -1,16 +1,16 @@
 //! Serves ranges that only their own client can request from the origin. An S3 client signs its
-//! range and conditions, and the origin accepts the signature for no others. A slice, which the URL
-//! names, cannot be requested by a range either.
+//! range and conditions, and the origin rejects the signature for any other range. A slice, whose
+//! range is part of the URL, cannot be requested by range either.
 //!
 //! Each of these requests goes to the origin with the cached entity-tag in an `If-None-Match`,
 //! which no signature covers. A `304` confirms that this client may read that version, and the
 //! cluster sends the range. Any other response goes to the client, and is stored while it streams.
-//! If a body breaks off, the client's request is sent again, and the bytes that the client has are
-//! skipped.
+//! If a body is interrupted, the client's request is sent again, and the bytes that the client
+//! already has are skipped.
 //!
 //! Signed ranges are cached only with `access = "origin"`. Each costs one request to the origin.
 //!
-//! Invariants: nothing is sent without the origin's response to this very request; a signature is
+//! Invariants: no bytes are sent until the origin has answered that same request; a signature is
 //! sent only with its own range.
 
 use std::future::ready;
@@ -48,7 +48,7 @@ const PARTS_CHECKED_MAX: usize = 64;
 const OUTLINES_MAX: u32 = 3;
 
 impl FetchRequest {
-    /// Whether `If-None-Match` is all that may be added to the request.
+    /// Whether the request is tied to its range, so that only `If-None-Match` may be added to it.
     pub(crate) fn is_signed_range(&self) -> bool {
         let is_bound = match self.policy.conditions {
             // Even if the site has a key, the probe has the client's range, and its body must be used.
@@ -138,7 +138,8 @@ impl Fetcher {
         Ok(classified)
     }
 
-    /// What the cluster has under the request's key, whether the client may read it or not.
+    /// Finds the cluster's object under the request's key, regardless of whether the client may
+    /// read it.
     async fn find_in_cluster(&self, request: &FetchRequest) -> Option<FoundObject> {
         let is_kept = |found: &FoundObject| !self.inner.directory.is_purged(found.head());
         let stored = self.inner.store.get(&request.key).await;
@@ -158,8 +159,9 @@ impl Fetcher {
         }
     }
 
-    /// The request by which the range is read once the origin has confirmed `known`; `None` if bytes are
-    /// missing that only the client's signature can fetch. The site's own key can fetch missing parts.
+    /// Returns the request that reads the range once the origin has confirmed `known`; `None` if
+    /// bytes are missing that only the client's signature can fetch. The site's own key can fetch
+    /// missing parts.
     async fn plan_read(
         &self,
         known: &FoundObject,

@@ -49,7 +49,8 @@ pub(crate) struct ClassifiedResponse {
     pub(crate) position: u64,
     /// Whether it may be stored as it is.
     pub(crate) storable: Storable,
-    /// Whether the next requests for its key can share a response; `None` where that stays unknown.
+    /// Whether the next requests for its key can share a response; `None` if this response does not
+    /// reveal that.
     pub(crate) sharing: Option<Sharing>,
 }
 
@@ -78,7 +79,7 @@ impl ClassifiedResponse {
 }
 
 impl FetchRequest {
-    /// The user whom the request may name by cookies or credentials, as a hash.
+    /// A hash of the request's cookies and credentials, which identifies its user.
     pub(crate) fn user(&self) -> Option<UserHash> {
         self.site.identity.user(&self.headers)
     }
@@ -161,7 +162,7 @@ impl FetchRequest {
             _ if self.site.origin_authorizes() && !names_content(&self.site, headers) => {
                 return (storable, None);
             }
-            // The whole would have the same headers, except for its length.
+            // The whole object would have the same headers, except for its length.
             StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED => {
                 let (status, headers) = (StatusCode::OK, &parts::whole_headers(headers));
                 self.may_store(ResponseFacts { status, headers, length: None, times })
@@ -179,7 +180,7 @@ impl FetchRequest {
 }
 
 impl FetcherState {
-    /// Sends a request with `extra` beside its own headers, and follows redirects to hosts that the site
+    /// Sends a request with the `extra` headers added, and follows redirects to hosts that the site
     /// lists. With `as_site`, the site's credentials replace the client's.
     async fn send(
         &self,

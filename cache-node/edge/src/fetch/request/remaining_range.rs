@@ -40,7 +40,8 @@ struct ResumableBody {
     body: BodyStream,
     attempts: ResumeAttempts,
     progressed: bool,
-    /// The object that the body is for: without readers it is not continued.
+    /// The growing object that the body fills. The body is resumed only while that object has
+    /// readers.
     live: Option<Weak<Live>>,
 }
 

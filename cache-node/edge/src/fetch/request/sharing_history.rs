@@ -21,7 +21,7 @@ const REMEMBERED_MS: u64 = 120_000;
 /// A hash of a request's cookies and credentials.
 pub(crate) type UserHash = [u8; 32];
 
-/// Stands for all users, after two different users in a row got private responses.
+/// A placeholder for all users, recorded after two different users in a row got private responses.
 const ALL_USERS: UserHash = [0; 32];
 
 /// Whether a key's last origin response could be shared.
@@ -60,7 +60,7 @@ impl SharingHistory {
         self.0.remove(key);
     }
 
-    /// Whether a request gets a response that is for it alone, as far as is known.
+    /// Whether recent responses indicate that this request's response cannot be shared.
     pub(crate) fn is_unshared(&self, now_ms: u64, key: &ObjectKey, user: Option<UserHash>) -> bool {
         match self.get(now_ms, key) {
             Some(Sharing::Unshared) => true,
@@ -71,7 +71,8 @@ impl SharingHistory {
         }
     }
 
-    /// Whether the key's response can be shared, and is to be fetched whole although the client has it.
+    /// Whether the key's response can be shared, so that the whole object should be fetched even if
+    /// the client has a copy.
     pub(crate) fn is_shared(&self, now_ms: u64, key: &ObjectKey) -> bool {
         self.get(now_ms, key) == Some(Sharing::Shared)
     }

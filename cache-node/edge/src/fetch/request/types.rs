@@ -68,8 +68,8 @@ pub struct FetchRequest {
     pub(crate) locator: Option<ContentLocator>,
     /// The request only asks for a permission.
     pub(crate) is_probe: bool,
-    /// The client's range and conditions, if the origin accepts no others. What is missing in the cluster
-    /// cannot be filled then.
+    /// The client's range and conditions, if the origin accepts no others. In that case, bytes that
+    /// the cluster lacks cannot be filled.
     pub(crate) signed_range: Option<Arc<HeaderMap>>,
     /// Its priority while it waits for the site's budget.
     pub(crate) priority: PrioritySource,
@@ -78,12 +78,12 @@ pub struct FetchRequest {
 /// How much of an object a request fetches.
 #[derive(Clone, Debug, Default)]
 pub enum Extent {
-    /// What the client requested: of a large object, the client's range alone.
+    /// Only what the client requested: for a large object, just the client's range.
     #[default]
     Wanted,
     /// The whole object, whatever range the client requested.
     Whole,
-    /// One part of what the URL names; the request's key is that of the part.
+    /// One part of the URL's object; the request's key is the part's key.
     Part {
         /// The part.
         part: Arc<ObjectPart>,
@@ -214,7 +214,7 @@ pub enum Lookup {
     NotStored,
 }
 
-/// A result, or why there is no response.
+/// The result type of the read path.
 pub type Result<T, E = FetchError> = std::result::Result<T, E>;
 
 /// Why there is no response.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use super::missing_chunks::ChunkFetcher;
 use crate::fetch::request::types::{BodyError, BodyPiece, BodyStream};
 use crate::splice::PartQueue;
-use crate::store::{Position, Slices, StoreError, StoredObject};
+use crate::store::{ReadPosition, Slices, StoreError, StoredObject};
 
 /// Chunks read ahead of the client.
 const READ_AHEAD_CHUNKS: usize = 2;
@@ -119,7 +119,7 @@ struct GrowingReader {
     offset: u64,
     end: u64,
     _reading: ReaderGuard,
-    position: Position,
+    position: ReadPosition,
     slices: Slices,
 }
 

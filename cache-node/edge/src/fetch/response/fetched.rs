@@ -31,8 +31,8 @@ pub struct FetchedObject {
     /// How it was found.
     pub lookup: Lookup,
     pub(crate) body: BodySource,
-    /// The client's connection, if the kernel can send parts of the body there. Then the body's bytes must
-    /// not be inspected.
+    /// The connection's queue of zero-copy parts, if the kernel can send the body directly. The
+    /// body then yields placeholders, whose bytes must not be inspected.
     pub(crate) parts: Option<PartQueue>,
 }
 

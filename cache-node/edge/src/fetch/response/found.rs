@@ -59,7 +59,7 @@ impl FoundObject {
         Self { tier, ..Self::stored(object, lookup) }
     }
 
-    /// An object that grows, and comes from `tier`.
+    /// An object that is still being fetched from `tier`.
     pub(crate) fn growing_from(tier: ResponseSource, live: Arc<Live>, lookup: Lookup) -> Self {
         Self { object: ObjectState::Growing(live), tier, lookup, confirmed: None }
     }
@@ -78,7 +78,7 @@ impl FoundObject {
         }
     }
 
-    /// The object if it grows.
+    /// Returns the object if it is still growing.
     pub(crate) fn growing(&self) -> Option<&Arc<Live>> {
         match &self.object {
             ObjectState::Growing(live) => Some(live),
@@ -120,7 +120,7 @@ impl FoundObject {
         }
     }
 
-    /// The object once it is stored.
+    /// Waits until the object is stored, and returns it.
     pub(crate) async fn wait_until_stored(&self) -> Result<Arc<StoredObject>> {
         let live = match &self.object {
             ObjectState::Stored(object) => return Ok(Arc::clone(object)),

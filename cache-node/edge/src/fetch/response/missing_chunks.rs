@@ -80,8 +80,8 @@ impl ChunkFetcher {
         if ChunkHash::from_chunk(&chunk) == hash { Ok(chunk) } else { Err(other_version()) }
     }
 
-    /// Fetches the object again like any other, and returns this range of it; slightly more if the
-    /// object is another version.
+    /// Fetches the object again through the read path, and returns `range` of it. May return
+    /// slightly more if the version has changed.
     async fn fetch_again(&self, range: Range<u64>) -> BodyPiece {
         let length = (range.end - range.start) as usize;
         let mut request = FetchRequest { range: None, ..self.request.clone() };
@@ -146,7 +146,7 @@ impl ChunkFetcher {
         let (key, object) = (batch.object.manifest().head().key, batch.object.object_id());
         let mut holders = self.inner.directory.find_chunk_holders(&key, &object).await;
         let zone = self.inner.gatherer.zone();
-        // Every node and chunk begins with another holder, so that the load is spread over them.
+        // The first holder differs by node and chunk, which spreads the load.
         let spread = self.inner.gatherer.me.0.wrapping_add(u64::from(batch.first));
         let first = spread.checked_rem(holders.len() as u64).unwrap_or(0);
         holders.rotate_left(first as usize);
@@ -218,7 +218,8 @@ impl ChunkFetcher {
                 batch.missing = all.filter(|chunk| !batch.object.has_chunk(*chunk)).collect();
                 (0, 0..manifest.length())
             }
-            // This client may not read it any more, or not now.
+            // The origin refused this client or failed temporarily; the object itself may still be
+            // valid.
             Continuation::Mismatch if !describes_content(response.status) => {
                 let status = response.status;
                 return Err(BodyError::new(format!("the origin answers {status} for the rest")));

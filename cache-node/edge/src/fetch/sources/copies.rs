@@ -31,7 +31,7 @@ const COPIES_MAX: usize = 8;
 /// and losing this node would cost the origin a long transfer.
 const SLOW_BYTES_PER_S: u64 = 32 * 1024 * 1024;
 /// The interval over which the fill rate is measured.
-const PACE_TIME: Duration = Duration::from_secs(10);
+const RATE_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a complete object waits for its readers before it is copied.
 const READERS_WAIT: Duration = Duration::from_secs(120);
 
@@ -131,8 +131,8 @@ impl FlightJob {
         self.flight.mark_as_copy();
         self.entry.ended(Reason::Gone, "this node takes a copy");
         let view = self.inner.directory.view();
-        // The origin can be asked only if the other node knew the URL, and if the key is made of the
-        // URL alone: the request for a copy carries no client headers.
+        // The origin can be contacted only if the other node knew the URL and the key depends on
+        // the URL alone, since a copy request carries no client headers.
         let lacks_origin_request =
             copy.source.target.is_empty() || !self.request.site.key.depends_only_on_url();
         let Some(node) = view.member(copy.holder).cloned() else {
@@ -212,7 +212,8 @@ impl FlightJob {
     }
 
     fn copy_request(&self, object: Option<ObjectId>) -> CopyRequest {
-        // A cut part has no description on the wire, so the other node must not ask the origin for it.
+        // The wire format cannot describe a cut part, so the other node must not request it from
+        // the origin.
         let is_cut = self.request.part().is_some_and(|part| part.cut.is_some());
         let part = self.request.part().filter(|_| !is_cut).map(|part| SourcePart {
             number: part.number,
@@ -265,10 +266,10 @@ fn is_small(live: &Live) -> bool {
 async fn wait_until_slow(live: &Weak<Live>) {
     let mut before = 0;
     loop {
-        tokio::time::sleep(PACE_TIME).await;
+        tokio::time::sleep(RATE_INTERVAL).await;
         let Some(live) = live.upgrade() else { return std::future::pending().await };
         let received = u64::from(live.chunks_in_order()) * u64::from(live.head().chunk_size);
-        if received - before < SLOW_BYTES_PER_S * PACE_TIME.as_secs() {
+        if received - before < SLOW_BYTES_PER_S * RATE_INTERVAL.as_secs() {
             return;
         }
         before = received;

@@ -143,7 +143,8 @@ impl Fetcher {
 }
 
 impl FlightJob {
-    /// Whether storing a response with this status would replace content by a temporary failure.
+    /// Whether storing a response with this status would replace stored content with a transient
+    /// error.
     pub(crate) async fn would_replace_content(&self, status: u16) -> bool {
         if self.live.is_some() || !StatusCode::from_u16(status).is_ok_and(is_transient) {
             return false;

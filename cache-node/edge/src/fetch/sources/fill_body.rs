@@ -68,7 +68,7 @@ impl FlightJob {
                 return Err(UNREAD.to_owned());
             }
         }
-        // Readers first: on a busy processor, storing the last bytes would delay the response.
+        // Let readers run first: on a busy CPU, storing the last bytes would delay the response.
         tokio::task::yield_now().await;
         writer.flush().await?;
         Ok(writer.position)

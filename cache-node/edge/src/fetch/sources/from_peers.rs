@@ -428,10 +428,11 @@ async fn store_small(live: &Live, data: Bytes) -> Result<(), GatherError> {
     Ok(())
 }
 
-/// The order in which holders, the publisher first, are asked for the manifest. The publisher has the
-/// newest manifest. But small bodies come with their manifests: if every node asked the publisher
-/// first, it would send all of them. So each node and key begins with another holder, preferably in its
-/// own zone; then comes the publisher, since the other's manifest may be from before a revalidation.
+/// Orders the holders for manifest requests. In `holders` the publisher comes first, and it has the
+/// newest manifest. But small bodies are sent with their manifests, so the publisher would serve
+/// all of them if every node asked it first. The first holder therefore differs by node and key,
+/// and is preferably in this node's zone. The publisher comes next, since the first holder's
+/// manifest may predate a revalidation.
 fn order_for_manifest<'a>(
     holders: &'a [Member],
     (me, zone): (NodeId, &str),

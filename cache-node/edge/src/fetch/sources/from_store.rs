@@ -22,8 +22,8 @@ use crate::fetch::response::found::FoundObject;
 use crate::fetch::{FetchParts, Fetcher, FetcherState, Hit};
 use crate::store::StoredObject;
 
-/// Keys that are tried for one request in memory: the URL's, its variant's, and more where the headers
-/// that a response varies by have changed.
+/// Maximum keys tried for one memory lookup: the URL's key, its variant's key, and further ones if
+/// the response's `Vary` has changed.
 const VARIANTS_MAX: u32 = 4;
 
 /// The result of looking a request up in the local store.
@@ -142,7 +142,8 @@ impl FetcherState {
         self.selects(head, request) && !self.directory.is_purged(head)
     }
 
-    /// The key of the variant for a request that `other` does not answer.
+    /// Computes the key of the request's own variant, given that the stored variant `other` does
+    /// not match the request.
     pub(crate) fn variant_key(
         &self,
         url: &ObjectKey,

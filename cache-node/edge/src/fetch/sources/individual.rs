@@ -1,8 +1,8 @@
 //! Handles requests that cannot share a response. Each goes to the origin immediately, with its own
 //! headers.
 //!
-//! There are two cases. A response that must be validated on every use: the stored or growing copy
-//! is confirmed for this request only. And a response that cannot be stored.
+//! There are two cases. If a response must be validated on every use, the stored or growing copy is
+//! confirmed for this request only. If a response cannot be stored, it is passed through.
 //!
 //! Invariants: no request waits for another; a `304` about the client's own copy goes to the
 //! client; a response that turns out to be shareable is stored while it is sent.

@@ -39,11 +39,11 @@ impl FlightJob {
         self.entry.live(live.clone());
         let (body_end, holes_filled) =
             futures::join!(self.fetch_range(&live, known..end), self.fill_holes(&live, known));
-        let poured = match holes_filled.and(body_end) {
+        let verified = match holes_filled.and(body_end) {
             Ok(length) => self.verify(&live, length).await.map(|()| length),
             Err(reason) => Err(reason),
         };
-        self.finish_fill(&live, poured).await
+        self.finish_fill(&live, verified).await
     }
 
     /// Fetches the bytes after the leading chunks that this node has. They pass through memory

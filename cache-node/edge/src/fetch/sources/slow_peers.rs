@@ -1,7 +1,8 @@
 //! Abandons slow or unresponsive holders in favour of other holders or the origin.
 //!
-//! Otherwise one bad connection would slow every miss for the objects behind it. Each other node
-//! that fetches the object gives the holders 3 s more. A running fill is never abandoned.
+//! Otherwise one bad connection would slow down every miss for that holder's objects. The holders
+//! get 3 s longer for each other node that is fetching the object. A running fill is never
+//! abandoned.
 //!
 //! Invariant: a response that has begun is never aborted because its holders are slow. The origin
 //! continues it only with the same strong entity-tag; otherwise the flight returns to the holders.
@@ -25,9 +26,10 @@ use crate::membership::Member;
 
 /// How long a holder has to send a manifest before the next holder is asked too.
 const NEXT_HOLDER_AFTER: Duration = Duration::from_millis(500);
-/// A client waits for a manifest for this many times [`NEXT_HOLDER_AFTER`].
+/// The longest wait for a manifest, in multiples of [`NEXT_HOLDER_AFTER`].
 const MANIFEST_WAITS_MAX: u32 = 6;
-/// The manifest of an object with more chunks is so large that it may take longer.
+/// The wait limit applies only to objects with at most this many chunks; larger manifests may take
+/// longer.
 const SMALL_MANIFEST_CHUNKS_MAX: u32 = 4_096;
 /// How long the origin has to respond before the flight returns to the slow holders.
 const ORIGIN_DEADLINE: Duration = Duration::from_secs(5);

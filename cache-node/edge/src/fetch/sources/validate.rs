@@ -2,10 +2,10 @@
 //! current.
 //!
 //! While no super-node responds, no object counts as fresh, because this node may have missed a
-//! purge. A request is then served only after the origin has confirmed the object to a validation
-//! sent after the request arrived, so no request joins a flight once it has contacted the origin.
-//! The bytes come from the local store, a local growing object, peers or running fills, in that
-//! order. Validations of one key are serialised, so that waiting requests share the next one.
+//! purge. A request is then served only if a validation that was sent after its arrival confirms
+//! the object. For that reason no request joins a flight that has already contacted the origin. The
+//! bytes come from the local store, a local growing object, peers or running fills, in that order.
+//! Validations of one key are serialised, so that waiting requests share the next one.
 
 use std::sync::Arc;
 
@@ -229,8 +229,8 @@ impl FlightJob {
         }
     }
 
-    /// Gives the stored object, which the origin has confirmed, the headers and the freshness of the
-    /// `304`.
+    /// Updates the stored object, which the origin has confirmed, with the headers and freshness of
+    /// the `304`.
     pub(crate) async fn refresh_stale(&mut self, classified: ClassifiedResponse) -> FlightStep {
         let Some(stale) = self.stale.take() else { return FlightStep::NextSource };
         let manifest = stale.manifest();
@@ -267,8 +267,8 @@ impl FlightJob {
         }
     }
 
-    /// Answers this request with the confirmed object, which may no longer be stored, or not for
-    /// requests like this one.
+    /// Answers only this request with the confirmed object, because the new headers forbid storing
+    /// it, either in general or for this kind of request.
     async fn confirm_once(&mut self, stale: Arc<StoredObject>, reason: NotStorable) -> FlightStep {
         tracing::debug!(%reason, "a response was confirmed for one request");
         let found = FoundObject::stored(stale.clone(), Lookup::Revalidated);
@@ -289,7 +289,8 @@ impl FlightJob {
         FlightStep::NextSource
     }
 
-    /// Removes the stale object: the origin's newer response replaces it, although that is not stored.
+    /// Removes the stale object, which the origin's newer response supersedes even though that
+    /// response is not stored.
     pub(crate) async fn remove_stale(&mut self) {
         let Some(stale) = self.stale.take() else { return };
         let freshness = stale.manifest().head().freshness;

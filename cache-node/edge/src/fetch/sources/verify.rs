@@ -29,7 +29,7 @@ struct VerifyingBody {
     body: BodyStream,
     digests: Vec<Sha256>,
     site: String,
-    /// `None` once the body was compared.
+    /// `None` once the body has been verified.
     hash: Option<Context>,
     /// Bytes that have yet to come, if that is known.
     left: Option<u64>,
@@ -102,7 +102,8 @@ impl FetchRequest {
 impl VerifyingBody {
     async fn next(&mut self) -> Result<Option<Bytes>, BodyError> {
         loop {
-            // With a known length the last piece is verified without waiting for the end after it.
+            // If the length is known, verify at the last piece without waiting for the end of the
+            // stream.
             let piece = match self.left {
                 Some(0) if self.held.is_some() => None,
                 _ => self.body.next().await.transpose()?,

@@ -39,7 +39,7 @@ const WAITING_MAX: usize = 4_096;
 /// Interval at which a waiting request checks its priority and its deadline, in milliseconds.
 const CHECK_MS: u64 = 250;
 
-/// Who needs the response to a request.
+/// The priority of a request, which depends on who is waiting for its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestPriority {
     /// A client waits for it.
@@ -55,7 +55,8 @@ pub enum RequestPriority {
 pub struct PrioritySource(Option<Arc<dyn Fn() -> RequestPriority + Send + Sync>>);
 
 impl PrioritySource {
-    /// A source that calls `priority` whenever a waiting request checks its place.
+    /// Creates a source that calls `priority` whenever a waiting request checks its position in the
+    /// queue.
     pub fn new(priority: impl Fn() -> RequestPriority + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(priority)))
     }
@@ -177,8 +178,8 @@ impl SiteBudgets {
 }
 
 impl BudgetEntry {
-    /// Starts the request, or returns what prevents that and for how many milliseconds. A paused request
-    /// leaves the queue, so that it blocks no request to another upstream.
+    /// Starts the request, or returns the limit that blocks it and the wait in milliseconds. A
+    /// paused request leaves the queue, so that it blocks no request to another upstream.
     fn try_start(
         &mut self,
         is_background: bool,

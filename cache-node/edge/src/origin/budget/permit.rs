@@ -20,7 +20,7 @@ use crate::origin::{BodyPiece, BodyStream, Destination, OriginResponse};
 
 /// A body is throttled in pieces of at most this fraction of the budget's bytes per second.
 const PIECES_PER_S: u64 = 64;
-/// Longest sleep of a throttled body before it looks at the share again, in milliseconds.
+/// Longest sleep of a throttled body before it checks the share again, in milliseconds.
 const THROTTLE_CHECK_MS: u64 = 50;
 
 /// The permission to send one request. The default is that of a site without a budget.
@@ -144,8 +144,8 @@ impl BudgetedBody {
 }
 
 impl SiteBudget {
-    /// Waits until the node's share allows `bytes`. Bodies get their turns in the order of their calls,
-    /// and one that nobody polls blocks no other.
+    /// Waits until the node's share allows `bytes`. Bodies are served in call order, and a body
+    /// that is no longer polled does not block the others.
     async fn throttle(&self, bytes: u64) {
         let position = self.state.lock().queue.reserve_bytes(self.now_ms(), bytes);
         loop {

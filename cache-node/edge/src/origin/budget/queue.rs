@@ -12,7 +12,7 @@ use shoal_tier::budget::{
 
 /// The cost of one request, in the unit of [`REQUEST_RATE`].
 pub(super) const REQUEST_COST: u64 = 1_000;
-/// For how many milliseconds an unused rate is saved up.
+/// The burst size, as milliseconds' worth of the rate.
 const BURST_MS: u64 = 100;
 /// The period over which use is measured, in milliseconds.
 const WINDOW_MS: u64 = 500;
@@ -31,7 +31,7 @@ struct RateBucket {
 }
 
 impl RateBucket {
-    /// Adds what `rate` per second has earned, up to `wanted` and a burst.
+    /// Adds the tokens that have accrued at `rate` per second, capped at `wanted` plus one burst.
     fn refill(&mut self, now_ms: u64, rate: u64, wanted: u64) {
         let earned = rate.saturating_mul(now_ms.saturating_sub(self.refilled_ms));
         let capacity = (wanted * 1_000).saturating_add(rate.saturating_mul(BURST_MS));
@@ -66,7 +66,8 @@ impl RateBucket {
         self.window = window;
     }
 
-    /// Twice the recent use per second, so that use can grow; everything if the share was too small.
+    /// The demand to report: twice the recent use per second, so that use can grow, or the whole
+    /// budget if the share was too small.
     fn demand(&mut self, now_ms: u64, budget: u64) -> u64 {
         self.advance_window(now_ms);
         match now_ms < self.starved_until_ms {
@@ -84,7 +85,7 @@ pub(super) struct QueueTicket {
     pub(super) number: u64,
 }
 
-/// The waiting and running requests of one budget. A `W` wakes a waiting request.
+/// The waiting and running requests of one budget. `W` is the handle that wakes a waiting request.
 #[derive(Default)]
 pub(super) struct BudgetQueue<W> {
     /// The whole budget; 0 where it has no limit.
@@ -124,7 +125,7 @@ impl<W> BudgetQueue<W> {
             return Err(u64::MAX);
         }
         let Some(share) = self.share(now_ms) else {
-            // Time without a lease earns nothing.
+            // No tokens accrue without a lease.
             self.requests.refilled_ms = now_ms;
             return Err(u64::MAX);
         };

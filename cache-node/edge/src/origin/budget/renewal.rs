@@ -73,7 +73,8 @@ impl SiteBudget {
         let mut state = self.state.lock();
         state.queue.lease.accept(sent_ms, grant.share);
         state.pauses.extend(self.now_ms(), &grant.pauses);
-        // Other nodes get what this node gives up only after it has reported the smaller share.
+        // The home reassigns the capacity that this node gives up only after the node has reported
+        // its smaller share.
         let used = request.held[CONCURRENT].max(request.demand.running);
         let is_shrinking = request.budget[CONCURRENT] > 0 && grant.share[CONCURRENT] < used;
         let is_busy = is_shrinking || !state.queue.waiting.is_empty();

@@ -26,7 +26,8 @@ use super::s3::{RESERVED, SESSION};
 use crate::origin::message::body::{BoxError, ReceivedBody};
 use crate::origin::message::response::CheckedResponse;
 
-/// Shortest tokens that are searched for by themselves, in bytes. Shorter ones occur by chance.
+/// Minimum length in bytes of a token that is searched for on its own. Shorter ones could match by
+/// chance.
 const IN_HEADER_BYTES_MIN: usize = 6;
 const IN_BODY_BYTES_MIN: usize = 8;
 /// The minimum for a password without its user name, which may be an ordinary word.
@@ -43,7 +44,7 @@ const MESSAGE: &str =
 /// Response headers that carry a session or a token, which would work like the secret.
 const SESSION_HEADERS: &str = "authentication-info authorization set-cookie set-cookie2 \
                                x-amz-security-token x-auth-token x-subject-token";
-/// The headers of an error that clients and caches need. A final `-` stands for any ending.
+/// The headers of an error that clients and caches need. A name that ends in `-` is a prefix.
 const ERROR_HEADERS: &str = "accept-ranges access-control- age allow cache-control content-range \
                              date docker-distribution-api-version etag expires last-modified \
                              pragma ratelimit ratelimit- retry-after vary www-authenticate \
@@ -90,7 +91,8 @@ impl SentSecret {
         self.0.iter().any(|form| form.find(bytes).is_some())
     }
 
-    /// Also looks into a URL that is a parameter of another URL.
+    /// Whether a header value contains the secret, even percent-encoded twice, as in a URL nested
+    /// in another URL.
     fn is_in_header(&self, value: &HeaderValue) -> bool {
         let once: Vec<u8> = percent_decode(value.as_bytes()).collect();
         let twice: Vec<u8> = percent_decode(&once).collect();
@@ -199,7 +201,8 @@ fn read_error(body: ReceivedBody) -> BoxFuture<'static, Bytes> {
     read.map(|read| read.map(|read| read.to_bytes()).unwrap_or_default()).boxed()
 }
 
-/// A body that fails before the first byte of the secret, and has no trailers.
+/// A body that fails just before the first byte of the secret, if it contains the secret. It has no
+/// trailers.
 struct SearchedBody {
     /// `None` after its end.
     body: Option<ReceivedBody>,

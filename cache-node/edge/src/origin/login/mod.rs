@@ -87,7 +87,8 @@ impl Logins {
         OriginError::Credentials { site: site.name().to_owned(), reason }
     }
 
-    /// Logs why a site's credentials do not work, once in a while.
+    /// Logs why a site's credentials do not work, at most once per [`REPORT_EVERY_MS`] for each
+    /// reason.
     pub(crate) fn report(&self, site: &Site, reason: &str) {
         if site.credentials.is_guest {
             return tracing::debug!(site = site.name(), reason, "a guest gets no token");
@@ -161,7 +162,7 @@ impl OriginClient {
         head: Request<()>,
         body: SendBody,
     ) -> Result<CheckedResponse> {
-        // Boxed, so that requests without credentials need no room for these steps.
+        // Boxed, to keep the future small for requests without credentials.
         match login {
             None => self.send_to(to, head, body).await,
             Some(LoginSource::Secret(login)) => {
@@ -250,7 +251,7 @@ fn explain_refusal(
             return Some(format!("the origin answers 401; check the content of secret {secret:?}"));
         }
         Login::Signed(_) if status.is_client_error() || status.is_redirection() => {}
-        // Problems with tokens are reported where these are requested.
+        // Token problems are reported by the code that requests tokens.
         _ => return None,
     }
     let region = headers.get(BUCKET_REGION).and_then(|region| region.to_str().ok());

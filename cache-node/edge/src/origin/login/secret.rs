@@ -22,11 +22,11 @@ use crate::generations::Generations;
 use crate::secrets::SecretFile;
 use crate::{clock, tasks};
 
-/// Time for which a file is not read again, in milliseconds.
+/// Minimum interval between two reads of a secret's file, in milliseconds.
 const READ_EVERY_MS: u64 = 1_000;
 /// The suffix of a file next to a secret that lists the only hosts allowed to receive it.
 const HOSTS_SUFFIX: &str = ".hosts";
-/// Longest such file, in bytes.
+/// Maximum size of a hosts file, in bytes.
 const HOSTS_BYTES_MAX: u64 = 64 * 1024;
 /// Maximum number of cached secrets per generation.
 const SECRETS_MAX: usize = 1_024;
@@ -60,10 +60,10 @@ enum SecretContent {
 /// An entry of a file `NAME.hosts`: `HOST`, `HOST:PORT` or `SCHEME://HOST[:PORT]`.
 #[derive(Clone, Debug)]
 pub(super) struct Recipient {
-    /// `None` allows both.
+    /// `None` allows both `http` and `https`.
     scheme: Option<&'static str>,
     host: HostList,
-    /// `None` allows all.
+    /// `None` allows any port.
     port: Option<u16>,
 }
 
@@ -218,7 +218,7 @@ fn read_recipients(path: &Path) -> Result<Recipients, String> {
     name.push(HOSTS_SUFFIX);
     let list = match input::read_text(Path::new(&name), HOSTS_BYTES_MAX) {
         Ok(list) => list,
-        // A broken link must not lift the limit.
+        // A dangling symlink must not disable the restriction.
         Err(InputError::Unreadable(error))
             if error.kind() == ErrorKind::NotFound && !Path::new(&name).is_symlink() =>
         {

@@ -35,7 +35,7 @@ const REFUSED_MS: u64 = 5_000;
 /// Maximum number of tokens per generation.
 const TOKENS_MAX: usize = 4_096;
 
-/// What comes after a repository's name in the paths of registries.
+/// The path segments that follow a repository's name in registry URLs.
 const MARKERS: [&str; 4] = ["blobs", "manifests", "referrers", "tags"];
 
 /// Site, origin and repository.

@@ -146,7 +146,7 @@ pub(crate) struct BodyResources {
     pub(crate) metrics: OriginMetrics,
     /// The request's slot in its site's concurrency limit.
     pub(crate) slot: RequestSlot,
-    /// The upload of its request, which may still go on.
+    /// The upload of its request, which may still be running.
     pub(crate) upload: UploadProgress,
     pub(crate) _span: Option<Span>,
 }

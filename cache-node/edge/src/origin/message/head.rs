@@ -19,7 +19,7 @@ use crate::trace;
 
 /// Shoal's entry in `Via` (RFC 9110 section 7.6.3).
 const VIA_SHOAL: &str = "1.1 shoal";
-/// Which targeted control an origin may use.
+/// Tells the origin that it may send `Surrogate-Control`.
 const SURROGATE_CAPABILITY: HeaderName = HeaderName::from_static("surrogate-capability");
 
 impl OriginRequest {
@@ -31,8 +31,8 @@ impl OriginRequest {
 
 /// Builds the request head; the connection adds only `Content-Length`.
 ///
-/// A target that is not a valid URI is hidden by `mark`, and must be sent on a connection that
-/// reveals it.
+/// A target that is not a valid URI is encoded with `mark`, and must be sent on a connection that
+/// decodes it again.
 pub(crate) fn build_head(
     mark: &RawTargetMark,
     to: Destination<'_>,

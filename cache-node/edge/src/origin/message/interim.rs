@@ -15,7 +15,7 @@ const INTERIMS_MAX: usize = 8;
 /// An informational response.
 #[derive(Clone, Debug)]
 pub struct Interim {
-    /// 102 to 199: 100 and 101 are about one connection.
+    /// 102 to 199. Statuses 100 and 101 are not forwarded, since they apply to a single connection.
     pub status: StatusCode,
     /// Its end-to-end headers.
     pub headers: HeaderMap,

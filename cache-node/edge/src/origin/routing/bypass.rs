@@ -18,7 +18,8 @@ const REPORTED_MAX: usize = 1_024;
 pub(crate) struct Bypasses(Mutex<Generations<(String, String), (), REPORTED_MAX>>);
 
 impl OriginClient {
-    /// Counts a response to a `GET` if it sends the client past the cache, and logs each host once.
+    /// Counts a response to a `GET` if it redirects the client away from the cache, and logs each
+    /// host once.
     pub(crate) fn report_bypass(&self, site: &Site, response: &OriginResponse) {
         let Some(origin) = follow::find_bypass(site, response.status, &response.headers) else {
             return;

@@ -73,7 +73,8 @@ impl OriginClient {
                 Err(error @ OriginError::Upload { .. }) => return Err(error),
                 Err(error) => {
                     self.record_failure(to, &error, &upload);
-                    // An earlier response is more useful, but rewinding the body may have cut it.
+                    // An earlier response is more useful than this error, unless rewinding the
+                    // request body has aborted it.
                     if outcome.is_err() || body.is_some() {
                         outcome = Err(error);
                     }

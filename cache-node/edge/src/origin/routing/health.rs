@@ -39,7 +39,7 @@ struct OriginHealthState {
     checked: Option<Instant>,
     /// A check is under way.
     is_checking: bool,
-    /// Requests that were balanced over the site's origins; only its first origin counts them.
+    /// The round-robin counter for the site's origins, kept in the state of the first origin only.
     turns: usize,
 }
 
@@ -68,7 +68,7 @@ impl OriginHealth {
         all
     }
 
-    /// Numbers the requests of a site whose origins take turns.
+    /// Returns the next round-robin number; `None` if the site does not use round-robin.
     fn take_turn(&self, site: &Site) -> Option<usize> {
         let origin = site.origins().next().filter(|_| site.balance == Balance::RoundRobin)?;
         Some(self.with(Destination { site, origin }, |state| {
@@ -124,7 +124,7 @@ impl OriginHealth {
 }
 
 impl OriginClient {
-    /// Checks the health of the origins of sites that want it, for as long as it is polled.
+    /// Runs health checks for the sites that configure them, for as long as it is polled.
     pub async fn check_health(self, sites: Arc<Current<Sites>>) {
         let mut ticks = tokio::time::interval(Duration::from_millis(POLL_INTERVAL_MS));
         // A silent origin must not delay the checks of the others.

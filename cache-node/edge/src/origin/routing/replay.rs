@@ -97,7 +97,7 @@ impl ReplayState {
                 self.room_bytes -= bytes.len();
                 copy.push(bytes.clone());
             }
-            // The reader takes the trailers, so a further one would not get them.
+            // Trailers can be read only once, so a body with trailers cannot be replayed.
             (None, _) if !self.trailers.have_arrived() => {}
             _ => self.copy = None,
         }

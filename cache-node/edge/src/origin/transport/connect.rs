@@ -139,7 +139,7 @@ impl OriginConnector {
         self.egress.find_proxy(uri).filter(|_| uri.scheme() != Some(&Scheme::HTTPS))
     }
 
-    /// Returns a copy that restores targets hidden by `mark`.
+    /// Returns a copy that decodes targets encoded with `mark`.
     pub(crate) fn with_mark(&self, mark: &RawTargetMark) -> Self {
         Self { mark: Some(mark.clone()), ..self.clone() }
     }

@@ -12,7 +12,7 @@ const FRAMING: [&[u8]; 2] = [b"content-length", b"transfer-encoding"];
 
 /// Scans the response heads of one connection.
 #[derive(Debug, Default)]
-pub(crate) struct HeadWatch {
+pub(crate) struct FramingScanner {
     stage: ScanStage,
     /// The current line's first bytes.
     start: Vec<u8>,
@@ -24,18 +24,18 @@ pub(crate) struct HeadWatch {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ScanStage {
-    /// No head.
+    /// Outside a response head.
     #[default]
     Body,
     StatusLine,
     Headers {
         interim: bool,
     },
-    /// Another protocol.
+    /// The connection has switched to another protocol.
     Switched,
 }
 
-impl HeadWatch {
+impl FramingScanner {
     /// Observes bytes that were written in one piece.
     pub(crate) fn on_write(&mut self, bytes: &[u8]) {
         if self.stage != ScanStage::Body {
@@ -130,7 +130,7 @@ mod tests {
     /// Whether a response is refused, however its bytes are cut.
     fn refused(response: &str) -> bool {
         let found = [1, 3, response.len()].map(|piece| {
-            let mut watch = HeadWatch::default();
+            let mut watch = FramingScanner::default();
             watch.on_write(REQUEST);
             response.as_bytes().chunks(piece).fold(false, |bad, bytes| bad | watch.on_read(bytes))
         });
@@ -171,7 +171,7 @@ mod tests {
         assert!(!refused(&format!("HTTP/1.1 101 Switching\r\nX: 1\r\n\r\n{LOOKS_BAD}")));
         let second = "HTTP/1.1 103 Early\r\nX: 1\r\n\r\nHTTP/1.1 200 OK\r\n";
         assert!(refused(&format!("{second}{LOOKS_BAD}\r\n")));
-        let mut watch = HeadWatch::default();
+        let mut watch = FramingScanner::default();
         watch.on_write(b"a body");
         assert!(!watch.on_read(format!("HTTP/1.1 200 OK\r\n{LOOKS_BAD}").as_bytes()));
         // The next request on the same connection.

@@ -40,7 +40,7 @@ pub(crate) struct Http1 {
     pooled: Pool,
     /// Each request on a connection of its own.
     fresh: Pool,
-    /// For hidden targets.
+    /// For encoded targets, which these connections decode while writing.
     raw: Pool,
 }
 
@@ -62,17 +62,18 @@ impl Http1 {
             .http1_ignore_invalid_headers_in_responses(true)
             .http1_max_buf_size(HEAD_BYTES_MAX)
             .http1_max_headers(RESPONSE_HEADERS_MAX);
-        let revealing = connector.with_mark(mark);
+        let decoding = connector.with_mark(mark);
         let pooled = builder.build(connector);
-        let raw = builder.build(revealing.clone());
-        let fresh = builder.pool_max_idle_per_host(0).build(revealing);
+        let raw = builder.build(decoding.clone());
+        let fresh = builder.pool_max_idle_per_host(0).build(decoding);
         Self { pooled, fresh, raw }
     }
 }
 
 impl OriginClient {
-    /// Whether a request's target is hidden: only HTTP/1.1 can send it.
-    pub(crate) fn has_hidden_target(&self, head: &Request<()>) -> bool {
+    /// Whether a request's target is encoded because it is not a valid URI. Only HTTP/1.1 can send
+    /// such a target.
+    pub(crate) fn has_encoded_target(&self, head: &Request<()>) -> bool {
         self.mark.find(head.uri().path().as_bytes()) == Some(0)
     }
 
@@ -90,7 +91,7 @@ impl OriginClient {
         head.headers_mut().extend(login.map(|login| (PROXY_AUTHORIZATION, login)));
         self.metrics.for_site(site.label()).count_request();
         let client = match reuse {
-            Reuse::Pooled if self.has_hidden_target(&head) => &pools.http1.raw,
+            Reuse::Pooled if self.has_encoded_target(&head) => &pools.http1.raw,
             Reuse::Pooled => &pools.http1.pooled,
             Reuse::Fresh => &pools.http1.fresh,
         };

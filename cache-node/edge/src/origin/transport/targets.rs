@@ -1,6 +1,5 @@
-//! Sends request targets that the URI parser rejects. hyper writes them encoded ("hidden") and
-//! marked (see [`shoal_http::uri::raw_target`]), and this module restores the client's original
-//! bytes.
+//! Sends request targets that the URI parser rejects. hyper writes them encoded and marked (see
+//! [`shoal_http::uri::raw_target`]), and this module restores the client's original bytes.
 //!
 //! Invariants: this works only over HTTP/1.1, since HTTP/2 compresses targets; bytes without the
 //! mark pass unchanged, whatever a client sends.
@@ -14,13 +13,13 @@ use shoal_http::uri::raw_target::RawTargetMark;
 use tokio::io::AsyncWrite;
 
 /// Decodes marked request targets as they are written to a connection; does nothing without a mark.
-pub(crate) struct Revealer {
+pub(crate) struct TargetDecoder {
     pub(crate) mark: Option<RawTargetMark>,
-    /// A revealed target that is not written yet.
+    /// The part of a decoded target that has not been written yet.
     target: Bytes,
 }
 
-impl Revealer {
+impl TargetDecoder {
     pub(crate) fn new(mark: Option<RawTargetMark>) -> Self {
         Self { mark, target: Bytes::new() }
     }
@@ -41,12 +40,12 @@ impl Revealer {
         }
         // hyper hands over a whole head at once.
         let end = buf.iter().position(|byte| *byte == b' ').unwrap_or(buf.len());
-        let hidden = std::str::from_utf8(&buf[..end]).map_err(io::Error::other)?;
-        self.target = Bytes::from(mark.decode(hidden).into_owned());
+        let encoded = std::str::from_utf8(&buf[..end]).map_err(io::Error::other)?;
+        self.target = Bytes::from(mark.decode(encoded).into_owned());
         Poll::Ready(Ok(end))
     }
 
-    /// Writes the rest of a revealed target.
+    /// Writes the rest of a decoded target.
     pub(crate) fn poll_target<W: AsyncWrite + Unpin>(
         &mut self,
         to: &mut W,
@@ -80,16 +79,16 @@ mod tests {
         };
         for room in [1, 7, 64, 4_096] {
             let (mut near, mut far) = duplex(room);
-            let mut revealer = Revealer::new(Some(mark.clone()));
+            let mut decoder = TargetDecoder::new(Some(mark.clone()));
             let sent = wrap(&hidden[0], &hidden[1]);
             let writing = async {
                 let mut rest = sent.as_bytes();
                 while !rest.is_empty() {
                     let bufs = [IoSlice::new(rest)];
-                    let written = poll_fn(|cx| revealer.poll_write(&mut near, cx, &bufs)).await;
+                    let written = poll_fn(|cx| decoder.poll_write(&mut near, cx, &bufs)).await;
                     rest = &rest[written.unwrap()..];
                 }
-                poll_fn(|cx| revealer.poll_target(&mut near, cx)).await.unwrap();
+                poll_fn(|cx| decoder.poll_target(&mut near, cx)).await.unwrap();
                 near.shutdown().await.unwrap();
             };
             let mut got = String::new();

@@ -22,8 +22,8 @@ use parking_lot::Mutex;
 use shoal_http::uri::raw_target::RawTargetMark;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::framing::HeadWatch;
-use super::targets::Revealer;
+use super::framing::FramingScanner;
+use super::targets::TargetDecoder;
 use crate::clock;
 use crate::idle_timer::IdleTimer;
 use crate::socket::{Socket, chose_http2, tcp};
@@ -31,7 +31,7 @@ use crate::socket::{Socket, chose_http2, tcp};
 /// Upper bound on the round-trip estimate. A slower handshake reflects local delays rather than the
 /// network.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
-/// What this machine's own delays may have added to a handshake.
+/// Allowance for the local delays that a measured handshake may include.
 const NOISE: Duration = Duration::from_millis(2);
 /// Maximum bytes per read. Data read ahead of a slow client is held in several buffers, and with
 /// hundreds of slow clients that is most of a node's memory.
@@ -76,8 +76,8 @@ impl ConnectionState {
             && self.first_write_at.lock().is_some()
     }
 
-    /// Whether the connection, once used before, ended without a byte in answer to the last
-    /// request, and the origin cannot have read that request.
+    /// Whether the origin closed a reused connection before it could have read the last request,
+    /// and sent no byte in response.
     pub(crate) fn lost_the_race(&self) -> bool {
         let (asked, ended) = (*self.first_write_at.lock(), *self.ended.lock());
         let (Some(asked), Some((end, at))) = (asked, ended) else { return false };
@@ -112,14 +112,15 @@ pub(crate) struct TrackedConnection {
     pub(crate) state: Arc<ConnectionState>,
     /// Requests are sent to a proxy, so they need absolute URLs.
     pub(crate) ends_at_proxy: bool,
-    heads: HeadWatch,
-    targets: Revealer,
+    heads: FramingScanner,
+    targets: TargetDecoder,
     /// Runs at the end of the stream, while a reset may follow.
     reset_wait: IdleTimer,
 }
 
 impl TrackedConnection {
-    /// A connection whose handshake took `round_trip`. Targets are hidden by `mark`, if any.
+    /// Wraps a connection whose handshake took `round_trip`. Targets encoded with `mark`, if any,
+    /// are decoded when written.
     pub(crate) fn new(socket: Socket, round_trip: Duration, mark: Option<RawTargetMark>) -> Self {
         let is_http2 = chose_http2(&socket);
         let wait = (round_trip * 2 + RESET_WAIT).min(ROUND_TRIP_MAX);
@@ -127,8 +128,8 @@ impl TrackedConnection {
             socket,
             state: Arc::new(ConnectionState { round_trip, is_http2, ..ConnectionState::default() }),
             ends_at_proxy: false,
-            heads: HeadWatch::default(),
-            targets: Revealer::new(mark),
+            heads: FramingScanner::default(),
+            targets: TargetDecoder::new(mark),
             reset_wait: IdleTimer::new(wait),
         }
     }

@@ -56,8 +56,8 @@ pub(super) fn check_identities(config: &CredentialsConfig) -> Result<(), Invalid
     Err((format!("identity = {:?}", config.identity.map_or("", CloudIdentity::name)), remedy))
 }
 
-/// Checks that requests with an identity name only the origin. Clouds route by `Host` and by the name in
-/// TLS, so either could lead from a listed address to somebody else's service.
+/// Checks that requests with an identity name only the origin. Clouds route by `Host` and by the
+/// TLS server name, so either could lead from a listed address to another tenant's service.
 pub(crate) fn check_identity_routing(site: &SiteConfig) -> Result<(), InvalidSetting> {
     let has_identity = site.credentials.identity.is_some();
     if has_identity && site.host_header == HostHeader::Client {

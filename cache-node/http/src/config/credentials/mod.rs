@@ -1,8 +1,8 @@
 //! PURE. A site's own credentials for its origin, and which requests get them.
 //!
 //! Invariants: a site names a secret, never a path: the secret is the file of that name in the
-//! directory that each node's own configuration allows. Whoever may change sites can therefore use
-//! these files as credentials, and cannot read any file. Only requests that read get credentials.
+//! directory that each node's own configuration allows. A user who may change sites can therefore
+//! use these files as credentials, but cannot read any file. Only read requests get credentials.
 
 mod identity;
 mod paths;
@@ -153,8 +153,8 @@ pub struct LoginFacts<'a> {
 }
 
 impl Credentials {
-    /// The credentials for the registry `name`, which the site lists as `pattern`. With `is_own`, it is
-    /// at the site's own origin.
+    /// The credentials for the registry `name`, which the site lists as `pattern`. `is_own` means
+    /// that the registry is the site's own origin.
     pub(crate) fn for_registry(&self, (name, pattern): (&str, &str), is_own: bool) -> Self {
         let registries = BTreeMap::new();
         let exact = self.registries.get(name);
@@ -173,8 +173,8 @@ impl Credentials {
         }
     }
 
-    /// The credentials for clients that cannot bring their own: anonymous tokens, unless everybody may use
-    /// the secret.
+    /// The credentials for clients that cannot send their own: anonymous tokens, unless all clients
+    /// may use the secret.
     pub(crate) fn for_anonymous_clients(&self) -> Self {
         if self.is_open_to_all() || self.is_anonymous() {
             return self.clone();
@@ -204,8 +204,9 @@ impl Credentials {
         self.scheme != Scheme::None && self.is_open && !self.is_anonymous()
     }
 
-    /// Whether these credentials may read a target, within `credentials.paths`. A secret reads content only: tokens, settings and
-    /// listings are made for the account that requests them.
+    /// Whether these credentials may read a target, within `credentials.paths`. A secret is used
+    /// only for content, because tokens, settings and listings are specific to the account that
+    /// requests them.
     pub fn may_read(&self, target: &str, resource: ResourceKind) -> bool {
         let is_content = match resource {
             ResourceKind::Content => true,

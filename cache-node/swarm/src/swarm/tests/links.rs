@@ -1,6 +1,6 @@
 //! Simulated network connections with fair sharing: a connection divides its rate equally among its
-//! chunks, except that chunks which the other side slows down leave their rest to the others. Time
-//! passes in steps; in each, senders and then receivers adjust their shares to the other side's.
+//! transfers, and any share that a transfer cannot use goes to the others. Time passes in steps; in
+//! each, senders and then receivers adjust their shares to the other side's.
 //!
 //! Invariant: in no step does a connection carry more than its rate.
 
@@ -102,11 +102,11 @@ fn fair_share(bytes: f32, limits: &[f32]) -> f32 {
 
 #[test]
 fn rate_unused_by_a_busy_receiver_goes_to_others() {
-    let mut lines = Links::new(6, 100.0);
+    let mut links = Links::new(6, 100.0);
     for (from, to) in [(0, 4), (1, 4), (2, 4), (3, 4), (0, 5)] {
-        lines.add(Flow { from, to, request: 0, chunk: 0, bytes: 3_000.0 });
+        links.add(Flow { from, to, request: 0, chunk: 0, bytes: 3_000.0 });
     }
-    let ends = (1..=200).flat_map(|step| lines.step().into_iter().map(move |flow| (flow.to, step)));
+    let ends = (1..=200).flat_map(|step| links.step().into_iter().map(move |flow| (flow.to, step)));
     let ends: Vec<(usize, u32)> = ends.collect();
     assert!(matches!(ends[0], (5, 40..=41)), "three quarters of the sender's rate: {ends:?}");
     assert_eq!(ends[1..], [(4, 120); 4], "a quarter of the receiver's rate each");

@@ -36,7 +36,7 @@ pub(super) struct SimulationSetup {
     pub(super) latency_us: u64,
     /// Number of chunks that a node sends at the same time.
     pub(super) slots: usize,
-    /// Whether the simulation prints how far it is.
+    /// Whether the simulation prints its progress.
     pub(super) shows_progress: bool,
 }
 
@@ -81,7 +81,7 @@ enum SimulatorEvent {
 struct SimulatedHost {
     swarm: Swarm,
     has: Vec<bool>,
-    /// The number of these chunks, and of those before the first missing one.
+    /// The number of chunks that the host has, and the index of its first missing chunk.
     here: usize,
     read: usize,
     /// Chunks that are not reported yet.
@@ -89,7 +89,7 @@ struct SimulatedHost {
     queue: VecDeque<(usize, u64, u32)>,
     alive: bool,
     done_us: Option<u64>,
-    /// Who has chosen this node as a mate.
+    /// The hosts that have chosen this one as a mate.
     chosen_by: Vec<usize>,
     /// Requests and their chunks.
     expected: Vec<(u64, u32)>,

@@ -1,7 +1,7 @@
-//! Strict imitations of the identity endpoints, stores and registries of AWS, Google and Azure.
+//! Strict mocks of the identity endpoints, stores and registries of AWS, Google and Azure.
 //!
-//! Each accepts only an unexpired credential for its own audience, and only the newest token of the pod.
-//! Errors quote the request, as careless servers do.
+//! Each accepts only an unexpired credential for its own audience, and only the newest token of the
+//! pod. Errors quote the request, as careless servers do.
 
 use std::collections::HashMap;
 use std::fs;
@@ -29,7 +29,7 @@ const REGISTRY_SCOPE: &str = "https://containerregistry.azure.net/.default";
 const POD_AUDIENCES: [&str; 3] = ["sts", "agent", "entra"];
 const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
 
-/// `None` refuses the request.
+/// Handles a request to a service; returns `None` to refuse it.
 type ServiceHandler = fn(&mut CloudState, &CloudRequest) -> Option<CloudResponse>;
 
 /// Each service's name, the status of its refusals, and its handler.
@@ -254,7 +254,7 @@ fn derive_key(session: &str) -> (String, String) {
     (session.replace(SECRET_MARK, "ASIA"), format!("key/{session}"))
 }
 
-/// `2013-05-24T00:00:00Z`.
+/// Formats a Unix time like `2013-05-24T00:00:00Z`.
 fn format_time(unix_s: u64) -> String {
     let text = date::format(unix_s * 1_000);
     let words: Vec<&str> = text.split(' ').collect();

@@ -1,4 +1,4 @@
-//! Sites that use the node's cloud identity, against the imitations of `clouds`.
+//! Tests sites that use the node's cloud identity, against the mock services in `clouds`.
 
 mod clouds;
 mod server;
@@ -12,7 +12,7 @@ use crate::guide::read_fenced_blocks;
 use clouds::{CONTENT, Clouds, REGION, SECRET_MARK};
 
 const HOUR_S: u64 = 3_600;
-/// Each origin, the identity and the scheme of its site, and the folder of its content.
+/// For each site: its origin, identity, credentials scheme, and the folder of its content.
 const CLOUD_SITES: [(&str, &str, &str, &str); 6] = [
     ("s3", "aws", "s3", "/bucket"),
     ("ecr", "aws", "registry", "/v2/app/manifests"),
@@ -56,7 +56,7 @@ fn set_identity_site(
         "credentials.identity={identity} credentials.scheme={scheme} credentials.region={REGION} \
          credentials.everyone_may_read=true credentials.token_hosts=[\"127.0.0.1\"]"
     );
-    bench.set(name, origin, &keys);
+    bench.set_site(name, origin, &keys);
 }
 
 /// Reads four objects of every site at once.
@@ -74,7 +74,7 @@ fn read_from_all_sites(bench: &LoginFixture, round: &str) {
 }
 
 #[test]
-fn each_identity_opens_its_store_and_registry_and_is_renewed_after_a_refusal() {
+fn each_identity_reads_its_store_and_registry_and_is_renewed_after_a_refusal() {
     let _turn = turn();
     let (bench, clouds) = start_cluster(&["aws", "google", "azure"], true, HOUR_S);
     let count_issued =
@@ -98,7 +98,7 @@ fn each_identity_opens_its_store_and_registry_and_is_renewed_after_a_refusal() {
     let total: usize = count_issued().iter().sum();
     assert!(total <= 15, "refusals caused {} renewals", total - 10);
 
-    // These reach the origin without the identity.
+    // These requests are forwarded to the origin without the identity.
     for (site, target, status) in [
         ("s3", "/bucket/a?acl", 400),
         ("gcs", "/storage/v1/b/bucket/o", 401),
@@ -119,7 +119,7 @@ fn an_identity_goes_only_to_hosts_that_the_node_lists() {
         ("unlisted", "google", "registry"),
         // Listed for another identity.
         ("s3", "google", "bearer"),
-        // The node has the variables of Azure, but no hosts for it.
+        // The node has Azure's environment variables, but lists no hosts for that identity.
         ("acr", "azure", "registry"),
     ] {
         let site = format!("{origin}-{identity}");
@@ -191,7 +191,7 @@ fn convert_site_yaml(yaml: &str) -> Vec<String> {
     arguments
 }
 
-/// Uses the manual's site and command, with the imitation's address instead of that of S3.
+/// Uses the manual's site and command, with the mock's address instead of S3's.
 #[test]
 fn the_recipe_for_a_private_bucket_works_as_written() {
     const S3_HOST: &str = "s3.eu-west-1.amazonaws.com";

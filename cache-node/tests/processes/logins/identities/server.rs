@@ -1,5 +1,5 @@
-//! An HTTP server on loopback that keeps the letter case of headers and reads bodies, which the checks of
-//! tokens and signatures need.
+//! An HTTP server on loopback that preserves the case of header values and reads request bodies, as
+//! the token and signature checks require.
 
 use std::collections::HashMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -11,7 +11,7 @@ use std::thread;
 pub(super) struct CloudRequest {
     pub(super) method: String,
     pub(super) target: String,
-    /// By their names in lower case.
+    /// Header values, keyed by lower-case name.
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
 }
@@ -28,7 +28,7 @@ impl CloudRequest {
         self.target.split('?').next().unwrap()
     }
 
-    /// A decoded field of the form in the body; empty if the body is no form.
+    /// A decoded field of the form in the body; empty if the body is not a form.
     pub(super) fn field(&self, name: &str) -> String {
         let is_form = self.header("content-type") == "application/x-www-form-urlencoded";
         let mut pairs = self.body.split('&').filter_map(|pair| pair.split_once('='));

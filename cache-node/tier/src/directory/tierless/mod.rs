@@ -123,7 +123,7 @@ impl Directory {
     }
 
     /// Announces to the keys' home nodes what this node holds or no longer holds, while it reaches
-    /// no super-node. What fails is announced again with the next inventory.
+    /// no super-node. Failed announcements are repeated with the next inventory.
     pub async fn announce_to_home_nodes(&self, changes: &[HoldingChange]) {
         let mut by_home: HashMap<NodeId, Vec<v1::Holding>> = HashMap::new();
         for change in changes {

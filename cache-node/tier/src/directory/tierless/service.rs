@@ -1,5 +1,5 @@
-//! The home service for other nodes that reach no super-node. Checks every request against the
-//! limits, and that the caller is the node for which it speaks.
+//! The home service for other nodes that cannot reach a super-node. It checks every request against
+//! the limits, and verifies that the caller is the node named in the request.
 
 use std::sync::Arc;
 

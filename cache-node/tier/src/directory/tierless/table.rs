@@ -36,9 +36,9 @@ pub(super) struct HolderTable {
 /// How a node got an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Acquisition {
-    /// The node has had the object for some time. A known other version stays.
+    /// The node has had the object for some time. It does not replace another known version.
     Earlier,
-    /// The node has just filled the object. It replaces a known other version.
+    /// The node has just filled the object. It replaces any other known version.
     JustFilled,
 }
 

@@ -34,7 +34,7 @@ type ApplyResult = Result<v1::CommandReply, IndexError>;
 pub(super) struct GroupApplier<'a> {
     tables: IndexTables,
     staging: Staging<'a>,
-    /// It ignores announcements.
+    /// Fault injection: this replica ignores announcements.
     #[cfg(test)]
     pub(super) faulty: bool,
 }

@@ -109,7 +109,7 @@ impl Audits {
 /// exists.
 fn hash(db: &DB, taken: &mpsc::SyncSender<()>) -> Result<(DigestBytes, u64), IndexError> {
     let snapshot = db.snapshot();
-    // The caller may no longer wait.
+    // The caller may have stopped waiting.
     let _ = taken.send(());
     let mut hasher = blake3::Hasher::new();
     let mut records = 0;

@@ -11,8 +11,8 @@ use shoal_proto::wire::v1;
 use super::tables::FenceEntry;
 use crate::fences::{FenceRule, FenceSubject, FenceVerdict, Fences, Matcher};
 
-/// The heads under the newest soft fences are kept, up to this number of fences. Older soft fences
-/// will soon be forgotten, so a pass drops the heads under them.
+/// The number of newest soft fences whose stale heads are kept. Older soft fences will soon be
+/// forgotten, so a pass drops the heads that they cover.
 const SOFT_KEPT: usize = FENCES_MAX / 2;
 
 /// The fences of the index.

@@ -215,8 +215,8 @@ impl MemberTable {
         self.records.insert_cow(id, record);
     }
 
-    /// Replaces the record of a member that stays up. When a super-node stops, thousands of members do
-    /// this, and the others need not receive it.
+    /// Replaces the session of a member that stays up. When a super-node stops, thousands of
+    /// members get new sessions, and the other members need not receive these changes.
     fn replace_session(&mut self, record: MemberEntry, listed_at: u64) {
         self.epoch = self.epoch.max(record.position);
         self.listed_at.insert_cow(record.member.id, listed_at);

@@ -95,7 +95,8 @@ pub struct ChangePositions {
     pub sites_revision: u64,
 }
 
-/// What every member must receive: the newest fence's position, and the revision of the sites.
+/// The positions that every member must receive: that of the newest fence, and the revision of the
+/// sites.
 pub type BroadcastPositions = (u64, u64);
 
 /// The parts of the state that are kept in memory. Cheap to clone, copied on write.
@@ -164,7 +165,8 @@ impl Index {
     /// discarded by the next call.
     ///
     /// # Errors
-    /// Only when RocksDB fails or holds what it should not: a command is never an error.
+    /// Only when RocksDB fails or holds corrupt data. An invalid command is refused, and is not an
+    /// error.
     pub fn apply(
         &self,
         group: &[(u64, v1::CommandBatch)],

@@ -1,11 +1,11 @@
 //! PURE. Slots: small numbers that represent nodes in lists of holders.
 //!
 //! With slots and merge operators, a change of holders writes a few bytes and reads nothing. There
-//! are 65,535 slots. The scan that frees those of removed nodes may take an hour.
+//! are 65,535 slots. The scan that frees the slots of removed nodes may take an hour.
 //!
-//! Invariants: a node has at most one slot, and a slot one node; the slot of a removed node is
-//! void: readers ignore its holdings, nothing is added to it, and it is assigned again only after
-//! all of them were removed.
+//! Invariants: a node has at most one slot, and a slot belongs to at most one node. The slot of a
+//! removed node is *void*: readers ignore its holdings, nothing is added to it, and it is assigned
+//! again only after all of its holdings have been removed.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,5 @@
-//! The staged writes of a group. Reads see them in addition to the database.
+//! The staged writes of a group of log positions. Reads within the group see them on top of the
+//! database.
 //!
 //! Most writes change complete holders. These are collected, sorted, and added to the write batch
 //! at the end with one merge per object, so that the memtable receives them in key order. All other

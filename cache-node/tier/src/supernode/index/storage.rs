@@ -123,8 +123,8 @@ fn select(all: &[(Slot, bool)], preferred: Option<Slot>, rotation: u64) -> Vec<S
     selected.map(|(_, (slot, _))| *slot).collect()
 }
 
-/// Reads the holders of an object, by node id. If more than [`CONSIDERED_MAX`] nodes have it whole,
-/// `interest` selects about as many of them.
+/// Reads the holders of an object, by node id. If more than [`CONSIDERED_MAX`] nodes have the whole
+/// object, `interest` selects a sample of about that size.
 pub(super) fn read_holdings(
     db: &DB,
     slots: &SlotTable,

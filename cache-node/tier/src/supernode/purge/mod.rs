@@ -8,10 +8,11 @@
 //! | apply | `directory/purge` | a node adds the fence to its table, and acknowledges it |
 //!
 //! After the commit, a member may serve covered objects only while it has not received the fence
-//! and its session lease holds. Each super-node confirms when all of its members have acknowledged
-//! the fence or lost their leases. A super-node that does not answer lets its members' leases
-//! expire by itself: either it is out of touch, or it knows the fence and stops renewing the leases
-//! of members that do not acknowledge it. The purge waits for that time instead of for its answer.
+//! and its session lease is valid. Each super-node confirms the fence once all of its members have
+//! acknowledged it or lost their leases. If a super-node does not answer, the purge waits until the
+//! leases of its members must have expired. They do expire: either that super-node is behind the
+//! log and renews no leases, or it knows the fence and stops renewing the leases of members that do
+//! not acknowledge it.
 
 mod absences;
 mod commit;

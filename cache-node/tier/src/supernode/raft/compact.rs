@@ -1,5 +1,6 @@
-//! Decides when a snapshot is created and how much of the log is purged. The library counts
-//! entries. This also counts bytes, since entries differ in size by orders of magnitude.
+//! Decides when a snapshot is created and how much of the log is purged. The consensus library only
+//! counts entries. This module also counts bytes, since entries differ in size by orders of
+//! magnitude.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,7 +15,7 @@ const INFO_LOG_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Removes the blocks of deleted files from the block cache. Otherwise they fill it over hours, however
 /// little data there is. The bindings have no setter for this option.
 const UNCACHE: &str = "uncache_aggressiveness=300";
-/// A smaller memtable is not worth a file, in bytes.
+/// A memtable smaller than this is not flushed to a file, in bytes.
 const RELEASED_BYTES_MIN: u64 = 512 * 1024;
 /// The length of the digest before the content.
 const DIGEST_BYTES: usize = blake3::OUT_LEN;
@@ -61,7 +61,7 @@ pub(super) fn sync_directory(directory: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// Removes a directory or file with all that is in it, if it is there.
+/// Removes a file, or a directory with its contents. Does nothing if the path does not exist.
 pub(super) fn remove(path: &Path) -> io::Result<()> {
     let removed = match path.is_dir() {
         true => std::fs::remove_dir_all(path),
@@ -90,9 +90,9 @@ pub(super) fn write_checked(path: &Path, content: &[u8]) -> io::Result<()> {
     files::write_atomically(path, &bytes, files::PLAIN_MODE).map_err(to_io_error)
 }
 
-/// Reads a file of [`write_checked`]; `None` if there is none.
+/// Reads a file that [`write_checked`] wrote; `None` if it does not exist.
 ///
-/// `InvalidData` when the content is damaged.
+/// Fails with `InvalidData` when the content is damaged.
 pub(super) fn read_checked(path: &Path) -> io::Result<Option<Vec<u8>>> {
     let bytes = match std::fs::read(path) {
         Ok(whole) => whole,

@@ -1,9 +1,10 @@
-//! Makes the log durable: one thread syncs the write-ahead log for all waiting writes, and notes
-//! the durable end in a small file beside the log.
+//! Makes the log durable: one thread syncs the write-ahead log for all waiting writes, and records
+//! the durable end in the *note*, a small file beside the log.
 //!
 //! The note distinguishes an incomplete last write, which was never acknowledged, from lost entries
-//! that others rely on. It is written after the sync that it describes, and never synced itself, so
-//! it is never ahead of the log. Before the log is truncated, the note is updated and synced first.
+//! that other super-nodes rely on. It is written after the sync that it describes, and never synced
+//! itself, so it is never ahead of the log. Before the log is truncated, the note is updated and
+//! synced first.
 //!
 //! Invariants: after a failed sync, nothing is reported as durable any more; entries are applied
 //! here only after they are durable here.

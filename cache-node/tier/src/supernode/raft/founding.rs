@@ -3,8 +3,8 @@
 //! So nodes of the lost tier can continue to compare positions. Terms begin at the time in seconds
 //! for the same reason.
 //!
-//! Nodes keep their data, and validate each object once. They refuse a tier whose clock was
-//! behind.
+//! Nodes keep their data, and validate each object once. They refuse the new tier if its founder's
+//! clock was behind.
 //!
 //! Invariants: the folder appears complete or not at all; an interrupted founding starts again. The
 //! state begins with a fence that matches no object: from its position on, every fence is known.

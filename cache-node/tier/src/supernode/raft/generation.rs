@@ -1,14 +1,16 @@
-//! Which tier this super-node's data belongs to, and whether it may take part.
+//! Tracks which tier this super-node's data belongs to, and whether the super-node may still take
+//! part in Raft.
 //!
 //! A tier that lost its majority continues from one survivor under the next *generation*.
-//! Super-nodes send their generation with every call. A caller with an older one is refused, and
-//! stops for good as soon as it learns of the newer one. The same happens to a super-node that was
-//! removed from the tier. The end is noted on disk, so that the data is never used again. Another
-//! file stores when the tier was founded, which distinguishes two tiers of one cluster.
+//! Super-nodes send their generation with every call. A caller with an older generation is refused,
+//! and stops permanently as soon as it learns of the newer one. The same happens to a super-node
+//! that was removed from the tier. The reason for the stop is stored on disk, so that the data is
+//! never used again. Another file stores when the tier was founded, which distinguishes two tiers
+//! of one cluster.
 //!
 //! Invariants: a running super-node with data never changes its generation; one without data adopts
-//! that of the tier that it joins. A super-node with data sends no votes and entries before it has
-//! asked all known super-nodes for their generation.
+//! the generation of the tier that it joins. A super-node with data sends no votes or entries
+//! before it has asked all known super-nodes for their generation.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -94,7 +96,7 @@ impl fmt::Display for StopReason {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TierLineage {
     generation: u64,
-    /// `None` if the data is from before tiers had names.
+    /// `None` if the data predates tier names.
     name: Option<TierId>,
 }
 
@@ -108,8 +110,8 @@ pub(super) fn new_name(replaces_lost: bool, lost_us: u64) -> std::io::Result<Tie
 }
 
 /// Adds the caller's generation and the expected super-node to every call. The address alone is not
-/// enough: a super-node that lost its data returns at the same address with another id, and would
-/// answer for its former self with votes and entries that it never had.
+/// enough: a super-node that lost its data returns at the same address with a new id, and would
+/// otherwise answer calls for its old id, whose votes and entries it does not have.
 #[derive(Clone, Debug)]
 pub(super) struct IdentityHeaders {
     pub(super) generation: SharedLineage,
@@ -217,10 +219,10 @@ impl Raft {
         (!self.has_no_data()).then(|| TierId { generation, ..name.unwrap_or_default() })
     }
 
-    /// Checks that another super-node does not have the index of another tier.
+    /// Checks that another super-node belongs to the same tier.
     ///
     /// # Errors
-    /// `Denied` when it does.
+    /// `Denied` when it has the index of a different tier.
     pub fn expect_tier(&self, theirs: Option<TierId>) -> Result<(), RpcError> {
         match (self.tier(), theirs) {
             (Some(ours), Some(theirs)) if !ours.is_same(&theirs) => Err(RpcError::denied(
@@ -231,16 +233,16 @@ impl Raft {
         }
     }
 
-    /// Why this super-node no longer takes part, if it does not.
+    /// Watches the reason for which this super-node has stopped permanently; `None` while it runs.
     pub fn ended(&self) -> watch::Receiver<Option<StopReason>> {
         self.data_status.ended.subscribe()
     }
 
-    /// Checks that this super-node still takes part. After its end, the consensus library logs an
-    /// error for every call, so nothing may call it then.
+    /// Checks that this super-node's Raft is still running. Once it has stopped, the consensus
+    /// library logs an error for every call, so it must not be called.
     ///
     /// # Errors
-    /// `Closed` when it no longer takes part: no later call can succeed.
+    /// `Closed` when Raft has stopped: no later call can succeed.
     pub fn expect_running(&self) -> Result<(), RpcError> {
         let ended = self.data_status.ended.borrow().map(|ended| ended.reason().to_owned());
         let reason = ended.or_else(|| self.tier.borrow().failed.clone());
@@ -252,11 +254,11 @@ impl Raft {
         self.network.activate();
     }
 
-    /// Compares the generation of another super-node. Without data, this one adopts a newer
-    /// generation. With data of an older one, it stops permanently.
+    /// Compares another super-node's generation with this one's. If the other is newer, this
+    /// super-node adopts it when it has no data yet, and otherwise stops permanently.
     ///
     /// # Errors
-    /// `Denied` when the two do not belong together.
+    /// `Denied` when the generations are incompatible.
     pub async fn reconcile_generation(self: &Arc<Self>, theirs: u64) -> Result<(), RpcError> {
         if theirs <= self.generation() {
             return self.expect_generation(theirs);
@@ -317,8 +319,8 @@ impl Raft {
         self.expect_name(read_header(request, TIER_HEADER))
     }
 
-    /// Checks that the caller names the same tier. A super-node that is joining, or whose data is
-    /// from before tiers had names, adopts the name.
+    /// Checks that the caller names the same tier. A super-node that is joining, or whose data
+    /// predates tier names, adopts the caller's name.
     fn expect_name(self: &Arc<Self>, theirs: Option<TierId>) -> Result<(), RpcError> {
         let (Some(theirs), ours) = (theirs, self.data_status.data.lock().name) else {
             return Ok(());
@@ -332,8 +334,8 @@ impl Raft {
         Err(RpcError::retry("the tier's name is being stored"))
     }
 
-    /// Adopts the tier's name from a member of the own tier, if this super-node's data is from
-    /// before tiers had names.
+    /// Adopts the tier's name from another member of this tier, if this super-node's data predates
+    /// tier names.
     pub fn adopt_name_if_unnamed(self: &Arc<Self>, from: NodeId, theirs: TierId) {
         let is_unknown_name = theirs.founded_us > 0 && self.data_status.data.lock().name.is_none();
         if is_unknown_name && !self.has_no_data() && self.member(from).is_some() {

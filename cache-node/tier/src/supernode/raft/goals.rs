@@ -15,15 +15,15 @@ use crate::{clock, ms};
 const RETRY_EVERY_MS: u64 = 50;
 
 impl Raft {
-    /// Admits a super-node that asks for it: as a learner first, then as a voter, unless it is held
-    /// back. If it lost its disk, it has a new id, and replaces the super-node of the same name
-    /// once that has been silent for `absence`. Asking again is harmless, also after an unknown
-    /// outcome.
+    /// Admits a super-node that asks to join: as a learner first, then as a voter, unless it is
+    /// held back. If it lost its disk, it has a new id, and replaces the super-node of the same
+    /// name once that one has been silent for `absence`. Repeating the request is harmless, even
+    /// after an unknown outcome.
     ///
     /// # Errors
-    /// `Redirect` with the leader's address if that is another super-node, `Denied` when the id
-    /// belongs to another member or was removed, or when the former self is alive, `Retry` when the
-    /// super-node has not caught up within `deadline`.
+    /// `Redirect` with the leader's address if another super-node is the leader; `Denied` when the
+    /// id belongs to another member or was removed, or when the earlier super-node of this name is
+    /// alive; `Retry` when the super-node has not caught up within `deadline`.
     pub async fn join(
         &self,
         info: v1::NodeInfo,
@@ -49,8 +49,8 @@ impl Raft {
             let silence = if is_me { Duration::ZERO } else { state.silence(*other, now) };
             if is_me || silence < absence {
                 return Err(RpcError::denied(format!(
-                    "{:?} is super-node {other}, heard of {} ms ago; stop that one, or give this \
-                     one another name",
+                    "{:?} is super-node {other}, last seen {} ms ago; stop that one, or give \
+                     this one another name",
                     info.name,
                     silence.as_millis(),
                 )));

@@ -1,5 +1,5 @@
-//! Writes and linearizable reads, which only the leader can do. Every super-node can request them,
-//! also during an election.
+//! Writes and linearizable reads, which only the leader can perform. Any super-node can request
+//! them, even during an election.
 
 use std::time::Duration;
 

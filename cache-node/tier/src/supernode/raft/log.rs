@@ -172,7 +172,7 @@ impl LogStore {
         }
         let stored_entries = self.reader.read(applied.index, applied.index + 1, 0)?;
         if stored_entries.first().is_some_and(|entry| entry.log_id != applied) {
-            // These entries were overtaken by a snapshot and never committed.
+            // A snapshot superseded these entries, which were never committed.
             self.durable.truncate(applied.index + 1)?;
             let mut batch = WriteBatch::default();
             batch.put_cf(self.reader.family()?, PURGED, log_id_to_wire(applied).encode_to_vec());

@@ -32,9 +32,9 @@ const PROBE_DEADLINE_MS: u64 = 100;
 /// How many consecutive refusals prove a lost leader. A single one may come from a process that is
 /// just starting.
 const REFUSALS: u32 = 2;
-/// Checks between the turns of two super-nodes to begin an election. In this time, the first one
-/// completes its election, whenever it began: a heartbeat and an election fit in between. Two
-/// simultaneous candidates would split the votes.
+/// The number of checks between the election attempts of two super-nodes. This is long enough for a
+/// heartbeat and an election, so the first super-node completes its election, whenever it began.
+/// Two simultaneous candidates would split the votes.
 const CHECKS_PER_TURN: u32 = 12;
 
 const _: () = assert!(CHECKS_PER_TURN as u64 * CHECK_INTERVAL_MS > HEARTBEAT_MS);
@@ -127,7 +127,7 @@ impl Raft {
         }
     }
 
-    /// Returns the leader if this super-node follows it and has not heard it for a while.
+    /// Returns the leader if this super-node follows it and has not heard from it for a while.
     fn suspect(&self) -> Option<SuspectedLeader> {
         if !self.heard.is_silent() {
             return None;

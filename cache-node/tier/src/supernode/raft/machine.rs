@@ -110,11 +110,11 @@ pub(super) struct IndexStateMachine {
 }
 
 impl IndexStateMachine {
-    /// Creates the state machine. It reports the applied position to `applied`; `durable` says how
-    /// far the log is durable.
+    /// Creates the state machine. It reports the applied position to `applied`; `durable` reports
+    /// how far the log is durable.
     ///
     /// # Errors
-    /// When what was applied cannot be read.
+    /// When the applied position cannot be read.
     pub(super) fn new(
         state: Arc<StateStore>,
         applied: watch::Sender<u64>,

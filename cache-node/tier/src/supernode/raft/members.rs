@@ -1,6 +1,6 @@
-//! The members of the tier, on the leader: lists them, and changes the membership as planned by
-//! `plan`: one change at a time, and only if the membership is still the one for which the change was
-//! planned.
+//! On the leader: lists the members of the tier, and changes the membership as planned by `plan`.
+//! It makes one change at a time, and only if the membership is still the one for which the change
+//! was planned.
 //!
 //! If a leader is lost during a joint change, the next leader completes it. If a super-node moves,
 //! its address in the membership is updated.
@@ -133,10 +133,11 @@ impl Raft {
         })
     }
 
-    /// Makes the leader change the membership. Waits during an election.
+    /// Asks the leader to change the membership. Waits during an election.
     ///
     /// # Errors
-    /// `Retry` when the outcome is not known within `deadline`; a rule's refusal is an answer.
+    /// `Retry` when the outcome is not known within `deadline`. A change that a rule forbids is
+    /// reported in the reply.
     pub async fn change_membership(
         &self,
         mut request: v1::ChangeMembershipRequest,
@@ -185,8 +186,8 @@ impl Raft {
         Ok(v1::ChangeMembershipReply { outcome: Some(outcome) })
     }
 
-    /// Makes `change`, if this super-node is the leader. Returns the position of the membership
-    /// then. `added` describes a new super-node.
+    /// Makes `change`, if this super-node is the leader. Returns the position of the resulting
+    /// membership. `added` describes a new super-node.
     pub(super) async fn apply_change(
         &self,
         change: RequestedChange,
@@ -245,7 +246,8 @@ impl Raft {
             self.learn_address(info);
             nodes.insert(info.node_id, to_raft_node(info));
         }
-        // This includes voters: one that will be held back has the mark from the joint entry on.
+        // This includes voters: a voter that will be held back is already marked in the joint
+        // entry.
         for (id, node) in &seen.nodes {
             let held_back = target.learners.get(id).copied().unwrap_or_default();
             if node.held_back != held_back {

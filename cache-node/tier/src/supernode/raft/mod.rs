@@ -91,11 +91,11 @@ pub use self::wire::is_entry;
 
 /// Interval between a leader's heartbeats, in milliseconds.
 const HEARTBEAT_MS: u64 = 200;
-/// A follower starts an election after a silence of the leader lease (the library uses the
-/// maximum), plus a random time between these two bounds: 950 to 1,200 milliseconds. This is almost
-/// five heartbeats, since busy processors delay heartbeats by hundreds of milliseconds, and a
-/// needless election costs more than it gains. If a leader's process has ended, `lost` detects it
-/// much sooner.
+/// A follower starts an election when the leader has been silent for the leader lease (which the
+/// library sets to the upper bound) plus a random time between these two bounds: 950 to 1,200
+/// milliseconds in total. This is almost five heartbeats, since busy processors delay heartbeats by
+/// hundreds of milliseconds, and a needless election costs more than it gains. If a leader's
+/// process has ended, `lost` detects it much sooner.
 const ELECTION_MIN_MS: u64 = 350;
 const ELECTION_MAX_MS: u64 = 600;
 /// Deadline of a whole snapshot's transfer and installation, in milliseconds.
@@ -106,7 +106,7 @@ const PURGE_ENTRIES: u64 = 256;
 const CALLS_WAITING_MAX: u64 = 4_096;
 /// Interval between checks whether the library has closed the databases, in milliseconds.
 const CLOSE_POLL_MS: u64 = 10;
-/// Longest wait for that, in milliseconds.
+/// Longest wait for the databases to close, in milliseconds.
 const CLOSE_DEADLINE_MS: u64 = 5_000;
 /// Longest wait for a new leader before a graceful stop, in milliseconds.
 const TRANSFER_DEADLINE_MS: u64 = 2_000;
@@ -114,7 +114,7 @@ const TRANSFER_DEADLINE_MS: u64 = 2_000;
 /// The configuration of a super-node's consensus.
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
-    /// The cluster; a log of another is refused.
+    /// The cluster. A log that belongs to another cluster is refused.
     pub cluster_id: ClusterId,
     /// This super-node.
     pub me: v1::NodeInfo,
@@ -171,7 +171,7 @@ pub enum RaftError {
         /// The last purged position.
         purged: u64,
     },
-    /// The data belongs to a super-node that no longer takes part.
+    /// The data belongs to a super-node that has permanently left the tier.
     #[error("{}: {ended}", path.display())]
     Ended {
         /// The directory.

@@ -60,10 +60,11 @@ impl Raft {
         v1::DigestsReply { version: DIGEST_VERSION, digests }
     }
 
-    /// Returns the newest snapshot here if it is newer than `after`; otherwise begins one.
+    /// Returns the newest local snapshot if it is newer than `after`; otherwise starts to create
+    /// one.
     ///
     /// # Errors
-    /// `Retry` until there is one.
+    /// `Retry` until such a snapshot exists.
     pub(super) async fn snapshot_after(
         &self,
         after: u64,
@@ -84,7 +85,8 @@ impl Raft {
     /// # Errors
     /// When `from` gives no snapshot in time or the disk fails: then nothing has changed.
     pub async fn abandon_state(&self, from: NodeId) -> Result<(), RpcError> {
-        // The new snapshot needs a later position than the useless snapshots here.
+        // The fetched snapshot must have a later position than the local snapshots, which contain
+        // the diverged state.
         self.propose(v1::CommandBatch::default(), ms(RPC_DEADLINE_MS)).await?;
         let local_position = self.state.snapshots.current().and_then(|found| found.position());
         let manifest = self.fetch_manifest(from, local_position.map_or(0, |id| id.index)).await?;
@@ -97,7 +99,8 @@ impl Raft {
         result.map_err(RpcError::retry)
     }
 
-    /// Fetches the description of a snapshot from after a position, once there is one.
+    /// Fetches the manifest of a snapshot that is newer than position `after`, waiting until one
+    /// exists.
     async fn fetch_manifest(
         &self,
         from: NodeId,

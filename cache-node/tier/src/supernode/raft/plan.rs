@@ -150,7 +150,7 @@ pub(crate) enum RequestedChange {
     Demote(NodeId),
     /// Removes a super-node from the tier permanently.
     Remove(NodeId),
-    /// Replaces a voter by a super-node that has caught up, and may have a vote already.
+    /// Replaces a voter with a super-node that has caught up, and that may already be a voter.
     Replace {
         /// This voter is removed permanently.
         old: NodeId,
@@ -340,7 +340,8 @@ impl ChangePlanner<'_> {
         if new == old {
             return Err(RefusalReason::Voter(new));
         }
-        // A new super-node requests its vote by itself, usually before anybody can name it here.
+        // A new super-node requests its vote by itself, usually before an administrator can name it
+        // as the replacement.
         if self.voters.contains(&new) {
             self.check_up_to_date(new)?;
             return self.leave(old, false);

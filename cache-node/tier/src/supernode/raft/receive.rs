@@ -1,9 +1,10 @@
 //! Receives a snapshot file by file, in pieces. Received data stays on disk under the hash of its
-//! file. So an interrupted transfer continues where it stopped, also with another snapshot that has
+//! file. So an interrupted transfer continues where it stopped, even with another snapshot that has
 //! the same files.
 //!
 //! Invariants: a file counts as complete only after its hash was checked; there is one transfer at
-//! a time, which first removes what it does not need. Must not know where the pieces come from.
+//! a time, which first removes the files that it does not need. Must not know where the pieces come
+//! from.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};

@@ -3,11 +3,12 @@
 //!
 //! Everything in the survivor's log is applied, committed or not. Then the survivor is the only
 //! voter, at a position and in a term far beyond any that the lost super-nodes can have reached. So
-//! no position of the lost log ever has two meanings. The next generation distinguishes the
-//! recovered tier from the old one.
+//! no position of the lost log is ever reused. The next generation distinguishes the recovered tier
+//! from the old one.
 //!
-//! Invariants: nothing is changed without the token for exactly these facts; an interrupted
-//! recovery is completed by running it again, and the super-node does not start before.
+//! Invariants: nothing is changed without the confirmation token of the current preview; an
+//! interrupted recovery is completed by running it again, and the super-node does not start until
+//! then.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,10 +32,10 @@ use crate::{clock, files, tasks};
 /// How many positions lie between the survivor's last entry and the recovered log: more than the
 /// lost super-nodes can have written alone.
 const POSITIONS_BEYOND: u64 = 1_000_000_000;
-/// The minimum of this distance if the clock limits it: no tier writes this many entries in a
-/// second.
+/// The minimum of this gap when the clock limits it: no tier writes this many entries in a second.
 const LEAST_BEYOND: u64 = 1_000_000;
-/// The distance of the terms, for the same reason.
+/// How far the recovered term lies beyond the survivor's: further than the lost super-nodes can
+/// have advanced alone.
 const TERMS_BEYOND: u64 = 1_000;
 /// The file that exists during a recovery.
 const RECOVERING_FILE: &str = "recovering";
@@ -82,7 +83,7 @@ pub struct RecoveryPreview {
     pub generation: u64,
     /// The dropped super-nodes by id.
     pub dropped: Vec<Dropped>,
-    /// The token that confirms exactly this.
+    /// The token that confirms exactly this preview.
     pub token: String,
 }
 
@@ -106,7 +107,7 @@ pub enum RecoveryError {
     NoLog(PathBuf),
     /// Only voters have all committed entries.
     #[error(
-        "{name:?} has no vote in its tier, so that it may lack what was acknowledged; recover from \
+        "{name:?} has no vote in its tier, so it may lack acknowledged entries; recover from \
          one of the voters: {voters}"
     )]
     NoVoter {
@@ -115,7 +116,7 @@ pub enum RecoveryError {
         /// The names of the voters.
         voters: String,
     },
-    /// There is no majority that could be lost.
+    /// The tier has only one voter, so no majority can have been lost.
     #[error("{0:?} is the tier's only voter: start it, there is nothing to recover")]
     Alone(String),
     /// The state must be rebuilt first.
@@ -131,8 +132,8 @@ pub enum RecoveryError {
     },
     /// The token does not match the facts.
     #[error(
-        "{given:?} does not confirm what would be done now; run without --confirm, read what it \
-         says, and use the token that it prints"
+        "{given:?} does not confirm the current recovery plan; run without --confirm, review \
+         the plan, and use the token that it prints"
     )]
     Token {
         /// The token that was given.

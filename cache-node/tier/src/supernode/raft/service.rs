@@ -25,7 +25,7 @@ const PIECE_DEADLINE_MS: u64 = 10_000;
 /// The error message while no super-node runs in this process.
 pub(in crate::supernode) const NOT_RUNNING: &str = "no super-node is running on this node";
 
-/// Answers other super-nodes, while one runs here.
+/// Answers other super-nodes while a super-node runs in this process.
 pub struct RaftService(Box<dyn Fn() -> Option<Arc<Raft>> + Send + Sync>);
 
 type RaftRpcResult<T> = Result<Response<T>, Status>;

@@ -1,5 +1,5 @@
-//! PURE. The sizes of entries in the log, in spans. They limit the log by bytes, since entries
-//! differ in size by orders of magnitude.
+//! PURE. Tracks the sizes of log entries, grouped into spans. They are used to limit the log by
+//! bytes, since entries differ in size by orders of magnitude.
 
 use std::collections::VecDeque;
 

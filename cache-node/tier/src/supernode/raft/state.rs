@@ -1,16 +1,16 @@
 //! The state on disk: its directory, and how it is changed, copied and replaced.
 //!
 //! ```text
-//! raft/current       which directory holds the state, whose it is, what it began as
+//! raft/current       the state's directory, its owner, and its initial snapshot
 //! raft/state-<n>/    the database
-//! raft/snapshots/    checkpoints of it, see `snapshot`
-//! raft/incoming/     what has arrived of a snapshot, see `receive`
+//! raft/snapshots/    checkpoints of the database, see `snapshot`
+//! raft/incoming/     a partly received snapshot, see `receive`
 //! ```
 //!
 //! Invariants: the applied position is written in the same batch as its changes, and all column
 //! families are flushed together, so a crash leaves the state at some position. Batches have no
 //! write-ahead log: the Raft log has all entries that no snapshot covers, and is purged only up to
-//! a durable snapshot. An installed snapshot gets its own directory. The pointer decides which
+//! a durable snapshot. An installed snapshot gets its own directory. The pointer file decides which
 //! directory is used, and readers see the old state until the new one is complete. A damaged state
 //! is discarded and rebuilt from the snapshot and the log.
 

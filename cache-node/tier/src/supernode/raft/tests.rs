@@ -1,4 +1,4 @@
-//! Three super-nodes in one process over loopback TCP with mutual TLS.
+//! Tests Raft with three super-nodes in one process, over loopback TCP with mutual TLS.
 
 mod catching_up;
 mod cluster;

@@ -125,8 +125,8 @@ pub(super) fn spawn_watcher(
                 Some(why) => {
                     tracing::error!(
                         why,
-                        "raft failed: this super-node stops, and reports at its next start what can \
-                         be done"
+                        "raft failed: this super-node is stopping, and will report how to \
+                         recover at its next start"
                     );
                     tasks_to_stop.stop();
                 }

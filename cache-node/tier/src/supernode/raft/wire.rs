@@ -20,7 +20,7 @@ openraft::declare_raft_types!(
 
 type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, u64>;
 
-/// [`Types`], or the simulation's, which only have another runtime.
+/// Implemented by [`Types`] and by the simulation's types, which differ only in their runtime.
 pub(super) trait WireConfig:
     RaftTypeConfig<NodeId = u64, LeaderId = LeaderId, Vote = Vote, Entry = RaftEntry>
 {

@@ -13,7 +13,7 @@ use super::*;
 use crate::supernode::sim::rng::SimRng;
 
 const STEP_MS: u64 = 1_000;
-const TROUBLE_MS: u64 = 1_800_000;
+const FAULT_PHASE_MS: u64 = 1_800_000;
 const QUIET_MS: u64 = 120_000;
 const GIB: u64 = 1 << 30;
 /// One in this many changes fails.
@@ -196,7 +196,8 @@ impl SelectionWorld {
         assert_eq!(self.voters(), wanted.voters, "{}", at("not as many voters as wanted"));
         let lost = counted.changes(SelectionReason::LOST);
         assert!(lost <= counted.absences, "{}", at("more than one replacement per lost voter"));
-        // From an odd number to the next, and back when the second step could not be made.
+        // A step adds a voter towards the next odd number, or removes it again if the second voter
+        // could not be added.
         let steps =
             counted.changes(SelectionReason::TOO_FEW) + counted.changes(SelectionReason::EVEN);
         let most = wanted.voters as u64 - 1 + 2 * (lost + counted.absences + counted.leaders);
@@ -229,7 +230,7 @@ fn run_histories(count: u64) {
     for seed in 1..=count {
         let mut world = SelectionWorld::new(seed);
         let every_s = world.rng.pick(&[20, 60, 300]);
-        while world.now_ms < TROUBLE_MS {
+        while world.now_ms < FAULT_PHASE_MS {
             if world.rng.one_in(every_s) {
                 world.inject_fault();
             }
@@ -237,7 +238,7 @@ fn run_histories(count: u64) {
             world.decide();
         }
         world.back_ms.values_mut().for_each(|back_ms| *back_ms = 0);
-        while world.now_ms < TROUBLE_MS + QUIET_MS {
+        while world.now_ms < FAULT_PHASE_MS + QUIET_MS {
             world.advance();
             world.decide();
         }

@@ -52,7 +52,8 @@ impl<'a> Ranking<'a> {
         self.voters.iter().filter(|voter| !voter.pinned).min_by_key(order).map(|voter| voter.id)
     }
 
-    /// Whether `challenger` is enough better than `voter` to justify a change if it stays so.
+    /// Whether `challenger` is so much better than `voter` that a lasting difference justifies a
+    /// change.
     pub(super) fn is_much_better(&self, challenger: &Candidate, voter: &Candidate) -> bool {
         let now = self.has_zone_majority(None, None);
         let then = self.has_zone_majority(Some(voter.id), Some(challenger));

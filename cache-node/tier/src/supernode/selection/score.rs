@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn more_of_anything_is_never_worse() {
+    fn score_is_monotonic_in_each_input() {
         let grows = |scores: Vec<i64>| scores.windows(2).all(|pair| pair[0] <= pair[1]);
         assert!(grows((0..70).map(|n| score(&machine(n), &steady(HOUR_MS))).collect()));
         assert!(grows((0..90).map(|m| score(&machine(4), &steady(m * 60_000))).collect()));

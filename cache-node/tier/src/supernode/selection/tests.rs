@@ -265,7 +265,7 @@ fn pinned_super_nodes_come_first_and_stay() {
 }
 
 #[test]
-fn fewer_are_kept_when_fewer_are_wanted() {
+fn tier_shrinks_when_fewer_voters_are_wanted() {
     let mut tier = ModelTier::settled(7, SelectionConfig { voters: 7, ..WANTED });
     assert_eq!(tier.voters().len(), 7);
     tier.selection = VoterSelection::new(SelectionConfig { voters: 3, ..WANTED });
@@ -340,7 +340,7 @@ proptest! {
         prop_assert_eq!(tier.changes.len(), 0);
     }
 
-    /// Same inputs, same decisions, whatever the order in which the candidates are named.
+    /// The same inputs give the same decisions, regardless of the order of the candidates.
     #[test]
     fn order_does_not_matter(wanted in wanted(), nodes in candidates(9), seed in any::<u64>()) {
         let mut one = ModelTier::new(0, wanted);

@@ -1,9 +1,9 @@
-//! A simulated node: it has a session with the tier, measures its lease by its own clock, knows
-//! fences, and serves its objects while it may.
+//! A simulated node. It keeps a session with the tier, measures its lease by its own clock, applies
+//! fences, and serves its objects while its lease is valid.
 //!
-//! Invariants: the lease begins when the answered heartbeat was sent; without a lease nothing is
-//! fresh; an object is never served to requests that arrive after this node knew a fence that
-//! covers it.
+//! Invariants: the lease begins when the answered heartbeat was sent; without a lease every object
+//! is stale; an object is never served to requests that arrive after this node received a fence
+//! that covers it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -43,11 +43,11 @@ pub(super) struct SimObject {
     pub(super) key: u8,
     pub(super) version: u64,
     pub(super) fence_position: u64,
-    /// By the clock of the node that holds it.
+    /// Measured by the clock of the node that holds the object.
     pub(super) freshness: Freshness,
     /// When the origin sent it, in virtual microseconds.
     pub(super) created_us: u64,
-    /// When its last source was asked, in virtual microseconds.
+    /// When the origin or the tier was last queried for the object, in virtual microseconds.
     pub(super) asked_us: u64,
 }
 
@@ -134,7 +134,7 @@ pub(super) struct SimNode {
     pub(super) world: Arc<SimWorld>,
     /// The host, which is also its instance.
     pub(super) id: u64,
-    /// The member that its disk names. Only a clone's differs from `id`.
+    /// The member id stored on its disk. It differs from `id` only for a clone.
     pub(super) member: u64,
     pub(super) clock: SimClock,
     process: Mutex<SimProcess>,

@@ -119,7 +119,7 @@ impl SafetyState {
 }
 
 impl SafetyChecker {
-    /// Adds a violation that others have found.
+    /// Adds a violation that another checker has found.
     pub(super) fn report_violation(&self, invariant: &'static str, what: String) {
         self.0.lock().report_violation(invariant, what);
     }
@@ -177,7 +177,7 @@ impl SafetyChecker {
         };
     }
 
-    /// Notes that a new tier begins with this voter. The old logs do not bind it.
+    /// Records that a new tier begins with this voter. The logs of the old tier no longer apply.
     pub(super) fn refounded(&self, voter: u64) {
         let mut state = self.0.lock();
         let (disks, lost) = (std::mem::take(&mut state.disks), std::mem::take(&mut state.lost));
@@ -186,7 +186,7 @@ impl SafetyChecker {
         *state = SafetyState { disks, lost, violations, configs, ..SafetyState::default() };
     }
 
-    /// The number of given votes.
+    /// The number of granted votes.
     pub(super) fn granted_count(&self) -> usize {
         self.0.lock().voters.len()
     }

@@ -1,6 +1,6 @@
-//! Wrong clocks: seeds in which wall clocks jump while objects expire, and the check that no clock
-//! extends a lifetime. Nodes use the product's steady clock, its conversion of a peer's times, and
-//! its computation of ages.
+//! Simulates wrong clocks: in some seeds, wall clocks jump while objects expire, and a check
+//! verifies that no clock extends a lifetime. Nodes use the production code for the steady clock,
+//! for converting a peer's times, and for computing ages.
 
 use shoal_proto::manifest::Freshness;
 

@@ -1,4 +1,4 @@
-//! A node that is cloned with its disk while it runs.
+//! Simulates a node that is cloned with its disk while it runs.
 
 use std::sync::Arc;
 

@@ -235,7 +235,7 @@ impl SimFaultInjector {
             cache.process().kill();
             self.world.fills.record_node_loss(id);
             sleep_ms(for_ms).await;
-            // It runs already if all faults were ended meanwhile.
+            // The node is already running if all faults were repaired meanwhile.
             if cache.process().is_dead() {
                 cache.start();
             }

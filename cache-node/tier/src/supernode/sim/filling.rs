@@ -1,5 +1,5 @@
-//! How a simulated node fetches objects: from holders, from another node's fill, or from the
-//! origin, with a lease or, if no super-node answers, without.
+//! Fetches objects on a simulated node: from holders, from another node's fill, or from the origin.
+//! A fill has a lease, unless no super-node answers.
 
 use std::sync::Arc;
 
@@ -73,7 +73,8 @@ impl SimNode {
         if self.member != self.id {
             return None;
         }
-        // Without a lease, an older request's object may be purged.
+        // Without a session lease, an object that was fetched for an earlier request may have been
+        // purged since.
         let (called, trusts) = (now_us(), self.lease_holds());
         for attempt in 0..ATTEMPTS_MAX {
             let pause_ms = if attempt == 0 { 0 } else { (20 << (attempt - 1).min(5)).min(1_000) };
@@ -157,7 +158,7 @@ impl SimNode {
         None
     }
 
-    /// Fetches an object for which the index vouches.
+    /// Fetches an object that the index has confirmed as current.
     async fn pull_any(
         &self,
         head: &v1::IndexHead,
@@ -258,7 +259,7 @@ impl SimNode {
         within_ms(FOLLOW_MS, receiver).await?.ok().flatten()
     }
 
-    /// Stores an object for which the index vouched at position `vouched`.
+    /// Stores an object that the index confirmed as current at position `vouched`.
     fn keep_copy(self: &Arc<Self>, object: SimObject, vouched: u64) -> Option<SimObject> {
         if !self.try_admit(&object, vouched) {
             return None;
@@ -303,8 +304,7 @@ impl SimNode {
             self.process().spawn(Arc::clone(self).renew(key, id));
         }
         let ms = if rng.one_in(LONG_ONE_IN) { rng.between(LONG_MS) } else { rng.between(FILL_MS) };
-        // The origin's response is newer than everything that was known here and to the lease's
-        // home.
+        // The origin's response is newer than every fence that this node or the lease's home knew.
         let known = self.fence_position();
         let fence_position = lease.map_or(known, |(_, position)| position.max(known));
         let asked_us = now_us();

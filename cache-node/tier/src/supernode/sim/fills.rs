@@ -1,10 +1,10 @@
 //! Checks that there is at most one fill per key: it tracks the leases that every home knows, and
 //! the running fills.
 //!
-//! A home that knows a live lease must not give another one for the key, unless the node knows a
+//! A home that knows a live lease must not grant another one for the key, unless the node knows a
 //! fence from after the fill's beginning. In the whole cluster, two fills of a key may run at once
-//! only after a purge or a recent fault: one more per fault, and per home that did not answer a
-//! node in time.
+//! only after a purge or a recent fault. One extra fill is allowed per fault, and one per home that
+//! did not answer a node in time.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ struct RunningFill {
 
 #[derive(Default)]
 struct FillCheckState {
-    /// By a home's process and the key.
+    /// Keyed by the home's process and the object key.
     known_leases: BTreeMap<(u64, ObjectKey), KnownLease>,
     running: BTreeMap<u8, Vec<RunningFill>>,
     /// Every fence that a node has received.
@@ -61,7 +61,7 @@ struct FillCheckState {
 pub(super) struct FillChecker(Mutex<FillCheckState>);
 
 impl FillChecker {
-    /// The numbers of fills, and of those that ran beside another of the same key.
+    /// The number of fills, and the number that ran concurrently with another fill of the same key.
     pub(super) fn counts(&self) -> (u64, u64) {
         let state = self.0.lock();
         (state.filled, state.doubled)

@@ -233,7 +233,7 @@ mod tests {
             check_register(&[(w(1), 0, Some(1)), (r(0), 2, Some(3))]),
             Linearizability::Broken(1)
         );
-        // Two reads, one after the other, cannot see a value come and go back.
+        // A later read cannot return the old value after an earlier read returned the new one.
         let back =
             [(w(1), 0, Some(9)), (r(1), 1, Some(2)), (r(0), 3, Some(4)), (w(2), 20, Some(21))];
         assert!(matches!(check_register(&back), Linearizability::Broken(_)));

@@ -15,7 +15,7 @@ use super::planted::PlantedBug;
 use super::run::{SeedOutcome, run};
 use crate::clock;
 
-/// Most failing seeds. After this number, the run ends.
+/// The run ends after this many failing seeds.
 const FAILURES_MAX: usize = 20;
 /// Interval between progress reports on a terminal, and elsewhere, in milliseconds.
 const TERMINAL_EVERY_MS: u64 = 200;

@@ -4,25 +4,25 @@
 //!
 //! | file | purpose |
 //! |---|---|
-//! | `rng` | PURE: chance |
-//! | `plan` | PURE: what a seed is made of: sizes, faults and when |
+//! | `rng` | PURE: seeded random numbers |
+//! | `plan` | PURE: a seed's cluster size, faults and their times |
 //! | `net` | the network |
-//! | `world` | what all share: network, origin, processes, what was seen |
-//! | `node`, `serving` | a super-node: the product's steps over simulated parts |
-//! | `cache`, `filling` | a node: the design's rules for whoever caches, and nothing more |
-//! | `faults` | carries out a plan's faults |
-//! | `tiers` | a tier that is lost as a whole and replaced; a founder with an empty disk |
+//! | `world` | shared state: network, origin, processes and observations |
+//! | `node`, `serving` | a super-node: production code over simulated parts |
+//! | `cache`, `filling` | a node: a minimal model of the caching protocol |
+//! | `faults` | injects a plan's faults |
+//! | `tiers` | the loss and replacement of a whole tier; a founder with an empty disk |
 //! | `clocks` | wrong clocks, and the check that they extend no lifetime |
 //! | `clones` | a node that is cloned with its disk |
-//! | `sites` | who changes sites, and what nodes take in |
-//! | `clients` | who writes to the index, reads it, and purges |
-//! | `check` | Raft's invariants, at every step |
-//! | `fills` | at most one fill |
-//! | `linear` | PURE: is a history linearizable? |
+//! | `sites` | clients that change sites, and checks of the sites that nodes receive |
+//! | `clients` | clients that write to the index, read it, and purge |
+//! | `check` | checks Raft's invariants at every step |
+//! | `fills` | checks that a key has at most one fill |
+//! | `linear` | PURE: checks whether a history is linearizable |
 //! | `history` | histories of registers and of purges, and their models |
-//! | `planted` | bugs that must be found |
-//! | `run` | one seed from start to verdict |
-//! | `many` | many seeds at once, with progress |
+//! | `planted` | deliberate bugs that the simulation must find |
+//! | `run` | runs one seed |
+//! | `many` | runs many seeds in parallel, and reports progress |
 //!
 //! Super-nodes run the production code (`environment`). Nodes run a short model of `directory` and
 //! `fetch` over the production fence table. Home nodes and growing objects are not simulated.

@@ -120,8 +120,9 @@ impl Net {
         Some(us + slow(&from) + slow(&to))
     }
 
-    /// Calls `to`. Returns `None` if there is no answer within `ms`, or no receiver. A message that
-    /// was not delivered when the caller gives up is dropped, unless the call `doubles`.
+    /// Calls `to`. Returns `None` if there is no answer within `ms`, or no receiver. If `doubles`
+    /// is set, the message may be duplicated, and is delivered even after the caller has given up;
+    /// otherwise it is dropped in that case.
     pub(super) async fn call<A, F>(
         &self,
         (from, to): (u64, u64),

@@ -1,5 +1,5 @@
-//! A simulated super-node: the product's parts and steps over real consensus, on simulated disks.
-//! Only `raft/leader` is repeated here, since it needs sockets.
+//! A simulated super-node: production code over real consensus, on simulated disks. Only
+//! `raft/leader` is reimplemented here, since it needs sockets.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -11,8 +11,8 @@ const FAULTS_FROM_MS: u64 = 3_000;
 /// The first id of a later super-node.
 const FIRST_NEW_ID: u64 = 10;
 
-/// One in this many seeds loses its whole tier, another one its founder's disk, and a third one has
-/// a clone.
+/// One in this many seeds loses its whole tier. At the same rate, other seeds lose the founder's
+/// disk, or clone a node.
 const TIERS_EVERY: u64 = 12;
 const LOST_TIER: u64 = 5;
 const EMPTY_FOUNDER: u64 = 11;
@@ -23,7 +23,7 @@ const WRONG_CLOCKS: u64 = 8;
 /// The lifetime of responses in all other seeds, in milliseconds. It is longer than a run.
 const LONG_LIFETIME_MS: u64 = 60_000;
 /// When a tier is lost, a founder's disk is lost or a node is cloned, in virtual milliseconds.
-const TIER_MS: (u64, u64) = (7_000, 12_000);
+const SPECIAL_FAULT_MS: (u64, u64) = (7_000, 12_000);
 
 /// A fault to inject.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,8 +56,8 @@ pub(super) enum SimFault {
     PauseLeader { for_ms: u64 },
     /// The leader is isolated from the other super-nodes, but not from the nodes.
     CutOffLeader { for_ms: u64 },
-    /// The leader is lost. For some time, every super-node that gives a vote loses its power at
-    /// once, and restarts soon.
+    /// The leader is lost. For some time, every super-node that grants a vote loses power at once,
+    /// and restarts soon.
     CutVoters { for_ms: u64 },
     /// A super-node is lost permanently.
     Lose { host: u64 },
@@ -165,7 +165,7 @@ impl SimPlan {
     /// Returns the only fault of some special seeds.
     fn special_fault(&mut self, seed: u64) -> Option<(u64, SimFault)> {
         let mut rng = SimRng::new(seed).fork("tiers", 0);
-        let at_ms = rng.between(TIER_MS);
+        let at_ms = rng.between(SPECIAL_FAULT_MS);
         match seed % TIERS_EVERY {
             LOST_TIER => {
                 self.loses_index = true;

@@ -1,11 +1,11 @@
-//! Bugs that the simulation must find. Each is one that a super-node, a node or their protocol
-//! could really have. A run plants at most one.
+//! Deliberate bugs that the simulation must find. Each is one that a super-node, a node or their
+//! protocol could really have. A run plants at most one.
 //!
-//! Omitted are bugs that another rule compensates for, or that need more seeds than a test runs. A
-//! head that is published past a fence is never served, because nodes also check manifests against
-//! fences. The answer of a home that has lost contact with the leader is harmless, because it only
-//! counts under a session lease. A lease that is counted from its receipt, or granted for slightly
-//! too long, ends while a purge still waits in nearly every history.
+//! Bugs are omitted if another rule compensates for them, or if they need more seeds than a test
+//! runs. For example, a head that is published past a fence is never served, because nodes also
+//! check manifests against fences. The answer of a home that has lost contact with the leader is
+//! harmless, because a node uses it only under a session lease. A lease that is counted from its
+//! receipt, or granted for slightly too long, almost always ends while the purge is still waiting.
 
 /// All bugs, each with the invariants that may catch it.
 pub(super) const ALL: [(PlantedBug, &[&str]); 21] = [

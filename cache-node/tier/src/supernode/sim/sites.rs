@@ -52,7 +52,7 @@ impl ReceivedSites {
     }
 }
 
-/// The number that an editor wrote last; every change writes another.
+/// The number that an editor wrote last. Every change writes a different number.
 fn value(table: &v1::SiteTable) -> u64 {
     let newest = table.sites.iter().max_by_key(|site| site.position);
     let newest = newest.filter(|site| site.position == table.revision);

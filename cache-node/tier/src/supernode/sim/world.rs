@@ -287,7 +287,7 @@ impl SimWorld {
     }
 }
 
-/// A key's name in the index.
+/// The `ObjectKey` of a key number.
 pub(super) fn object_key(key: u8) -> ObjectKey {
     ObjectKey::new(*blake3::hash(&[key]).as_bytes())
 }
@@ -297,7 +297,7 @@ pub(super) fn number_of(key: &ObjectKey) -> u8 {
     (0..KEYS_MAX).find(|number| object_key(*number) == *key).unwrap_or(u8::MAX)
 }
 
-/// Runs `with` with the properties that fences match, for an object whose fill began at
+/// Calls `with` on the properties that fences match, for an object whose fill began at
 /// `fence_position`.
 pub(super) fn with_subject<T>(
     key: u8,
@@ -318,7 +318,7 @@ pub(super) fn site(key: u8) -> &'static str {
     if key.is_multiple_of(2) { "even" } else { "odd" }
 }
 
-/// A key's labels: its path's and its tag's.
+/// The labels of a key's path and of its tag.
 pub(super) fn labels(key: u8) -> [u64; 2] {
     [path(key), tag(key)]
 }

@@ -1,5 +1,5 @@
-//! Requests to the index service from arbitrary bytes: whatever passes a check is within the
-//! limits.
+//! Decodes arbitrary bytes as requests to the index service. Every request that passes its check
+//! must be within the limits.
 
 use proptest::prelude::*;
 use shoal_proto::limits::{

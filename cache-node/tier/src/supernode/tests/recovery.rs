@@ -97,7 +97,7 @@ async fn survivor_recovers_the_tier_and_dropped_members_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_voter_among_others_is_recovered() {
+async fn recovery_refuses_a_sole_voter_and_foreign_data() {
     let rig = TierRig::new();
     let one = rig.single().await;
     let data = one.kill().await;

@@ -1,4 +1,4 @@
-//! Super-nodes and members for tests.
+//! Test fixtures: super-nodes and members that talk over real sockets.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -226,7 +226,7 @@ impl TestMember {
         Ok(member)
     }
 
-    /// Waits for a view of which `wanted` holds.
+    /// Waits for a view that satisfies `wanted`.
     pub(super) async fn wait_for_view(&self, what: &str, wanted: impl Fn(&ClusterView) -> bool) {
         let mut views = self.probe.view.subscribe();
         let seen = tokio::time::timeout(TIMEOUT, views.wait_for(|view| wanted(view))).await;

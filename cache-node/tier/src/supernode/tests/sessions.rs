@@ -1,4 +1,4 @@
-//! Sessions: welcome, views, leases, identities.
+//! Tests sessions: the welcome, views, leases and identity checks.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -41,7 +41,7 @@ async fn members_are_welcomed_and_see_each_other() {
     b.die().await;
     a.wait_for_view("b is down", |view| is_down(view, 12)).await;
 
-    // Back again: the same member, a new session. What it holds is still known.
+    // b returns as the same member with a new session. The index still knows its holdings.
     let b = rig.member("b", 12, &tier).await;
     assert!(!b.welcome.announce_all);
     a.wait_for_view("b again", |view| is_up(view, 12)).await;
@@ -109,7 +109,7 @@ async fn member_cannot_impersonate_another() {
     let tier = rig.single().await;
     let _a = rig.member("a", 11, &tier).await;
 
-    // Another's name, another's id, another cluster.
+    // The tier refuses another member's name, another member's id, and another cluster.
     let mut b = rig.client("b", &tier);
     let acquire =
         |node_id| v1::AcquireRequest { key: key(1).to_wire(), node_id, ..Default::default() };

@@ -94,7 +94,7 @@ async fn lost_super_node_is_declared_down_and_can_return() {
     let reply = tokio::time::timeout(TIMEOUT, purging).await.unwrap();
     assert_eq!(reply.nodes_acknowledged, 1);
 
-    // It is back, at another address.
+    // The lost super-node returns at another address.
     let one = rig.start("s1", 1, data, &[&two, &three]).await;
     for each in [&one, &two, &three] {
         wait_for_three_voters(each).await;

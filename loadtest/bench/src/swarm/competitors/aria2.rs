@@ -25,7 +25,7 @@ use super::{
     torrent::Torrent,
 };
 use crate::connection::BenchConnection;
-use crate::swarm::results::SwarmGet;
+use crate::swarm::results::SwarmDownload;
 use crate::swarm::{clients, netns};
 
 /// The client.
@@ -64,12 +64,12 @@ pub(super) async fn run(testbed: &CompetitorTestbed<'_>) -> Result<CompetitorOut
             Err(error) => Err(error.to_string()),
         };
         let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
-        SwarmGet {
+        SwarmDownload {
             node,
             zone,
             elapsed_ms: ms(clock.now()),
             failure: ended.err(),
-            ..SwarmGet::default()
+            ..SwarmDownload::default()
         }
     });
     let mut gets = join_all(downloads).await;
@@ -145,7 +145,7 @@ fn start(
     host.start(&program, &args.map(str::to_owned), &log)
 }
 
-/// Connects to the aria2 of a host, once it answers.
+/// Connects to aria2 on a host, retrying until it answers.
 async fn connect(host: &LabHost, process: &ManagedProcess) -> Result<BenchConnection> {
     let at = (Ipv4Addr::LOCALHOST, RPC_PORT).into();
     let connected =
@@ -187,7 +187,7 @@ async fn completed_bytes(aria2: &mut BenchConnection) -> Result<u64, String> {
     Ok(0)
 }
 
-/// Calls an aria2 over its JSON-RPC.
+/// Calls a JSON-RPC method of aria2.
 async fn call(aria2: &mut BenchConnection, method: &str, params: &str) -> io::Result<Value> {
     let call = format!(r#"{{"jsonrpc":"2.0","id":1,"method":"{method}","params":{params}}}"#);
     let answer = aria2.fetch_page("/jsonrpc", Some(call)).await?;

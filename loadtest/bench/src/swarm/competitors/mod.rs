@@ -29,9 +29,9 @@ use shoal_load::process::{ManagedProcess, find_program};
 
 use super::clients::{ExpectedObject, SwarmClients};
 use super::cluster::{create_lab, origin_down_message};
-use super::results::{Contest, SwarmGet, SwarmTimes};
+use super::results::{CompetitorResults, SwarmDownload, SwarmTimes};
 use super::{log_progress, netns};
-use crate::swarm::{Contender, SwarmScenario};
+use crate::swarm::{BuiltInCompetitor, SwarmScenario};
 
 /// How long the origin may take to start listening.
 const ORIGIN_START_DEADLINE: Duration = Duration::from_secs(20);
@@ -73,23 +73,23 @@ impl CompetitorProgram {
 /// What Shoal is compared with.
 #[derive(Clone, Copy)]
 enum Competitor<'a> {
-    BuiltIn(Contender),
+    BuiltIn(BuiltInCompetitor),
     Program(&'a CompetitorProgram),
 }
 
 /// The results of one competitor.
 struct CompetitorOutcome {
-    gets: Vec<SwarmGet>,
+    gets: Vec<SwarmDownload>,
     /// Bytes that left the origin's host during the downloads.
     sent_bytes: u64,
     /// Resource usage of the nodes' programs; `None` if the clients run in this process.
     used: Option<NodesUsage>,
 }
 
-/// What the programs of all nodes used.
+/// Resource usage of the programs on all nodes.
 #[derive(Clone, Copy, Default)]
 struct NodesUsage {
-    /// Processor time of all together.
+    /// Total processor time of all programs.
     cpu: Duration,
     /// The largest peak memory of any node's program.
     rss_peak_bytes: u64,
@@ -105,7 +105,8 @@ struct CompetitorTestbed<'a> {
 /// Finds the programs that are needed, before anything is measured.
 pub(super) fn check(scenario: &SwarmScenario) -> Result<()> {
     let programs = [aria2::ARIA2, aria2::TRACKER];
-    for program in programs.iter().filter(|_| scenario.against.contains(&Contender::Aria2)) {
+    for program in programs.iter().filter(|_| scenario.against.contains(&BuiltInCompetitor::Aria2))
+    {
         find_program(program, None).with_context(|| {
             format!(
                 "--against: {program} is not on PATH; install it (Debian: apt-get install aria2 opentracker, or \
@@ -120,7 +121,10 @@ pub(super) fn check(scenario: &SwarmScenario) -> Result<()> {
 }
 
 /// Runs all competitors, one after the other, each on links of its own.
-pub(super) async fn run_all(scenario: &SwarmScenario, folder: &Path) -> Result<Vec<Contest>> {
+pub(super) async fn run_all(
+    scenario: &SwarmScenario,
+    folder: &Path,
+) -> Result<Vec<CompetitorResults>> {
     let built_in = scenario.against.iter().map(|one| Competitor::BuiltIn(*one));
     let programs = scenario.against_program.iter().map(Competitor::Program);
     let mut contests = Vec::new();
@@ -134,7 +138,7 @@ async fn run(
     scenario: &SwarmScenario,
     folder: &Path,
     competitor: Competitor<'_>,
-) -> Result<Contest> {
+) -> Result<CompetitorResults> {
     let (name, services) = match competitor {
         Competitor::BuiltIn(one) => (<&str>::from(one).to_owned(), 0),
         Competitor::Program(program) => (program.name.clone(), 1),
@@ -148,15 +152,15 @@ async fn run(
     let testbed = CompetitorTestbed { scenario, folder, lab: create_lab(scenario, services)? };
     log_progress(&format!("against {name}"));
     let CompetitorOutcome { gets, sent_bytes, used } = match competitor {
-        Competitor::BuiltIn(Contender::Aria2) => aria2::run(&testbed).await?,
-        Competitor::BuiltIn(Contender::Origin) => testbed.fetch_directly().await?,
+        Competitor::BuiltIn(BuiltInCompetitor::Aria2) => aria2::run(&testbed).await?,
+        Competitor::BuiltIn(BuiltInCompetitor::Origin) => testbed.fetch_directly().await?,
         Competitor::Program(program) => program::run(&testbed, &program.file).await?,
     };
     let completed = gets.iter().filter(|get| get.failure.is_none());
     let ideal_ms = scenario.ideal().as_secs_f64() * 1e3;
     let times =
         SwarmTimes::from_times(completed.map(|get| get.elapsed_ms as f64 / ideal_ms).collect());
-    let failure = |get: &SwarmGet| Some(format!("{}: {}", get.node, get.failure.as_ref()?));
+    let failure = |get: &SwarmDownload| Some(format!("{}: {}", get.node, get.failure.as_ref()?));
     let failures: Vec<_> = gets.iter().filter_map(failure).collect();
     if failures.is_empty() {
         // Two competitors' copies of a large object may not fit into memory. The next run removes
@@ -164,9 +168,9 @@ async fn run(
         drop(std::fs::remove_dir_all(&testbed.folder));
     }
     let received_gb = times.count as f64 * scenario.size_bytes as f64 / 1e9;
-    // What the nodes of failed clients received is not known.
+    // Unknown if a client failed, because the bytes that its node received are not counted.
     let complete = used.filter(|_| failures.is_empty());
-    Ok(Contest {
+    Ok(CompetitorResults {
         name,
         times,
         failures,
@@ -192,7 +196,7 @@ fn hash(path: &Path) -> io::Result<blake3::Hash> {
 }
 
 impl NodesUsage {
-    /// What was used after `before`; the peak is that of the whole time.
+    /// The usage since `before`. Peak memory still covers the whole run.
     fn since(self, before: Self) -> Self {
         Self { cpu: self.cpu.saturating_sub(before.cpu), ..self }
     }
@@ -210,7 +214,7 @@ impl CompetitorTestbed<'_> {
     }
 
     /// Marks a client as failed if the object's file on its node does not have the `expected` hash.
-    fn compare_files(&self, gets: &mut [SwarmGet], expected: blake3::Hash) {
+    fn compare_files(&self, gets: &mut [SwarmDownload], expected: blake3::Hash) {
         for get in gets.iter_mut().filter(|get| get.failure.is_none()) {
             get.failure = match hash(&self.folder.join(&get.node).join(OBJECT)) {
                 Ok(found) if found == expected => None,

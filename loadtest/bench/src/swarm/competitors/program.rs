@@ -20,11 +20,11 @@ use tokio::time::timeout;
 
 use super::{CompetitorOutcome, CompetitorTestbed, hash, nodes_usage};
 use crate::swarm::clients;
-use crate::swarm::results::SwarmGet;
+use crate::swarm::results::SwarmDownload;
 
 /// The host on which the program runs the service that all nodes share.
 const SERVICE_HOST: &str = "super-0";
-/// How long the program may take to print `ready`, on few processors.
+/// How long the program may take to print `ready`, allowing for a machine with few processors.
 const READY_DEADLINE: Duration = Duration::from_secs(180);
 
 /// Fetches the object from the origin with `program` on all nodes at once.
@@ -68,7 +68,7 @@ struct CompetitorProcess {
     process: ManagedProcess,
     input: ChildStdin,
     output: Lines<BufReader<ChildStdout>>,
-    get: SwarmGet,
+    get: SwarmDownload,
 }
 
 impl CompetitorProcess {
@@ -91,7 +91,12 @@ impl CompetitorProcess {
         let input = process.take_stdin().context("no standard input")?;
         let output = BufReader::new(process.take_stdout().context("no standard output")?).lines();
         let (node, zone) = (host.name.clone(), host.zone.unwrap_or_default());
-        Ok(Self { process, input, output, get: SwarmGet { node, zone, ..SwarmGet::default() } })
+        Ok(Self {
+            process,
+            input,
+            output,
+            get: SwarmDownload { node, zone, ..SwarmDownload::default() },
+        })
     }
 
     /// Reads the next line, which must be `expected`.
@@ -109,12 +114,12 @@ impl CompetitorProcess {
     }
 
     /// Tells the program to fetch the object, and waits until it is done.
-    async fn fetch(&mut self, clock: Clock, limit: Duration) -> SwarmGet {
+    async fn fetch(&mut self, clock: Clock, limit: Duration) -> SwarmDownload {
         let fetched = match self.input.write_all(b"fetch\n").await {
             Ok(()) => self.expect("done", limit).await,
             Err(error) => Err(format!("the program does not read its input: {error}")),
         };
-        SwarmGet { elapsed_ms: ms(clock.now()), failure: fetched.err(), ..self.get.clone() }
+        SwarmDownload { elapsed_ms: ms(clock.now()), failure: fetched.err(), ..self.get.clone() }
     }
 }
 

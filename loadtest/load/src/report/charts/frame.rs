@@ -58,7 +58,7 @@ impl PlotArea {
         self.height - BOTTOM
     }
 
-    /// Rules and labels of the vertical axis.
+    /// Grid lines and labels of the vertical axis.
     pub(super) fn grid(&self, scale: Scale) -> String {
         let tick = |value: f64| {
             let y = self.y(value);
@@ -102,7 +102,7 @@ pub(super) fn project(value: f64, ends: (f64, f64), (from, to): (f64, f64)) -> f
     from + (to - from) * part.clamp(0.0, 1.0)
 }
 
-/// The next of 1, 2, 5, 10, 20, ... at or above `value`.
+/// Rounds `value` up to the next of 1, 2, 5, 10, 20 and so on.
 fn round_up(value: f64) -> f64 {
     let power = 10_f64.powf(value.max(1e-9).log10().floor());
     let steps = [1.0, 2.0, 5.0, 10.0].map(|step| step * power);

@@ -10,7 +10,7 @@ use self::frame::{
     LEFT, PlotArea, RIGHT, TOP, WIDTH, format_axis_value, label, line, open_svg, rect, stroke,
 };
 use super::html::{anchor_id, escape};
-use crate::play::Mark;
+use crate::play::FaultMark;
 
 /// Heights of a time chart and of a percentile chart.
 const HEIGHTS: (f64, f64) = (190.0, 360.0);
@@ -45,9 +45,9 @@ pub(super) type Point = (f64, f64, Option<f64>);
 /// The horizontal axis of a chart.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Axis<'a> {
-    /// Seconds, with the injected faults.
-    Time(f64, &'a [Mark]),
-    /// Percentiles in nines, up to this one.
+    /// Time up to the given number of seconds, with the injected faults.
+    Time(f64, &'a [FaultMark]),
+    /// Percentiles on a scale of nines, up to the given number of nines.
     Nines(f64),
 }
 
@@ -171,7 +171,7 @@ impl SeriesChart<'_> {
 
 /// Draws the faults. Returns the shaded durations, which go behind everything else, and the
 /// numbered lines.
-fn draw_marks(marks: &[Mark], frame: &PlotArea) -> (String, String) {
+fn draw_marks(marks: &[FaultMark], frame: &PlotArea) -> (String, String) {
     let (mut shading, mut lines, mut next_free_x) =
         (String::new(), String::new(), f64::NEG_INFINITY);
     for (mark, number) in marks.iter().zip(1_usize..) {
@@ -282,7 +282,8 @@ mod tests {
 
     #[test]
     fn faults_are_lines_and_their_durations_are_shaded() {
-        let mark = |until_ms| Mark { at_ms: 500, until_ms, what: "<it>".to_owned(), done: true };
+        let mark =
+            |until_ms| FaultMark { at_ms: 500, until_ms, what: "<it>".to_owned(), done: true };
         let marks = [mark(None), mark(Some(900))];
         let points = vec![(0.0, 1.0, Some(3.0)), (1.0, 1.0, Some(5.0))];
         let chart = SeriesChart {

@@ -10,7 +10,7 @@ use super::time::TimestampUnit;
 
 /// Cell delimiters, in the order in which they are tried.
 const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b' '];
-/// Recognized column names, in lower case and with `_` for every other character than a letter or
+/// Recognized column names, in lower case and with `_` for any character that is not a letter or
 /// digit. The first name in the list that the heading contains is used.
 const IDS: &str = "id obj_id object_id object obj key url uri path target request_uri name file \
                    cs_uri_stem hash";
@@ -23,7 +23,7 @@ const TOTALS: &str = "total totals subtotal sum summe gesamt gesamtergebnis tota
 /// A first cell at least this large, in a row with more than two cells, may be a Unix timestamp.
 const EPOCH_MIN_S: f64 = 1e9;
 
-/// Where the columns are.
+/// The layout of a table: its delimiter and the positions of its columns.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Columns {
     delimiter: u8,
@@ -37,7 +37,7 @@ pub(super) struct Columns {
 #[derive(Debug, PartialEq)]
 pub(super) struct FirstLine {
     pub(super) columns: Columns,
-    /// What was guessed or is ignored.
+    /// A note for users about guessed or ignored columns.
     pub(super) note: Option<String>,
     /// Whether the line is a request instead of a heading.
     pub(super) is_request: bool,
@@ -139,7 +139,7 @@ impl Columns {
 /// write large ones as `1.000E+03`.
 fn parse_size_cell(cell: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(cell).ok()?;
-    // "1.000" may be a thousand.
+    // "1.000" is not accepted, because the dot may be a thousands separator.
     let is_zero = |rest: &str| rest.len() != 3 && rest.bytes().all(|byte| byte == b'0');
     let whole = text.split_once('.').filter(|(_, rest)| is_zero(rest));
     parse_size(whole.map_or(text, |(whole, _)| whole)).or_else(|| {

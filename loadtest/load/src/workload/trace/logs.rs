@@ -5,7 +5,7 @@
 
 use serde_json::Value;
 
-use super::time::{TimestampUnit, date_s};
+use super::time::{TimestampUnit, parse_date_s};
 
 /// Recognized keys of JSON logs; the first one that is present is used.
 const HOSTS: &str = "host http_host server_name vhost";
@@ -53,7 +53,7 @@ impl TraceLogFormat {
 fn parse_common(line: &str) -> Option<TraceLogLine> {
     let (before, rest) = line.split_once('[')?;
     let (date, rest) = rest.split_once(']')?;
-    let at_s = Some(date_s(date)?);
+    let at_s = Some(parse_date_s(date)?);
     let quoted = rest.trim_start().strip_prefix('"')?;
     let mut escaped = false;
     let end = quoted.find(|c| {

@@ -56,7 +56,7 @@ pub struct ParsedTrace {
     pub requests: Vec<TraceRequest>,
     /// The time of each request, relative to the first; empty if the trace has no timestamps.
     pub timestamps: Vec<Duration>,
-    /// What was ignored or guessed, for users.
+    /// Notes for users about lines and columns that were ignored or guessed.
     pub notes: Vec<String>,
 }
 
@@ -90,7 +90,7 @@ impl ParsedTrace {
     }
 }
 
-/// Opens a trace, unpacking gzip; standard input without a path.
+/// Opens a trace, or standard input if there is no path, and decompresses gzip.
 ///
 /// # Errors
 /// When it cannot be opened, or its first bytes cannot be read.
@@ -179,7 +179,7 @@ impl TraceReader {
         Ok(ParsedTrace { requests: self.requests, timestamps: moments, notes: self.notes })
     }
 
-    /// Whether a line lacks something that the requests before it have.
+    /// Whether a line is incomplete: it lacks a field that the earlier requests have.
     fn is_unfinished(&self, content: &[u8]) -> bool {
         match &self.format {
             Some(TraceFormat::Log(format)) => format.read(content).is_none(),

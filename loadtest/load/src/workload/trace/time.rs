@@ -25,7 +25,9 @@ impl TimestampUnit {
     /// Detects the unit from the column's `name` and its first value; `None` if `text` is not a
     /// timestamp.
     pub(super) fn detect(name: &str, text: &str) -> Option<Self> {
-        let Some(number) = number(text) else { return date_s(text).map(|_| Self::Date) };
+        let Some(number) = parse_number(text) else {
+            return parse_date_s(text).map(|_| Self::Date);
+        };
         let word = name.rsplit('_').next().unwrap_or(name);
         let named = UNITS.iter().find(|(names, ..)| names.contains(&word));
         let sized = || UNITS.iter().rev().find(|(_, _, least)| number >= *least);
@@ -36,20 +38,20 @@ impl TimestampUnit {
     /// Converts a timestamp to seconds.
     pub(super) fn seconds(self, text: &str) -> Option<f64> {
         let seconds = match self {
-            Self::PerSecond(factor) => number(text)? / factor,
-            Self::Date => date_s(text)?,
+            Self::PerSecond(factor) => parse_number(text)? / factor,
+            Self::Date => parse_date_s(text)?,
         };
         Some(seconds).filter(|seconds| (0.0..=TIMESTAMP_MAX_S).contains(seconds))
     }
 }
 
-fn number(text: &str) -> Option<f64> {
+fn parse_number(text: &str) -> Option<f64> {
     text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
 /// Parses `2026-12-24T04:00:00.5Z`, the same with a space, or `24/Dec/2026:04:00:00 +0100` into
 /// Unix seconds. A date without a zone is UTC.
-pub(super) fn date_s(text: &str) -> Option<f64> {
+pub(super) fn parse_date_s(text: &str) -> Option<f64> {
     let text = text.trim_matches(['[', ']', ' ']);
     let text = text.trim_end_matches("GMT").trim_end_matches("UTC");
     let read = |text: &str| {
@@ -74,7 +76,7 @@ mod tests {
             ("[23/Dec/2026:20:00:00 -0800]", 1_798_084_800.0),
             ("2100-03-01T00:00:00Z", 4_107_542_400.0),
         ] {
-            assert_eq!(date_s(text), Some(seconds), "{text}");
+            assert_eq!(parse_date_s(text), Some(seconds), "{text}");
         }
         for wrong in [
             "",
@@ -87,7 +89,7 @@ mod tests {
             "24/Dez/2026:04:00:00 +0000",
             "1900-01-01T00:00:00Z",
         ] {
-            assert_eq!(date_s(wrong), None, "{wrong}");
+            assert_eq!(parse_date_s(wrong), None, "{wrong}");
         }
     }
 

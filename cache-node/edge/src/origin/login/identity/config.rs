@@ -167,7 +167,8 @@ fn read_azure_config(variables: VariableReader<'_>) -> Result<AzureConfig, Strin
     Ok(AzureConfig { token_url, tenant_id, client_id, token_file })
 }
 
-/// Reads the URL of an endpoint. Endpoints receive the pod's token, so plain HTTP must stay on the machine.
+/// Reads the URL of an endpoint. Endpoints receive the pod's token, so plain HTTP is allowed only
+/// for local addresses.
 fn read_endpoint(variables: VariableReader<'_>, name: &str) -> Result<Option<String>, String> {
     let Some(text) = variables(name) else { return Ok(None) };
     let url: Uri = text.parse().unwrap_or_default();

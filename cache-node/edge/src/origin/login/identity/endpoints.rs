@@ -21,7 +21,7 @@ use crate::text;
 
 /// Longest response of an endpoint, in bytes.
 pub(super) const RESPONSE_BYTES_MAX: usize = 256 * 1024;
-/// Longest wait for one response, with its connection.
+/// Longest wait for one response, including the time to connect.
 const RESPONSE_WAIT: Duration = Duration::from_secs(5);
 /// Longest error code that is reported, in bytes.
 const ERROR_CODE_BYTES_MAX: usize = 64;
@@ -58,7 +58,7 @@ impl EndpointClient {
 
 impl HttpSend for EndpointClient {
     async fn http_send(&self, request: Request<Bytes>) -> reqsign_core::Result<Response<Bytes>> {
-        // The crate would quote the bodies of errors, so it receives none.
+        // `reqsign` would quote error bodies in its messages, so it is not given any.
         self.call(request).await.map(Response::new).map_err(reqsign_core::Error::unexpected)
     }
 }

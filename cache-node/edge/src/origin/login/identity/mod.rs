@@ -41,9 +41,9 @@ use crate::origin::{Destination, OriginClient, OriginError};
 use endpoints::EndpointClient;
 use renewal::CredentialSlot;
 
-/// Most credentials in one of two generations.
+/// Maximum number of credentials per generation.
 const CREDENTIALS_MAX: usize = 1_024;
-/// The user whose password is an access token of Google.
+/// The registry user name that goes with a Google access token as the password.
 const GOOGLE_REGISTRY_USER: &str = "oauth2accesstoken";
 /// Blob Storage accepts tokens only in requests that name a version of its API.
 const AZURE_STORAGE_VERSION: &str = "2023-11-03";
@@ -200,7 +200,8 @@ impl OriginClient {
         Ok(response)
     }
 
-    /// The current credential for an audience, or another one than `refused` if a renewal is allowed.
+    /// Returns the current credential for an audience. If that is `refused` and a renewal is
+    /// allowed, returns a renewed one.
     async fn get_credential(
         &self,
         to: Destination<'_>,

@@ -1,6 +1,7 @@
 //! Access tokens from Google's metadata server and from Microsoft Entra, and passwords for ACR.
 //!
-//! Invariant: ACR's exchange goes to the site's origin, so it uses the client of origins.
+//! Invariant: the ACR token exchange goes to the site's origin, so it uses the origin client, not
+//! the client for identity endpoints.
 
 use bytes::Bytes;
 use futures::stream;
@@ -21,7 +22,7 @@ pub(super) const AZURE_STORAGE_SCOPE: &str = "https://storage.azure.com/.default
 pub(super) const AZURE_REGISTRY_SCOPE: &str = "https://containerregistry.azure.net/.default";
 
 const FORM_TYPE: &str = "application/x-www-form-urlencoded";
-/// The user whose password is a refresh token of ACR.
+/// The registry user name that goes with an ACR refresh token as the password.
 const ACR_USER: &str = "00000000-0000-0000-0000-000000000000";
 /// How long a refresh token of ACR is used, in milliseconds. ACR's response states no lifetime.
 const ACR_LIFETIME_MS: u64 = 3_600_000;

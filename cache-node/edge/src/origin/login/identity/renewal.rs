@@ -30,7 +30,7 @@ pub(super) struct CredentialSlot {
     renewing: tokio::sync::Mutex<()>,
 }
 
-/// PURE.
+/// PURE. A credential, and the times at which it is renewed and expires.
 #[derive(Default)]
 struct RenewalState {
     credential: Option<CloudCredential>,
@@ -97,8 +97,9 @@ impl RenewalState {
 }
 
 impl CredentialSlot {
-    /// Returns the credential. Awaits `renewal` first if the credential is due, or equals `refused`.
-    /// `report` receives the reason of a failed renewal, also if the previous credential is still valid.
+    /// Returns the credential. Awaits `renewal` first if the credential is due, or equals
+    /// `refused`. `report` receives the reason for a failed renewal, even if the previous
+    /// credential is still valid.
     pub(super) async fn get_or_renew(
         &self,
         refused: Option<&CloudCredential>,

@@ -23,8 +23,7 @@ use crate::origin::transport::tracked::{ConnectionState, TrackedConnection};
 
 /// Streams on one connection; more requests open another one.
 pub(super) const STREAMS_MAX: usize = 32;
-/// What an origin may send on a stream before it is read, in bytes: about what a socket of HTTP/1.1
-/// holds.
+/// The receive window of a stream, in bytes: about the size of an HTTP/1.1 socket's buffer.
 const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = STREAM_WINDOW_BYTES * STREAMS_MAX as u32;
 /// Longest response header list, in bytes.
@@ -35,7 +34,7 @@ pub(super) struct Http2Connection {
     requests: SendRequest<Bytes>,
     /// Number of streams in use.
     pub(super) streams: AtomicUsize,
-    /// All streams that were ever begun.
+    /// Total number of streams started on this connection.
     begun: AtomicU64,
     pub(super) state: Arc<ConnectionState>,
     /// Notified to request a ping.

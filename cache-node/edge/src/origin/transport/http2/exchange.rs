@@ -113,7 +113,7 @@ impl Upload {
     fn poll_one(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         self.sink.reserve_capacity(1);
         if self.sink.capacity() == 0 {
-            // `None` and errors: the origin reads no further.
+            // `None` or an error means that the origin has stopped reading.
             return self.sink.poll_capacity(cx).map(|capacity| matches!(capacity, Some(Ok(_))));
         }
         if self.sink.poll_reset(cx).is_ready() {

@@ -42,11 +42,11 @@ const TRIES_MAX: usize = 4;
 /// Bytes of a request's body that are kept for another attempt.
 const KEPT_BYTES_MAX: usize = 64 * 1024;
 
-/// What became of a request.
+/// The outcome of a request over HTTP/2.
 pub(crate) enum Http2Outcome {
     /// It was answered.
     Answered(Response<ReceivedBody>),
-    /// The origin wants HTTP/1.1: here is the request again.
+    /// The origin requires HTTP/1.1, so the request is handed back.
     WantsHttp1(Box<(Request<()>, SendBody)>),
 }
 
@@ -92,8 +92,9 @@ impl Http2 {
                 return Ok(Http2Outcome::WantsHttp1(Box::new((head, body))));
             };
             let left = site.first_byte_timeout.saturating_sub(clock::since(begun));
-            let patience = ping_delay(site.first_byte_timeout, stream.connection.state.round_trip);
-            let sent = exchange(stream, to_http2(&head, &body), body, (left, patience)).await;
+            let ping_after =
+                ping_delay(site.first_byte_timeout, stream.connection.state.round_trip);
+            let sent = exchange(stream, to_http2(&head, &body), body, (left, ping_after)).await;
             body = match sent {
                 Ok(response) => return Ok(Http2Outcome::Answered(response)),
                 Err((_, Some(again))) if tries < TRIES_MAX => *again,
@@ -105,7 +106,7 @@ impl Http2 {
     }
 }
 
-/// The head as HTTP/2 has it (RFC 9113 section 8.3.1).
+/// Converts a request head to its HTTP/2 form (RFC 9113 section 8.3.1).
 fn to_http2(head: &Request<()>, body: &SendBody) -> Request<()> {
     let mut head = head.clone();
     *head.version_mut() = Version::HTTP_2;

@@ -147,13 +147,13 @@ impl Http2Pool {
         idle
     }
 
-    /// Sends requests by HTTP/1.1 for a while, as the origin wants it.
+    /// Uses HTTP/1.1 for a while, because the origin requires it.
     pub(super) fn fall_back_to_http1(&self) {
         self.state.lock().wanted_http1 = Some(clock::monotonic());
         self.wake();
     }
 
-    /// Whether it has connections, or will soon.
+    /// Whether the pool has connections, or a request that may open one.
     pub(super) fn is_used(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) > 1 || !self.state.lock().connections.is_empty()
     }

@@ -1,4 +1,5 @@
-//! HTTP/2 against real sockets: origins that allow few streams, refuse them, go away or fall silent.
+//! Tests of HTTP/2 over real sockets, with origins that limit or refuse streams, send GOAWAY, or
+//! stop responding.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -211,7 +212,7 @@ async fn retries_of_refused_streams_are_bounded() {
     assert_eq!(requests.load(Ordering::Relaxed), TRIES_MAX);
 }
 
-/// A frame by hand (RFC 9113 section 4.1).
+/// Encodes a raw frame (RFC 9113 section 4.1).
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
     let head = [&length[1..], &[kind, flags], &stream.to_be_bytes()].concat();
@@ -223,7 +224,8 @@ fn ok_frame(stream: u32) -> Vec<u8> {
     frame(1, 0x5, stream, &[0x88])
 }
 
-/// Reads frames until the next head of a request, whose stream it returns; `None` at the end.
+/// Reads frames up to the next request head, and returns its stream id; `None` if the connection
+/// ends.
 async fn next_request(io: &mut ServerStream) -> Option<u32> {
     loop {
         let mut head = [0; 9];
@@ -373,7 +375,7 @@ async fn response_before_the_end_of_the_upload_is_complete() {
 }
 
 #[tokio::test]
-async fn an_origin_that_wants_http1_gets_it() {
+async fn http_1_1_required_causes_fallback_to_http1() {
     let rig = Http2Rig::answering(100, |_, mut response| {
         response.send_reset(Reason::HTTP_1_1_REQUIRED);
         async {}.boxed()

@@ -1,4 +1,4 @@
-//! Sessions of members, limits, and changes since a position.
+//! Tests the member table: sessions, limits, and the changes since a position.
 
 use super::*;
 
@@ -75,7 +75,7 @@ fn members_that_are_down_are_bounded() {
 }
 
 #[test]
-fn a_retired_super_node_is_never_taken_back() {
+fn a_retired_super_node_cannot_rejoin() {
     let mut members = MemberTable::default();
     let supers = |id, name, session_id| {
         let mut put = put(id, name, session_id);
@@ -143,7 +143,7 @@ fn removals_from_before_a_restart_are_not_known() {
 }
 
 #[test]
-fn a_session_that_moves_is_no_change_for_other_members() {
+fn a_moved_session_is_not_reported_to_other_members() {
     let mut members = MemberTable::default();
     members.put(1, &put(1, "n1", 1)).unwrap();
     members.put(2, &put(2, "n2", 2)).unwrap();

@@ -230,7 +230,7 @@ fn an_interrupted_joint_change_is_completed_as_planned() {
     let (now, _) = tier();
     for change in [RequestedChange::Remove(NodeId(2)), RequestedChange::Demote(NodeId(2))] {
         let target = planned_target(change);
-        // In the log, a voter that is to be held back is marked so from the joint entry on.
+        // In the log, a voter that is to be held back is already marked in the joint entry.
         let held = |id| target.learners.get(&id).copied().unwrap_or_default();
         let mut joint = now.joint(&target);
         joint.learners.retain(|id, _| !joint.voters.iter().any(|set| set.contains(id)));
@@ -357,7 +357,7 @@ fn run(history: &[HistoryEvent]) -> usize {
                     MembershipStep::Nothing => {}
                     MembershipStep::Transfer(to) => facts.leader = to,
                     MembershipStep::Reconfigure(target) => {
-                        // While it is joint nothing else is planned.
+                        // No other change is planned while the configuration is joint.
                         let joint = now.joint(&target);
                         if joint.voters.len() > 1 {
                             let other =

@@ -154,7 +154,7 @@ impl LogDisk {
         let kept = {
             let mut disk = self.lock();
             let waiting = disk.waiting.len() as u64;
-            // All or nothing are the most interesting cases, so they are frequent.
+            // Keeping all writes or none are the most interesting cases, so they are chosen often.
             match disk.rng.below(3) {
                 0 => 0,
                 1 => waiting,
@@ -171,7 +171,7 @@ impl LogDisk {
         lost
     }
 
-    /// Waits until an entry would survive a crash. It is not applied before.
+    /// Waits until an entry would survive a crash. An entry is not applied until then.
     pub(super) async fn wait_durable(&self, index: u64) {
         while self.durable_term(index) == Ok(None) {
             sleep_us(DURABLE_POLL_US).await;

@@ -219,7 +219,7 @@ impl SimStateMachine {
         let disk = parts.state.clone();
         let (db, applied) = {
             let mut image = disk.lock();
-            // Opening a database makes durable what was written.
+            // Opening a database makes all earlier writes durable.
             image.synced = image.batches.len();
             let none = || v1::AppliedState {
                 membership: Some(v1::Membership::default()),

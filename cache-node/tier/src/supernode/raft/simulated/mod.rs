@@ -1,11 +1,11 @@
-//! Real consensus in a simulated world: the library's core with our settings, and our encoding of
-//! every message, over a simulated network and simulated disks, in virtual time. Only for tests.
+//! Runs real consensus in a simulated world: the library's core with our settings and message
+//! encoding, over a simulated network and simulated disks, in virtual time. Only for tests.
 //!
 //! | file | purpose |
 //! |---|---|
 //! | `runtime` | the library's runtime, and processes that can be paused and killed |
 //! | `executor`, `time`, `watched` | tasks on one thread, virtual time, and a deterministic watch channel |
-//! | `log` | a disk with the log and the vote; what was not synced is lost in a crash |
+//! | `log` | a disk with the log and the vote; unsynced writes are lost in a crash |
 //! | `machine` | the real index, over a database that is lost and rebuilt in a crash |
 //! | `network` | calls to other super-nodes, encoded as on the wire |
 //!
@@ -115,7 +115,7 @@ pub(in crate::supernode) struct RaftFacts {
     pub(in crate::supernode) snapshot: u64,
     pub(in crate::supernode) configs: Vec<BTreeSet<u64>>,
     pub(in crate::supernode) learners: BTreeSet<u64>,
-    /// On the leader: for how long each other one has been silent, in milliseconds.
+    /// On the leader: how long each other super-node has been silent, in milliseconds.
     pub(in crate::supernode) silent_ms: BTreeMap<u64, Option<u64>>,
     /// On the leader: the replicated position of each other super-node.
     pub(in crate::supernode) replicated: BTreeMap<u64, u64>,

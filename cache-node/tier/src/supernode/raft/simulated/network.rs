@@ -1,5 +1,5 @@
-//! The link between simulated super-nodes. Every message goes through the product's own encoding
-//! and back, as bytes; a snapshot is handed over whole.
+//! The link between simulated super-nodes. Every message is encoded to bytes and decoded as in
+//! production; a snapshot is passed in one piece.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! Invariant: no task of a killed process is ever polled again, so it writes and sends nothing
 //! more.
 //!
-//! The library's own simulated runtime fits only one pre-release, and turmoil would need a second
-//! build of everything.
+//! The library's own simulated runtime works with only one pre-release of the library, and the
+//! `turmoil` crate would need a second build of everything.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -201,7 +201,7 @@ impl<F> Drop for ProcessTask<F> {
     }
 }
 
-/// The simulation's runtime. Each value is another world, whose seed is 0.
+/// The simulation's runtime. Each `block_on` call runs a new world with seed 0.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Runtime;
 

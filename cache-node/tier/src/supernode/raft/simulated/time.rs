@@ -1,4 +1,4 @@
-//! Virtual time: moments, sleeping, and deadlines.
+//! Virtual time: instants, sleeps and timeouts.
 
 use std::fmt;
 use std::future::Future;
@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use super::executor::{self, TimerKey};
 
-/// How long the simulated machines have been up when a world starts, so that earlier moments exist.
+/// The uptime of the simulated machines when a world starts, so that earlier instants can be
+/// represented.
 const UPTIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A moment of virtual time, as the uptime of the machines.
+/// An instant of virtual time, measured as the uptime of the machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::supernode) struct Instant(Duration);
 

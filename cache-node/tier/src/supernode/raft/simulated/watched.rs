@@ -1,5 +1,5 @@
-//! A watch channel. Tokio's own one wakes its receivers in random order; this one wakes them in the
-//! order of their creation.
+//! A deterministic watch channel. Tokio's channel wakes its receivers in random order; this one
+//! wakes them in the order of their creation.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -16,11 +16,11 @@ pub(in crate::supernode) struct OrderedWatch;
 
 struct WatchChannel<T> {
     value: RwLock<T>,
-    ends: Mutex<Ends>,
+    ends: Mutex<WatchState>,
 }
 
-/// The two ends of a channel.
-struct Ends {
+/// The bookkeeping that a channel's senders and receivers share.
+struct WatchState {
     /// The number of sent values.
     version: u64,
     senders: usize,
@@ -31,8 +31,8 @@ struct Ends {
 }
 
 impl<T> WatchChannel<T> {
-    /// Changes the ends, and wakes all waiting receivers.
-    fn wake_all(&self, change: impl FnOnce(&mut Ends)) {
+    /// Applies `change` to the shared state, and wakes all waiting receivers.
+    fn wake_all(&self, change: impl FnOnce(&mut WatchState)) {
         let waiting = {
             let mut ends = self.ends.lock();
             change(&mut ends);
@@ -101,7 +101,7 @@ impl Watch for OrderedWatch {
 
     fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Sender<T>, Receiver<T>) {
         let (version, receivers, last) = Default::default();
-        let ends = Ends { version, senders: 1, receivers, last, waiting: BTreeMap::new() };
+        let ends = WatchState { version, senders: 1, receivers, last, waiting: BTreeMap::new() };
         let shared = Arc::new(WatchChannel { value: RwLock::new(init), ends: Mutex::new(ends) });
         let receiver = Receiver::new(&shared, None);
         (Sender(shared), receiver)

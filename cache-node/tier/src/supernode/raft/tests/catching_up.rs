@@ -48,7 +48,7 @@ async fn a_long_run_leaves_a_short_log() {
     for index in 0..ENTRIES {
         store.blocking_append([large(index, 1024 * 1024)]).await.unwrap();
         if index.is_multiple_of(16) {
-            // As if a snapshot were there.
+            // Purge as if a snapshot existed.
             if let Some(upto) = store.sizes.purge_position(8 * MIB) {
                 store.purge(entry(1, upto).log_id).await.unwrap();
             }

@@ -1,4 +1,4 @@
-//! Super-nodes for tests: listeners and directories.
+//! Starts super-nodes for Raft tests, each with its own listener and data directory.
 
 use std::sync::Arc;
 use std::time::Duration;

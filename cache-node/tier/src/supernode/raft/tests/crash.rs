@@ -44,7 +44,7 @@ async fn child_that_writes_until_killed() {
     for index in first.. {
         store.blocking_append([entry(term, index)]).await.unwrap();
         writeln!(std::io::stdout(), "acknowledged {index}").unwrap();
-        // What came before is committed by now.
+        // All earlier entries are committed by now.
         let next = machine.applied_state().await.unwrap().0.map_or(0, |id| id.index + 1);
         store.save_committed(Some(entry(term, index).log_id)).await.unwrap();
         let mut reader = store.get_log_reader().await;
@@ -130,7 +130,8 @@ impl PowerCutLog {
         (Self { directory, lengths, db: opened.unwrap() }, store.unwrap())
     }
 
-    /// The directory after a power cut that keeps `torn` bytes of what was not synced.
+    /// Copies the directory as it would be after a power cut that keeps `torn` bytes of the
+    /// unsynced data.
     fn power_cut(&self, note: &[u8], torn: u64) -> TempDir {
         let copy = TempDir::new().unwrap();
         copy_directory(self.directory.path(), copy.path());

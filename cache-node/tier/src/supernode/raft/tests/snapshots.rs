@@ -183,10 +183,10 @@ async fn an_interrupted_transfer_resumes_where_it_stopped() {
     received.verify().unwrap();
     assert!(breaks >= 4, "{breaks}");
     let twice = sent.load(Ordering::Relaxed) - (PIECES + 2);
-    // Only pieces that were under way when it broke are sent twice.
+    // Only the pieces that were in flight at a failure are sent twice.
     assert!(twice <= breaks * 4, "{twice} pieces sent twice over {breaks} breaks");
 
-    // Another snapshot that has the large file too: only what is new is sent.
+    // A second snapshot contains the same large file, so only its new file is sent.
     sent.store(0, Ordering::Relaxed);
     std::fs::write(from.path().join("CURRENT"), b"newer").unwrap();
     std::fs::remove_file(from.path().join("snapshot.manifest")).unwrap();

@@ -1,4 +1,4 @@
-//! The log and the state on disk, without a network.
+//! Tests the log and the state on disk, without a network.
 
 use std::path::Path;
 use std::sync::Arc;

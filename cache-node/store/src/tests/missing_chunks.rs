@@ -212,7 +212,8 @@ async fn whole_object_is_evicted_if_holes_cannot_be_punched() {
     assert_stored(&store, 3, CHUNK).await;
 }
 
-/// A kill between writing data and record, and one between record and hole.
+/// Simulates a kill between writing a chunk and its record, or between updating the record and
+/// punching the hole.
 #[tokio::test]
 async fn unrecorded_chunks_are_freed_at_the_next_start() {
     for is_old in [false, true] {

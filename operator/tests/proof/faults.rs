@@ -1,4 +1,5 @@
-//! Steps that lose pods, volumes and the operator itself, and that change a running cluster.
+//! Steps that inject faults (lost pods, lost volumes, a killed operator) or change a running
+//! cluster.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
@@ -41,7 +42,7 @@ pub(crate) fn lose_volume(kube: &Kube) -> StepOutcome {
     Ok(format!("the leader, {leader}; then quorum {quorum}"))
 }
 
-/// Somebody deletes a node's pod.
+/// Deletes a node's pod, as a user might.
 pub(crate) fn delete_node(kube: &Kube) -> StepOutcome {
     let pod = pods(kube, "node").first().map(name).ok_or("no node")?;
     kube.kubectl(&["delete", "pod", &pod, "--wait=true"])?;

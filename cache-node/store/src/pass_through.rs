@@ -43,7 +43,7 @@ struct PassThroughWindow {
     expected: u32,
     /// Other nodes fetch chunks from here.
     has_followers: bool,
-    /// Other nodes fetched nothing for so long that they are ignored.
+    /// Other nodes have fetched nothing for [`READER_WAIT`], so they are ignored.
     ignores_followers: bool,
 }
 
@@ -56,12 +56,12 @@ struct BufferedChunk {
 
 /// A reader's position in an object; the chunks before it may be dropped.
 #[derive(Debug)]
-pub struct Position {
+pub struct ReadPosition {
     object: Arc<PartialObject>,
     reader: u64,
 }
 
-impl Position {
+impl ReadPosition {
     /// Records that the reader needs no chunk before this one.
     pub fn advance(&self, chunk: u32) {
         let passing = &self.object.passing;
@@ -72,7 +72,7 @@ impl Position {
     }
 }
 
-impl Drop for Position {
+impl Drop for ReadPosition {
     fn drop(&mut self) {
         self.object.passing.change(|window| window.readers.remove(&self.reader));
     }
@@ -95,7 +95,7 @@ impl PassThroughWindow {
         self.held.len() < HELD_CHUNKS_MAX || self.drop_one() || waited_for
     }
 
-    /// Drops the first chunk that nobody needs; false if all are needed.
+    /// Drops the first chunk that no reader needs; false if all are needed.
     fn drop_one(&mut self) -> bool {
         let first_needed = self.first_needed();
         let has_followers = self.has_followers;
@@ -146,7 +146,7 @@ impl PassThrough {
         }
     }
 
-    /// Waits until the chunk can be added; false if nobody reads the object any more.
+    /// Waits until the chunk can be added; false if the object has no readers left.
     async fn make_room(&self, index: u32, has_followers: bool) -> bool {
         {
             let mut window = lock(&self.window);
@@ -213,7 +213,7 @@ impl PartialObject {
     }
 
     /// Whether a new reader would receive the whole object. If so, its chunks are kept until the
-    /// reader has its [`Position`], for at most [`READER_WAIT`].
+    /// reader has its [`ReadPosition`], for at most [`READER_WAIT`].
     pub fn expect_reader(&self) -> bool {
         let mut window = lock(&self.passing.window);
         let whole = window.dropped.is_empty();
@@ -226,20 +226,20 @@ impl PartialObject {
         lock(&self.passing.window).dropped.is_empty()
     }
 
-    /// Whether the object is being stored, as far as known.
+    /// Whether the object is still being stored: the disk has not refused any of it yet.
     pub fn is_storing(&self) -> bool {
         lock(&self.passing.window).reason.is_none()
     }
 
     /// Registers a reader that begins at this chunk.
-    pub fn begin_reading(self: &Arc<Self>, chunk: u32) -> Position {
+    pub fn begin_reading(self: &Arc<Self>, chunk: u32) -> ReadPosition {
         let reader = self.passing.change(|window| {
             window.expected = window.expected.saturating_sub(1);
             window.last_reader += 1;
             window.readers.insert(window.last_reader, chunk);
             window.last_reader
         });
-        Position { object: Arc::clone(self), reader }
+        ReadPosition { object: Arc::clone(self), reader }
     }
 
     /// Records that another node has fetched the chunk.

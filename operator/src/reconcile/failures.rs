@@ -25,8 +25,8 @@ pub fn condition_reason(error: &Error) -> Option<ConditionReason> {
         _ => return Some(("Failed", error.to_string())),
     };
     let message = format!("{doing}: {}", status.message);
-    // The API server uses these words for missing permissions. Everything else is refused by a rule
-    // of the namespace: a quota, a limit, or a security level.
+    // The API server's message for a missing permission contains these words. Any other 403 comes
+    // from a rule of the namespace: a quota, a limit, or a security level.
     let forbidden = status.message.contains("User \"") && status.message.contains(" cannot ");
     let (reason, remedy) = match status.code {
         409 if status.reason == NAME_TAKEN => return Some((NAME_TAKEN, message)),
