@@ -56,7 +56,7 @@ pub(super) fn url(address: &str) -> String {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ControlArgs {
     #[command(flatten)]
-    pub(super) whom: AdminArgs,
+    pub(super) target: AdminArgs,
     /// A file with the token [default: the token in SHOAL_TOKEN]
     #[arg(long, value_name = "FILE")]
     pub(super) token_file: Option<PathBuf>,
@@ -89,7 +89,7 @@ impl ControlArgs {
     }
 
     async fn find_missing_quorum(&self) -> Option<String> {
-        let (address, trust) = self.whom.listener().ok()?;
+        let (address, trust) = self.target.listener().ok()?;
         let mut first = gather::fetch_status((&address, &trust), QUORUM_DEADLINE).await.ok()?;
         first.members.retain(|member| member.voter);
         let answers = gather::fetch_member_statuses(&first, &trust, QUORUM_DEADLINE).await;
@@ -119,7 +119,7 @@ impl ControlArgs {
         path: &str,
         body: Value,
     ) -> Result<Result<T, ControlError>, CliError> {
-        let (address, trust) = self.whom.listener()?;
+        let (address, trust) = self.target.listener()?;
         let shown = url(&address);
         let request = ControlRequest { method, path: path.to_owned(), body, token: self.token()? };
         let answer = client::call((&address, &trust), request, self.timeout).await;
@@ -204,7 +204,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("token");
         let args = |token_file| ControlArgs {
-            whom: AdminArgs::default(),
+            target: AdminArgs::default(),
             token_file: Some(token_file),
             timeout: Duration::from_secs(1),
             json: false,

@@ -22,7 +22,7 @@ pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// When no super-node answers.
 async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, CliError> {
-    let (named, trust) = control.whom.listener()?;
+    let (named, trust) = control.target.listener()?;
     let status = match gather::fetch_status((&named, &trust), control.timeout).await {
         Ok(status) if status.role != "super" => status,
         // If the member does not answer, the control call will report why.
@@ -36,7 +36,7 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, CliError>
         let answer = client::get(target, "/readyz", control.timeout).await;
         if answer.is_ok_and(|(code, _)| code == StatusCode::OK) {
             let mut control = control.clone();
-            control.whom.admin.clone_from(&member.admin_address);
+            control.target.admin.clone_from(&member.admin_address);
             return Ok(control);
         }
     }
@@ -64,7 +64,7 @@ pub(super) async fn fetch_members(
         let failure = match find_super_node(control).await {
             Err(none_ready) => none_ready,
             Ok(found) => {
-                let is_other = found.whom.admin != control.whom.admin;
+                let is_other = found.target.admin != control.target.admin;
                 match found.try_call(Method::GET, PATH, Value::Null).await {
                     Ok(Ok(document)) => return Ok((found, document)),
                     Ok(Err(error)) => match error.code.as_str() {

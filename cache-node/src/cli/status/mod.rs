@@ -20,7 +20,7 @@ use crate::clock;
 #[derive(Debug, Args)]
 pub(super) struct StatusArgs {
     #[command(flatten)]
-    whom: AdminArgs,
+    target: AdminArgs,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -35,7 +35,7 @@ pub(super) struct StatusArgs {
 
 /// Prints the status once, or repeatedly with `--watch`.
 pub(super) fn run(args: &StatusArgs) -> Result<(), CliError> {
-    let (address, trust) = args.whom.listener()?;
+    let (address, trust) = args.target.listener()?;
     run_on_current_thread(async {
         let report = fetch_report((&address, &trust), args.timeout).await;
         let first = args.render(&report.map_err(|why| unreachable_error(&address, &why))?)?;
@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn unreachable_address_error_names_address_and_remedy() {
         let args = StatusArgs {
-            whom: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
+            target: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
             json: false,
             watch: None,
             timeout: Duration::from_secs(5),

@@ -33,7 +33,7 @@ Examples:
   shoal status --watch 2s     the same statistics without a terminal")]
 pub(super) struct TopArgs {
     #[command(flatten)]
-    whom: AdminArgs,
+    target: AdminArgs,
     /// Time between refreshes
     #[arg(long, default_value = "2s", value_name = "DURATION", value_parser = control::parse_timeout)]
     interval: Duration,
@@ -44,7 +44,7 @@ pub(super) struct TopArgs {
 
 /// Shows the statistics until the user quits.
 pub(super) fn run(args: &TopArgs) -> Result<(), CliError> {
-    let (address, trust) = args.whom.listener()?;
+    let (address, trust) = args.target.listener()?;
     if !(io::stdout().is_terminal() && io::stdin().is_terminal()) {
         let message = "shoal top needs a terminal; use `shoal status --watch 2s` or `shoal status --json` instead";
         return Err(CliError::run(message));
@@ -54,9 +54,9 @@ pub(super) fn run(args: &TopArgs) -> Result<(), CliError> {
         run_on_current_thread(async { Ok(fetch_report((&address, &trust), timeout).await) })
     };
     // An unreachable member is reported before the full-screen display starts.
-    let first = query()?.map_err(|why| unreachable_error(&args.whom.admin, &why))?;
+    let first = query()?.map_err(|why| unreachable_error(&args.target.admin, &why))?;
     let (sender, reports) = mpsc::sync_channel(1);
-    let admin = args.whom.admin.clone();
+    let admin = args.target.admin.clone();
     // Queries run on their own thread, so that an unresponsive member does not delay key presses.
     // The thread ends with the process.
     tasks::thread("ask", move || {
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn without_a_terminal_the_error_suggests_status() {
         let args = TopArgs {
-            whom: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
+            target: AdminArgs { admin: "127.0.0.1:1".into(), admin_ca: None },
             interval: Duration::from_secs(2),
             timeout: Duration::from_secs(1),
         };
