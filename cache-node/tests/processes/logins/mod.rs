@@ -362,6 +362,10 @@ fn serve_object_store(
     if !signature::is_valid(request) {
         return write_response(out, "403 Forbidden", "", b"SignatureDoesNotMatch");
     }
+    if header(request, "if-none-match") == "\"1\"" {
+        out.write_all(b"HTTP/1.1 304 Not Modified\r\netag: \"1\"\r\n\r\n")?;
+        return Ok(AfterReply::Keep);
+    }
     let body = body();
     let Some((first, last)) = request.range else {
         return write_response(out, "200 OK", LINES, &body);
