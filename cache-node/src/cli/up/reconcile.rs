@@ -38,7 +38,7 @@ pub(super) async fn reconcile_site(
         return keep().map(|()| None);
     };
     let control = ControlArgs {
-        whom: AdminArgs { admin: format!("http://{admin}"), admin_ca: None },
+        target: AdminArgs { admin: format!("http://{admin}"), admin_ca: None },
         token_file: Some(layout.token_file()),
         timeout: CALL_DEADLINE,
         json: false,
