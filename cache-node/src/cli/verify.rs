@@ -37,6 +37,7 @@ pub(super) struct VerifyReport {
 
 /// One super-node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Verified")]
 struct VerifiedSuperNode {
     /// Its id, hexadecimal.
     id: String,

@@ -51,9 +51,11 @@ impl FetchRequest {
     /// Whether the request is tied to its range, so that only `If-None-Match` may be added to it.
     pub(crate) fn is_signed_range(&self) -> bool {
         let is_bound = match self.policy.conditions {
-            // Even if the site has a key, the probe has the client's range, and its body must be used.
+            // Even if the site has a key, a probe has the client's range, and its body must be
+            // used. A remembered permission needs no probe.
             AllowedConditions::Signed => {
-                self.has_signed_conditions() || self.conditions.contains_key(RANGE)
+                self.has_signed_conditions()
+                    || (self.conditions.contains_key(RANGE) && self.grant().is_none())
             }
             AllowedConditions::Slice => true,
             AllowedConditions::Free | AllowedConditions::Fixed => false,
