@@ -89,8 +89,9 @@ fn commands_in_the_manual_work_as_documented() {
         let blocks = read_fenced_blocks(&page).into_iter().filter(|block| block.kind == "sh");
         let script: String = blocks.map(|block| block.text).collect();
         let script = adapt_commands(&script, &cluster, &origin);
+        // The examples' ports are below 18800, where those of the process tests begin.
         assert!(
-            !script.contains("127.0.0.1:18"),
+            !(180..188).any(|hundreds| script.contains(&format!("127.0.0.1:{hundreds}"))),
             "{}: an example port was not replaced: {script}",
             page.display()
         );

@@ -228,7 +228,8 @@ fn a_node_starts_on_a_full_disk() {
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let (victim, both, begun) = ("node-0", (&cluster, &origin), AtomicUsize::new(0));
-    let stored = 6;
+    // More than the third of the disk that the store keeps free.
+    let stored = 9;
     for number in 0..stored {
         download(both, 0, &format!("/o/{LARGE}/before-{number}"), &begun);
     }
