@@ -335,7 +335,8 @@ impl FlightJob {
 
     async fn follow_head(&mut self, head: ObjectHead) -> Option<FlightStep> {
         if let Some(live) = self.live.clone() {
-            let same = head.length == live.head().length
+            // A fill of unknown length may have ended since this node first followed it.
+            let same = (head.length == live.head().length || live.head().length.is_none())
                 && head.chunk_size == live.head().chunk_size
                 && self.is_same_version(live.head(), &head);
             return (!same).then(|| self.abort(OTHER_VERSION));
