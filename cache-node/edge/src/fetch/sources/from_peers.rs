@@ -213,9 +213,7 @@ impl FlightJob {
         let head = manifest.head();
         let Some(live) = self.live.clone() else { return self.begin(head.clone()).await };
         let mut held = (0..manifest.chunk_count()).filter_map(|i| Some((i, live.hash(i)?)));
-        let same = head.length == live.head().length || live.head().length.is_none();
-        if same
-            && self.is_same_version(live.head(), head)
+        if self.is_same_version(live.head(), head)
             && held.all(|(i, hash)| manifest.hash(i) == Some(hash))
         {
             return Some(live);
@@ -230,7 +228,11 @@ impl FlightJob {
     fn is_same_version(&self, sent: &ObjectHead, other: &ObjectHead) -> bool {
         let has_same_validators = sent.header("etag") == other.header("etag")
             && digest::stated(sent) == digest::stated(other);
-        sent.status == other.status && (has_same_validators || self.request.policy.digest.is_some())
+        // A fill of unknown length may have ended since its head was sent.
+        let has_same_length = sent.length.is_none() || sent.length == other.length;
+        sent.status == other.status
+            && has_same_length
+            && (has_same_validators || self.request.policy.digest.is_some())
     }
 
     /// Starts a new object in the store. If there is no room, all requests pass through to the
@@ -335,9 +337,7 @@ impl FlightJob {
 
     async fn follow_head(&mut self, head: ObjectHead) -> Option<FlightStep> {
         if let Some(live) = self.live.clone() {
-            // A fill of unknown length may have ended since this node first followed it.
-            let same = (head.length == live.head().length || live.head().length.is_none())
-                && head.chunk_size == live.head().chunk_size
+            let same = head.chunk_size == live.head().chunk_size
                 && self.is_same_version(live.head(), &head);
             return (!same).then(|| self.abort(OTHER_VERSION));
         }
