@@ -10,6 +10,9 @@ if command -v ccache >/dev/null 2>&1; then
     export CCACHE_DIR="${CCACHE_DIR:-$shoal_cache/ccache}"
 fi
 
+# jemalloc's makefile asks for full debug information, which takes long to write.
+export CFLAGS="${CFLAGS:--g0}"
+
 # TARGET=aarch64-unknown-linux-gnu builds for arm64 on an x86-64 machine, with Debian's cross compiler.
 shoal_machine=$(uname -m)
 rocksdb_folder=$shoal_cache/rocksdb-$rocksdb_version
@@ -34,6 +37,4 @@ if [ -n "${CI:-}" ]; then
     export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$shoal_cache/target}"
     # Every clone is built once: what would make a second build of it fast only fills the disk.
     export CARGO_INCREMENTAL="${CARGO_INCREMENTAL:-0}"
-    # Panics name their lines without it.
-    export CARGO_PROFILE_DEV_DEBUG="${CARGO_PROFILE_DEV_DEBUG:-false}"
 fi

@@ -22,6 +22,7 @@ use shoal_load::clock::{self, Clock};
 use shoal_load::cluster::setup::UpOptions;
 use shoal_load::process::find_shoal;
 use shoal_load::process::usage::{self, ResourceUsage};
+use shoal_load::report::environment::IS_DEVELOPMENT_BUILD;
 use shoal_load::tasks::TaskGroup;
 use shoal_load::units::ms;
 use shoal_origin::rng::Xoshiro256;
@@ -53,7 +54,7 @@ pub async fn bench(scenario: &IndexScenario, stop: &CancellationToken) -> Result
     let machine = IndexMachine {
         cores: std::thread::available_parallelism().map_or(1, usize::from),
         load_before: usage::machine_load(),
-        debug_build: cfg!(debug_assertions),
+        debug_build: IS_DEVELOPMENT_BUILD,
     };
     let mut results = IndexResults { machine, ..IndexResults::default() };
     let holders = scenario.holders_per_object;

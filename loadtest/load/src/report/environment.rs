@@ -5,6 +5,9 @@ use serde::Serialize;
 
 use crate::process::machine::{self, Machine};
 
+/// Only the release profile aborts on a panic. Debug assertions are off in all profiles.
+pub const IS_DEVELOPMENT_BUILD: bool = cfg!(panic = "unwind");
+
 /// The machine and command line needed to repeat a run.
 #[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct Environment {
@@ -43,6 +46,6 @@ impl Environment {
         // Replace the program's path with its name, so that the command works on other machines.
         let program = words.next().map(|_| "shoal-loadtest".to_owned());
         let command = machine::shell_quote(program.into_iter().chain(words));
-        Self { machine: machine::describe(), command, debug_build: cfg!(debug_assertions) }
+        Self { machine: machine::describe(), command, debug_build: IS_DEVELOPMENT_BUILD }
     }
 }
