@@ -235,6 +235,13 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("{error}: {}{}", finished.output, finished.errors))
     }
 
+    /// What that member itself knows. [`Self::status`] merges the reports of all members, so it shows no
+    /// disagreement, and waits for those that do not respond.
+    pub(crate) fn fetch_own_status(&self, name: &str) -> Option<Value> {
+        let reply = Client::new(self.admin_url(name)).get("/status").ok()?;
+        serde_json::from_slice(&reply.body).ok()
+    }
+
     /// The sum of a metric's series on a member; 0 when it has none.
     pub(crate) fn metric(&self, name: &str, metric: &str) -> f64 {
         let reply = Client::new(self.text(name, "admin")).get("/metrics").unwrap();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use super::lab::is_root;
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
-use crate::common::{Cluster, ClusterSetup, Origin, Process, shoal, until, wide_turn};
+use crate::common::{Client, ClusterSetup, Origin, Process, shoal, until, wide_turn};
 
 /// Enough for a super-node to start and work for a few seconds, but less than it preallocates for
 /// its log. With preallocated space, it would run for minutes on a full disk.
@@ -21,8 +21,9 @@ const SUPER_DISK_SIZE: &str = "16m";
 /// Room for a node's catalog and some bodies.
 const NODE_DISK_SIZE: &str = "160m";
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
-const BEFORE_FULL: Duration = Duration::from_secs(3);
-const FULL_DURATION: Duration = Duration::from_secs(10);
+/// The requests while a super-node's disk is full. They take longer than the 2 s after which it first
+/// tests the disk again.
+const REQUESTS_WHILE_FULL: u64 = 180;
 
 /// A small file system mounted over a folder, visible only to commands wrapped by
 /// [`Self::wrap_command`]. It is unmounted on drop.
@@ -99,19 +100,20 @@ fn a_super_node_with_a_full_disk_fails_no_request() {
     let start = |log: &str| Process::start(&mut disk.wrap_command(&node), &folder.path().join(log));
     let mut process = start("victim.log");
     cluster.until_ready(victim);
-    let load = RunningLoad::start(FaultLoadPlan {
+    let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &[cluster.edge_url(0), cluster.edge_url(1)],
         origin: origin.url(),
         folder: folder.path(),
         origin_ratio: "1.1",
     });
-    std::thread::sleep(BEFORE_FULL);
     let filler = disk.fill();
     until("the full disk is logged", SETTLE_DEADLINE, || {
-        process.log_tail().contains("No space left").then_some(())
+        filler.top_up();
+        let log = process.log();
+        (log.contains("No space left") && log.contains("restarting the super-node")).then_some(())
     });
-    std::thread::sleep(FULL_DURATION);
+    load.await_requests(REQUESTS_WHILE_FULL);
     drop(filler);
     // The process keeps running, and restarts its super-node on the same disk.
     cluster.until_ready(victim);
@@ -133,14 +135,9 @@ const SMALL: usize = 1 << 20;
 
 /// Downloads and verifies `target` from a node, and increments `begun` when the first bytes arrive.
 /// Returns the `Cache-Status`.
-fn download(
-    (cluster, origin): (&Cluster, &Origin),
-    node: usize,
-    target: &str,
-    begun: &AtomicUsize,
-) -> String {
+fn download(mut edge: Client, origin: &Origin, target: &str, begun: &AtomicUsize) -> String {
     let (mut body, mut first) = (Vec::new(), true);
-    let head = cluster.edge(node).stream("GET", target, &[], &mut |piece| {
+    let head = edge.stream("GET", target, &[], &mut |piece| {
         if std::mem::take(&mut first) {
             begun.fetch_add(1, Ordering::Relaxed);
         }
@@ -159,8 +156,8 @@ fn a_full_disk_truncates_no_response() {
     }
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    // The origin is slow enough for the disk to fill up during the downloads.
-    let origin = Origin::start(&["--rate", "2MiB"]);
+    // Both have the same content. One is slow enough for the disk to fill up during the downloads.
+    let (origin, slow_origin) = (Origin::start(&[]), Origin::start(&["--rate", "4MiB"]));
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
     let victim = "node-0";
     cluster.stop_member(victim);
@@ -170,7 +167,7 @@ fn a_full_disk_truncates_no_response() {
     let node = shoal(&["node", "--config", config.to_str().unwrap()]);
     let _node = Process::start(&mut disk.wrap_command(&node), &folder.path().join("victim.log"));
     cluster.until_ready(victim);
-    let both = (&cluster, &origin);
+    let slow_site = cluster.add_site(slow_origin.url());
 
     // The disk fills up while responses are in progress, on this node and on a node that follows
     // its fills.
@@ -178,8 +175,8 @@ fn a_full_disk_truncates_no_response() {
     let filler = std::thread::scope(|scope| {
         for client in 0..CLIENTS {
             let target = format!("/o/{LARGE}/during-{}", client / 2);
-            let begun = &begun;
-            scope.spawn(move || download(both, client % 2, &target, begun));
+            let (edge, origin, begun) = (slow_site.edge(client % 2), &origin, &begun);
+            scope.spawn(move || download(edge, origin, &target, begun));
         }
         until("every response has begun", SETTLE_DEADLINE, || {
             (begun.load(Ordering::Relaxed) == CLIENTS).then_some(())
@@ -191,7 +188,7 @@ fn a_full_disk_truncates_no_response() {
     until("the node has nothing left to evict, and reports it", SETTLE_DEADLINE, || {
         filler.top_up();
         before += 1;
-        download(both, 0, &format!("/o/{SMALL}/before-{before}"), &begun);
+        download(cluster.edge(0), &origin, &format!("/o/{SMALL}/before-{before}"), &begun);
         let is_zero = |metric| cluster.metric(victim, metric) == 0.0;
         (is_zero("shoal_store_objects") && is_zero("shoal_store_writable")).then_some(())
     });
@@ -201,7 +198,8 @@ fn a_full_disk_truncates_no_response() {
         (status == 200 && reason.contains("stores nothing")).then_some(())
     });
     for (client, length) in (0..CLIENTS).zip([SMALL, 100, LARGE].into_iter().cycle()) {
-        let cache_status = download(both, 0, &format!("/o/{length}/full-{client}"), &begun);
+        let cache_status =
+            download(cluster.edge(0), &origin, &format!("/o/{length}/full-{client}"), &begun);
         assert!(!cache_status.contains("stored"), "{cache_status}");
     }
 
@@ -210,11 +208,11 @@ fn a_full_disk_truncates_no_response() {
         (cluster.metric(victim, "shoal_store_writable") == 1.0).then_some(())
     });
     let target = format!("/o/{SMALL}/after");
-    assert!(download(both, 0, &target, &begun).contains("stored"));
+    assert!(download(cluster.edge(0), &origin, &target, &begun).contains("stored"));
     until("the object is stored", SETTLE_DEADLINE, || {
         (cluster.metric(victim, "shoal_store_objects") > 0.0).then_some(())
     });
-    assert!(download(both, 0, &target, &begun).contains("hit"));
+    assert!(download(cluster.edge(0), &origin, &target, &begun).contains("hit"));
     assert!(cluster.readiness(victim).unwrap().1.contains("ready"));
 }
 
@@ -227,11 +225,11 @@ fn a_node_starts_on_a_full_disk() {
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
-    let (victim, both, begun) = ("node-0", (&cluster, &origin), AtomicUsize::new(0));
+    let (victim, begun) = ("node-0", AtomicUsize::new(0));
     // More than the third of the disk that the store keeps free.
     let stored = 9;
     for number in 0..stored {
-        download(both, 0, &format!("/o/{LARGE}/before-{number}"), &begun);
+        download(cluster.edge(0), &origin, &format!("/o/{LARGE}/before-{number}"), &begun);
     }
     until("all objects are stored", SETTLE_DEADLINE, || {
         (cluster.metric(victim, "shoal_store_objects") == f64::from(stored)).then_some(())
@@ -247,8 +245,9 @@ fn a_node_starts_on_a_full_disk() {
         assert!(!node.has_ended(), "{}", node.log_tail());
         cluster.readiness(victim).filter(|(status, _)| *status == 200)
     });
-    let newest = download(both, 0, &format!("/o/{LARGE}/before-{}", stored - 1), &begun);
+    let newest =
+        download(cluster.edge(0), &origin, &format!("/o/{LARGE}/before-{}", stored - 1), &begun);
     assert!(newest.contains("hit"), "{newest}");
-    let oldest = download(both, 0, &format!("/o/{LARGE}/before-0"), &begun);
+    let oldest = download(cluster.edge(0), &origin, &format!("/o/{LARGE}/before-0"), &begun);
     assert!(oldest.contains("miss") && oldest.contains("stored"), "{oldest}");
 }

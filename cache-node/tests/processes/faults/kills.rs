@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use shoal_node::clock;
 use tempfile::TempDir;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
@@ -9,8 +10,8 @@ use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
 
 /// The deadline for a new leader, and for the super-nodes to agree on it.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
-/// Longer than an election and than a session lease.
-const PAUSE: Duration = Duration::from_secs(8);
+/// Longer than an election, and than a session lease of 6 s.
+const PAUSE: Duration = Duration::from_secs(7);
 
 struct LoadedCluster {
     cluster: Cluster,
@@ -37,7 +38,7 @@ fn start() -> LoadedCluster {
 /// Returns the leader and term that all these super-nodes report, or `None` while they disagree.
 fn agreed_leader(cluster: &Cluster, members: &[&str]) -> Option<(String, u64)> {
     let named = members.iter().map(|name| {
-        let status = cluster.status(name);
+        let status = cluster.fetch_own_status(name)?;
         Some((status["leader"].as_str()?.to_owned(), status["term"].as_u64()?))
     });
     let mut named = named.collect::<Option<Vec<_>>>()?;
@@ -77,12 +78,13 @@ fn a_paused_leader_steps_down_when_it_wakes() {
     let LoadedCluster { cluster, load, origin: _origin, folder: _folder } = start();
     let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed_leader(&cluster, &SUPERS));
     let paused = cluster.pause(&leader);
+    let paused_at = clock::monotonic();
     let left = others(&leader);
     let (successor, newer) = until("a new leader", SETTLE_DEADLINE, || {
         agreed_leader(&cluster, &left).filter(|(candidate, _)| *candidate != leader)
     });
     assert!(newer > term, "{successor} leads in term {newer}, {leader} led in {term}");
-    std::thread::sleep(PAUSE);
+    std::thread::sleep(PAUSE.saturating_sub(clock::since(paused_at)));
     drop(paused);
     // The old leader must not continue as before: all three must agree on the current leader.
     let (_, last) = until("all agree again", SETTLE_DEADLINE, || agreed_leader(&cluster, &SUPERS));

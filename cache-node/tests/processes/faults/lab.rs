@@ -225,10 +225,11 @@ impl LabCluster {
         self.members.len()
     }
 
-    /// Runs `shoal status --json` against that member from the clients' host.
+    /// Requests that member's own status from the clients' host.
     pub(super) fn status(&self, name: &str) -> Option<Value> {
-        let admin = format!("http://{}:{ADMIN_PORT}", self.lab.address(name));
-        let command = shoal(&["status", "--json", "--admin", &admin]);
+        let url = format!("http://{}:{ADMIN_PORT}/status", self.lab.address(name));
+        let mut command = Command::new("curl");
+        command.args(["-s", "--noproxy", "*", "--max-time", "10", &url]);
         let finished = run(&mut self.lab.on(CLIENTS, &command));
         serde_json::from_str(&finished.output).ok()
     }

@@ -7,26 +7,33 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use crate::common::{Process, binary};
+use serde_json::Value;
+
+use crate::common::{Process, binary, until};
 
 /// Longer than any test, so that a load runs until it is stopped.
 const DURATION: &str = "10m";
-/// How long a load continues after the last fault.
-const RUN_AFTER_FAULTS: Duration = Duration::from_secs(5);
-/// The deadline for a load to exit after its last request.
-const END_DEADLINE: Duration = Duration::from_secs(120);
-/// Time for the load test to notice a new list of edges, which it rereads every 200 ms.
-const EDGES_RELOAD_DELAY: Duration = Duration::from_millis(400);
+/// The requests that finish before the first fault, so that the nodes have stored some objects.
+const REQUESTS_BEFORE_FAULTS: u64 = 25;
+/// The requests that finish after the last fault.
+const REQUESTS_AFTER_FAULTS: u64 = 90;
+/// The fewest requests of a load. With fewer, single objects would decide the origin ratio.
+const REQUESTS_MIN: u64 = 400;
+/// The deadline for a load to make progress, and to exit after its last request.
+const DEADLINE: Duration = Duration::from_secs(120);
 /// Requests per second: enough for misses throughout the run, and low enough for two cores.
 const RATE: &str = "50";
 const OBJECTS: &str = "600";
-const SIZES: &str = "4KiB:60,64KiB:35,1MiB:5";
+/// Objects of one chunk and of two. Larger ones would dominate the origin ratio: a second fetch of
+/// 1 MiB adds several percent.
+const SIZES: &str = "4KiB:40,64KiB:50,300KiB:10";
 
 /// The targets of a load, and its pass criterion.
 pub(super) struct FaultLoadPlan<'a> {
     /// Runs the load test where it can reach the edges.
     pub(super) command: Command,
     pub(super) edges: &'a [&'a str],
+    /// Everything that this origin sends during the load counts towards `origin_ratio`.
     pub(super) origin: &'a str,
     /// Where the list of edges and the log are kept.
     pub(super) folder: &'a Path,
@@ -43,7 +50,7 @@ pub(super) struct RunningLoad {
 }
 
 impl RunningLoad {
-    /// Starts a load on objects that no earlier load requested.
+    /// Starts a load on objects that no earlier load requested, and waits for its first requests.
     pub(super) fn start(plan: FaultLoadPlan<'_>) -> Self {
         let number = LOADS.fetch_add(1, Ordering::Relaxed);
         let edges = plan.folder.join(format!("edges-{number}"));
@@ -51,26 +58,54 @@ impl RunningLoad {
         let mut command = plan.command;
         command.args(["run", "--rate", RATE, "--objects", OBJECTS, "--sizes", SIZES]);
         command.args(["--zipf", "0.4", "--prefix", &format!("load{number}")]);
-        command.args(["--duration", DURATION]);
+        command.args(["--duration", DURATION, "--follow"]);
         command.arg("--edges-file").arg(&edges).args(["--origin", plan.origin]);
         command.args(["--max-failures", "0", "--max-wrong", "0"]);
         command.args(["--max-origin-ratio", plan.origin_ratio]);
         let log = plan.folder.join(format!("load-{number}.log"));
-        Self { process: Process::start(&mut command, &log), edges }
+        let mut load = Self { process: Process::start(&mut command, &log), edges };
+        load.await_requests(REQUESTS_BEFORE_FAULTS);
+        load
+    }
+
+    /// The requests that have finished according to the last progress line, which is up to a second
+    /// old.
+    fn count_finished(&self) -> u64 {
+        let parse = |line: &str| {
+            let progress: Value = serde_json::from_str(line).ok()?;
+            Some(progress["verified"].as_u64()? + progress["failed"].as_u64()?)
+        };
+        self.process.log().lines().rev().find_map(parse).unwrap_or_default()
+    }
+
+    /// Waits until `count` more requests have finished.
+    pub(super) fn await_requests(&mut self, count: u64) {
+        self.await_total(self.count_finished() + count);
+    }
+
+    fn await_total(&mut self, total: u64) {
+        until(&format!("the load finishes {total} requests"), DEADLINE, || {
+            self.assert_running();
+            (self.count_finished() >= total).then_some(())
+        });
     }
 
     /// Switches to other edges, and returns once the load has read the new list.
     pub(super) fn use_edges(&self, edges: &[&str]) {
+        if fs::read_to_string(&self.edges).unwrap().lines().eq(edges.iter().copied()) {
+            return;
+        }
+        let count_changes = || self.process.log().matches("edges changed").count();
+        let before = count_changes();
         write_edge_list(&self.edges, edges);
-        std::thread::sleep(EDGES_RELOAD_DELAY);
+        until("the load reads its edges", DEADLINE, || (count_changes() > before).then_some(()));
     }
 
-    /// Stops the load after a short wait, and asserts that every request was served.
+    /// Stops the load after some more requests, and asserts that every request was served.
     pub(super) fn assert_passes(mut self) {
-        std::thread::sleep(RUN_AFTER_FAULTS);
-        self.assert_running();
+        self.await_total((self.count_finished() + REQUESTS_AFTER_FAULTS).max(REQUESTS_MIN));
         self.process.terminate();
-        let status = self.process.wait(END_DEADLINE);
+        let status = self.process.wait(DEADLINE);
         let (progress, verdict) = (self.process.log_tail(), self.process.output());
         assert!(status.success(), "{status}: {progress}\n{verdict}");
     }

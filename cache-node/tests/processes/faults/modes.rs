@@ -4,12 +4,16 @@
 
 use std::time::Duration;
 
-use crate::common::{Cluster, ClusterSetup, Origin, Process, shoal, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, Site, shoal, turn, until, wide_turn};
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
 
 /// The deadline for a session lease to expire, and for the tier to form again.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
+/// The requests that fill the cache before the tier is lost.
+const REQUESTS_BEFORE_LOSS: u64 = 90;
+/// The requests during which the nodes report their changes to the tier, once it is back.
+const REQUESTS_AFTER_RETURN: u64 = 140;
 const SUPERS: [&str; 3] = ["super-0", "super-1", "super-2"];
 const NODES: [&str; 3] = ["node-0", "node-1", "node-2"];
 
@@ -21,9 +25,9 @@ fn until_mode(cluster: &Cluster, nodes: &[&str], mode: &str) {
 }
 
 /// Requests the same objects from all nodes concurrently, and checks that each body is complete.
-fn get_from_all_nodes(cluster: &Cluster, targets: &[String]) {
+fn get_from_all_nodes(site: &Site, targets: &[String]) {
     let threads = NODES.iter().enumerate().map(|(i, _)| {
-        let (mut client, targets) = (cluster.edge(i), targets.to_vec());
+        let (mut client, targets) = (site.edge(i), targets.to_vec());
         std::thread::spawn(move || {
             for target in &targets {
                 let reply = client.get(target).unwrap();
@@ -70,19 +74,21 @@ fn start_all(cluster: &Cluster, folder: &std::path::Path) -> Vec<Process> {
 fn the_tier_is_lost_and_comes_back_under_load() {
     let _turn = wide_turn();
     let folder = tempfile::tempdir().unwrap();
-    let origin = Origin::start(&[]);
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
+    // The test's own objects have another origin, or they would count towards the load's ratio.
+    let (origin, load_origin) = (Origin::start(&[]), Origin::start(&[]));
+    let cluster = ClusterSetup::new(folder.path(), load_origin.url()).members(3, 3).start();
+    let site = cluster.add_site(origin.url());
     until_mode(&cluster, &NODES, "super-node");
     let (before, during) = (targets("before"), targets("during"));
-    get_from_all_nodes(&cluster, &before);
+    get_from_all_nodes(&site, &before);
     let mut load = RunningLoad::start(FaultLoadPlan {
         command: loadtest(),
         edges: &[cluster.edge_url(0), cluster.edge_url(1), cluster.edge_url(2)],
-        origin: origin.url(),
+        origin: load_origin.url(),
         folder: folder.path(),
         origin_ratio: "1.1",
     });
-    std::thread::sleep(Duration::from_secs(5));
+    load.await_requests(REQUESTS_BEFORE_LOSS);
     SUPERS.iter().for_each(|name| cluster.kill(name));
     until_mode(&cluster, &NODES, "pure");
     let status = cluster.status("node-0");
@@ -90,25 +96,26 @@ fn the_tier_is_lost_and_comes_back_under_load() {
 
     // Stored objects are served, and new ones are fetched once, for concurrent and for sequential
     // requests.
-    get_from_all_nodes(&cluster, &before);
-    get_from_all_nodes(&cluster, &during);
-    get_from_all_nodes(&cluster, &during);
+    get_from_all_nodes(&site, &before);
+    get_from_all_nodes(&site, &during);
+    get_from_all_nodes(&site, &during);
     assert_sent_once(&origin, &before);
     assert_sent_once(&origin, &during);
     let alone = targets("alone");
     for target in &alone {
-        assert_eq!(cluster.edge(0).get(target).unwrap().body.len(), length(target));
+        assert_eq!(site.edge(0).get(target).unwrap().body.len(), length(target));
     }
     load.assert_running();
 
     let _revived = start_all(&cluster, folder.path());
     until_mode(&cluster, &NODES, "super-node");
+    load.await_requests(REQUESTS_AFTER_RETURN);
     load.assert_passes();
     // The index has learned what one node filled during the outage, so the other nodes do not need
     // the origin.
     let requests = || alone.iter().map(|target| origin.requests_for(target)).sum::<u64>();
     let before_requests = requests();
-    get_from_all_nodes(&cluster, &alone);
+    get_from_all_nodes(&site, &alone);
     assert_eq!(requests(), before_requests, "the origin got a request for a cached object");
     assert_sent_once(&origin, &alone);
     assert!(cluster.metric("node-0", "shoal_mode_changes_total") >= 3.0);
@@ -116,7 +123,7 @@ fn the_tier_is_lost_and_comes_back_under_load() {
 
 #[test]
 fn invalidation_during_a_tier_outage_is_applied_afterwards() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();

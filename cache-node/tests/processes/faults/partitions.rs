@@ -5,9 +5,8 @@ use std::time::Duration;
 use super::lab::{LabCluster, is_root};
 use crate::common::{until, wide_turn};
 
-/// Longer than an election and than a session lease.
-const CUT_DURATION: Duration = Duration::from_secs(10);
-const BEFORE_CUT: Duration = Duration::from_secs(3);
+/// Longer than an election, and than a session lease of 6 s.
+const CUT_DURATION: Duration = Duration::from_secs(8);
 const SETTLE_DEADLINE: Duration = Duration::from_secs(40);
 const SUPERS: [&str; 3] = ["super-0", "super-1", "super-2"];
 
@@ -26,10 +25,9 @@ type CutLink = (String, String);
 
 /// Cuts links for a while under load, and checks that all super-nodes agree on a leader afterwards.
 fn assert_survives(cluster: &LabCluster, origin_ratio: &str, cuts: impl Fn(&str) -> Vec<CutLink>) {
+    let load = cluster.load(origin_ratio);
     let (leader, term) = until("a leader", SETTLE_DEADLINE, || agreed_leader(cluster));
     let cuts = cuts(&leader);
-    let load = cluster.load(origin_ratio);
-    std::thread::sleep(BEFORE_CUT);
     cuts.iter().for_each(|(from, to)| cluster.lab.cut(from, to));
     std::thread::sleep(CUT_DURATION);
     cuts.iter().for_each(|(from, to)| cluster.lab.heal(from, to));

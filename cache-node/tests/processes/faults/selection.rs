@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::load::{FaultLoadPlan, RunningLoad, loadtest};
-use crate::common::{Cluster, ClusterSetup, Origin, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, turn, until, wide_turn};
 
 /// The deadline for reaching the desired number of voters after a start, and for a returning member
 /// to appear.
@@ -23,7 +23,7 @@ struct ReportedVoters {
 }
 
 fn read_voters(cluster: &Cluster, queried: &str) -> Option<ReportedVoters> {
-    let status = cluster.status(queried);
+    let status = cluster.fetch_own_status(queried)?;
     let mut seen = ReportedVoters {
         leader: status["leader"].as_str()?.to_owned(),
         voters: BTreeSet::new(),
@@ -109,10 +109,11 @@ fn three_of_five_nodes_vote_and_a_lost_voter_is_replaced() {
 
 #[test]
 fn a_paused_voter_becomes_a_standby_and_is_selected_again() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
-    let flags = ["--auto", "4", "--replace-after", REPLACE_AFTER];
+    // The shortest period that is allowed. No member restarts here.
+    let flags = ["--auto", "4", "--replace-after", "10s"];
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&flags).start();
     let first = await_voters(&cluster, "node-0", (3, 4));
     let (paused_voter, leader) = pick_victim(&first);
