@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use shoal_node::clock;
 
-use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, turn, until, wide_turn,
-};
+use crate::common::{AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, turn, until};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const LARGE_BYTES: usize = 256 * 1024;
@@ -128,7 +126,7 @@ fn streams_release_their_slots_and_a_refusal_names_the_node_limit() {
 
 #[test]
 fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let lab = BudgetCluster::start(3, &["budget={ concurrent_requests = 3, wait_ms = 50000 }"]);
     let _stream = lab.occupy("/events");
     lab.crowd(3, "/slow/leased", 30);
@@ -145,7 +143,7 @@ fn all_nodes_together_stay_within_the_budget_even_without_super_nodes() {
 
 #[test]
 fn requests_and_bytes_per_second_are_limited() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let budget = r#"budget={ requests_per_s = 10, bytes_per_s = "512KiB", wait_ms = 50000 }"#;
     let lab = BudgetCluster::start(2, &[budget]);
     lab.crowd(2, "/first", 2);

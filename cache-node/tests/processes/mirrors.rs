@@ -5,12 +5,15 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, ScriptedRequest, wide_turn};
+use crate::common::{
+    AfterReply, Client, Cluster, ClusterSetup, ScriptedOrigin, ScriptedRequest, until, wide_turn,
+};
 use crate::redirects::set_site;
 
 const HOST: &str = "images.test";
@@ -54,8 +57,9 @@ fn answer(
         if number == 30 && request.range.is_none() && (is("/stalls/") || is("/dead/")) {
             thread::sleep(FOREVER);
         }
-        if is("/slow/") {
-            thread::sleep(Duration::from_millis(50));
+        // The second half takes 15 s, so the first fill still runs when its node is killed.
+        if number >= 30 && is("/slow/") && request.earlier_requests == 0 {
+            thread::sleep(Duration::from_millis(500));
         }
         out.write_all(piece)?;
     }
@@ -116,14 +120,32 @@ fn containerd_never_waits_long_for_a_mirror() {
     });
     let (reply, took) = get(0, "stalls", "1", &[]);
     assert!(reply.unwrap().body == whole && took < REPEAT_WAIT_MAX, "it is stored: {took:?}");
+    assert_follower_outlives_filler(&cluster, &whole);
+}
+
+/// Kills `node-0` while it fills a layer that a client of `node-1` is receiving too.
+fn assert_follower_outlives_filler(cluster: &Cluster, whole: &[u8]) {
+    let begun = [AtomicBool::new(false), AtomicBool::new(false)];
+    let download = |node: usize| {
+        let (start, mut body) = (Instant::now(), Vec::new());
+        let mut edge = Client::for_host(cluster.edge_url(node), HOST);
+        let head = edge.stream("GET", "/v2/slow/blobs/1?ns=slow.test", &[], &mut |piece| {
+            begun[node].store(true, Ordering::Relaxed);
+            body.extend_from_slice(piece);
+            Ok(())
+        });
+        (head.map(|_| body), start.elapsed())
+    };
     thread::scope(|scope| {
-        let filler = scope.spawn(|| get(0, "slow", "1", &[]).0);
-        thread::sleep(Duration::from_millis(500));
-        let follower = scope.spawn(|| get(1, "slow", "1", &[]));
-        thread::sleep(Duration::from_secs(1));
+        let [filler, follower] = [0, 1].map(|node: usize| {
+            let running = scope.spawn(move || download(node));
+            let has_begun = || begun[node].load(Ordering::Relaxed).then_some(());
+            until("the first bytes", BODY_WAIT_MAX, has_begun);
+            running
+        });
         cluster.kill("node-0");
-        assert!(filler.join().unwrap().is_err());
-        let (reply, took) = follower.join().unwrap();
-        assert!(reply.unwrap().body == whole && took < BODY_WAIT_MAX, "{took:?}");
+        assert!(filler.join().unwrap().0.is_err());
+        let (body, took) = follower.join().unwrap();
+        assert!(body.unwrap() == whole && took < BODY_WAIT_MAX, "{took:?}");
     });
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use crate::common::{Cluster, ClusterSetup, Origin, Process, binary, until, wide_turn};
+use crate::common::{Cluster, ClusterSetup, Origin, Process, binary, turn, until, wide_turn};
 
 /// The deadline for a new leader after the old one was killed, and for a member to reappear.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
@@ -13,6 +13,8 @@ const SETTLE_DEADLINE: Duration = Duration::from_secs(30);
 const COPIES_DEADLINE: Duration = Duration::from_secs(90);
 /// The deadline for a load of a few seconds to finish.
 const LOAD_DEADLINE: Duration = Duration::from_secs(60);
+/// The requests that one node serves after the other was killed: several per object.
+const REQUESTS_AFTER_KILL: f64 = 240.0;
 
 /// Objects with no chunk, one chunk and several chunks, and an object too large for a single
 /// message.
@@ -27,13 +29,16 @@ const TARGETS: [&str; 6] = [
 
 #[test]
 fn a_restarted_cluster_serves_its_stored_objects() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(3, 2);
     let cluster = setup.start();
     let before: Vec<_> = TARGETS.iter().map(|target| fetch_body(&cluster, 0, target)).collect();
     assert_eq!(origin.requests(), TARGETS.len() as u64);
+    until("the index has all objects", SETTLE_DEADLINE, || {
+        (cluster.metric("super-0", "shoal_index_heads") >= TARGETS.len() as f64).then_some(())
+    });
     assert!(cluster.stop().success());
 
     let cluster = setup.start();
@@ -57,7 +62,7 @@ fn fetch_body(cluster: &Cluster, node: usize, target: &str) -> Vec<u8> {
 /// Two nodes die one after the other, and the origin sends nothing again.
 #[test]
 fn copies_on_a_lost_node_are_recreated() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
@@ -81,7 +86,7 @@ fn copies_on_a_lost_node_are_recreated() {
 
 #[test]
 fn a_graceful_stop_lets_a_download_finish() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&["--rate", "1MiB"]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
@@ -136,12 +141,18 @@ fn a_killed_node_restarts_with_its_data() {
     let both = [cluster.edge_url(0), cluster.edge_url(1)];
 
     load.write_edge_list(&both);
-    let running = load.start(8);
+    let mut running = load.start(600);
     let busy = || (origin.requests() > 20).then_some(());
     until("the load runs", SETTLE_DEADLINE, busy);
     load.write_edge_list(&both[..1]);
-    std::thread::sleep(Duration::from_millis(300));
+    until("the load reads its edges", SETTLE_DEADLINE, || {
+        running.log().contains("edges changed").then_some(())
+    });
     cluster.kill("node-1");
+    let count_requests = || cluster.metric("node-0", "shoal_edge_requests_total");
+    let wanted = count_requests() + REQUESTS_AFTER_KILL;
+    until("the other node serves", LOAD_DEADLINE, || (count_requests() >= wanted).then_some(()));
+    running.terminate();
     load.assert_passes(running);
 
     let _revived = cluster.revive("node-1");
@@ -152,12 +163,12 @@ fn a_killed_node_restarts_with_its_data() {
 
 #[test]
 fn a_killed_leader_is_replaced_and_comes_back() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let body = fetch_body(&cluster, 0, "/o/300000/before");
-    let first = leader(&cluster, "").unwrap();
+    let first = until("a leader", SETTLE_DEADLINE, || leader(&cluster, ""));
     cluster.kill(&first);
     // A stored object needs no super-node. A new one needs a home, and a leader to publish to.
     assert!(fetch_body(&cluster, 0, "/o/300000/before") == body);
@@ -183,7 +194,7 @@ fn leader(cluster: &Cluster, except: &str) -> Option<String> {
 
 #[test]
 fn a_stop_ends_all_processes_within_the_deadline() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
@@ -196,13 +207,15 @@ fn a_stop_ends_all_processes_within_the_deadline() {
 fn shoal_up_fails_once_no_member_runs_any_more() {
     /// Longer than `shoal up` waits for a restart.
     const RUNS_FOR: Duration = Duration::from_secs(17);
-    let _turn = wide_turn();
+    let starting = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = Origin::start(&[]);
     let mut cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     cluster.kill("node-0");
     cluster.kill("super-0");
     let by_hand = cluster.revive("super-0");
+    // From here on the test only waits, which delays no other test.
+    drop(starting);
     std::thread::sleep(RUNS_FOR);
     assert!(!cluster.up().has_ended(), "a member that was started by hand runs");
 

@@ -7,7 +7,7 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -29,8 +29,10 @@ const COMPARED_EVERY: usize = 50;
 /// The longest wait for any other request. Until the socket buffers are full, all downloads run at
 /// full speed; after that, no request waits for an origin slot that a slow client holds.
 const OTHERS_WAIT_MAX: Duration = Duration::from_secs(25);
-/// How long clients that read only part of a body stay connected.
+/// How long clients that read only part of a body stay connected at most.
 const STAY: Duration = Duration::from_secs(40);
+/// A client that has read this much has been slow for 5 s, and its socket buffers are full.
+const SETTLED_BYTES: usize = 500_000;
 /// The longest wait for a memory hit.
 const HIT_WAIT_MAX: Duration = Duration::from_secs(5);
 const HOT: &str = "/o/1000/hot";
@@ -59,6 +61,17 @@ struct DownloadSpec {
     query: &'static str,
     /// Clients read only part of the body, and disconnect after [`STAY`].
     in_part: bool,
+    /// Such clients disconnect earlier, once all have settled and other clients were served since.
+    leaves_early: bool,
+}
+
+/// The progress of all slow clients.
+#[derive(Default)]
+struct DownloadProgress {
+    /// The clients that have read [`SETTLED_BYTES`].
+    settled: AtomicUsize,
+    ended: AtomicUsize,
+    may_leave: AtomicBool,
 }
 
 impl DownloadSpec {
@@ -72,6 +85,7 @@ async fn download(
     address: SocketAddr,
     target: String,
     bodies: DownloadSpec,
+    progress: &DownloadProgress,
 ) -> Result<Vec<u8>, String> {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(SOCKET_BYTES).unwrap();
@@ -82,11 +96,16 @@ async fn download(
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut response = Vec::new();
     let start = Instant::now();
-    while !bodies.in_part || start.elapsed() < STAY {
+    let stays = || start.elapsed() < STAY && !progress.may_leave.load(Ordering::Relaxed);
+    while !bodies.in_part || stays() {
         turns.tick().await;
+        let was_settled = response.len() >= SETTLED_BYTES;
         let read = (&mut stream).take(PIECE_BYTES as u64).read_to_end(&mut response).await;
         match read {
             Ok(0) => break,
+            Ok(_) if !was_settled && response.len() >= SETTLED_BYTES => {
+                progress.settled.fetch_add(1, Ordering::Relaxed);
+            }
             Ok(_) => {}
             Err(error) => return Err(format!("{target}: {error} after {} bytes", response.len())),
         }
@@ -121,7 +140,7 @@ struct SlowClientImpact {
 }
 
 /// Repeatedly requests a hot, a new and an uncacheable object until `done`.
-fn measure_other_clients(cluster: &Cluster, done: impl Fn() -> bool) -> SlowClientImpact {
+fn measure_other_clients(cluster: &Cluster, mut done: impl FnMut() -> bool) -> SlowClientImpact {
     let mut impact = SlowClientImpact::default();
     while !done() {
         let new = format!("/o/1000/new-{}", impact.requests);
@@ -151,22 +170,28 @@ fn run_slow_downloads(bodies: DownloadSpec) {
         ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&memory).start();
     cluster.edge(0).get(HOT).unwrap();
     let address = cluster.edge_url(0).strip_prefix("http://").unwrap().parse().unwrap();
-    let (count, ended) = (clients(), AtomicUsize::new(0));
+    let (count, progress) = (clients(), DownloadProgress::default());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let start = Instant::now();
     let (results, impact) = std::thread::scope(|scope| {
         let downloads = scope.spawn(|| {
             let each = (0..count).map(|client| {
-                let ended = &ended;
+                let progress = &progress;
                 async move {
-                    let body = download(address, bodies.target(client), bodies).await;
-                    ended.fetch_add(1, Ordering::Relaxed);
+                    let body = download(address, bodies.target(client), bodies, progress).await;
+                    progress.ended.fetch_add(1, Ordering::Relaxed);
                     body.map(|body| (client % COMPARED_EVERY == 0).then_some(body))
                 }
             });
             runtime.block_on(futures::future::join_all(each))
         });
-        let seen = measure_other_clients(&cluster, || ended.load(Ordering::Relaxed) == count);
+        let mut all_settled = false;
+        let seen = measure_other_clients(&cluster, || {
+            // This is the value from before the last round of other requests.
+            progress.may_leave.store(all_settled && bodies.leaves_early, Ordering::Relaxed);
+            all_settled = progress.settled.load(Ordering::Relaxed) == count;
+            progress.ended.load(Ordering::Relaxed) == count
+        });
         (downloads.join().unwrap(), seen)
     });
     println!("{count} clients in {:?}: {impact:?}", start.elapsed());
@@ -190,12 +215,22 @@ fn run_slow_downloads(bodies: DownloadSpec) {
 
 #[test]
 fn slow_downloads_of_new_objects_starve_nobody() {
-    run_slow_downloads(DownloadSpec { length: 1_500_000, query: "", in_part: false });
+    let new = DownloadSpec { length: 1_500_000, query: "", in_part: false, leaves_early: false };
+    run_slow_downloads(new);
 }
 
 /// An uncacheable body comes from the origin as slowly as its client reads. This one is larger than
 /// the socket buffers.
+const UNCACHEABLE: DownloadSpec =
+    DownloadSpec { length: 8_000_000, query: "?cc=no-store", in_part: true, leaves_early: true };
+
 #[test]
 fn slow_downloads_of_uncacheable_objects_starve_nobody() {
-    run_slow_downloads(DownloadSpec { length: 8_000_000, query: "?cc=no-store", in_part: true });
+    run_slow_downloads(UNCACHEABLE);
+}
+
+/// Also finds memory that grows, and timeouts that end a slow response.
+#[test]
+fn slow_downloads_of_uncacheable_objects_starve_nobody_at_length() {
+    run_slow_downloads(DownloadSpec { leaves_early: false, ..UNCACHEABLE });
 }

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::common::{
     AfterReply, Client, Cluster, ClusterSetup, Paused, Process, ScriptedOrigin, ScriptedRequest,
-    shoal, until, wide_turn,
+    generate_bytes, shoal, until, wide_turn,
 };
 
 const SETTLE_DEADLINE: Duration = Duration::from_secs(45);
@@ -26,7 +26,7 @@ const PIECE_PAUSE: Duration = Duration::from_millis(20);
 /// The body of `/NAME/LENGTH`.
 fn body(target: &str) -> Vec<u8> {
     let length: usize = target.rsplit('/').next().unwrap().parse().unwrap();
-    (0..length).map(|at| (at % 251) as u8).collect()
+    generate_bytes(0, length)
 }
 
 /// Serves ranges. `/changing/...` has another version after the first request.

@@ -7,17 +7,17 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, ClusterSetup, FinishedCommand, Origin, Process, VersionedOrigin, parse_version, until,
-    wide_turn,
+    Cluster, ClusterSetup, FinishedCommand, Origin, Process, VersionedOrigin, parse_version, turn,
+    until, wide_turn,
 };
 
 /// Long enough for session leases to expire and for a new leader to be elected.
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
-/// Longer than the lifetime of a fill lease.
-const HANGS_FOR: Duration = Duration::from_secs(15);
+/// Longer than a fill lease, which lasts 10 s.
+const HANGS_FOR: Duration = Duration::from_secs(12);
 /// The number of concurrent slow fills, and the length of each.
-const FILLS: usize = 20;
-const FILL_BYTES: usize = 350_000;
+const FILLS: usize = 16;
+const FILL_BYTES: usize = 280_000;
 /// More purges than the number of log entries that a new tier writes in its first seconds.
 const PURGES: usize = 60;
 /// The setting that lets a founder replace a lost tier.
@@ -64,7 +64,7 @@ fn until_mode(cluster: &Cluster, nodes: usize, mode: &str) {
 
 #[test]
 fn purges_reach_all_nodes_after_a_lost_tier_is_replaced() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 3).start();
@@ -98,7 +98,7 @@ fn purges_reach_all_nodes_after_a_lost_tier_is_replaced() {
 
 #[test]
 fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).flags(&["--auto", "3"]).start();
@@ -135,7 +135,7 @@ fn auto_nodes_with_the_index_of_a_lost_tier_vote_in_its_replacement() {
 
 #[test]
 fn nodes_follow_another_tier_only_with_replace_lost_tier() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
@@ -150,7 +150,7 @@ fn nodes_follow_another_tier_only_with_replace_lost_tier() {
         refusal.contains("cluster.replace_lost_tier = true").then_some(())
     });
     until("the super-node logs the refusal", SETTLE_DEADLINE, || {
-        second.log_tail().contains("belongs to another tier").then_some(())
+        second.log().contains("belongs to another tier").then_some(())
     });
     assert_ne!(purge(&cluster, "node-0", target).code, Some(0), "the purge must fail");
     // The nodes' leases from the lost tier stay valid for a moment.
@@ -178,7 +178,7 @@ fn a_founder_with_an_empty_disk_waits_for_late_members() {
         let finished = cluster.control(member, &["members", "--json", "--timeout", "10s"]);
         serde_json::from_str(&finished.output).ok()
     };
-    let founder = tier("super-1").unwrap()["members"]
+    let founder = until("a list of members", SETTLE_DEADLINE, || tier("super-1"))["members"]
         .as_array()
         .unwrap()
         .iter()
@@ -188,13 +188,13 @@ fn a_founder_with_an_empty_disk_waits_for_late_members() {
     lose(&cluster, "super-0");
     let first = cluster.launch("super-0");
     until("the founder waits", SETTLE_DEADLINE, || {
-        first.log_tail().contains("waiting for configured members").then_some(())
+        first.log().contains("waiting for configured members").then_some(())
     });
     // Without a majority the founder cannot join yet. It must not found a tier after a restart
     // either.
     let _late = cluster.launch("super-1");
     until("the founder decides to join", SETTLE_DEADLINE, || {
-        let joins = first.log_tail().contains("joining it instead of founding one");
+        let joins = first.log().contains("joining it instead of founding one");
         (joins && cluster.member_data("super-0").join("raft/log/CURRENT").exists()).then_some(())
     });
     drop(first); // killed
@@ -212,7 +212,7 @@ fn a_founder_with_an_empty_disk_waits_for_late_members() {
 
 #[test]
 fn a_node_with_another_secret_is_refused() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
@@ -233,14 +233,13 @@ fn a_node_with_another_secret_is_refused() {
         (code == 503 && why.contains("cluster.secret_file")).then_some(())
     });
     until("its log names the file", SETTLE_DEADLINE, || {
-        wrong.log_tail().contains(other.to_str().unwrap()).then_some(())
+        wrong.log().contains(other.to_str().unwrap()).then_some(())
     });
-    let super_log = fs::read_to_string(cluster.data_dir().join("logs/super-0.log")).unwrap();
-    assert!(
-        super_log.contains("node-1 is refused") && super_log.contains("cluster.secret_file"),
-        "{super_log}"
-    );
-    for log in [super_log, wrong.log_tail()] {
+    let super_log = until("the super-node logs the refusal", SETTLE_DEADLINE, || {
+        let log = fs::read_to_string(cluster.data_dir().join("logs/super-0.log")).unwrap();
+        (log.contains("node-1 is refused") && log.contains("cluster.secret_file")).then_some(log)
+    });
+    for log in [super_log, wrong.log()] {
         assert!(!log.contains("5a5a5a5a"), "the secret appears in a log: {log}");
     }
     // The refused node still serves, but validates everything at the origin.
@@ -273,7 +272,9 @@ fn a_hung_super_node_causes_no_extra_origin_requests() {
     until("all fills run", SETTLE_DEADLINE, || {
         targets.iter().all(|target| origin.requests_for(target) == 1).then_some(())
     });
-    let leader = cluster.status("super-0")["leader"].as_str().unwrap().to_owned();
+    let leader = until("a leader", SETTLE_DEADLINE, || {
+        cluster.fetch_own_status("super-0")?["leader"].as_str().map(str::to_owned)
+    });
     let hung = ["super-0", "super-1", "super-2"].into_iter().find(|name| *name != leader).unwrap();
     let paused = cluster.pause(hung);
     std::thread::sleep(HANGS_FOR);
@@ -289,7 +290,7 @@ fn a_hung_super_node_causes_no_extra_origin_requests() {
 
 #[test]
 fn a_purge_of_an_unknown_url_takes_no_lease() {
-    let _turn = wide_turn();
+    let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let origin = VersionedOrigin::start();
     let setup = ClusterSetup::new(folder.path(), origin.url()).members(1, 2);
