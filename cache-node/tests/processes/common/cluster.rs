@@ -235,8 +235,8 @@ impl Cluster {
             .unwrap_or_else(|error| panic!("{error}: {}{}", finished.output, finished.errors))
     }
 
-    /// What that member itself knows. [`Self::status`] merges the reports of all members, so it shows no
-    /// disagreement, and waits for those that do not respond.
+    /// What that member itself knows. [`Self::status`] merges the reports of all members, so it
+    /// shows no disagreement, and waits for those that do not respond.
     pub(crate) fn fetch_own_status(&self, name: &str) -> Option<Value> {
         let reply = Client::new(self.admin_url(name)).get("/status").ok()?;
         serde_json::from_slice(&reply.body).ok()

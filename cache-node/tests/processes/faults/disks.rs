@@ -21,8 +21,8 @@ const SUPER_DISK_SIZE: &str = "16m";
 /// Room for a node's catalog and some bodies.
 const NODE_DISK_SIZE: &str = "160m";
 const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
-/// The requests while a super-node's disk is full. They take longer than the 2 s after which it first
-/// tests the disk again.
+/// The requests while a super-node's disk is full. They take longer than the 2 s after which it
+/// first tests the disk again.
 const REQUESTS_WHILE_FULL: u64 = 180;
 
 /// A small file system mounted over a folder, visible only to commands wrapped by
