@@ -64,6 +64,7 @@ impl Raft {
         let batch = request.batch.ok_or_else(missing)?;
         check_size(&batch)?;
         self.expect_running()?;
+        let _running = self.write_gate.read().await;
         let written = self.core.client_write(EntryCommands(batch)).await;
         let response = written.map_err(|error| self.write_error(error))?;
         Ok(Proposed { position: response.log_id.index, replies: response.data })

@@ -25,7 +25,7 @@ use super::plan::{
     RequestedChange,
 };
 use super::wire::{LogId, RaftMembership};
-use super::{Raft, RaftClient, TRANSFER_DEADLINE_MS, closed};
+use super::{Raft, RaftClient};
 use crate::{as_ms, clock, ms};
 
 /// How long after its last answer a super-node counts as up, in milliseconds: ten heartbeats.
@@ -205,10 +205,11 @@ impl Raft {
         match plan::plan(&seen.configuration, &seen.facts, change, expected)? {
             MembershipStep::Nothing => Ok(seen.facts.position),
             MembershipStep::Transfer(to) => {
-                self.transfer_leadership(to).await?;
-                match change {
-                    RequestedChange::Transfer(_) => Ok(seen.facts.position),
-                    _ => Err(self.redirect(Some(to.0)).into()),
+                let leader = self.transfer_leadership(to).await?;
+                // Unless this completes the change, the new leader plans it again.
+                match change == RequestedChange::Transfer(leader) {
+                    true => Ok(seen.facts.position),
+                    false => Err(self.redirect(Some(leader.0)).into()),
                 }
             }
             MembershipStep::Reconfigure(target) => {
@@ -303,21 +304,6 @@ impl Raft {
             let message = format!("super-node {id} is {:?}, not {:?}", other.name, info.name);
             Err(RpcError::denied(message))
         })
-    }
-
-    /// Transfers leadership to `successor`.
-    ///
-    /// # Errors
-    /// `Retry` when it did not take over in time: an election may follow.
-    pub(super) async fn transfer_leadership(&self, successor: NodeId) -> Result<(), RpcError> {
-        self.core.trigger().transfer_leader(successor.0).await.map_err(closed)?;
-        let mut tier = self.watch();
-        let transferred = tier.wait_for(|now| now.leader.is_some_and(|leader| leader != self.me));
-        let timed_out = |_| RpcError::retry("no voter took over leadership in time");
-        tokio::time::timeout(ms(TRANSFER_DEADLINE_MS), transferred)
-            .await
-            .map(drop)
-            .map_err(timed_out)
     }
 
     /// On the leader: completes interrupted changes, and updates the addresses of moved

@@ -17,6 +17,7 @@
 //! | `leader` | requests that only the leader can answer |
 //! | `plan` | PURE: plans or refuses one membership change |
 //! | `members` | lists the members, and makes a planned change |
+//! | `transfer` | transfers leadership |
 //! | `goals` | adds or removes a super-node, one change at a time |
 //! | `generation` | which tier the data belongs to, and whether it may take part |
 //! | `founding` | founds a tier that replaces a lost one |
@@ -50,6 +51,7 @@ mod snapshot;
 mod state;
 #[cfg(test)]
 mod tests;
+mod transfer;
 mod watch;
 mod wire;
 
@@ -108,8 +110,6 @@ const CALLS_WAITING_MAX: u64 = 4_096;
 const CLOSE_POLL_MS: u64 = 10;
 /// Longest wait for the databases to close, in milliseconds.
 const CLOSE_DEADLINE_MS: u64 = 5_000;
-/// Longest wait for a new leader before a graceful stop, in milliseconds.
-const TRANSFER_DEADLINE_MS: u64 = 2_000;
 
 /// The configuration of a super-node's consensus.
 #[derive(Clone, Debug)]
@@ -238,6 +238,8 @@ pub struct Raft {
     heard: lost::LeaderContact,
     /// Locked while the membership is changed.
     changing: tokio::sync::Mutex<()>,
+    /// Shared by running writes; a transfer of leadership locks it to pause them.
+    write_gate: tokio::sync::RwLock<()>,
     /// Locked while a snapshot is received.
     receiving: tokio::sync::Mutex<()>,
 }
@@ -313,6 +315,7 @@ impl Raft {
             metrics,
             heard: Default::default(),
             changing: Default::default(),
+            write_gate: Default::default(),
             receiving: Default::default(),
         });
         tasks.spawn_until_stopped("raft-members", raft.clone().maintain_membership());
@@ -371,22 +374,6 @@ impl Raft {
         let timed_out = |_| RpcError::retry(format!("position {position} is not applied here yet"));
         let stopped = |_| RpcError::new(ErrorKind::Closed, "raft has stopped");
         waited.map_err(timed_out)?.map(drop).map_err(stopped)
-    }
-
-    /// Hands leadership over to the voter with the longest log, before a graceful stop. Does
-    /// nothing if this super-node is not the leader, or the only voter.
-    ///
-    /// # Errors
-    /// `Retry` when no voter took over in time: an election will follow.
-    pub async fn transfer_leader_away(&self) -> Result<(), RpcError> {
-        let metrics = self.core.metrics().borrow_watched().clone();
-        let replicated = metrics.replication.unwrap_or_default().into_iter();
-        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
-        let others = replicated.filter(|(id, _)| *id != self.me.0 && voters.contains(id));
-        match others.max_by_key(|(_, upto)| *upto).filter(|_| self.is_leader()) {
-            Some((successor, _)) => self.transfer_leadership(NodeId(successor)).await,
-            None => Ok(()),
-        }
     }
 
     /// Stops Raft and closes the log. The state stays open while an [`Index`] exists.

@@ -81,15 +81,23 @@ async fn a_tier_outlives_its_leader() {
         }
         position
     };
-    let (data, position) = tokio::join!(one.kill(), proposals);
+    // They detect its closed port. Their election timeouts only repeat a failed election.
+    let lost_leaders = |at: &RaftTestNode| at.raft.metrics.lost_leaders.get();
+    let detection = async {
+        while lost_leaders(&two) + lost_leaders(&three) == 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        two.set_election_timeout(true);
+        three.set_election_timeout(true);
+    };
+    let detection = tokio::time::timeout(TEST_TIMEOUT, detection);
+    let (data, position, detected) = tokio::join!(one.kill(), proposals, detection);
+    detected.expect("the closed port was not detected");
     for tag in 10..40 {
         assert_applied(&two, position, tag).await;
         assert_applied(&three, position, tag).await;
     }
     assert_ne!(two.raft.state().leader, Some(NodeId(id)));
-    // They detected its closed port, and did not wait for its lease to expire.
-    let lost_leaders = |at: &RaftTestNode| at.raft.metrics.lost_leaders.get();
-    assert!(lost_leaders(&two) + lost_leaders(&three) > 0);
 
     // The old leader restarts at another address, catches up, and reads what the others wrote.
     let one = cluster.start(&name, id, data, false).await;

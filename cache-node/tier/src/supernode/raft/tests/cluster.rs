@@ -102,12 +102,14 @@ impl RaftTestCluster {
         RaftTestNode { info, raft, directory, tasks }
     }
 
-    /// Starts a tier of three voters, led by the first.
+    /// Starts a tier of three voters, led by the first. The others have no election timeout, so
+    /// that a stall of the machine cannot change the leader.
     pub(super) async fn start_three(&self) -> [RaftTestNode; 3] {
         let one = self.start("one", 1, self.directory(), true).await;
         let two = self.start("two", 2, self.directory(), false).await;
         let three = self.start("three", 3, self.directory(), false).await;
         for (voters, joiner) in [(2, &two), (3, &three)] {
+            joiner.set_election_timeout(false);
             joiner.raft.learn_address(&one.info);
             one.raft.watch().wait_for(|tier| tier.leader.is_some()).await.unwrap();
             one.raft.join(joiner.info.clone(), ABSENCE, TEST_TIMEOUT).await.unwrap();
@@ -120,6 +122,11 @@ impl RaftTestCluster {
 }
 
 impl RaftTestNode {
+    /// Sets whether it starts an election when the leader is silent.
+    pub(super) fn set_election_timeout(&self, is_enabled: bool) {
+        self.raft.core.runtime_config().elect(is_enabled);
+    }
+
     /// Waits until it stops by itself.
     pub(super) async fn stopped(&self) {
         self.tasks.stopped().await;

@@ -9,6 +9,7 @@ use shoal_proto::wire::v1::change_membership_request::Change;
 use shoal_proto::wire::v1::{self, ChangeRefusal};
 use shoal_proto::{ErrorKind, NodeId};
 
+use super::super::plan::RequestedChange;
 use super::cluster::{RaftTestCluster, RaftTestNode};
 use super::{ABSENCE, Compaction, TEST_TIMEOUT, assert_applied, propose};
 use crate::clock;
@@ -57,19 +58,16 @@ async fn change(at: &RaftTestNode, change: Change) -> u64 {
     }
 }
 
-/// Makes `id` the leader, as seen by `other`. Repeats the transfer if a busy machine causes an
-/// election right after it.
+/// Makes `id` the leader, as seen by `other`. A transfer that is reported as done is not repeated.
 async fn transfer(at: &RaftTestNode, other: &RaftTestNode, id: u64) {
-    let started = clock::monotonic();
-    loop {
-        change(at, Change::Transfer(id)).await;
-        let mut tier = other.raft.watch();
+    // This watches from the start, since a busy machine may cause an election right afterwards.
+    let mut tier = other.raft.watch();
+    let leads = async {
         let leads = tier.wait_for(|state| state.leader == Some(NodeId(id)));
-        if tokio::time::timeout(TEST_TIMEOUT / 6, leads).await.is_ok() {
-            return;
-        }
-        assert!(clock::since(started) < TEST_TIMEOUT, "{id} does not lead");
-    }
+        tokio::time::timeout(TEST_TIMEOUT, leads).await.is_ok()
+    };
+    let (has_led, _) = tokio::join!(leads, change(at, Change::Transfer(id)));
+    assert!(has_led, "{id} does not lead");
 }
 
 /// Proposes batches at `at` until `stop` is set. Returns their number and the last position.
@@ -87,6 +85,7 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
     let cluster = RaftTestCluster::new(Compaction::default());
     let [one, two, three] = cluster.start_three().await;
     let four = cluster.start("four", 4, cluster.directory(), false).await;
+    four.set_election_timeout(false);
     four.raft.learn_address(&one.info);
     let stop = AtomicBool::new(false);
     let changes = async {
@@ -116,6 +115,8 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
         assert_eq!((voters(&now), &now.retired_node_ids[..]), (vec![1, 3, 4], &[2][..]));
         assert!(!record(&now, 4).held_back);
 
+        three.set_election_timeout(true);
+        four.set_election_timeout(true);
         transfer(&three, &four, 3).await;
         transfer(&four, &four, 1).await;
         // The leader transfers leadership before it leaves.
@@ -143,6 +144,37 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
     let read = ghost.read_position(v1::ReadPositionRequest { node_id: 2 }).await.unwrap_err();
     assert_eq!(read.code(), tonic::Code::PermissionDenied, "{read:?}");
     for node in [one, two, three, four] {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_stays_if_its_successor_does_not_catch_up() {
+    let cluster = RaftTestCluster::new(Compaction::default());
+    let [one, two, three] = cluster.start_three().await;
+    three.kill().await;
+    propose(&one, 1).await;
+    let refused = one.raft.transfer_leadership(NodeId(3)).await.unwrap_err();
+    assert!(refused.message.contains("super-node 3 did not catch up"), "{refused}");
+    assert_applied(&two, propose(&two, 2).await, 2).await;
+    assert!(one.raft.is_leader());
+    for node in [one, two] {
+        node.kill().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_that_another_voter_wins_is_not_reported_as_done() {
+    let cluster = RaftTestCluster::new(Compaction::default());
+    let [one, two, three] = cluster.start_three().await;
+    assert_applied(&three, propose(&one, 1).await, 1).await;
+    // The successor has the whole log, and still counts as up.
+    three.kill().await;
+    two.set_election_timeout(true);
+    let outcome = one.raft.apply_change(RequestedChange::Transfer(NodeId(3)), None, None).await;
+    assert!(outcome.is_err(), "{outcome:?}");
+    assert_applied(&two, propose(&one, 2).await, 2).await;
+    for node in [one, two] {
         node.kill().await;
     }
 }
