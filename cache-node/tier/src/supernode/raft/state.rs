@@ -198,6 +198,8 @@ impl StateStore {
         #[cfg(test)]
         self.crash.after("seal")?;
         let published = self.snapshots.publish(&SnapshotDir::open(&path)?)?;
+        #[cfg(test)]
+        self.crash.after("publish")?;
         remove_old(&mut self.dirs.lock());
         published.into_raft_snapshot()
     }

@@ -230,7 +230,7 @@ async fn loop_until_received(
 
 #[tokio::test]
 async fn a_crash_while_building_leaves_the_old_snapshot_or_the_new() {
-    for (step, newer) in [("checkpoint", false), ("seal", false)] {
+    for (step, newer) in [("checkpoint", false), ("seal", false), ("publish", true)] {
         let directory = TempDir::new().unwrap();
         let (mut building, state, first) = sender(directory.path(), 20).await;
         apply(&mut building, [entry(1, 21)]).await;
@@ -242,6 +242,8 @@ async fn a_crash_while_building_leaves_the_old_snapshot_or_the_new() {
 
         let (mut again, state) = machine(directory.path()).unwrap();
         let found = again.get_current_snapshot().await.unwrap().unwrap();
+        let last = entry(1, if newer { 21 } else { 20 }).log_id;
+        assert_eq!(found.meta.last_log_id, Some(last), "{step}");
         assert_eq!(found.meta == meta, !newer, "{step}");
         found.snapshot.verify().unwrap();
         assert_eq!(names(&directory.path().join("snapshots")).len(), 1, "{step}");
