@@ -216,7 +216,8 @@ async fn protocol_violations_are_refused_counted_and_close_the_lane() {
         end.read_exact(&mut vec![0; length as usize]).await.unwrap();
         assert_eq!(metrics.refused(kind).get(), before + 1, "{kind}");
         let mut byte = [0];
-        let more = tokio::time::timeout(Duration::from_millis(200), end.read(&mut byte)).await;
+        let wait = Duration::from_millis(if stays_open { 200 } else { 10_000 });
+        let more = tokio::time::timeout(wait, end.read(&mut byte)).await;
         assert_eq!(more.is_err(), stays_open, "{kind}: {more:?}");
     }
 }

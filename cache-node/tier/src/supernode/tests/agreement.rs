@@ -1,10 +1,11 @@
 //! Tests that differences between the super-nodes' indexes are detected.
 
+use shoal_proto::wire::v1::change_membership_request::Change;
 use shoal_proto::wire::v1::{self, Verdict};
 use shoal_proto::{ErrorKind, NodeId, ObjectId, RpcError};
 
 use super::rig::{TestMember, TestSuperNode, TierRig, eventually};
-use super::tiers::{three, wait_for_three_voters};
+use super::tiers::{change, three, wait_for_three_voters};
 
 /// Runs an audit, and returns each super-node's verdict.
 async fn verdicts(super_node: &TestSuperNode) -> Vec<(u64, Verdict)> {
@@ -49,7 +50,8 @@ async fn diverged_replica_replaces_its_index() {
     let rig = TierRig::new();
     // The faulty replica is the leader.
     let [wrong, two, three] = three(&rig).await;
-    assert_eq!(two.node.status().leader, Some(NodeId(1)));
+    change(&wrong, Change::Transfer(1)).await;
+    eventually("s1 is the leader", || two.node.status().leader == Some(NodeId(1))).await;
     let mut a = rig.member("a", 11, &two).await;
     wrong.node.index.make_faulty();
     announce(&mut a, vec![7; 12]).await;

@@ -113,7 +113,8 @@ async fn lost_super_node_is_declared_down_and_can_return() {
     two.kill().await;
 }
 
-async fn change(at: &TestSuperNode, change: Change) {
+/// Requests `change` until it is made.
+pub(super) async fn change(at: &TestSuperNode, change: Change) {
     let raft = &at.node.raft;
     loop {
         let members = raft.members(TIMEOUT).await.unwrap();
@@ -126,6 +127,8 @@ async fn change(at: &TestSuperNode, change: Change) {
         let reply = raft.change_membership(request, TIMEOUT).await.unwrap();
         match reply.outcome.unwrap() {
             Outcome::Position(_) => return,
+            // The leader may record the new address of a restarted super-node at any time.
+            Outcome::Refused(refusal) if refusal.rule == "stale" => {}
             Outcome::Refused(refusal) => assert!(refusal.for_now, "{refusal:?}"),
         }
     }
