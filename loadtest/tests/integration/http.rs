@@ -28,7 +28,22 @@ fn can_run_with(programs: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn all_servers_are_measured_and_csv_columns_match_the_report() {
+async fn shoal_and_nginx_are_measured() {
+    if !can_run_with(&["nginx", "wrk", "h2load", "taskset"]) {
+        return;
+    }
+    let line = "http --against nginx --objects 1KiB --duration 1s --rounds 1 --connections 4 \
+                --idle 0 --misses 0 --json";
+    let output = loadtest(line).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    let report = output.json();
+    let runs = report["results"]["medians"].as_array().unwrap();
+    assert_eq!(runs.len(), 2 * 2, "two servers, two protocols: {report}");
+    assert!(runs.iter().all(|run| run["requests_per_s"].as_f64().unwrap() > 0.0), "{report}");
+}
+
+#[tokio::test]
+async fn all_servers_are_measured_and_csv_columns_match_the_report_at_length() {
     if !can_run_with(&["nginx", "varnishd", "wrk", "h2load", "taskset"]) {
         return;
     }

@@ -127,7 +127,7 @@ fn marks(report: &Value) -> Vec<(&str, bool, Option<u64>)> {
 }
 
 #[tokio::test]
-async fn restarts_and_origin_faults_cause_no_failed_request() {
+async fn restarts_and_origin_faults_cause_no_failed_request_at_length() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("troubles.toml");
     std::fs::write(&file, MIXED_FAULTS).unwrap();
@@ -176,7 +176,7 @@ for = '4s'
 ";
 
 #[tokio::test]
-async fn partition_and_full_disk_are_injected_when_run_as_root() {
+async fn partition_and_full_disk_are_injected_when_run_as_root_at_length() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("cut.toml");
     std::fs::write(&file, PARTITION_AND_FULL_DISK).unwrap();

@@ -26,7 +26,7 @@ max_origin_ratio = 4
 ";
 
 #[tokio::test]
-async fn nodes_serve_nothing_that_was_purged() {
+async fn nodes_serve_nothing_that_was_purged_at_length() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("purges.toml");
     std::fs::write(&file, PURGED).unwrap();
@@ -112,7 +112,7 @@ async fn purge_flags_are_validated() {
 }
 
 #[tokio::test]
-async fn workers_purge_the_objects_that_they_request() {
+async fn workers_purge_the_objects_that_they_request_at_length() {
     let folder = tempfile::tempdir().unwrap();
     let cluster = start_cluster(folder.path()).await;
     let admins: Vec<&str> = cluster.admins().collect();

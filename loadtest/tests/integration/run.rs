@@ -72,12 +72,12 @@ async fn every_edge_fault_is_detected_and_classified() {
         (EdgeBehaviour::Surplus, "wrong", "more bytes than the object's"),
         (EdgeBehaviour::Unavailable, "status", "503 Service Unavailable"),
         (EdgeBehaviour::Closed, "closed", ""),
-        (EdgeBehaviour::Silent, "timeout", "no reply after 150ms"),
+        (EdgeBehaviour::Silent, "timeout", "no reply after 3s"),
     ] {
         let edge = FaultyEdge::start(behaviour).await;
         // Only the silent edge gets a short timeout, so that a busy machine cannot cause other
-        // timeouts.
-        let timeout = if behaviour == EdgeBehaviour::Silent { "--timeout 150ms" } else { "" };
+        // timeouts. It must still leave time to send each request.
+        let timeout = if behaviour == EdgeBehaviour::Silent { "--timeout 3s" } else { "" };
         let line = format!("run --edge {} {} {timeout} --json", edge.url(), flags());
         let output = loadtest(&line).await;
         assert_eq!(output.code, 2, "{behaviour:?}: {output:?}");

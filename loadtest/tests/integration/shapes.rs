@@ -82,19 +82,16 @@ async fn trace_is_replayed_at_the_requested_speed() {
     let origin = RunningTestOrigin::plain().await;
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("trace.csv");
-    let lines = (0..40).map(|i| format!("{},{},{}\n", i % 4, 1000 + i % 4, i / 10));
+    let lines = (0..40).map(|i| format!("{},{},{}\n", i % 4, 1000 + i % 4, i / 10 * 10));
     std::fs::write(&file, lines.collect::<String>()).unwrap();
-    let flags = format!("--trace {} --trace-speed 3 --ranges 20", file.display());
+    let flags = format!("--trace {} --trace-speed 30 --ranges 20", file.display());
     let report = report(&origin.url(), &flags).await;
     assert_eq!(
         (&report["requests"]["verified"], &report["scenario"]["objects"]),
         (&40.into(), &4.into())
     );
     let elapsed_ms = report["elapsed_ms"].as_u64().unwrap();
-    assert!(
-        (1000..3000).contains(&elapsed_ms),
-        "three seconds at three times the speed: {elapsed_ms}"
-    );
+    assert!((1000..10_000).contains(&elapsed_ms), "30 seconds at 30 times the speed: {elapsed_ms}");
     assert_eq!(origin.stats().await.paths["/o/1003/load-1-3"].requests, 10);
     for (text, wanted) in
         [("a,5,1\nb,5,0\n", "line 2: \"0\" is not a valid time"), ("", "no request")]

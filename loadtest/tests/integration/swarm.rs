@@ -24,7 +24,7 @@ read -r line
 "#;
 
 #[tokio::test]
-async fn small_swarm_is_measured_and_csv_columns_match_the_report() {
+async fn small_swarm_is_measured_and_csv_columns_match_the_report_at_length() {
     if !rustix::process::geteuid().is_root() {
         return crate::skip::skip("needs root for network namespaces");
     }
