@@ -33,6 +33,7 @@ use super::sources::from_store::LocalLookup;
 use super::sources::verify;
 use crate::clock;
 use crate::directory::AcquireOutcome;
+use crate::metrics::ResponseSource;
 use crate::origin::OriginError;
 /// Maximum sources that a flight tries before this node fetches from the origin without a lease.
 const SOURCES_MAX: u32 = 12;
@@ -244,6 +245,13 @@ impl Fetcher {
                 flights.abandon(&request.key, &outcome);
                 ReadState::Join
             }
+            // A copy of the previous version is still under way. Another flight gets the new one.
+            FlightOutcome::Found(found)
+                if own_response.is_none() && self.is_outdated_copy(&found, request) =>
+            {
+                flights.abandon(&request.key, &outcome);
+                ReadState::Join
+            }
             // The object streams through memory for earlier readers, and its beginning has been
             // discarded.
             FlightOutcome::Found(found)
@@ -267,6 +275,14 @@ impl Fetcher {
             FlightOutcome::Error | FlightOutcome::Personal => ReadState::Unshared,
             FlightOutcome::Pass => ReadState::Validate(None),
         })
+    }
+
+    /// Whether the origin has just confirmed another version to this client than that of a copy.
+    /// This node's own fills do not count: a second flight would fill under the same lease.
+    fn is_outdated_copy(&self, found: &FoundObject, request: &FetchRequest) -> bool {
+        !matches!(found.tier, ResponseSource::Origin)
+            && request.origin_confirmed_other_version(found.head())
+            && self.inner.selects(found.head(), request)
     }
 }
 
@@ -340,6 +356,9 @@ impl FlightJob {
         let directory = self.inner.directory.clone();
         let site = self.request.site.name().to_owned();
         self.flight.wait_for_release().await;
+        // Followers may learn of a lease before this node does. They must wait for its fill, even
+        // if this flight has tried another source before.
+        self.entry.begin(None);
         self.tierless = directory.is_tierless().await;
         if !self.tierless {
             let acquired = directory.acquire(self.key(), &site, &self.known).await;
@@ -347,6 +366,14 @@ impl FlightJob {
             // The super-node may itself be partitioned, so its reply is trusted only under a
             // session lease.
             let trusted = directory.has_session_lease() || self.live.is_some();
+            if let Ok(AcquireOutcome::Fill(lease)) = acquired
+                && self.was_pulled_object_replaced().await
+            {
+                self.entry.ended(Reason::Gone, "other nodes hold a newer object");
+                directory.release(self.key(), Some(lease), 0).await;
+                self.known.failed.clear();
+                return FlightStep::NextSource;
+            }
             match acquired {
                 Ok(acquired) if trusted || matches!(acquired, AcquireOutcome::Fill(_)) => {
                     return self.next_step(acquired);

@@ -53,7 +53,7 @@ pub(crate) async fn wait_for_outcome(flight: &mut watch::Receiver<FlightOutcome>
 pub(crate) struct Flights {
     by_key: Mutex<HashMap<ObjectKey, FlightEntry>>,
     growing: Mutex<HashMap<ObjectKey, (Weak<Live>, ResponseSource)>>,
-    /// Flights that have landed without an object, and may still hold the key's lease.
+    /// Flights that have landed, and may still hold the key's lease.
     releasing: Mutex<HashMap<ObjectKey, watch::Receiver<FlightOutcome>>>,
     /// Locks that serialise validations per key. Requests that arrive during a validation wait, and
     /// share the next one.
@@ -181,8 +181,13 @@ impl Flight {
     /// Lands without an object. Later flights wait for this one to end before they request the
     /// lease.
     pub(crate) fn land_unfilled(&self) {
-        self.flights.releasing.lock().insert(self.key, self.outcome.subscribe());
+        self.delay_next_lease();
         self.land();
+    }
+
+    /// Makes later flights wait for this one to end before they request the lease.
+    pub(crate) fn delay_next_lease(&self) {
+        self.flights.releasing.lock().insert(self.key, self.outcome.subscribe());
     }
 
     /// Waits until the previous flight has released the key's lease. The key's home would grant the

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use shoal_proto::{LeaseId, NodeId, ObjectKey};
+use shoal_proto::{LeaseId, NodeId, ObjectId, ObjectKey};
 use shoal_swarm::{CopyRequest, FillEntry, Live};
 use tokio::sync::{OwnedMutexGuard, oneshot, watch};
 
 use super::flight::{Flight, FlightOutcome, wait_for_outcome};
 use super::holders::{ObjectHolders, RemoteFill, SlowHolders};
-use crate::directory::{AcquireHints, FenceVerdict, GrantedLease};
+use crate::directory::{AcquireHints, AcquireOutcome, FenceVerdict, GrantedLease};
 use crate::fetch::FetcherState;
 use crate::fetch::request::origin_response::ClassifiedResponse;
 use crate::fetch::request::types::{FetchError, FetchRequest, Lookup, OriginResponse};
@@ -76,6 +76,8 @@ pub(crate) struct FlightJob {
     /// The flight is pulling that stale copy.
     pub(crate) takes_stale: bool,
     pub(crate) known: AcquireHints,
+    /// The object that the flight last tried to pull. The excluded holders lack only this object.
+    pub(crate) pulled_object: Option<ObjectId>,
     pub(crate) slow_holders: SlowHolders,
     /// No super-node answers: nothing is served before the origin has confirmed it.
     pub(crate) tierless: bool,
@@ -90,8 +92,8 @@ pub(crate) struct FlightJob {
     pub(crate) checked_position: u64,
     /// When the flight began, in Unix milliseconds.
     pub(crate) started_ms: u64,
-    /// The lease of the first followed fill whose response was not shared, and how many such fills
-    /// this flight has followed.
+    /// The lease of the first followed fill whose response was not shared or was outdated, and how
+    /// many such fills this flight has followed.
     pub(crate) unshared_fill: Option<(LeaseId, u32)>,
 }
 
@@ -120,6 +122,7 @@ impl FlightJob {
             seeks_stale: false,
             takes_stale: false,
             known: AcquireHints::default(),
+            pulled_object: None,
             slow_holders: SlowHolders::default(),
             tierless: false,
             answer: Mutex::default(),
@@ -276,6 +279,18 @@ impl FlightJob {
             self.inner.fills.record_grown(self.key(), live.growth(), stored.object_id());
         }
         Some(finished)
+    }
+
+    /// Whether the index names another object than the one whose holders this flight has excluded.
+    /// Those nodes may hold the new object, and the key's home did not consider them.
+    pub(crate) async fn was_pulled_object_replaced(&self) -> bool {
+        if self.known.failed.is_empty() || self.live.is_some() {
+            return false;
+        }
+        let Some(pulled) = self.pulled_object else { return false };
+        let indexed = self.inner.directory.lookup(self.key(), self.request.site.name()).await;
+        let Some(AcquireOutcome::Have { head, holders, .. }) = indexed else { return false };
+        ObjectHolders::new(&head, holders).is_some_and(|holders| holders.object != pulled)
     }
 
     /// Excludes these holders and tries another source.

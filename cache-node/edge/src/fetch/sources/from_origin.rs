@@ -212,7 +212,11 @@ impl FlightJob {
         };
         match self.store_whole(live, length, 0).await {
             Some(Ok(stored)) => {
-                // New requests find the object in the store from here on.
+                // New requests find the object in the store from here on. An origin that authorises
+                // each client may already name another version, whose fill needs its own lease.
+                if self.lease.is_some() && self.request.site.origin_authorizes() {
+                    self.flight.delay_next_lease();
+                }
                 self.flight.land();
                 self.publish(stored.manifest()).await;
                 self.request_late_copies(live, stored.object_id());

@@ -26,13 +26,16 @@ use crate::store::{StoreError, StoredObject};
 /// The error of a growing object whose new source has different bytes.
 const OTHER_VERSION: &str = "the object has another version now";
 
-/// How often a follower queries the home again while a fill that stored nothing still has its
-/// lease.
+/// How often a follower queries the home again while a fill that stored nothing, or an outdated
+/// version, still has its lease.
 const UNSHARED_RETRIES_MAX: u32 = 5;
 
 impl FlightJob {
     /// Pulls a whole object from its holders.
     pub(crate) async fn pull(&mut self, holders: ObjectHolders) -> FlightStep {
+        if self.pulled_object.replace(holders.object).is_some_and(|last| last != holders.object) {
+            self.known.failed.clear();
+        }
         let Some((mut manifest, body)) = self.fetch_manifest(&holders).await else {
             return FlightStep::NextSource;
         };
@@ -285,7 +288,7 @@ impl FlightJob {
         let mut events = events.map_err(GatherError::FillerLost)?.boxed();
         while let Some(event) = events.next().await {
             let step = match event.map_err(GatherError::FillerLost)? {
-                FillEvent::Head(head) => self.follow_head(*head).await,
+                FillEvent::Head(head) => self.follow_head(*head, filler.lease).await,
                 FillEvent::Members { growth, others } => {
                     let Some(live) = self.large_growing_object() else { continue };
                     live.set_growth(growth);
@@ -335,7 +338,7 @@ impl FlightJob {
         FlightStep::NextSource
     }
 
-    async fn follow_head(&mut self, head: ObjectHead) -> Option<FlightStep> {
+    async fn follow_head(&mut self, head: ObjectHead, lease: LeaseId) -> Option<FlightStep> {
         if let Some(live) = self.live.clone() {
             let same = head.chunk_size == live.head().chunk_size
                 && self.is_same_version(live.head(), &head);
@@ -343,6 +346,10 @@ impl FlightJob {
         }
         if self.would_replace_content(head.status).await {
             return Some(self.decline_error(head.status));
+        }
+        // The fill may only await its publication. The home then grants one fill of the new version.
+        if self.is_outdated(&head) && self.should_retry_home(lease) {
+            return Some(FlightStep::NextSource);
         }
         // A response that is not fresh may serve only the filler's client, unless the origin
         // confirms it for this one.
@@ -382,9 +389,9 @@ impl FlightJob {
         passed.err().map(|error| self.abort(&error.to_string()))
     }
 
-    /// Whether to query the key's home again after the fill under `lease` stored nothing. The
-    /// response may have been an error or private; otherwise the home reports the key as
-    /// uncacheable once the lease is released.
+    /// Whether to query the key's home again after the fill under `lease` stored nothing that this
+    /// flight can use. The response may have been an error, private or outdated; otherwise the home
+    /// reports the key as uncacheable once the lease is released.
     fn should_retry_home(&mut self, lease: LeaseId) -> bool {
         let (first, count) = self.unshared_fill.get_or_insert((lease, 0));
         *count += 1;
