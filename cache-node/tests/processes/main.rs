@@ -47,6 +47,7 @@ mod page;
 mod privacy;
 mod private_content;
 mod proxying;
+mod publication;
 mod purges;
 mod ranges;
 mod redirects;

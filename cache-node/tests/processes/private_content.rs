@@ -9,16 +9,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tempfile::TempDir;
 
 use crate::common::{
-    AfterReply, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest,
+    SharedCluster, Site, Turn, share_cluster, turn, until,
 };
+use crate::publication::until_published;
 
 const DEADLINE: Duration = Duration::from_secs(20);
 const PRIVATE: &str = "access=\"origin\"";
-const FOLLOW: &str = "follow=[\"localhost\"]";
 
 /// The user named in `X-User`; empty for an anonymous client.
 fn user(request: &ScriptedRequest) -> &str {
@@ -86,10 +88,36 @@ impl PrivateSite {
     }
 
     fn get(&self, node: usize, target: &str, user: &str) -> Reply {
-        let headers = [("x-user", user)];
-        let headers = if user.is_empty() { &[][..] } else { &headers };
-        self.cluster.edge(node).request("GET", target, headers).unwrap()
+        get_as(self.cluster.edge(node), target, user)
     }
+}
+
+/// A site with `access = "origin"` on the shared cluster of two nodes.
+struct SharedPrivateSite {
+    site: Site,
+    _cluster: SharedCluster,
+}
+
+impl SharedPrivateSite {
+    fn add(origin: &ScriptedOrigin, mut keys: Value) -> Self {
+        let cluster = share_cluster(2);
+        keys["access"] = json!("origin");
+        Self { site: cluster.add_site_with(origin.url(), keys), _cluster: cluster }
+    }
+
+    fn edge(&self, node: usize) -> Client {
+        self.site.edge(node)
+    }
+
+    fn get(&self, node: usize, target: &str, user: &str) -> Reply {
+        get_as(self.edge(node), target, user)
+    }
+}
+
+fn get_as(mut edge: Client, target: &str, user: &str) -> Reply {
+    let headers = [("x-user", user)];
+    let headers = if user.is_empty() { &[][..] } else { &headers };
+    edge.request("GET", target, headers).unwrap()
 }
 
 /// How often the whole body of a target was requested.
@@ -115,12 +143,12 @@ fn a_public_readme_or_a_redirect_grants_no_access_to_a_gated_file() {
         _ if asked.head.starts_with("head ") => file(asked, out, "ETag: \"1\"", b"gated weights"),
         _ => answer(asked, out, "401 Unauthorized", b""),
     });
-    let site = PrivateSite::start(&hub, &[PRIVATE, FOLLOW, "model_hub=true"]);
+    let site = SharedPrivateSite::add(&hub, json!({ "follow": ["localhost"], "model_hub": true }));
     let path = |name: &str| format!("/org/gated/resolve/{}/{name}", "a".repeat(40));
     for node in [0, 1] {
         assert_eq!(site.get(node, &path("model.bin"), "ann").body, b"gated weights");
         assert_eq!(site.get(node, &path("README.md"), "").body, b"card");
-        let head = site.cluster.edge(node).request("HEAD", &path("model.bin"), &[]).unwrap();
+        let head = site.edge(node).request("HEAD", &path("model.bin"), &[]).unwrap();
         assert_eq!(head.head.status, 200);
         assert_eq!(site.get(node, &path("model.bin"), "").head.status, 401);
         assert_eq!(site.get(node, &path("model.bin"), "eve").body, b"who?");
@@ -142,7 +170,7 @@ fn redirects_to_different_files_with_one_tag_share_nothing() {
         let head = format!("302 Found\r\nLocation: {url}/{owner}?Signature=1");
         answer(asked, out, &head, b"")
     });
-    let site = PrivateSite::start(&origin, &[PRIVATE, FOLLOW]);
+    let site = SharedPrivateSite::add(&origin, json!({ "follow": ["localhost"] }));
     for (node, user, expected) in
         [(0, "ann", "/ann"), (0, "bob", "/bob"), (1, "bob", "/bob"), (1, "dan", "/ann")]
     {
@@ -185,7 +213,7 @@ fn an_anonymous_login_page_does_not_stop_sharing() {
         "" => answer(asked, out, "200 OK\r\nCache-Control: no-store", b"log in"),
         _ => file(asked, out, "ETag: \"1\"\r\nCache-Control: max-age=600", b"report"),
     });
-    let site = PrivateSite::start(&origin, &[PRIVATE]);
+    let site = SharedPrivateSite::add(&origin, json!({}));
     assert_eq!(site.get(1, "/report", "ann").body, b"report");
     assert_eq!(site.get(0, "/report", "").body, b"log in");
     let before = downloads(&origin, "/report");
@@ -209,10 +237,10 @@ fn a_probe_sent_before_a_request_does_not_authorise_it() {
         }
         file(asked, out, "ETag: \"1\"", b"report")
     });
-    let site = PrivateSite::start(&origin, &[PRIVATE]);
+    let site = SharedPrivateSite::add(&origin, json!({}));
     assert_eq!(site.get(0, "/report", "ann").body, b"report");
     slow.store(true, Ordering::SeqCst);
-    let mut edge = site.cluster.edge(0);
+    let mut edge = site.edge(0);
     thread::scope(|scope| {
         scope.spawn(|| edge.request("GET", "/report", &[("x-user", "bob")]).unwrap());
         until("the first probe", DEADLINE, || probed.load(Ordering::SeqCst).then_some(()));
@@ -237,11 +265,7 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
     // Two of the four nodes hold the old version.
     let site = PrivateSite::start_nodes(4, &origin, &[PRIVATE]);
     assert!(site.get(0, "/report", "ann").body == vec![0; 1 << 20]);
-    until("the copy is published", DEADLINE, || {
-        let objects =
-            (0..4).map(|node| site.cluster.metric(&format!("node-{node}"), "shoal_store_objects"));
-        (objects.sum::<f64>() >= 2.0).then_some(())
-    });
+    until_published(&site.cluster, "/report", (2, 4));
     overwritten.store(true, Ordering::SeqCst);
     thread::scope(|scope| {
         for mut edge in (0..4).map(|node| site.cluster.edge(node)) {
@@ -251,7 +275,7 @@ fn nodes_that_find_an_outdated_version_in_the_index_share_the_fill_of_the_new_on
             });
         }
     });
-    assert_eq!(downloads(&origin, "/report"), 2);
+    assert_eq!(downloads(&origin, "/report"), 2, "{:#?}", origin.requests_for("/report"));
 }
 
 #[test]
@@ -261,10 +285,10 @@ fn a_digest_in_a_user_writable_url_grants_no_access() {
         Some("ann") => file(asked, out, "ETag: \"1\"", b"private"),
         _ => file(asked, out, "ETag: \"1\"", b"guessed"),
     });
-    let site = PrivateSite::start(&origin, &[PRIVATE, "digests=true"]);
+    let site = SharedPrivateSite::add(&origin, json!({ "digests": true }));
     let path = |owner: &str| format!("/{owner}/a.git/info/lfs/objects/{}", hex(b"private"));
     assert_eq!(site.get(0, &path("ann"), "ann").body, b"private");
-    let guessed = site.cluster.edge(0).request("GET", &path("eve"), &[]);
+    let guessed = site.edge(0).request("GET", &path("eve"), &[]);
     assert!(guessed.is_err() || guessed.is_ok_and(|reply| reply.head.status == 502));
 }
 

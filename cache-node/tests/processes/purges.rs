@@ -10,10 +10,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::common::{
-    Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, shoal, turn,
+    Cluster, ClusterSetup, FinishedCommand, VersionedOrigin, parse_version, run, shoal, turn, until,
 };
+use crate::publication::until_published;
 
 const NODES: usize = 3;
+const DEADLINE: Duration = Duration::from_secs(30);
 /// Each kind of purge covers some of these targets. Only a purge of the site, or of the tag `all`,
 /// covers all of them.
 const TARGETS: [&str; 8] = [
@@ -161,6 +163,10 @@ fn after_a_purge_no_node_serves_the_old_version() {
                 }
             }
         }
+        until("the readers have enough answers", DEADLINE, || {
+            let has_failed = readers.stopped.load(Ordering::SeqCst);
+            (has_failed || readers.answers.load(Ordering::SeqCst) > 200).then_some(())
+        });
         drop(stop_guard);
     });
     let answers = readers.answers.load(Ordering::SeqCst);
@@ -205,6 +211,7 @@ fn a_soft_purge_costs_the_origin_one_304() {
     for node in 0..NODES {
         cluster.edge(node).get(target).unwrap();
     }
+    until_published(&cluster, target, (NODES, NODES));
     let url = format!("{}{target}", cluster.edge_url(0));
     purge_idle(&cluster, 1, &[&url, "--soft"]);
     assert_eq!((origin.bodies(), origin.not_modified()), (1, 0));
@@ -277,7 +284,10 @@ fn a_purge_without_an_authorised_token_is_refused() {
         let status = cluster.edge(0).get(target).unwrap().head.header("cache-status").to_owned();
         assert!(status.contains("; hit"), "{target} was purged: {status}");
     }
-    let log = fs::read_to_string(folder.path().join("node-0.log")).unwrap();
+    let log = until("the last refusal is logged", DEADLINE, || {
+        let log = fs::read_to_string(folder.path().join("node-0.log")).unwrap();
+        log.lines().any(|line| line.contains("refused") && line.contains("invalid")).then_some(log)
+    });
     for reason in ["token-missing", "token-unknown", "scope", "invalid"] {
         let logged = log.lines().filter(|line| line.contains("refused") && line.contains(reason));
         assert_eq!(logged.count(), 1, "{reason}:\n{log}");

@@ -4,16 +4,16 @@
 use std::io::Write;
 use std::net::TcpStream;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
-use serde_json::json;
 use tempfile::TempDir;
 
 use crate::common::{
     AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, Turn,
     generate_bytes, share_cluster, turn, until,
 };
+use crate::publication::until_published;
 
 const MIB: usize = 1024 * 1024;
 /// The deadline for a copy to be made, and for the rest of a part to arrive.
@@ -30,8 +30,6 @@ fn body(version: u8, length: usize) -> Vec<u8> {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum RangeBehaviour {
     Correct,
-    /// Correct, at about 3 MB per second on each connection.
-    Slow,
     /// Always sends the whole body.
     IgnoresRange,
     /// Sends a weak validator.
@@ -54,6 +52,8 @@ struct RangeOrigin {
     scripted: ScriptedOrigin,
     sent: Arc<AtomicU64>,
     version: Arc<AtomicU8>,
+    /// While this is set, a request for the second part gets no response.
+    withholds_second_part: Arc<AtomicBool>,
 }
 
 impl RangeOrigin {
@@ -61,12 +61,19 @@ impl RangeOrigin {
         let (sent, version) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU8::new(1)));
         let (counted, now) = (sent.clone(), version.clone());
         let bodies = [body(1, length), body(2, length)];
+        let withholds_second_part = Arc::new(AtomicBool::new(false));
+        let withholds = withholds_second_part.clone();
         let scripted = ScriptedOrigin::start(move |request, out| {
+            if request.range.is_some_and(|(first, _)| first == MIB) {
+                until("the second part is released", DEADLINE, || {
+                    (!withholds.load(Ordering::Relaxed)).then_some(())
+                });
+            }
             let version = now.load(Ordering::Relaxed);
             let whole = &bodies[usize::from(version) - 1];
             behaviour.answer((request, version), whole, out, &counted)
         });
-        Self { scripted, sent, version }
+        Self { scripted, sent, version, withholds_second_part }
     }
 
     /// Bytes of bodies sent so far.
@@ -101,7 +108,7 @@ impl RangeBehaviour {
         let Some((first, last)) = ranged else {
             let head = format!("HTTP/1.1 200 OK\r\ncontent-length: {length}\r\n{tag}{fresh}\r\n");
             out.write_all(head.as_bytes())?;
-            return self.send(out, whole, sent);
+            return send_counted(out, whole, sent);
         };
         if self == Self::Refuses || first >= length {
             let head = "HTTP/1.1 416 No\r\ncontent-length: 0\r\n";
@@ -120,27 +127,22 @@ impl RangeBehaviour {
         let head = format!("HTTP/1.1 206 Partial Content\r\n{size}{range}{tag}{fresh}\r\n");
         out.write_all(head.as_bytes())?;
         let end = if self == Self::Short { end - 100 } else { end };
-        let then = self.send(out, &whole[first..end], sent)?;
+        let then = send_counted(out, &whole[first..end], sent)?;
         Ok(if self == Self::Short { AfterReply::Close } else { then })
     }
+}
 
-    fn send(
-        self,
-        out: &mut TcpStream,
-        bytes: &[u8],
-        sent: &AtomicU64,
-    ) -> std::io::Result<AfterReply> {
-        for piece in bytes.chunks(64 * 1024) {
-            if self == Self::Slow {
-                std::thread::sleep(Duration::from_millis(20));
-            }
-            // Count before writing, because the client may see the bytes as soon as they are
-            // written.
-            sent.fetch_add(piece.len() as u64, Ordering::Relaxed);
-            out.write_all(piece)?;
-        }
-        Ok(AfterReply::Keep)
+fn send_counted(
+    out: &mut TcpStream,
+    bytes: &[u8],
+    sent: &AtomicU64,
+) -> std::io::Result<AfterReply> {
+    for piece in bytes.chunks(64 * 1024) {
+        // Count before writing, because the client may see the bytes as soon as they are written.
+        sent.fetch_add(piece.len() as u64, Ordering::Relaxed);
+        out.write_all(piece)?;
     }
+    Ok(AfterReply::Keep)
 }
 
 fn get_range(client: &mut Client, range: &str) -> std::io::Result<Reply> {
@@ -267,21 +269,9 @@ fn a_small_object_is_filled_whole_after_a_range_request() {
 /// Finds which of the three nodes has no copy of the object. Waits until the index knows both
 /// copies, because until then that node would follow the fill.
 fn find_node_without_copy(cluster: &Cluster) -> (usize, String) {
-    let found = until("two nodes have it", DEADLINE, || {
-        let has =
-            |node: &usize| cluster.metric(&format!("node-{node}"), "shoal_store_objects") > 0.0;
-        let others: Vec<usize> = (0..3).filter(|node| !has(node)).collect();
-        <[usize; 1]>::try_from(others).ok().map(|[other]| (other, format!("node-{other}")))
-    });
-    let url = json!({ "url": format!("{}/o", cluster.edge_url(0)) });
-    let finds_the_other = |node: usize| {
-        let explained = cluster.call(&format!("node-{node}"), ("POST", "/v1/explain"), &url);
-        explained["holders"].as_array().is_some_and(|holders| !holders.is_empty())
-    };
-    until("the index knows both", DEADLINE, || {
-        (0..3).filter(|node| *node != found.0).all(finds_the_other).then_some(())
-    });
-    found
+    until_published(cluster, "/o", (2, 3));
+    let mut nodes = (0..3).map(|node| (node, format!("node-{node}")));
+    nodes.find(|(_, name)| cluster.metric(name, "shoal_store_objects") == 0.0).unwrap()
 }
 
 #[test]
@@ -378,21 +368,29 @@ fn faulty_range_responses_corrupt_nothing() {
     }
 }
 
+/// While the origin withholds the second part, readers cannot reach the later parts. Only the nodes
+/// that they are assigned to fetch them, however late a node starts.
 #[test]
 fn with_parts_all_several_nodes_fill_one_object_together() {
-    let scene =
-        RangeFixture::start_with((RangeBehaviour::Slow, LARGE), 3, &["--site", "parts=\"all\""]);
+    // Parts are assigned by hash. With this many, some of the later ones fall to each node.
+    const LENGTH: usize = 32 * MIB + 777;
+    let flags = ["--site", "parts=\"all\""];
+    let scene = RangeFixture::start_with((RangeBehaviour::Correct, LENGTH), 3, &flags);
     let RangeFixture { origin, content: right, cluster, .. } = &scene;
+    origin.withholds_second_part.store(true, Ordering::Relaxed);
     std::thread::scope(|scope| {
         for node in 0..3 {
             let (cluster, right) = (&cluster, &right);
             scope.spawn(move || assert_whole(cluster, node, right));
         }
+        for node in ["node-0", "node-1", "node-2"] {
+            until(&format!("{node} fetches a part"), DEADLINE, || {
+                (cluster.metric(node, "shoal_origin_requests_total") >= 1.0).then_some(())
+            });
+        }
+        origin.withholds_second_part.store(false, Ordering::Relaxed);
     });
-    assert_eq!(origin.sent(), LARGE, "each byte once");
-    let request_counts = ["node-0", "node-1", "node-2"];
-    let asked = request_counts.map(|node| cluster.metric(node, "shoal_origin_requests_total"));
-    assert!(asked.iter().all(|asked| *asked >= 1.0), "a node fetched no part: {asked:?}");
+    assert_eq!(origin.sent(), LENGTH, "each byte once");
 }
 
 #[test]

@@ -5,17 +5,19 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn,
+    AfterReply, Client, Cluster, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn, until,
 };
 
 const HOST: &str = "files.test";
 /// Part of every signature.
 const SIGNATURE: &str = "s1gn4ture0fTheSt0re";
 const LENGTH: usize = 600_000;
+const LOG_DEADLINE: Duration = Duration::from_secs(20);
 
 fn content(name: &str) -> Vec<u8> {
     name.bytes().cycle().zip(0..LENGTH).map(|(byte, at)| byte ^ (at / 251) as u8).collect()
@@ -168,7 +170,9 @@ fn content_behind_redirects_is_shared_and_signatures_stay_secret() {
         ("/onwards", "leads on to http://unlisted.test"),
     ] {
         assert_eq!(send_checked(&cluster, 0, "GET", target).head.status, 502, "{target}");
-        assert!(any_file_contains(folder.path(), reason), "{target}: no log has {reason:?}");
+        until(&format!("{target}: a log has {reason:?}"), LOG_DEADLINE, || {
+            any_file_contains(&cluster.data_dir().join("logs"), reason).then_some(())
+        });
     }
     let other = send_checked(&cluster, 0, "GET", "/other").head;
     assert_eq!(other.status, 302);

@@ -5,7 +5,7 @@ use std::net::TcpStream;
 
 use serde_json::json;
 
-use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, turn};
+use crate::common::{AfterReply, Client, ClusterSetup, ScriptedOrigin, share_cluster, turn};
 use crate::redirects::set_site;
 
 const HOST: &str = "images.test";
@@ -26,8 +26,7 @@ fn registry(name: &'static str) -> ScriptedOrigin {
 /// The digest is only in a header, because the client requested the image by tag.
 #[test]
 fn a_manifest_that_does_not_match_its_digest_header_is_not_served() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(1);
     let origin = ScriptedOrigin::start(|asked, out: &mut TcpStream| {
         // The SHA-256 of `hello`.
         let digest = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -39,12 +38,10 @@ fn a_manifest_that_does_not_match_its_digest_header_is_not_served() {
         )?;
         Ok(AfterReply::Keep)
     });
-    let flags = ["--site", "digests=true"];
-    let cluster =
-        ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
+    let site = cluster.add_site_with(origin.url(), json!({ "digests": true }));
     for _ in 0..2 {
-        assert_eq!(cluster.edge(0).get("/v2/a/manifests/right").unwrap().body, b"hello");
-        assert!(cluster.edge(0).get("/v2/a/manifests/wrong").is_err());
+        assert_eq!(site.edge(0).get("/v2/a/manifests/right").unwrap().body, b"hello");
+        assert!(site.edge(0).get("/v2/a/manifests/wrong").is_err());
     }
     assert_eq!(origin.requests_for("/v2/a/manifests/right").len(), 1);
     assert_eq!(origin.requests_for("/v2/a/manifests/wrong").len(), 2, "nothing is stored");

@@ -5,13 +5,17 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, Cluster, ClusterSetup, ReplyHead, ScriptedOrigin, free_port, turn, until,
+    AfterReply, Client, Cluster, ClusterSetup, ReplyHead, ScriptedOrigin, free_port, share_cluster,
+    turn, until,
 };
+use crate::publication::until_published;
 
 const HOST: &str = "rules.test";
 const MIB: usize = 1024 * 1024;
@@ -159,18 +163,40 @@ fn requests_fail_over_while_an_origin_is_down() {
     let mut edge = Client::for_host(cluster.edge_url(0), HOST);
     let reply = edge.request("DELETE", "/0", &[]).unwrap();
     assert_eq!(reply.head.status, 200, "the failed origin is now tried last");
+    assert!(cluster.stop().success());
+}
 
-    // With active health checks, origins are probed before any client needs them.
-    let more = json!({
-        "more_origins": [away],
+/// The first origin answers every client, so only its health check can make the node avoid it.
+#[test]
+fn health_checks_select_the_origin_before_a_client_needs_it() {
+    let cluster = share_cluster(1);
+    let is_healthy = Arc::new(AtomicBool::new(false));
+    let reports_health = Arc::clone(&is_healthy);
+    let first = ScriptedOrigin::start(move |request, out: &mut TcpStream| {
+        let fails = request.target == "/health" && !reports_health.load(Ordering::SeqCst);
+        let status = if fails { "503 Service Unavailable" } else { "200 OK" };
+        write!(out, "HTTP/1.1 {status}\r\nContent-Length: 5\r\n\r\nfirst")?;
+        Ok(AfterReply::Keep)
+    });
+    let second = origin();
+    let keys = json!({
+        "more_origins": [second.url()],
         "health": { "failures": 1, "retry_ms": 600_000, "path": "/health", "every_ms": 100 },
     });
-    set_site(&cluster, folder.path(), &site(origin.url(), more));
-    until("the health check", DEADLINE, || {
-        (!origin.requests_for("/health").is_empty()).then_some(())
-    });
-    assert_eq!(client.body("/last"), "/last 0");
-    assert!(cluster.stop().success());
+    let site = cluster.add_site_with(first.url(), keys);
+    // Checks of one origin do not overlap, so the second shows that the first has taken effect.
+    let until_checked = || {
+        let before = first.requests_for("/health").len();
+        until("two more health checks", DEADLINE, || {
+            (first.requests_for("/health").len() >= before + 2).then_some(())
+        });
+    };
+    until_checked();
+    assert_eq!(site.edge(0).get("/down").unwrap().body, b"/down 0");
+    assert!(first.requests_for("/down").is_empty(), "the unhealthy origin was tried first");
+    is_healthy.store(true, Ordering::SeqCst);
+    until_checked();
+    assert_eq!(site.edge(0).get("/back").unwrap().body, b"first", "long before `retry_ms`");
 }
 
 #[test]
@@ -190,8 +216,9 @@ fn a_prefetch_costs_the_origin_one_request_per_object() {
     let report: Value = serde_json::from_str(&done.output).unwrap();
     assert_eq!((&report["done"], &report["total"]), (&json!(9), &json!(9)), "{report}");
     assert_eq!(origin.requests(), targets.len() as u64, "{report}");
-    for node in 0..3 {
-        for target in targets {
+    for target in targets {
+        until_published(&cluster, target, (3, 3));
+        for node in 0..3 {
             let reply = cluster.edge(node).get(target).unwrap();
             let status = reply.head.header("cache-status").to_owned();
             assert!(status.contains("; hit"), "node {node}, {target}: {status}");
@@ -362,11 +389,8 @@ fn control_calls_use_the_same_cache_key_as_clients() {
     };
     let done = cluster.control("node-0", &["prefetch", &url("https", "/p")]);
     assert_eq!(done.code, Some(0), "{}{}", done.output, done.errors);
-    assert_eq!(
-        (is_stored_for_scheme("https"), is_stored_for_scheme("http")),
-        (true, false),
-        "only the HTTPS key is prefetched"
-    );
+    until("the HTTPS key is stored", DEADLINE, || is_stored_for_scheme("https").then_some(()));
+    assert!(!is_stored_for_scheme("http"), "only the HTTPS key is prefetched");
 
     let purged = cluster.control("node-0", &["purge", &url("http", "/o")]);
     assert_eq!(purged.code, Some(0), "{}", purged.errors);

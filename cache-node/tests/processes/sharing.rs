@@ -251,16 +251,22 @@ fn in_an_outage_all_nodes_serve_stale_if_error() {
         }
         // Slow enough for one node to wait for another's request.
         std::thread::sleep(Duration::from_millis(300));
-        match request.target.as_str() {
-            "/reset" => Ok(AfterReply::Reset),
-            _ => answer(out, "503 Service Unavailable", "", "busy"),
+        match request.target.starts_with("/reset") {
+            true => Ok(AfterReply::Reset),
+            false => answer(out, "503 Service Unavailable", "", "busy"),
         }
     });
     let site = cluster.add_site(origin.url());
-    for target in ["/reset", "/busy"] {
-        for node in 0..2 {
-            assert_eq!(text(&site.edge(node).get(target).unwrap()), "old", "{target}");
-        }
+    for failure in ["/reset", "/busy"] {
+        // The second node gets a copy only within the object's lifetime of one second. If that ends
+        // first, the test needs another object.
+        let mut number = 0;
+        let target = &until("two nodes have a copy", DEADLINE, || {
+            number += 1;
+            let target = format!("{failure}/{number}");
+            let gets_it = |node: usize| text(&site.edge(node).get(&target).unwrap()) == "old";
+            (gets_it(0) && gets_it(1)).then_some(target)
+        });
         until("it is stale", DEADLINE, || {
             let status = site.edge(0).get(target).unwrap().head.header("cache-status").to_owned();
             status.contains("hit; ttl=-").then_some(())

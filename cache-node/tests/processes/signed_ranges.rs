@@ -3,8 +3,8 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 
 use crate::common::{AfterReply, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn};
@@ -23,8 +23,10 @@ struct SigningStore {
     changed: AtomicBool,
 }
 
-fn content(changed: bool) -> Vec<u8> {
-    crate::common::generate_bytes(u8::from(changed), LENGTH)
+fn content(changed: bool) -> &'static [u8] {
+    static VERSIONS: LazyLock<[Vec<u8>; 2]> =
+        LazyLock::new(|| [0, 1].map(|version| crate::common::generate_bytes(version, LENGTH)));
+    &VERSIONS[usize::from(changed)]
 }
 
 impl SigningStore {

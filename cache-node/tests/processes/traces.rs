@@ -306,9 +306,14 @@ fn an_unreachable_collector_does_not_affect_requests() {
             (cluster.metric("node-0", "shoal_otlp_spans_lost_total") > before).then_some(())
         });
     }
+    let read_warnings =
+        || run(Command::new("grep").args(["-rh", "cannot export spans"]).arg(folder.path())).output;
+    until("both members have tried to export", DEADLINE, || {
+        (read_warnings().lines().count() >= 2).then_some(())
+    });
     assert!(cluster.stop().success());
-    let done = run(Command::new("grep").args(["-rh", "cannot export spans"]).arg(folder.path()));
-    assert_eq!(done.output.lines().count(), 2, "once on each member: {}", done.output);
+    let warnings = read_warnings();
+    assert_eq!(warnings.lines().count(), 2, "once on each member: {warnings}");
 }
 
 #[test]

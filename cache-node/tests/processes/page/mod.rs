@@ -134,7 +134,7 @@ fn the_status_page_shows_the_cluster_and_lost_members() {
     browser.open(&format!("{page}/"));
     browser.await_text("#connection", "live", PAGE_DEADLINE);
     browser.await_text("#health", "All 6 members are up", PAGE_DEADLINE);
-    assert!(browser.text("#tier").contains("3 of 3 voters up"));
+    browser.await_text("#tier", "3 of 3 voters up", PAGE_DEADLINE);
     assert_eq!((browser.count("#tier-rows tr"), browser.count("#node-rows tr")), (3, 3));
     assert!(browser.text("#tiles").contains("Offload, last minute\n–"));
     assert!(browser.text("#first").contains("curl -i http://127.0.0.1:"));
