@@ -347,7 +347,7 @@ impl FlightJob {
         if self.would_replace_content(head.status).await {
             return Some(self.decline_error(head.status));
         }
-        // The fill may only await its publication. The home then grants one fill of the new version.
+        // Once that fill is published, the home grants one fill of the new version.
         if self.is_outdated(&head) && self.should_retry_home(lease) {
             return Some(FlightStep::NextSource);
         }
