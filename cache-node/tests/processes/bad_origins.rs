@@ -2,9 +2,9 @@
 //! ranges or change versions mid-transfer. Clients get either the correct bytes or a visible error,
 //! and nothing wrong is stored.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::sync::mpsc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::common::{
@@ -78,15 +78,18 @@ fn a_reset_at_any_byte_fails_the_response_and_stores_nothing() {
     let in_head = [0, 1, 9, 17, 40].map(|at| format!("/head/{at}"));
     let in_body = [0, 1, 1_000, CHUNK - 1, CHUNK, CHUNK + 1, length - 1];
     let in_body = in_body.map(|at| format!("/body/{at}"));
-    for target in in_head.iter().chain(&in_body) {
+    let assert_fails = |target: &str| {
         let (bytes, whole) = download(&mut cluster.edge(0), target);
         assert!(!whole, "{target}: {} bytes looked like a whole body", bytes.len());
         let expected = body(1, length);
-        let received = &bytes[..];
-        assert!(
-            target.starts_with("/head") || expected.starts_with(received) || received.len() < 300
-        );
-    }
+        assert!(target.starts_with("/head") || expected.starts_with(&bytes) || bytes.len() < 300);
+    };
+    // Concurrently, because the node pauses between its attempts to resume each body.
+    std::thread::scope(|scope| {
+        for target in in_head.iter().chain(&in_body) {
+            scope.spawn(move || assert_fails(target));
+        }
+    });
     assert_eq!(cluster.metric("node-0", "shoal_store_objects"), 0.0);
     let target = format!("/body/{length}");
     assert!(download(&mut cluster.edge(0), &target) == (body(1, length), true));
@@ -98,8 +101,11 @@ fn a_wrong_content_length_corrupts_neither_this_body_nor_the_next() {
     let _turn = turn();
     let origin = ScriptedOrigin::start(|request, out| match request.target.as_str() {
         "/more" => {
-            write_full_response(out, 1, 1_000)?;
-            out.write_all(format!("{}\r\nevil", head("200 OK", 9, 4)).as_bytes())?;
+            // One write: bytes that arrive after the next request look like its response.
+            let mut answer = format!("{}\r\n", head("200 OK", 1, 1_000)).into_bytes();
+            answer.extend(body(1, 1_000));
+            answer.extend(format!("{}\r\nevil", head("200 OK", 9, 4)).into_bytes());
+            out.write_all(&answer)?;
             Ok(AfterReply::Keep)
         }
         "/less" => {
@@ -139,8 +145,10 @@ fn a_trickled_body_succeeds_and_a_trickled_head_times_out() {
     let flags = ["--first-byte-timeout", "3s"];
     let cluster =
         ClusterSetup::new(folder.path(), origin.url()).members(1, 1).flags(&flags).start();
-    assert!(download(&mut cluster.edge(0), "/body") == (body(1, 4), true));
-    assert_eq!(cluster.edge(0).get("/head").unwrap().head.status, 504);
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(cluster.edge(0).get("/head").unwrap().head.status, 504));
+        assert!(download(&mut cluster.edge(0), "/body") == (body(1, 4), true));
+    });
     await_stored_objects(&cluster, 1.0);
 }
 
@@ -170,8 +178,8 @@ impl ResumeReply {
         if request.earlier_requests == 0 {
             out.write_all(format!("{}\r\n", head("200 OK", 1, LENGTH)).as_bytes())?;
             out.write_all(&body(1, LENGTH)[..6 * CHUNK])?;
-            std::thread::sleep(DEADLINE);
-            return Ok(AfterReply::Close);
+            // Blocks until the filling node is killed.
+            return out.read_exact(&mut [0]).map(|()| AfterReply::Close);
         }
         let ranged = !matches!(self, Self::FromTheStart | Self::OtherVersion);
         let Some((from, last)) = request.range.filter(|_| ranged) else {
@@ -188,57 +196,75 @@ impl ResumeReply {
     }
 }
 
-/// Kills the filling node halfway through the body, and checks what a client of the following node
-/// gets.
-fn check_takeover(resume: ResumeReply) {
-    let origin = ScriptedOrigin::start(move |request, out| resume.answer(request, out));
-    let folder = tempfile::tempdir().unwrap();
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
-    let target = "/o";
-    let (progress_tx, progress_rx) = mpsc::channel();
+/// Starts a download at node 0 and follows it at node 1. Counts the follower in `halfway` once it
+/// has four chunks. Returns its bytes, and whether its response looked complete.
+fn follow_fill(
+    (cluster, origin): (&Cluster, &ScriptedOrigin),
+    target: &str,
+    halfway: &AtomicUsize,
+) -> (Vec<u8>, bool) {
     std::thread::scope(|scope| {
         scope.spawn(|| download(&mut cluster.edge(0), target));
         until("the fill begins", DEADLINE, || origin.requests_for(target).pop());
-        let follower = scope.spawn(|| {
-            let mut bytes = Vec::new();
-            let head = cluster.edge(1).stream("GET", target, &[], &mut |piece| {
-                bytes.extend_from_slice(piece);
-                // Nothing receives these messages once the filling node is killed.
-                let _ = progress_tx.send(bytes.len());
-                Ok(())
-            });
-            (bytes, head.is_ok())
+        let mut bytes = Vec::new();
+        let head = cluster.edge(1).stream("GET", target, &[], &mut |piece| {
+            let was_behind = bytes.len() < 4 * CHUNK;
+            bytes.extend_from_slice(piece);
+            let has_arrived = was_behind && bytes.len() >= 4 * CHUNK;
+            halfway.fetch_add(usize::from(has_arrived), Ordering::Relaxed);
+            Ok(())
         });
-        while progress_rx.recv_timeout(DEADLINE).unwrap() < 4 * CHUNK {}
-        cluster.kill("node-0");
-        let (bytes, looked_whole) = follower.join().unwrap();
+        (bytes, head.is_ok())
+    })
+}
+
+/// Kills a node halfway through one fill for each of `replies`, and checks what the clients of the
+/// following node get. `completes` says whether their downloads must succeed or fail.
+fn check_takeovers(replies: &'static [ResumeReply], completes: bool) {
+    let origin = ScriptedOrigin::start(move |request, out| {
+        replies[request.target[1..].parse::<usize>().unwrap()].answer(request, out)
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 2).start();
+    let halfway = AtomicUsize::new(0);
+    let check_follower = |number: usize, resume: ResumeReply| {
+        let target = format!("/{number}");
+        let (bytes, looked_whole) = follow_fill((&cluster, &origin), &target, &halfway);
         assert!(body(1, LENGTH).starts_with(&bytes), "{resume:?}: wrong bytes");
         assert_eq!(looked_whole, bytes.len() == LENGTH, "{resume:?}: {} bytes", bytes.len());
-        let right = matches!(resume, ResumeReply::Correct | ResumeReply::FromTheStart);
-        assert_eq!(looked_whole, right, "{resume:?}: {:?}", origin.requests_for(target));
-        if !looked_whole {
-            assert_eq!(cluster.metric("node-1", "shoal_store_objects"), 0.0, "{resume:?}");
+        let requests = origin.requests_for(&target);
+        assert_eq!(looked_whole, completes, "{resume:?}: {requests:?}");
+        let is_rest = requests[1].range.is_some_and(|(first, _)| first >= 4 * CHUNK);
+        assert!(is_rest, "{resume:?}: {requests:?}");
+    };
+    std::thread::scope(|scope| {
+        for (number, resume) in replies.iter().enumerate() {
+            scope.spawn(move || check_follower(number, *resume));
         }
+        until("every follower has four chunks", DEADLINE, || {
+            (halfway.load(Ordering::Relaxed) == replies.len()).then_some(())
+        });
+        cluster.kill("node-0");
     });
-    let asked = origin.requests_for(target);
-    let rest = |asked: &ScriptedRequest| asked.range.is_some_and(|(first, _)| first >= 4 * CHUNK);
-    assert!(rest(&asked[1]), "{resume:?}: {asked:?}");
-    if resume != ResumeReply::Short {
+    if !completes {
+        assert_eq!(cluster.metric("node-1", "shoal_store_objects"), 0.0);
+    }
+    for (number, resume) in replies.iter().enumerate() {
         // A new client gets the origin's current version.
-        let changed = matches!(resume, ResumeReply::OtherVersion | ResumeReply::OtherRange);
-        let version = if changed { 2 } else { 1 };
-        let (bytes, looked_whole) = download(&mut cluster.edge(1), target);
+        let version = match resume {
+            ResumeReply::Short => continue,
+            ResumeReply::OtherVersion | ResumeReply::OtherRange => 2,
+            ResumeReply::Correct | ResumeReply::FromTheStart | ResumeReply::WrongOffset => 1,
+        };
+        let (bytes, looked_whole) = download(&mut cluster.edge(1), &format!("/{number}"));
         assert!(looked_whole && bytes == body(version, LENGTH), "{resume:?}");
     }
 }
 
 #[test]
 fn a_lost_fill_is_resumed_with_correct_bytes_or_fails() {
+    use ResumeReply::{Correct, FromTheStart, OtherRange, OtherVersion, Short, WrongOffset};
     let _turn = turn();
-    check_takeover(ResumeReply::Correct);
-    check_takeover(ResumeReply::FromTheStart);
-    check_takeover(ResumeReply::OtherVersion);
-    check_takeover(ResumeReply::OtherRange);
-    check_takeover(ResumeReply::WrongOffset);
-    check_takeover(ResumeReply::Short);
+    check_takeovers(&[Correct, FromTheStart], true);
+    check_takeovers(&[OtherVersion, OtherRange, WrongOffset, Short], false);
 }

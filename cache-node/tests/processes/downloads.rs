@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::common::{
-    AfterReply, Client, ClusterSetup, ScriptedOrigin, ScriptedRequest, contains_bytes,
+    AfterReply, Client, ClusterSetup, OriginGate, ScriptedOrigin, ScriptedRequest, contains_bytes,
     generate_bytes, share_cluster, turn, until,
 };
 
@@ -18,6 +18,8 @@ const FILE: usize = 20 * MIB + 321;
 const DEADLINE: Duration = Duration::from_secs(20);
 /// About 3 MB per second, so the file takes seven seconds.
 const SLOW_PAUSE: Duration = Duration::from_millis(20);
+/// The bytes that a gated origin sends before it waits for its gate.
+const UNGATED_BYTES: usize = 3 * MIB;
 
 fn generate_file() -> Vec<u8> {
     generate_bytes(0, FILE)
@@ -45,18 +47,25 @@ struct QuirkyOrigin {
 impl QuirkyOrigin {
     /// Starts the origin, and returns it with a counter of the body bytes sent.
     fn start(self) -> (ScriptedOrigin, Arc<AtomicU64>) {
+        let gate = OriginGate::default();
+        gate.open();
+        self.start_gated(gate)
+    }
+
+    /// Like [`Self::start`], but the first response waits for `gate` after [`UNGATED_BYTES`].
+    fn start_gated(self, gate: OriginGate) -> (ScriptedOrigin, Arc<AtomicU64>) {
         let (sent, file) = (Arc::new(AtomicU64::new(0)), generate_file());
         let counted = sent.clone();
-        (
-            ScriptedOrigin::start(move |request, out| self.answer(request, (&file, &counted), out)),
-            sent,
-        )
+        let origin = ScriptedOrigin::start(move |request, out| {
+            self.answer(request, (&file, &counted, &gate), out)
+        });
+        (origin, sent)
     }
 
     fn answer(
         self,
         request: &ScriptedRequest,
-        (file, sent): (&[u8], &AtomicU64),
+        (file, sent, gate): (&[u8], &AtomicU64, &OriginGate),
         out: &mut TcpStream,
     ) -> std::io::Result<AfterReply> {
         let fails = self
@@ -98,6 +107,10 @@ impl QuirkyOrigin {
         out.write_all(head.as_bytes())?;
         let breaks = self.breaks_after.filter(|after| *after < end - first);
         for piece in file[first..breaks.map_or(end, |after| first + after)].chunks(64 * 1024) {
+            if request.earlier_requests == 0 && sent.load(Ordering::Relaxed) >= UNGATED_BYTES as u64
+            {
+                gate.wait();
+            }
             std::thread::sleep(self.pause);
             // Count before writing, because the client may see the bytes as soon as they are
             // written.
@@ -224,9 +237,12 @@ fn the_origin_is_not_read_for_clients_that_have_left() {
     let cluster = share_cluster(2);
     let file = generate_file();
     for_each_range(|range| {
-        let (origin, sent) = QuirkyOrigin { pause: SLOW_PAUSE, ..QuirkyOrigin::default() }.start();
+        let gate = OriginGate::default();
+        let slow = QuirkyOrigin { pause: SLOW_PAUSE, ..QuirkyOrigin::default() };
+        let (origin, sent) = slow.start_gated(gate.clone());
         let site = cluster.add_site(origin.url());
         leave_after(site.edge(0), range, MIB);
+        gate.open();
         let mut before = usize::MAX;
         let stopped = until("the origin sends nothing more", DEADLINE, || {
             std::thread::sleep(Duration::from_secs(1));
@@ -267,18 +283,18 @@ fn for_each_range(case: impl Fn(&str) + Sync) {
 fn a_range_far_ahead_does_not_wait_for_a_running_download() {
     let cluster = share_cluster(2);
     let file = generate_file();
-    // About 600 kB per second, so the file takes half a minute.
-    let pause = Duration::from_millis(100);
-    let (origin, _) = QuirkyOrigin { pause, ..QuirkyOrigin::default() }.start();
-    let site = cluster.add_site(origin.url());
     for first in ["", "bytes=0-"] {
+        let gate = OriginGate::default();
+        let (origin, _) = QuirkyOrigin::default().start_gated(gate.clone());
+        let site = cluster.add_site(origin.url());
         std::thread::scope(|scope| {
-            scope.spawn(|| leave_after(site.edge(0), first, 5 * MIB));
+            scope.spawn(|| leave_after(site.edge(0), first, UNGATED_BYTES + MIB));
             until("the download runs", DEADLINE, || origin.requests_for("/film").pop());
             for node in [0, 1] {
                 let last = format!("bytes={}-", FILE - 1000);
                 download(site.edge(node), &last, &file[FILE - 1000..]);
             }
+            gate.open();
         });
         let asked = origin.requests_for("/film");
         assert!(asked.iter().any(|asked| asked.range.is_some_and(|range| range.0 > 0)));

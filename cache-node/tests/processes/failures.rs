@@ -3,15 +3,16 @@
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
-use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
 
 use serde_json::json;
 
 use crate::common::{
-    AfterReply, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, share_cluster, until,
+    AfterReply, OriginGate, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, share_cluster,
+    until,
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -61,6 +62,14 @@ impl FailingOriginSite {
         String::from_utf8(self.get(node, target, &[]).body).unwrap()
     }
 
+    /// Waits until the node has stored a response, which happens after its client has received it.
+    fn await_stored(&self, node: usize, target: &str, headers: &[(&str, &str)]) {
+        let headers = [headers, &[("cache-control", "only-if-cached, max-stale")]].concat();
+        until(&format!("node {node} has stored {target}"), DEADLINE, || {
+            (self.get(node, target, &headers).head.status == 200).then_some(())
+        });
+    }
+
     /// Returns how many origin requests a crowd of guests with cookies causes. All guests must get
     /// the page.
     fn measure_crowd(&self, target: &str) -> usize {
@@ -92,7 +101,10 @@ fn a_temporary_failure_never_removes_or_replaces_a_stored_copy() {
         }
     });
     for target in ["/stale", "/strict"] {
-        assert_eq!([site.text(0, target), site.text(1, target)], ["page"; 2]);
+        for node in [0, 1] {
+            assert_eq!(site.text(node, target), "page");
+            site.await_stored(node, target, &[]);
+        }
     }
     let downloads = || {
         let asked = site.origin.requests_for("/strict");
@@ -135,10 +147,15 @@ fn collapsing_continues_after_an_error_or_private_response() {
             write_response(out, 200, "Cache-Control: max-age=600", "page")
         }
     });
-    for target in ["/404", "/503", "/edited"] {
+    let check = |target: &str| {
         assert_ne!(site.get(0, target, &[("cookie", "session=1")]).body, b"page");
         assert_eq!(site.measure_crowd(target), 1, "{target}");
-    }
+    };
+    thread::scope(|scope| {
+        for target in ["/404", "/503", "/edited"] {
+            scope.spawn(move || check(target));
+        }
+    });
 }
 
 #[test]
@@ -147,6 +164,7 @@ fn a_background_refresh_has_only_the_cookies_of_the_key() {
         write_response(out, 200, "Cache-Control: max-age=1, stale-while-revalidate=600", "page")
     });
     site.get(0, "/", &[("cookie", "lang=de")]);
+    site.await_stored(0, "/", &[("cookie", "session=1; lang=de")]);
     thread::sleep(EXPIRY);
     let refresh = until("the page is refreshed", DEADLINE, || {
         assert_eq!(site.get(0, "/", &[("cookie", "session=1; lang=de")]).body, b"page");
@@ -163,10 +181,12 @@ fn a_response_slower_than_its_lifetime_serves_all_waiting_clients() {
             if request.target == "/stated" { "Cache-Control: max-age=1" } else { "Age: 9000" };
         write_response(out, 200, lines, "page")
     });
-    // A client that starts late on a busy machine needs a response of its own.
-    assert!(site.measure_crowd("/stated") <= 2);
-    assert_eq!(site.measure_crowd("/old"), 1);
-    assert_eq!(site.measure_crowd("/old"), 0, "the site's lifetime counts from the receipt");
+    thread::scope(|scope| {
+        // A client that starts late on a busy machine needs a response of its own.
+        scope.spawn(|| assert!(site.measure_crowd("/stated") <= 2));
+        assert_eq!(site.measure_crowd("/old"), 1);
+        assert_eq!(site.measure_crowd("/old"), 0, "the site's lifetime counts from the receipt");
+    });
 }
 
 #[test]
@@ -193,23 +213,23 @@ fn a_client_without_a_condition_never_gets_304() {
 
 #[test]
 fn a_site_serves_a_stale_copy_while_its_origin_hangs() {
-    let gate = Arc::new((Mutex::new(false), Condvar::new()));
-    let (shared_gate, hangs) = (Arc::clone(&gate), Arc::new(AtomicBool::new(false)));
+    let gate = OriginGate::default();
+    let (shared_gate, hangs) = (gate.clone(), Arc::new(AtomicBool::new(false)));
     let is_hanging = Arc::clone(&hangs);
     let ttl = "stale_after_ms = 200, stale_despite_s_maxage = true, stale_if_error_s = 600";
     let site = FailingOriginSite::start(ttl, move |_, out| {
         if !is_hanging.load(Ordering::Relaxed) {
             return write_response(out, 200, "Cache-Control: s-maxage=1", "old");
         }
-        drop(shared_gate.1.wait_while(shared_gate.0.lock().unwrap(), |is_open| !*is_open).unwrap());
+        shared_gate.wait();
         write_response(out, 200, "Cache-Control: s-maxage=600", "new")
     });
     assert_eq!(site.text(0, "/"), "old");
+    site.await_stored(0, "/", &[]);
     hangs.store(true, Ordering::Relaxed);
     thread::sleep(EXPIRY);
     assert_eq!([site.text(0, "/"), site.text(0, "/")], ["old"; 2]);
-    *gate.0.lock().unwrap() = true;
-    gate.1.notify_all();
+    gate.open();
     until("the late response is stored", DEADLINE, || (site.text(0, "/") == "new").then_some(()));
     assert_eq!(site.origin.requests_for("/").len(), 2);
 }

@@ -24,7 +24,7 @@ pub(crate) use content::{contains_bytes, generate_bytes};
 pub(crate) use http::{Client, Reply, ReplyHead};
 pub(crate) use origin::Origin;
 pub(crate) use process::{FinishedCommand, Paused, Process, run, send_sighup, shoal, until};
-pub(crate) use scripted::{AfterReply, ScriptedOrigin, ScriptedRequest, trickle};
+pub(crate) use scripted::{AfterReply, OriginGate, ScriptedOrigin, ScriptedRequest, trickle};
 pub(crate) use shared::{SharedCluster, share_cluster};
 pub(crate) use turns::{Turn, turn, whole_turn, wide_turn};
 pub(crate) use versions::{VersionedOrigin, parse_version};

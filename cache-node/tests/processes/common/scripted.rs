@@ -2,9 +2,12 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 use std::time::Duration;
+
+/// The longest wait at a closed [`OriginGate`]. Clients give up earlier.
+const GATE_DEADLINE: Duration = Duration::from_secs(120);
 
 /// A request that the origin received.
 #[derive(Clone, Debug)]
@@ -69,6 +72,24 @@ impl ScriptedOrigin {
     pub(crate) fn requests_for(&self, target: &str) -> Vec<ScriptedRequest> {
         let asked = self.received.lock().unwrap();
         asked.iter().filter(|asked| asked.target == target).cloned().collect()
+    }
+}
+
+/// Holds a script back until the test opens it. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct OriginGate(Arc<(Mutex<bool>, Condvar)>);
+
+impl OriginGate {
+    pub(crate) fn open(&self) {
+        *self.0.0.lock().unwrap() = true;
+        self.0.1.notify_all();
+    }
+
+    /// Returns once the gate is open, or after [`GATE_DEADLINE`].
+    pub(crate) fn wait(&self) {
+        let (is_open, opened) = &*self.0;
+        let guard = is_open.lock().unwrap();
+        drop(opened.wait_timeout_while(guard, GATE_DEADLINE, |is_open| !*is_open).unwrap());
     }
 }
 
