@@ -12,6 +12,7 @@ use rcgen::{
 
 use serde_json::Value;
 
+use crate::clocks::WrongClock;
 use crate::common::{
     Client, Cluster, ClusterSetup, Origin, Process, run, send_sighup, shoal, turn, until,
 };
@@ -19,8 +20,8 @@ use crate::common::{
 /// The deadline for members to notice a change and to connect to one another.
 const DEADLINE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// Long enough for two members to start and connect on a busy machine.
-const SHORT_LIFE: Duration = Duration::from_secs(40);
+/// The life of a certificate that expires when the test advances the members' clock.
+const SHORT_LIFE: Duration = Duration::from_secs(300);
 
 /// The test's own CA, independent of the one that `shoal up` creates.
 struct TestIssuer(CertifiedIssuer<'static, KeyPair>);
@@ -123,19 +124,21 @@ fn certificates_that_expire_while_members_run_are_explained_and_replaced() {
     cluster.stop_member("node-0");
     cluster.stop_member("super-0");
     let authority = TestIssuer::new();
+    let clock = WrongClock::new(0);
     let end = SystemTime::now() + SHORT_LIFE;
     let names = ["super-0", "node-0"];
     names.iter().for_each(|name| authority.issue(&cluster, name, end));
-    let mut members: Vec<Process> = names.iter().map(|name| cluster.launch(name)).collect();
-    until("the members are connected", SHORT_LIFE, || is_up(&cluster, "node-0").then_some(()));
+    let mut members: Vec<Process> = names.iter().map(|name| clock.start(&cluster, name)).collect();
+    until("the members are connected", DEADLINE, || is_up(&cluster, "node-0").then_some(()));
     assert!(
         !explains_expiry(&members[1].log(), &cluster, "node-0", end),
         "the certificate is still valid"
     );
     assert_eq!(cluster.edge(0).get("/o/100/before").unwrap().head.status, 200);
 
+    clock.set(SHORT_LIFE.as_secs().try_into().unwrap());
     for (member, name) in members.iter().zip(names) {
-        until(&format!("{name} explains its certificate"), SHORT_LIFE + DEADLINE, || {
+        until(&format!("{name} explains its certificate"), DEADLINE, || {
             explains_expiry(&member.log(), &cluster, name, end).then_some(())
         });
     }

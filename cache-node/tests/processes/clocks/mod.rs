@@ -26,10 +26,10 @@ fn answer(request: &ScriptedRequest, out: &mut TcpStream) -> io::Result<AfterRep
 }
 
 /// A clock that the test can set.
-struct WrongClock(TempDir);
+pub(crate) struct WrongClock(TempDir);
 
 impl WrongClock {
-    fn new(ahead_s: i64) -> Self {
+    pub(crate) fn new(ahead_s: i64) -> Self {
         let clock = Self(tempfile::tempdir().unwrap());
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/processes/clocks/shift.c");
         let mut cc = Command::new("cc");
@@ -43,17 +43,17 @@ impl WrongClock {
         self.0.path().join(name)
     }
 
-    fn set(&self, ahead_s: i64) {
+    pub(crate) fn set(&self, ahead_s: i64) {
         fs::write(self.file("next"), ahead_s.to_string()).unwrap();
         fs::rename(self.file("next"), self.file("seconds")).unwrap();
     }
 
     /// Starts a stopped member with this clock.
-    fn start(&self, cluster: &Cluster, name: &str) -> Process {
+    pub(crate) fn start(&self, cluster: &Cluster, name: &str) -> Process {
         let config = cluster.config_file(name);
         let mut node = shoal(&["node", "--config", config.to_str().unwrap()]);
         node.env("LD_PRELOAD", self.file("shift.so")).env("SHIFT_FILE", self.file("seconds"));
-        let process = Process::start(&mut node, &self.file("member.log"));
+        let process = Process::start(&mut node, &self.file(&format!("{name}.log")));
         cluster.until_ready(name);
         process
     }
@@ -102,9 +102,11 @@ fn a_wrong_clock_extends_no_lifetime_and_is_reported() {
 
     until_skew(&cluster, "node-0", "shoal_clock_skew_seconds", SKEW_S);
     until_skew(&cluster, "node-1", "shoal_clock_skew_seconds", 0);
-    let status = run(&mut shoal(&["status", "--admin", cluster.admin_url("node-0")])).output;
-    let line = status.lines().find(|line| line.starts_with("clock skew: node-0 is 1"));
-    assert!(line.is_some_and(|line| line.matches(" is ").count() == 1), "{status}");
+    until("the status names node-0, and no other member, as skewed", SETTLE_DEADLINE, || {
+        let status = run(&mut shoal(&["status", "--admin", cluster.admin_url("node-0")])).output;
+        let line = status.lines().find(|line| line.starts_with("clock skew: node-0 is 1"))?;
+        (line.matches(" is ").count() == 1).then_some(())
+    });
 
     // The clock is corrected while the node runs.
     get(&cluster, 0, "/running/7200");
