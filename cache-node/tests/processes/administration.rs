@@ -116,14 +116,19 @@ fn a_lost_super_node_is_replaced_and_a_lost_quorum_is_reported() {
         until("no leader is shown", SETTLE_DEADLINE, || {
             cluster.status(member)["leader"].is_null().then_some(())
         });
-        let status = run(&mut shoal(&["status", "--admin", cluster.admin_url(member)])).output;
-        assert!(status.contains("no quorum: 1 of 3 voters answer"), "{status}");
+        until("the missing quorum is shown", SETTLE_DEADLINE, || {
+            let status = run(&mut shoal(&["status", "--admin", cluster.admin_url(member)]));
+            status.output.find("no quorum: 1 of 3 voters answer")
+        });
     }
     let commands: [&[&str]; 4] =
         [&["purge", "http://localhost/"], &["site", "list"], &["members"], &["verify"]];
     for (command, member) in commands.into_iter().zip(["node-0", "super-0"].into_iter().cycle()) {
-        let failed = cluster.control(member, &[command, &["--timeout", "1s"]].concat());
-        assert_eq!(failed.code, Some(1), "{command:?}: {}", failed.output);
-        assert!(failed.errors.contains("no quorum: 1 of 3"), "{command:?}: {}", failed.errors);
+        // The command omits the hint if the survivor takes more than a second to send its status.
+        until(&format!("{command:?} reports the missing quorum"), SETTLE_DEADLINE, || {
+            let failed = cluster.control(member, &[command, &["--timeout", "1s"]].concat());
+            assert_eq!(failed.code, Some(1), "{command:?}: {}", failed.output);
+            failed.errors.find("no quorum: 1 of 3")
+        });
     }
 }

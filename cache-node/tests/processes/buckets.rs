@@ -6,12 +6,13 @@ use std::net::TcpStream;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use serde_json::json;
 
 use crate::common::{
     AfterReply, Reply, ScriptedOrigin, ScriptedRequest, SharedCluster, Site, generate_bytes,
-    share_cluster,
+    share_cluster, until,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -20,6 +21,9 @@ const SMALL: usize = 2 * MIB + 500;
 /// The bytes that `partNumber` names.
 const UPLOAD_PART: Range<usize> = 300_000..900_000;
 const TAG: &str = "\"same\"";
+/// The status that the bucket sends instead of a body that it withholds.
+const WITHHELD: u16 = 409;
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A bucket with one object. A signature is the client's name and the range that it covers.
 struct Bucket {
@@ -28,6 +32,8 @@ struct Bucket {
     writes: AtomicUsize,
     /// Whether the next body is truncated halfway.
     breaks: AtomicBool,
+    /// Whether bodies are withheld, so that only the cluster can serve them.
+    withholds: AtomicBool,
     /// Body bytes sent, excluding probes.
     sent: AtomicUsize,
 }
@@ -70,6 +76,10 @@ impl Bucket {
             format!("206 Part\r\nContent-Range: bytes {}-{}/{total}", range.start, range.end - 1)
         });
         let body = &self.content[range.unwrap_or(0..total)];
+        if body.len() > 1 && self.withholds.load(Relaxed) {
+            write!(out, "HTTP/1.1 {WITHHELD} No\r\nContent-Length: 0\r\n\r\n")?;
+            return Ok(AfterReply::Keep);
+        }
         write!(
             out,
             "HTTP/1.1 {status}\r\n{version}\r\nx-amz-meta-stage: s{write}\r\n\
@@ -92,7 +102,7 @@ impl Bucket {
 struct BucketSite {
     bucket: Arc<Bucket>,
     site: Site,
-    cluster: SharedCluster,
+    _cluster: SharedCluster,
 }
 
 impl BucketSite {
@@ -102,15 +112,17 @@ impl BucketSite {
             content: generate_bytes(1, length),
             writes: AtomicUsize::new(0),
             breaks: AtomicBool::new(false),
+            withholds: AtomicBool::new(false),
             sent: AtomicUsize::new(0),
         });
         let shared_bucket = Arc::clone(&bucket);
         let origin = ScriptedOrigin::start(move |request, out| shared_bucket.answer(request, out));
         let site = cluster.add_site_with(origin.url(), json!({ "preset": "s3" }));
-        Self { bucket, site, cluster }
+        Self { bucket, site, _cluster: cluster }
     }
 
-    /// Sends a request that `client` has signed with all of its headers.
+    /// Sends a request that `client` has signed with all of its headers. Repeats it while the
+    /// bucket withholds the body.
     fn get(&self, (node, client): (usize, &str), query: &str, headers: &[(&str, &str)]) -> Reply {
         let names: Vec<_> = headers.iter().map(|(name, _)| *name).collect();
         let range = headers.iter().find(|(name, _)| *name == "range").map_or("", |(_, it)| it);
@@ -119,7 +131,11 @@ impl BucketSite {
             names.join(";")
         );
         let headers = [headers, &[("authorization", signed.as_str())]].concat();
-        self.site.edge(node).request("GET", &format!("/bucket/a.bin{query}"), &headers).unwrap()
+        let target = format!("/bucket/a.bin{query}");
+        until(&format!("node {node} finds {target} {range} in the cluster"), DEADLINE, || {
+            let reply = self.site.edge(node).request("GET", &target, &headers).unwrap();
+            (reply.head.status != WITHHELD).then_some(reply)
+        })
     }
 
     /// Reads a signed range and checks its bytes.
@@ -132,10 +148,12 @@ impl BucketSite {
         reply
     }
 
-    /// Waits for a later write to the index, because a node publishes an object only after its
-    /// client has received it.
-    fn wait_for_index(&self) {
-        self.cluster.add_site("http://127.0.0.1:1");
+    /// Reads a range that another node has fetched, without a body from the bucket. That node
+    /// publishes an object only after its client has received it.
+    fn read_from_peer(&self, node: usize, range: &Range<usize>) {
+        self.bucket.withholds.store(true, Relaxed);
+        self.read(node, range, &[]);
+        self.bucket.withholds.store(false, Relaxed);
     }
 
     /// The bytes that the bucket has sent since the last call.
@@ -156,8 +174,7 @@ fn signed_ranges_at_any_offset_are_fetched_once() {
             bucket.read(0, range, &[("if-match", TAG)]);
             assert_eq!(bucket.take_sent(), range.end.min(length) - range.start);
             bucket.read(0, range, &[("if-match", TAG)]);
-            bucket.wait_for_index();
-            bucket.read(1, range, &[]);
+            bucket.read_from_peer(1, range);
             assert_eq!(bucket.take_sent(), 0, "{range:?} of {length}");
             let wanted = format!("bytes={}-{}", range.start, range.end - 1);
             let range = ("range", wanted.as_str());
@@ -181,9 +198,7 @@ fn an_interrupted_signed_download_is_resumed() {
         bucket.bucket.breaks.store(true, Relaxed);
         bucket.read(0, &range, &[]);
         assert_eq!(bucket.take_sent(), 2 * range.len());
-        bucket.wait_for_index();
-        bucket.read(1, &range, &[]);
-        assert_eq!(bucket.take_sent(), 0);
+        bucket.read_from_peer(1, &range);
     }
     bucket.bucket.breaks.store(true, Relaxed);
     let reply = bucket.get((0, "ann"), "?partNumber=2", &[]);
@@ -202,7 +217,8 @@ fn upload_parts_and_objects_with_a_signed_condition_are_fetched_once() {
         assert_eq!(bucket.get((node, "eve"), "?partNumber=2", headers).head.status, 403);
         let reply = bucket.get((node, "ann"), "", &matching);
         assert!(reply.head.status == 200 && reply.body == bucket.bucket.content);
-        bucket.wait_for_index();
+        // The later rounds must succeed without another body from the bucket.
+        bucket.bucket.withholds.store(true, Relaxed);
     }
     assert_eq!(bucket.take_sent(), UPLOAD_PART.len() + SMALL);
 }

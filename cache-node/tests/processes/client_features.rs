@@ -133,6 +133,9 @@ fn get_writes_the_response_like_curl() {
         (plain.code, plain.output.as_str(), plain.errors.as_str()),
         (Some(0), "one /a 0", "")
     );
+    until("the response is stored", Duration::from_secs(20), || {
+        (cluster.metric("node-0", "shoal_store_objects") > 0.0).then_some(())
+    });
     let file = folder.path().join("body");
     let path = file.to_str().unwrap();
     let into = run(&mut shoal(&["get", &url("/a"), "-o", path, "-H", "Accept: text/plain"]));

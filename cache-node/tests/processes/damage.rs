@@ -4,11 +4,15 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use crate::common::{Cluster, ClusterSetup, Origin, turn};
+use serde_json::json;
+
+use crate::common::{Cluster, ClusterSetup, Origin, turn, until};
 
 const TARGET: &str = "/o/9000000/many";
 const LENGTH: u64 = 9_000_000;
+const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Every file of at least `length` bytes below `folder`.
 fn find_body_files(folder: &Path, length: u64) -> Vec<PathBuf> {
@@ -44,6 +48,16 @@ fn fetch_body(cluster: &Cluster, node: usize) -> Vec<u8> {
     reply.body
 }
 
+/// Waits until node 0 has stored the object, and the index knows that node 1 has all of it.
+fn await_both_copies(cluster: &Cluster) {
+    let url = json!({ "url": format!("{}{TARGET}", cluster.edge_url(0)) });
+    until("both nodes hold the object", DEADLINE, || {
+        let explained = cluster.call("node-0", ("POST", "/v1/explain"), &url);
+        let chunks = explained["here"]["chunks"].as_u64()?;
+        (explained["holders"][0]["chunks"] == chunks).then_some(())
+    });
+}
+
 #[test]
 fn a_response_completes_despite_a_corrupt_chunk_on_disk() {
     let _turn = turn();
@@ -56,12 +70,14 @@ fn a_response_completes_despite_a_corrupt_chunk_on_disk() {
         assert!(fetch_body(cluster, node) == body, "node {node} sent wrong bytes");
     };
     assert_correct_body(&cluster, 1);
+    await_both_copies(&cluster);
     let data = [cluster.member_data("node-0"), cluster.member_data("node-1")];
     assert!(cluster.stop().success());
 
     // Corrupt two chunks on one node. The other node still has them.
     damage(&data[0], LENGTH, &[3_000_000, 8_999_999]);
     let cluster = setup.start();
+    await_both_copies(&cluster);
     assert_correct_body(&cluster, 0);
     assert!(cluster.metric("node-0", "shoal_store_corrupt_chunks_total") >= 1.0);
     assert_correct_body(&cluster, 0);
@@ -96,6 +112,9 @@ fn a_damaged_part_of_a_large_object_is_replaced_by_the_same_part() {
     };
     let cluster = setup.start();
     assert_correct_body(&cluster);
+    until("the outline and the part are stored", DEADLINE, || {
+        (cluster.metric("node-0", "shoal_store_objects") >= 2.0).then_some(())
+    });
     let data = cluster.member_data("node-0");
     assert!(cluster.stop().success());
 

@@ -53,9 +53,11 @@ fn two_nodes_that_drain_together_hand_everything_off_to_the_third() {
     });
     for node in ["node-0", "node-1"] {
         assert_eq!(cluster.readiness(node), Some((503, "draining\n".into())), "{node}");
-        let members = cluster.status("super-0")["members"].as_array().unwrap().clone();
-        let member = members.iter().find(|member| member["name"] == node).unwrap();
-        assert_eq!(member["draining"], true, "{node}");
+        until(&format!("the tier to show that {node} drains"), DEADLINE, || {
+            let status = cluster.status("super-0");
+            let member = status["members"].as_array()?.iter().find(|it| it["name"] == node)?;
+            (member["draining"] == true).then_some(())
+        });
     }
     // A drained node keeps serving, but sends `Connection: close`.
     let reply = cluster.edge(0).get(&targets[1]).unwrap();
@@ -140,6 +142,9 @@ fn draining_the_only_node_fails_and_can_be_cancelled() {
     until("the node to be ready again", DEADLINE, || {
         cluster.readiness("node-0").filter(|(status, _)| *status == 200)
     });
-    let reply = cluster.edge(0).get(target).unwrap();
-    assert_eq!((reply.head.status, reply.head.header("connection")), (200, ""));
+    until("the node to keep connections open again", DEADLINE, || {
+        let reply = cluster.edge(0).get(target).unwrap();
+        assert_eq!(reply.head.status, 200);
+        reply.head.header("connection").is_empty().then_some(())
+    });
 }

@@ -91,13 +91,15 @@ fn members_commands_change_the_tier() {
     assert!(typo.code == Some(64) && typo.errors.contains("did you mean"), "{}", typo.errors);
     run_ok(&cluster, &["members", "promote", "super-2"]);
     run_ok(&cluster, &["members", "transfer", "super-2"]);
-    assert_eq!(members(&cluster, "super-0").unwrap()["leader"], "super-2");
     // A new leader does not know its followers' progress yet.
-    until("a follower of three may be stopped", SETTLE_DEADLINE, || {
-        closed_gates(&cluster, "super-0").is_empty().then_some(())
-    });
-    until("only the leadership gate blocks the leader", SETTLE_DEADLINE, || {
-        (closed_gates(&cluster, "super-2") == ["lead"]).then_some(())
+    until("a follower may stop, and only its leadership blocks super-2", SETTLE_DEADLINE, || {
+        if members(&cluster, "super-0")?["leader"] != "super-2" {
+            // An election has undone the transfer.
+            cluster.control("super-0", &["members", "transfer", "super-2"]);
+            return None;
+        }
+        let may_follower_stop = closed_gates(&cluster, "super-0").is_empty();
+        (may_follower_stop && closed_gates(&cluster, "super-2") == ["lead"]).then_some(())
     });
 
     // Removing the leader transfers the leadership first, and is permanent.

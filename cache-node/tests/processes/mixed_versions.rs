@@ -2,6 +2,7 @@
 //! messages. `faults::upgrade` runs a real earlier release.
 
 use std::fs;
+use std::net::TcpStream;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -58,6 +59,9 @@ fn join(
     let mut server = tonic::transport::Server::builder();
     let router = server.add_optional_service(facts.map(|it| facts::service(name.into(), 1, it)));
     runtime.spawn(router.serve(([127, 0, 0, 1], port).into()));
+    until("the simulated member listens", DEADLINE, || {
+        TcpStream::connect(("127.0.0.1", port)).ok()
+    });
     let node = v1::NodeInfo {
         node_id: port.into(),
         name: name.into(),

@@ -1,7 +1,11 @@
 //! Tests origins that are unreachable, too slow or drop the connection, and unknown hosts. Clients
 //! get an error status or a closed connection, and nothing wrong is stored.
 
-use crate::common::{Client, Cluster, ClusterSetup, Origin, free_port, turn};
+use std::time::Duration;
+
+use crate::common::{Client, ClusterSetup, Origin, Site, free_port, share_cluster, turn, until};
+
+const DEADLINE: Duration = Duration::from_secs(60);
 
 fn small_cluster(folder: &tempfile::TempDir, origin: &str) -> ClusterSetup {
     ClusterSetup::new(folder.path(), origin).members(1, 1)
@@ -91,13 +95,12 @@ fn an_unknown_host_is_refused_and_never_fetched() {
 
 #[test]
 fn many_clients_of_many_nodes_share_one_fill() {
-    let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
+    let cluster = share_cluster(3);
     // Slow enough that all clients arrive during the fill.
     let origin = Origin::start(&["--rate", "4MiB"]);
-    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 3).start();
+    let site = cluster.add_site(origin.url());
     let target = "/o/6000000/wanted";
-    let bodies = get_from_all_nodes(&cluster, target, 4);
+    let bodies = get_from_all_nodes(&site, target, 4);
     assert_eq!(bodies.len(), 12);
     assert_eq!(origin.requests_for(target), 1);
     let expected = origin.body(target);
@@ -105,10 +108,10 @@ fn many_clients_of_many_nodes_share_one_fill() {
 }
 
 /// The bodies that `clients` clients of each of three nodes get at the same time.
-fn get_from_all_nodes(cluster: &Cluster, target: &str, clients: usize) -> Vec<Vec<u8>> {
+fn get_from_all_nodes(site: &Site, target: &str, clients: usize) -> Vec<Vec<u8>> {
     std::thread::scope(|scope| {
         let threads = (0..3 * clients)
-            .map(|client| scope.spawn(move || cluster.edge(client % 3).get(target).unwrap().body));
+            .map(|client| scope.spawn(move || site.edge(client % 3).get(target).unwrap().body));
         let asked: Vec<_> = threads.collect();
         asked.into_iter().map(|thread| thread.join().unwrap()).collect()
     })
@@ -143,7 +146,7 @@ fn stale_responses_are_counted_by_reason() {
     for (reason, target, headers) in
         [("revalidating", refreshed, &[][..]), ("client", plain, &[("cache-control", "max-stale")])]
     {
-        crate::common::until(reason, std::time::Duration::from_secs(60), || {
+        until(reason, DEADLINE, || {
             assert_eq!(cluster.edge(0).request("GET", target, headers).unwrap().head.status, 200);
             let metrics = Client::new(cluster.admin_url("node-0")).get("/metrics").unwrap().body;
             let series = format!("shoal_site_stale_responses_total{{reason=\"{reason}\",");
@@ -152,6 +155,8 @@ fn stale_responses_are_counted_by_reason() {
             (!line.ends_with(" 0")).then_some(())
         });
     }
-    let by_site = cluster.metric("node-0", "shoal_site_stale_responses_total");
-    assert_eq!(cluster.metric("node-0", "shoal_edge_stale_responses_total"), by_site);
+    until("the node's count equals that of its sites", DEADLINE, || {
+        let by_site = cluster.metric("node-0", "shoal_site_stale_responses_total");
+        (cluster.metric("node-0", "shoal_edge_stale_responses_total") == by_site).then_some(())
+    });
 }

@@ -137,6 +137,12 @@ fn packages_stay_available_on_every_node(cluster: &Cluster) {
     let answers = targets.map(|target| mirror.get(0, target));
     assert_eq!(answers.each_ref().map(|(status, _)| *status), [200, 200, 200, 404]);
     await_expiry();
+    // The first node publishes its copies only after their client has received them.
+    mirror.answer_with(503);
+    until("the second node finds the copies", DEADLINE, || {
+        let has_head = mirror.send(1, "HEAD", targets[1], &[]).head.status == 200;
+        (has_head && targets.map(|target| mirror.get(1, target)) == answers).then_some(())
+    });
     for failure in [503, 429, HANGS] {
         mirror.answer_with(failure);
         for node in [1, 0] {
@@ -160,7 +166,10 @@ fn a_release_is_seen_soon_and_private_indexes_stay_private(cluster: &Cluster) {
         });
     assert_eq!(mirror.get(0, "/simple/a/").1, "1.0");
     await_expiry();
-    assert_eq!(mirror.get(1, "/simple/a/").1, "2.0");
+    // The preset serves the stale index if the new one takes more than two seconds.
+    until("the release is seen", DEADLINE, || {
+        (mirror.get(1, "/simple/a/").1 == "2.0").then_some(())
+    });
     for _ in 0..2 {
         assert_eq!(mirror.get(0, "/simple/own/").0, 404);
         let own = mirror.send(0, "GET", "/simple/own/", &[("authorization", "Basic ann")]);
@@ -245,9 +254,10 @@ fn public_images_stay_available_and_private_ones_closed(cluster: &Cluster) {
     await_expiry();
     until("a refusal closes the repository", DEADLINE, || {
         mirror.answer_with(200);
-        assert_eq!(mirror.send(0, "HEAD", "/v2/closing/manifests/1", &[]).head.status, 401);
+        // The preset serves the image if the refusal takes more than two seconds.
+        let status = mirror.send(0, "HEAD", "/v2/closing/manifests/1", &[]).head.status;
         mirror.answer_with(503);
-        (pull(1, "closing", &[]) == [503; 3]).then_some(())
+        (status == 401 && pull(1, "closing", &[]) == [503; 3]).then_some(())
     });
     mirror.answer_with(200);
     has_tokens.store(false, Ordering::Relaxed);
@@ -360,14 +370,19 @@ fn documents_are_fetched_compressed(cluster: &Cluster) {
         let status = if asked.head.contains("if-none-match") { 304 } else { 200 };
         answer(asked, out, status, lines, GZIPPED)
     });
-    for node in [0, 1] {
-        assert_eq!(mirror.get(node, "/a").1, r#"{"url":"http://npm/.shoal/http/127.0.0.2~9/a"}"#);
-        await_expiry();
-    }
+    let document = r#"{"url":"http://npm/.shoal/http/127.0.0.2~9/a"}"#;
+    assert_eq!(mirror.get(0, "/a").1, document);
+    await_expiry();
+    mirror.answer_with(503);
+    until("the second node finds the copy", DEADLINE, || {
+        (mirror.get(1, "/a").1 == document).then_some(())
+    });
+    mirror.answer_with(200);
+    assert_eq!(mirror.get(1, "/a").1, document);
     let asked = mirror.origin.requests_for("/a");
     assert!(asked[0].head.contains("accept-encoding: gzip"), "{}", asked[0].head);
     assert!(
-        asked[1].head.contains("if-none-match"),
+        asked.last().unwrap().head.contains("if-none-match"),
         "the second node validates the first one's copy"
     );
 }

@@ -10,8 +10,8 @@ use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, Mutex};
 use std::time::Duration;
 
 use crate::common::{
@@ -338,6 +338,9 @@ fn public_images_need_no_token_and_are_served_during_an_outage() {
     assert_eq!(refused.status, 401);
     assert!(refused.header("www-authenticate").starts_with("Bearer realm="));
     assert_eq!(get(private, "Bearer ann").body, b"manifest", "by the client's own token");
+    until("both manifests are stored", DEADLINE, || {
+        (bench.cluster.metric("node-0", "shoal_store_objects") >= 2.0).then_some(())
+    });
     is_down.store(true, Ordering::Relaxed);
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!(bench.get(0, "hub", open).body, b"manifest");
@@ -368,15 +371,16 @@ fn serve_object_store(
     }
     let body = body();
     let Some((first, last)) = request.range else {
-        return write_response(out, "200 OK", LINES, &body);
+        return write_response(out, "200 OK", LINES, body);
     };
     let last = last.min(body.len() - 1);
     let lines = format!("{LINES}content-range: bytes {first}-{last}/{}\r\n", body.len());
     write_response(out, "206 Partial Content", &lines, &body[first..=last])
 }
 
-fn body() -> Vec<u8> {
-    crate::common::generate_bytes(0, 10 * MIB)
+fn body() -> &'static [u8] {
+    static BODY: LazyLock<Vec<u8>> = LazyLock::new(|| crate::common::generate_bytes(0, 10 * MIB));
+    &BODY
 }
 
 /// Standard clients also sign `Range` and conditional headers, so Shoal must not replace them with
