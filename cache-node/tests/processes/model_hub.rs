@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use serde_json::{Value, json};
 
 use crate::common::{
-    AfterReply, Client, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn,
+    AfterReply, Client, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, generate_bytes, turn,
 };
 use crate::redirects::set_site;
 
@@ -21,7 +21,7 @@ const XET_TOKEN: &str = "/api/models/org/tiny/xet-read-token/main";
 const CONFIG: &str = "{\"layers\": 2}";
 
 fn weights() -> Vec<u8> {
-    (0..WEIGHTS).map(|at| (at / 3) as u8 ^ (at >> 12) as u8).collect()
+    generate_bytes(0, WEIGHTS)
 }
 
 fn answer(

@@ -3,7 +3,7 @@
 //! send it only once.
 //!
 //! `SHOAL_NGINX_FILES` sets how many small files the long variant fetches; `all` takes the whole
-//! tree.
+//! tree. The short variant fetches fewer, and two generated files of 20 MB as its large ones.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::common::{Client, ClusterSetup, Process, free_port, turn, until};
+use crate::common::{Client, ClusterSetup, Process, free_port, generate_bytes, turn, until};
 
 /// The number of small files, unless `SHOAL_NGINX_FILES` is set.
 const FILES_DEFAULT: usize = 2_000;
@@ -27,6 +27,8 @@ const FILES_SHORT: usize = 200;
 const FILES_MIN: usize = 1_000;
 /// A large file has more bytes than this.
 const LARGE_BYTES_MIN: u64 = 100_000_000;
+/// The length of the large files in the short variant.
+const LARGE_BYTES_SHORT: usize = 20_000_000;
 /// Clients that fetch at the same time.
 const CLIENTS: usize = 4;
 /// The deadline for nginx to listen, and for its log to be written.
@@ -34,23 +36,24 @@ const NGINX_DEADLINE: Duration = Duration::from_secs(20);
 
 #[test]
 fn nginx_sends_each_file_once() {
-    fetch_through_every_node(FILES_SHORT);
+    fetch_through_every_node(FILES_SHORT, generate_large_files);
 }
 
 #[test]
 fn each_file_leaves_nginx_once_at_length() {
-    fetch_through_every_node(match std::env::var("SHOAL_NGINX_FILES").ok().as_deref() {
+    let small_count = match std::env::var("SHOAL_NGINX_FILES").ok().as_deref() {
         Some("all") => usize::MAX,
         Some(count) => count.parse().unwrap(),
         None => FILES_DEFAULT,
-    });
+    };
+    fetch_through_every_node(small_count, large_files);
 }
 
-fn fetch_through_every_node(small_count: usize) {
+fn fetch_through_every_node(small_count: usize, provide_large: fn(&Path) -> Vec<Page>) {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     let (tree, small) = small_files(small_count);
-    let large = large_files(&folder.path().join("large"));
+    let large = provide_large(&folder.path().join("large"));
     let nginx = Nginx::start(folder.path(), &tree);
     let cluster =
         ClusterSetup::new(&folder.path().join("cluster"), &nginx.url()).members(3, 3).start();
@@ -147,6 +150,17 @@ fn walk(folder: &Path, files: &mut Vec<PathBuf>) {
     }
 }
 
+/// Writes the large files of the short variant.
+fn generate_large_files(folder: &Path) -> Vec<Page> {
+    fs::create_dir_all(folder).unwrap();
+    let write = |seed: u8| {
+        let file = folder.join(format!("{seed}.bin"));
+        fs::write(&file, generate_bytes(seed, LARGE_BYTES_SHORT)).unwrap();
+        Page::new(file, folder, "/large/")
+    };
+    (0..2).map(write).collect()
+}
+
 /// Provides the large files: the compiler's libraries of over 100 MB, and a concatenation of the
 /// standard library's archives.
 fn large_files(folder: &Path) -> Vec<Page> {
@@ -224,11 +238,11 @@ fn compare(client: &mut Client, page: &Page) -> io::Result<u64> {
 
 /// Checks that a range in the middle of a large page has the correct bytes.
 fn check_range(client: &mut Client, page: &Page) {
-    let (first, last) = (LARGE_BYTES_MIN - 1_000, LARGE_BYTES_MIN - 1);
+    let length = fs::metadata(&page.file).unwrap().len();
+    let (first, last) = (length / 2, length / 2 + 999);
     let range = format!("bytes={first}-{last}");
     let reply = client.request("GET", &page.target, &[("Range", &range)]).unwrap();
     assert_eq!(reply.head.status, 206);
-    let length = fs::metadata(&page.file).unwrap().len();
     assert_eq!(reply.head.header("content-range"), format!("bytes {first}-{last}/{length}"));
     let original = File::open(&page.file).unwrap();
     let mut expected = vec![0; reply.body.len()];
@@ -241,7 +255,7 @@ fn curl_resumes_a_download_as_from_nginx_itself() {
     let _turn = turn();
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("large")).unwrap();
-    let whole = crate::common::generate_bytes(0, 30_000_000);
+    let whole = generate_bytes(0, 30_000_000);
     fs::write(folder.path().join("large/film"), &whole).unwrap();
     fs::write(folder.path().join("large/empty"), "").unwrap();
     let nginx = Nginx::start(folder.path(), folder.path());
