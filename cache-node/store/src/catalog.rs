@@ -24,7 +24,7 @@ use rocksdb::{
 use shoal_proto::wire::v1;
 use shoal_proto::{Manifest, ObjectKey};
 
-use super::database::{self, BODIES, MANIFESTS, RECORDS};
+use super::database::{self, BODIES, CatalogMemory, MANIFESTS, RECORDS};
 use super::error::{Fault, Result, StoreError};
 use super::health::Health;
 use super::record::{BodyLocation, BodyRow, LEFTOVER_PREFIX, ObjectRecord};
@@ -67,6 +67,7 @@ pub(super) struct Catalog {
     /// Whether the disk accepts writes.
     pub(super) health: Health,
     path: PathBuf,
+    memory: CatalogMemory,
     /// Whether the catalog was just created, so that existing body files belong to no object.
     pub(super) is_new: bool,
     unsynced_bytes: AtomicU64,
@@ -83,25 +84,34 @@ struct ColumnFamilies<'a> {
 
 impl Catalog {
     /// Opens the catalog, or creates a new one.
-    pub(super) fn open(path: &Path) -> Result<Self, Fault> {
+    pub(super) fn open(path: &Path, memory: CatalogMemory) -> Result<Self, Fault> {
         if path.join(DAMAGED_FILE).exists() {
             return Err(Fault::Damaged("an earlier write detected corruption".to_owned()));
         }
-        Self::from_opened(path, database::open(path))
+        Self::from_opened(path, memory, database::open(path, memory))
     }
 
     /// Opens the catalog on a disk that refuses writes with `error`, until [`Catalog::reopen`].
-    pub(super) fn open_read_only(path: &Path, error: &StoreError) -> Result<Self, Fault> {
-        let catalog = Self::from_opened(path, database::open_read_only(path))?;
+    pub(super) fn open_read_only(
+        path: &Path,
+        memory: CatalogMemory,
+        error: &StoreError,
+    ) -> Result<Self, Fault> {
+        let catalog = Self::from_opened(path, memory, database::open_read_only(path, memory))?;
         catalog.health.fail(error);
         Ok(catalog)
     }
 
-    fn from_opened(path: &Path, opened: Result<DB, rocksdb::Error>) -> Result<Self, Fault> {
+    fn from_opened(
+        path: &Path,
+        memory: CatalogMemory,
+        opened: Result<DB, rocksdb::Error>,
+    ) -> Result<Self, Fault> {
         let mut catalog = Self {
             db: RwLock::new(Some(opened.map_err(|error| fault(path, &error))?)),
             health: Health::default(),
             path: path.to_owned(),
+            memory,
             is_new: false,
             unsynced_bytes: AtomicU64::new(0),
             marking: Mutex::default(),
@@ -115,7 +125,7 @@ impl Catalog {
     /// # Errors
     /// When it still refuses writes; stored objects stay readable.
     pub(super) fn reopen(&self) -> Result<()> {
-        database::reopen(&self.path, &mut write(&self.db))
+        database::reopen(&self.path, self.memory, &mut write(&self.db))
             .map_err(|error| StoreError::catalog(&self.path, &error))
     }
 
@@ -469,10 +479,11 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let catalog = Catalog::open(dir.path()).unwrap();
+        let open = || Catalog::open(dir.path(), CatalogMemory::MAX);
+        let catalog = open().unwrap();
         catalog.write(|_, batch| batch.put(FORMAT_KEY, "7")).unwrap();
         drop(catalog);
-        let Err(Fault::Failed(error)) = Catalog::open(dir.path()) else { panic!("opened") };
+        let Err(Fault::Failed(error)) = open() else { panic!("opened") };
         assert!(matches!(error, StoreError::Format { known: FORMAT, .. }), "{error}");
         assert!(error.to_string().contains("format 7"), "{error}");
     }

@@ -18,43 +18,76 @@ pub(super) const BODIES: &str = "bodies";
 /// Written to test whether the database accepts writes.
 const PROBE_KEY: &[u8] = b"probe";
 
-// These limits bound RocksDB's memory: block cache, write buffers and readers of table files.
-const BLOCK_CACHE_BYTES: usize = 32 * 1024 * 1024;
+/// The block cache and each write buffer take the store's budget divided by this number, within the
+/// limits below. Both keep deleted objects, so they fill up even if the store is much smaller.
+const BUDGET_PART: u64 = 16;
+const BUFFER_BYTES_MIN: usize = 1024 * 1024;
+const BLOCK_CACHE_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// Few shards, so that each has room for the index of a table file written by an earlier version.
 const BLOCK_CACHE_SHARD_BITS: i32 = 2;
-const WRITE_BUFFER_BYTES: usize = 8 * 1024 * 1024;
-const WRITE_BUFFERS_BYTES_MAX: usize = 24 * 1024 * 1024;
-const LOG_BYTES_MAX: u64 = 32 * 1024 * 1024;
+const WRITE_BUFFER_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The most memory of all write buffers, as a multiple of one buffer.
+const WRITE_BUFFERS_MAX: usize = 3;
+/// The largest write-ahead log, as a multiple of one write buffer.
+const LOG_BUFFERS_MAX: u64 = 4;
 const TABLE_FILES_OPEN_MAX: i32 = 128;
 const BACKGROUND_JOBS_MAX: i32 = 2;
 const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const INFO_LOG_BYTES_MAX: usize = 1024 * 1024;
 const INFO_LOGS_MAX: usize = 2;
 
+/// The limits of RocksDB's memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct CatalogMemory {
+    block_cache_bytes: usize,
+    write_buffer_bytes: usize,
+}
+
+impl CatalogMemory {
+    /// The limits for large stores.
+    pub(super) const MAX: Self = Self {
+        block_cache_bytes: BLOCK_CACHE_BYTES_MAX,
+        write_buffer_bytes: WRITE_BUFFER_BYTES_MAX,
+    };
+
+    /// PURE. Computes the limits for a store with this budget.
+    pub(super) fn for_budget(budget_bytes: u64) -> Self {
+        let bytes = usize::try_from(budget_bytes / BUDGET_PART).unwrap_or(usize::MAX);
+        Self {
+            block_cache_bytes: bytes.clamp(BUFFER_BYTES_MIN, BLOCK_CACHE_BYTES_MAX),
+            write_buffer_bytes: bytes.clamp(BUFFER_BYTES_MIN, WRITE_BUFFER_BYTES_MAX),
+        }
+    }
+}
+
 /// Opens the database, or creates it.
-pub(super) fn open(path: &Path) -> Result<DB, rocksdb::Error> {
-    let (options, families) = options();
+pub(super) fn open(path: &Path, memory: CatalogMemory) -> Result<DB, rocksdb::Error> {
+    let (options, families) = options(memory);
     DB::open_cf_descriptors(&options, path, families)
 }
 
 /// Opens an existing database without writing to the disk.
-pub(super) fn open_read_only(path: &Path) -> Result<DB, rocksdb::Error> {
-    let (options, families) = options();
+pub(super) fn open_read_only(path: &Path, memory: CatalogMemory) -> Result<DB, rocksdb::Error> {
+    let (options, families) = options(memory);
     DB::open_cf_descriptors_read_only(&options, path, families, false)
 }
 
 /// Opens the database of `slot` again unless it accepts writes.
-pub(super) fn reopen(path: &Path, slot: &mut Option<DB>) -> Result<(), rocksdb::Error> {
+pub(super) fn reopen(
+    path: &Path,
+    memory: CatalogMemory,
+    slot: &mut Option<DB>,
+) -> Result<(), rocksdb::Error> {
     // RocksDB may have recovered by itself.
     if slot.as_ref().is_some_and(|db| probe(db).is_ok()) {
         return Ok(());
     }
     *slot = None;
-    let opened = open(path).and_then(|db| probe(&db).map(|()| db));
+    let opened = open(path, memory).and_then(|db| probe(&db).map(|()| db));
     let (opened, result) = match opened {
         Ok(db) => (Some(db), Ok(())),
         Err(error) => {
-            let readable = open_read_only(path);
+            let readable = open_read_only(path, memory);
             let failed = |error: &_| tracing::error!(%error, "cannot open the catalog for reading");
             (readable.inspect_err(failed).ok(), Err(error))
         }
@@ -69,13 +102,14 @@ fn probe(db: &DB) -> Result<(), rocksdb::Error> {
     db.flush_wal(true)
 }
 
-fn options() -> (Options, Vec<ColumnFamilyDescriptor>) {
+fn options(memory: CatalogMemory) -> (Options, Vec<ColumnFamilyDescriptor>) {
+    let CatalogMemory { block_cache_bytes, write_buffer_bytes } = memory;
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     options.set_paranoid_checks(true);
-    options.set_db_write_buffer_size(WRITE_BUFFERS_BYTES_MAX);
-    options.set_max_total_wal_size(LOG_BYTES_MAX);
+    options.set_db_write_buffer_size(WRITE_BUFFERS_MAX * write_buffer_bytes);
+    options.set_max_total_wal_size(LOG_BUFFERS_MAX * write_buffer_bytes as u64);
     options.set_max_open_files(TABLE_FILES_OPEN_MAX);
     options.set_max_background_jobs(BACKGROUND_JOBS_MAX);
     options.set_log_level(LogLevel::Warn);
@@ -83,7 +117,7 @@ fn options() -> (Options, Vec<ColumnFamilyDescriptor>) {
     options.set_keep_log_file_num(INFO_LOGS_MAX);
 
     let mut cache = LruCacheOptions::default();
-    cache.set_capacity(BLOCK_CACHE_BYTES);
+    cache.set_capacity(block_cache_bytes);
     cache.set_num_shard_bits(BLOCK_CACHE_SHARD_BITS);
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache_opts(&cache));
@@ -96,7 +130,7 @@ fn options() -> (Options, Vec<ColumnFamilyDescriptor>) {
     let family = |name, compression| {
         let mut options = Options::default();
         options.set_block_based_table_factory(&table);
-        options.set_write_buffer_size(WRITE_BUFFER_BYTES);
+        options.set_write_buffer_size(write_buffer_bytes);
         options.set_compression_type(compression);
         ColumnFamilyDescriptor::new(name, options)
     };
@@ -108,4 +142,39 @@ fn options() -> (Options, Vec<ColumnFamilyDescriptor>) {
         family(BODIES, DBCompressionType::None),
     ];
     (options, families)
+}
+
+#[cfg(test)]
+mod tests {
+    use rocksdb::properties::{BLOCK_CACHE_USAGE, CUR_SIZE_ACTIVE_MEM_TABLE};
+
+    use super::*;
+
+    const MIB: u64 = 1024 * 1024;
+
+    #[test]
+    fn large_stores_get_the_largest_buffers() {
+        assert_eq!(CatalogMemory::for_budget(512 * MIB), CatalogMemory::MAX);
+        assert_eq!(CatalogMemory::for_budget(u64::MAX), CatalogMemory::MAX);
+    }
+
+    #[test]
+    fn memory_of_a_small_catalog_does_not_grow_with_evicted_objects() {
+        const STORED: u64 = 200;
+        let dir = tempfile::tempdir().unwrap();
+        let db = open(dir.path(), CatalogMemory::for_budget(16 * MIB)).unwrap();
+        let bodies = db.cf_handle(BODIES).unwrap();
+        let body = vec![7; 20_000];
+        for number in 0..4 * STORED {
+            db.put_cf(bodies, number.to_be_bytes(), &body).unwrap();
+            if let Some(oldest) = number.checked_sub(STORED) {
+                assert!(db.get_cf(bodies, oldest.to_be_bytes()).unwrap().is_some());
+                db.delete_cf(bodies, oldest.to_be_bytes()).unwrap();
+            }
+            for property in [BLOCK_CACHE_USAGE, CUR_SIZE_ACTIVE_MEM_TABLE] {
+                let bytes = db.property_int_value_cf(bodies, property).unwrap().unwrap();
+                assert!(bytes < 2 * MIB, "{property:?}: {bytes} bytes after {number} objects");
+            }
+        }
+    }
 }

@@ -122,7 +122,7 @@ pub struct StoreConfig {
     /// Most bytes of chunks and manifests in the memory cache.
     pub memory_bytes: u64,
     /// Most objects; each needs up to [`OBJECT_BYTES`] of RAM. RocksDB's caches and buffers need
-    /// another 64 MiB.
+    /// up to 64 MiB more.
     pub objects_max: usize,
     /// Objects at least this large are evicted piece by piece, in bytes; normally
     /// [`CUT_FROM_BYTES`].

@@ -22,6 +22,7 @@ use super::bodies::{Bodies, make_directory};
 use super::body::{Disk, free_leftover};
 use super::budget::Budget;
 use super::catalog::{Catalog, RemovedRecord};
+use super::database::CatalogMemory;
 use super::error::{Fault, Result, StoreError};
 use super::full_start::Evictions;
 use super::memory::MemoryCache;
@@ -57,7 +58,12 @@ pub(super) fn open(
     make_directory(&bodies_dir)
         .map_err(|error| StoreError::directory(&bodies_dir, "create it", error))?;
     let bodies = Bodies::new(bodies_dir);
-    let (catalog, recovered) = open_catalog_on_any_disk(&dir, &bodies)?;
+    // A budget that depends on the disk is known only after the catalog has been read.
+    let catalog_memory = match sizing.nodes_on_disk {
+        Some(_) => CatalogMemory::MAX,
+        None => CatalogMemory::for_budget(config.budget_bytes),
+    };
+    let (catalog, recovered) = open_catalog_on_any_disk(&dir, catalog_memory, &bodies)?;
     let (records, leftover_bodies, leftover_records) = recovered;
     let stored_bytes = records.iter().map(|(_, record)| record.charge_bytes).sum();
     let config = sizing.apply(config, stored_bytes, space(&dir));
@@ -118,10 +124,14 @@ fn lock_directory(dir: &Path) -> Result<File> {
 
 /// Opens the catalog, and evicts files while the disk is too full for that. If that does not help,
 /// the catalog is opened read-only, and [`super::health`] repairs it once there is room.
-fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, RecoveredRecords)> {
+fn open_catalog_on_any_disk(
+    dir: &Path,
+    memory: CatalogMemory,
+    bodies: &Bodies,
+) -> Result<(Catalog, RecoveredRecords)> {
     let (path, mut evictions) = (dir.join(CATALOG_DIR), Evictions::default());
     let full = loop {
-        match open_catalog(&path, bodies, &evictions.evicted) {
+        match open_catalog(&path, memory, bodies, &evictions.evicted) {
             Err(error) if error.is_disk_full() => {
                 if !evictions.evict(dir, bodies)? {
                     break error;
@@ -132,7 +142,7 @@ fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, Rec
             opened => return opened,
         }
     };
-    let Ok(catalog) = Catalog::open_read_only(&path, &full) else { return Err(full) };
+    let Ok(catalog) = Catalog::open_read_only(&path, memory, &full) else { return Err(full) };
     let mut records = Vec::new();
     let visited = catalog.visit_records(|key, record| {
         let has_body = record.filter(|record| record.body().place == BodyLocation::Inline);
@@ -146,11 +156,12 @@ fn open_catalog_on_any_disk(dir: &Path, bodies: &Bodies) -> Result<(Catalog, Rec
 /// since a cache can fetch its contents again.
 fn open_catalog(
     path: &Path,
+    memory: CatalogMemory,
     bodies: &Bodies,
     evicted: &HashSet<FileId>,
 ) -> Result<(Catalog, RecoveredRecords)> {
     let attempt = || {
-        let catalog = Catalog::open(path)?;
+        let catalog = Catalog::open(path, memory)?;
         let recovered = recover(&catalog, bodies, evicted)?;
         Ok((catalog, recovered))
     };
