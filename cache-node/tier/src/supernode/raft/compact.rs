@@ -1,6 +1,7 @@
 //! Decides when a snapshot is created and how much of the log is purged. The consensus library only
 //! counts entries. This module also counts bytes, since entries differ in size by orders of
-//! magnitude.
+//! magnitude, and time: memtables keep deleted values until a snapshot flushes them, so under light
+//! load they would grow for hours.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +10,15 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::RaftCore;
 use super::sizes::LogSizes;
+use crate::clock;
 use crate::tasks::Tasks;
 
 /// Interval between checks of the log's size, in milliseconds.
 const CHECK_INTERVAL_MS: u64 = 250;
+/// A snapshot of this age is replaced, if [`AGED_ENTRIES_MIN`] entries were applied after it.
+const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(180);
+/// Fewer entries take too little memory to be worth a snapshot.
+const AGED_ENTRIES_MIN: u64 = 500;
 
 /// When snapshots are created and logs purged.
 #[derive(Clone, Copy, Debug)]
@@ -60,6 +66,12 @@ impl Compaction {
     }
 }
 
+/// PURE. Whether the snapshot at position `snapshot` is replaced because of its age.
+fn is_snapshot_aged(age: Duration, snapshot: Option<u64>, applied: Option<u64>) -> bool {
+    let entries = applied.unwrap_or_default().saturating_sub(snapshot.unwrap_or_default());
+    age >= SNAPSHOT_AGE_MAX && entries >= AGED_ENTRIES_MIN
+}
+
 /// Limits the size of the log until `core` ends.
 pub(super) fn spawn_compaction(
     core: &RaftCore,
@@ -69,15 +81,21 @@ pub(super) fn spawn_compaction(
 ) {
     let (core, source) = (core.clone(), core.metrics());
     tasks.spawn_until_stopped("raft-compact", async move {
+        let (mut last_snapshot, mut last_snapshot_at) = (None, clock::monotonic());
         loop {
             tokio::time::sleep(Duration::from_millis(CHECK_INTERVAL_MS)).await;
             let metrics = source.borrow_watched().clone();
             let (snapshot, purged) = (metrics.snapshot, metrics.purged);
             let position = |id: Option<super::wire::LogId>| id.map(|id| id.index);
             let due = compaction.plan(&sizes, position(snapshot), position(purged));
+            if position(snapshot) != last_snapshot {
+                (last_snapshot, last_snapshot_at) = (position(snapshot), clock::monotonic());
+            }
+            let age = clock::since(last_snapshot_at);
+            let is_due = due.snapshot
+                || is_snapshot_aged(age, last_snapshot, position(metrics.last_applied));
             let trigger = core.trigger();
-            if due.snapshot && metrics.last_applied > snapshot && trigger.snapshot().await.is_err()
-            {
+            if is_due && metrics.last_applied > snapshot && trigger.snapshot().await.is_err() {
                 return;
             }
             if let Some(upto) = due.purge
@@ -109,5 +127,13 @@ mod tests {
         assert_eq!(due, CompactionPlan { snapshot: true, purge: Some(5) });
         let due = compaction.plan(&sizes, Some(9), Some(9));
         assert_eq!(due, CompactionPlan::default());
+    }
+
+    #[test]
+    fn light_load_causes_snapshots_but_an_idle_tier_has_none() {
+        assert!(is_snapshot_aged(SNAPSHOT_AGE_MAX, None, Some(2_000)));
+        assert!(is_snapshot_aged(SNAPSHOT_AGE_MAX, Some(2_000), Some(4_000)));
+        assert!(!is_snapshot_aged(SNAPSHOT_AGE_MAX / 2, Some(2_000), Some(4_000)));
+        assert!(!is_snapshot_aged(100 * SNAPSHOT_AGE_MAX, Some(2_000), Some(2_010)));
     }
 }

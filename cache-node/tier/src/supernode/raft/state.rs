@@ -189,9 +189,7 @@ impl StateStore {
         checkpoint(&self.index.db()).map_err(to_io_error)?;
         #[cfg(test)]
         self.crash.after("checkpoint")?;
-        let options = options();
-        let copy = DB::open_cf_descriptors_read_only(&options, &path, families(&options), false);
-        let applied = read_applied(&copy.map_err(to_io_error)?)?;
+        let applied = check_checkpoint(&path)?;
         let known = self.snapshots.current();
         let manifest = snapshot::describe(&path, applied, known.as_ref())?;
         snapshot::seal(&path, &manifest)?;
@@ -239,6 +237,20 @@ impl StateStore {
         remove_old(&mut holder);
         Ok(())
     }
+}
+
+/// Checks that all tables of a checkpoint can be opened, and returns its applied state. Opens one
+/// family at a time, so that a snapshot does not double the number of open files.
+fn check_checkpoint(path: &Path) -> io::Result<v1::AppliedState> {
+    let options = options();
+    let open = |descriptor: ColumnFamilyDescriptor| {
+        DB::open_cf_descriptors_read_only(&options, path, [descriptor], false).map_err(to_io_error)
+    };
+    for descriptor in index::descriptors(&options) {
+        open(descriptor)?;
+    }
+    let copy = open(ColumnFamilyDescriptor::new(FAMILY, options.clone()))?;
+    read_applied(&copy)
 }
 
 /// Removes the directories of old states without readers.

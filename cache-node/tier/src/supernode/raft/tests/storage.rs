@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -19,7 +20,7 @@ use super::super::log::{LogStore, open_db};
 use super::super::machine::IndexStateMachine;
 use super::super::state::StateStore;
 use super::super::wire::{EntryCommands, RaftEntry, Types, Vote, log_id_from_wire};
-use super::commands;
+use super::{TEST_TIMEOUT, commands};
 use crate::metrics::{IndexMetrics, Metrics};
 
 pub(super) fn metrics() -> IndexMetrics {
@@ -88,6 +89,25 @@ async fn a_purge_releases_the_memory_of_the_log() {
     assert!(read_bytes() < before / 10, "{} of {before} bytes", read_bytes());
     let kept = log.get_log_reader().await.try_get_log_entries(10_001..10_003).await;
     assert_eq!(kept.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn table_files_of_the_log_do_not_accumulate_with_purges() {
+    const ENTRIES: u64 = 5_000;
+    let directory = tempfile::tempdir().unwrap();
+    let mut log = log(directory.path(), 1).unwrap();
+    let db = log.database().upgrade().unwrap();
+    for first in (0..6).map(|round| round * ENTRIES) {
+        log.blocking_append((first..first + ENTRIES).map(|index| entry(1, index))).await.unwrap();
+        log.purge(entry(1, first).log_id).await.unwrap();
+        db.flush().unwrap();
+    }
+    let merged = async {
+        while db.live_files().unwrap().len() > 2 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(TEST_TIMEOUT, merged).await.expect("the tables are merged");
 }
 
 #[tokio::test]
