@@ -182,6 +182,12 @@ impl ControlError {
 
 impl From<RpcError> for ControlError {
     fn from(error: RpcError) -> Self {
+        // The tier appends its own remedy after a semicolon.
+        if error.kind == ErrorKind::Invalid
+            && let Some((message, remedy)) = error.message.rsplit_once("; ")
+        {
+            return Self::invalid(message, remedy);
+        }
         let (status, code, remedy) = match error.kind {
             ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "invalid", "correct the call"),
             ErrorKind::NotFound => (StatusCode::NOT_FOUND, "not-found", "check `shoal status`"),

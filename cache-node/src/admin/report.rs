@@ -228,7 +228,11 @@ impl Totals {
             waits = waits.plus(of.first_byte.as_ref().unwrap_or(&Waits::default()));
         }
         totals.first_byte_ms = waits.percentiles();
-        totals.offload_percent = offload_percent(totals.response_bytes, totals.origin_bytes);
+        // Without hits and origin bytes, clients have received only Shoal's own error pages.
+        let Hits { memory, disk, peer, .. } = totals.hits;
+        if totals.origin_bytes > 0 || memory + disk + peer > 0 {
+            totals.offload_percent = offload_percent(totals.response_bytes, totals.origin_bytes);
+        }
         totals
     }
 }
@@ -395,5 +399,16 @@ pub(crate) mod tests {
         assert_eq!(offload_percent(0, 0), None);
         assert_eq!(offload_percent(300, 100), Some(66.67));
         assert_eq!(offload_percent(100, 150), Some(-50.0));
+    }
+
+    #[test]
+    fn error_pages_alone_are_no_offload() {
+        let offload = |hits: Hits| {
+            let figures =
+                Figures { hits: Some(hits), response_bytes: Some(90), ..Figures::default() };
+            Totals::from_figures(std::iter::once(&figures)).offload_percent
+        };
+        assert_eq!(offload(Hits { pass: 1, ..Hits::default() }), None);
+        assert_eq!(offload(Hits { disk: 1, ..Hits::default() }), Some(100.0));
     }
 }

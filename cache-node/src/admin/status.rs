@@ -67,6 +67,17 @@ pub struct ModeStatus {
     pub why: String,
 }
 
+impl ModeStatus {
+    /// Replaces the reason if the tier refuses this node; `refusal` is empty if it does not.
+    #[must_use]
+    pub fn with_refusal(mut self, refusal: &str) -> Self {
+        if !refusal.is_empty() {
+            self.why = format!("the tier refuses this node: {refusal}");
+        }
+        self
+    }
+}
+
 impl From<&ReportedMode> for ModeStatus {
     fn from(shown: &ReportedMode) -> Self {
         let ReportedMode { mode, since_ms, why } = shown;

@@ -95,8 +95,10 @@ impl<'a> SettingsReader<'a> {
         if value.is_none() {
             // The user may have written a secret instead of its file's path.
             let is_file = by_path(path).is_some_and(|key| key.value == "FILE");
-            let shown = if is_file { "no text".to_owned() } else { setting.value.to_string() };
-            self.report_invalid(path, &shown, expected);
+            match is_file {
+                true => self.report(path, &format!("is invalid; expected {expected}")),
+                false => self.report_invalid(path, &setting.value.to_string(), expected),
+            }
         }
         value
     }

@@ -87,6 +87,15 @@ enum Layer {
 }
 
 #[test]
+fn an_invalid_file_setting_is_reported_without_its_value() {
+    let written =
+        ConfigFixture::new().with("secret_file = \"secret\"", "secret_file = [\"sesame\"]");
+    let faults = written.faults().join("\n");
+    assert!(faults.contains("cluster.secret_file is invalid; expected"), "{faults}");
+    assert!(!faults.contains("sesame"), "{faults}");
+}
+
+#[test]
 fn valid_file_loads_with_defaults() {
     let written = ConfigFixture::new();
     let config = written.load(&[]).unwrap();

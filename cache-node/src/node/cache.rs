@@ -223,7 +223,8 @@ impl CacheNode {
             document.applied_position = directory.fence_position();
             document.figures = Some(counters.figures());
             document.drain = Some(drain.borrow().clone());
-            document.mode = mode.borrow().clone();
+            let refusal = directory.refusals().borrow().clone();
+            document.mode = mode.borrow().clone().map(|mode| mode.with_refusal(&refusal));
             auto.iter().for_each(|auto| auto.add_status(&mut document, &view));
             document
         });

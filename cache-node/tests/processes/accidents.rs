@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::common::{
     Client, Cluster, ClusterSetup, Process, VersionedOrigin, free_port, parse_version, run, shoal,
@@ -22,6 +22,11 @@ fn read_log(cluster: &Cluster, name: &str) -> String {
 fn await_line(text: &str, log: impl Fn() -> String) -> String {
     let find = || log().lines().find(|line| line.contains(text)).map(str::to_owned);
     until(&format!("a log line with {text:?}"), DEADLINE, find)
+}
+
+/// Waits until `node-0` has joined the tier. A node is ready before that.
+fn await_session(cluster: &Cluster) {
+    await_line("session begun", || read_log(cluster, "node-0"));
 }
 
 fn read_address(cluster: &Cluster, name: &str) -> String {
@@ -76,6 +81,7 @@ fn clones_are_refused_and_miss_no_purge() {
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
     let served = |edge: &str| parse_version(&Client::new(edge).get("/a").unwrap().body);
     assert_eq!(served(cluster.edge_url(0)), 0);
+    await_session(&cluster);
 
     let clone = ClonedMember::start(&cluster, "node-0");
     let (status, why) = until("the clone is refused", DEADLINE, || {
@@ -84,6 +90,8 @@ fn clones_are_refused_and_miss_no_purge() {
     assert_eq!(status, 503);
     assert!(why.contains(&read_address(&cluster, "node-0")) && why.contains("node.name"), "{why}");
     assert_eq!(read_log(&cluster, "node-0").matches("session begun").count(), 1);
+    let shown = run(&mut shoal(&["status", "--admin", &clone.admin]));
+    assert!(shown.output.contains("runs as node-0"), "{}{}", shown.output, shown.errors);
 
     // An unresponsive original loses its name to the clone, but its lease lasts a little longer.
     let paused = cluster.pause("node-0");
@@ -102,7 +110,10 @@ fn unresponsive_super_nodes_are_logged_once() {
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(3, 1).start();
     let supers = ["super-0", "super-1", "super-2"];
-    let leader = cluster.status("super-0")["leader"].as_str().unwrap().to_owned();
+    await_session(&cluster);
+    let leader = until("a leader", DEADLINE, || {
+        cluster.status("super-0")["leader"].as_str().map(str::to_owned)
+    });
     let dead = supers.into_iter().find(|name| *name != leader).unwrap();
     let before = read_log(&cluster, &leader).len();
     let log = || read_log(&cluster, &leader).split_off(before);
@@ -113,10 +124,12 @@ fn unresponsive_super_nodes_are_logged_once() {
     await_line("a super-node answers again", log);
     assert_eq!(log().lines().filter(|line| line.contains("WARN")).count(), 1, "{}", log());
 
+    let logged = read_log(&cluster, "node-0").len();
     revived.terminate();
     revived.wait(DEADLINE);
     supers.iter().filter(|name| **name != dead).for_each(|name| cluster.stop_member(name));
-    let line = await_line("no super-node is reachable", || read_log(&cluster, "node-0"));
+    let line =
+        await_line("no super-node is reachable", || read_log(&cluster, "node-0").split_off(logged));
     for name in supers {
         assert!(line.contains(&read_address(&cluster, name)), "{line}");
     }
@@ -132,6 +145,7 @@ fn a_node_logs_once_that_it_reaches_no_super_node() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
     let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    await_session(&cluster);
     let before = read_log(&cluster, "node-0").len();
     let log = || read_log(&cluster, "node-0").split_off(before);
     cluster.kill("super-0");
@@ -139,6 +153,30 @@ fn a_node_logs_once_that_it_reaches_no_super_node() {
     let _revived = cluster.revive("super-0");
     await_line("session begun", log);
     assert_eq!(log().matches("no super-node is reachable").count(), 1, "{}", log());
+}
+
+#[test]
+fn commands_explain_that_no_super_node_runs() {
+    let _turn = turn();
+    let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());
+    let cluster = ClusterSetup::new(folder.path(), origin.url()).members(1, 1).start();
+    let sites = cluster.member_data("node-0").join("sites.json");
+    until("the sites are stored", DEADLINE, || sites.exists().then_some(()));
+    cluster.kill("super-0");
+    let (admin, token) = (cluster.admin_url("node-0"), cluster.data_dir().join("admin-token"));
+    let assert_fails = |words: &[&str], expected: &str| {
+        let finished = run(shoal(words).args(["--admin", admin, "--token-file"]).arg(&token));
+        let text = format!("{}{}", finished.output, finished.errors);
+        assert!(finished.code == Some(1) && text.contains(expected), "{text}");
+    };
+    let url = format!("{}/a", cluster.edge_url(0));
+    std::thread::scope(|scope| {
+        scope.spawn(|| assert_fails(&["members"], "Start the super-nodes"));
+        let started = Instant::now();
+        assert_fails(&["purge", &url], "the super-nodes are down");
+        // The session lease lasts 6 s; the whole deadline of a purge is 16 s.
+        assert!(started.elapsed() < Duration::from_secs(16));
+    });
 }
 
 #[test]
@@ -155,6 +193,7 @@ fn replace_lost_tier_works_once() {
     };
     let log = || read_log(&cluster, "node-0");
     let replacements = || log().matches("follows the tier that replaces the lost one").count();
+    await_session(&cluster);
     cluster.kill("super-0");
     let first = found_with("replace_lost_tier = true");
     until("the node follows", DEADLINE, || (replacements() == 1).then_some(()));

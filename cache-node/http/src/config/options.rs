@@ -252,7 +252,7 @@ pub(crate) fn read_edits(config: &HeadersConfig) -> Result<HeaderEdits, InvalidS
     let mut edits = HeaderEdits::default();
     for (text, value) in &config.set {
         // The value itself may be a credential for the origin.
-        let invalid = |_| (format!("set.{text}"), WRITE_VALUE);
+        let invalid = |_| (format!("set.{text} = (not shown)"), WRITE_VALUE);
         let value = HeaderValue::from_str(value).map_err(invalid)?;
         edits.set.push((name(text)?, value));
     }

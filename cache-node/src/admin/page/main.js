@@ -67,9 +67,10 @@ function showTiles(report, now) {
   const minute = history.filter((one) => one.at > report.at_ms - 60_000).map((one) => one.total);
   const lately = (key) => sum(minute.map((one) => one[key]));
   const waits = together(minute.map((one) => one.waits));
+  const share = Number.isFinite(totals.offload_percent) ? offload : () => "–";
   fill(byId("tiles"),
-    tile("Offload, last minute", offload(lately("response_bytes"), lately("origin_bytes")),
-      `${offload(totals.response_bytes, totals.origin_bytes)} since the start`),
+    tile("Offload, last minute", share(lately("response_bytes"), lately("origin_bytes")),
+      `${share(totals.response_bytes, totals.origin_bytes)} since the start`),
     tile("First byte, last minute", time(percentile(waits, 0.5)), `p99 ${time(percentile(waits, 0.99))}`),
     tile("Requests", `${rate(total.requests)}/s`, `${whole(sum(Object.values(totals.hits)))} in total`),
     tile("To clients", flow(total.response_bytes), `${bytes(totals.response_bytes)} in total`),

@@ -43,7 +43,8 @@ async fn find_super_node(control: &ControlArgs) -> Result<ControlArgs, CliError>
     let names: Vec<&str> = supers.iter().map(|member| member.name.as_str()).collect();
     Err(CliError::run(format!(
         "{} is a node, and no super-node that it knows is ready ({})\n\
-         Give the admin address of a super-node with --admin or SHOAL_ADMIN.",
+         Start the super-nodes, or use `shoal recover` if most of their disks are lost.\n\
+         If one runs, give its admin address with --admin or SHOAL_ADMIN.",
         status.name,
         names.join(", "),
     )))

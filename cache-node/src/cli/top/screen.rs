@@ -132,9 +132,10 @@ fn draw_head(
     (report, now, error): (&ClusterReport, &TrafficRates, Option<&str>),
 ) {
     let percent = |share: Option<f64>| share.map_or("-".into(), |share| format!("{share:.1} %"));
+    let offload = report.totals.offload_percent.map(|total| now.offload_percent().unwrap_or(total));
     let waits = now.waits.percentiles().or(report.totals.first_byte_ms);
     let figures = [
-        ("offload", percent(now.offload_percent().or(report.totals.offload_percent))),
+        ("offload", percent(offload)),
         ("first byte", waits.map_or("-".into(), |waits| format!("{} p99", format_ms(waits.p99)))),
         ("requests/s", format_rate(now.requests)),
         ("to clients", format_bytes_per_second(now.response_bytes)),

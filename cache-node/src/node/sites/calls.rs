@@ -340,7 +340,11 @@ fn invalid_site_error(name: &str, faults: &[SiteFault]) -> ControlError {
     let join = |describe: fn(&SiteFault) -> String| {
         faults.iter().map(describe).collect::<Vec<_>>().join("; ")
     };
-    let message = join(|fault| format!("{} is {}", fault.field, fault.value));
+    let message = join(|fault| {
+        // The fault of a nested key has the value `key = value`.
+        let verb = if fault.value.contains(" = ") { "has" } else { "is" };
+        format!("{} {verb} {}", fault.field, fault.value)
+    });
     let remedy = join(|fault| format!("{}: {}", fault.field, fault.remedy));
     ControlError::invalid(format!("site {name:?}: {message}"), remedy)
 }
@@ -376,5 +380,27 @@ mod tests {
         assert_eq!(commit(&["a", "c"], &[]), None, "two changes of other callers");
         assert_eq!(commit(&["missing"], &[]), None);
         assert_eq!(commit(&[], &["b"]), None);
+    }
+
+    #[test]
+    fn the_fault_of_a_nested_key_reads_as_a_sentence() {
+        let fault = |field: &str, value: &str| SiteFault {
+            field: field.to_owned(),
+            value: value.to_owned(),
+            remedy: String::new(),
+        };
+        let faults = [fault("origin", "ftp://a"), fault("credentials", "everyone_may_read = true")];
+        assert_eq!(
+            invalid_site_error("a", &faults).message,
+            "site \"a\": origin is ftp://a; credentials has everyone_may_read = true"
+        );
+    }
+
+    #[test]
+    fn a_refusal_by_the_tier_keeps_its_own_remedy() {
+        let convert = |message: &str| ControlError::from(shoal_proto::RpcError::invalid(message));
+        let error = convert("node-0 cannot read ttl; upgrade node-0");
+        assert_eq!((&*error.message, &*error.remedy), ("node-0 cannot read ttl", "upgrade node-0"));
+        assert_eq!(convert("no matcher").remedy, "correct the call");
     }
 }

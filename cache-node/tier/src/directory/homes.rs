@@ -32,11 +32,20 @@ pub(super) struct Deadline {
     pub(super) total: Duration,
     /// Timeout of one attempt, after which the next super-node is tried.
     pub(super) per_attempt: Duration,
+    /// After this time, a node without a session lease starts no further round of attempts.
+    pub(super) without_lease: Duration,
+}
+
+impl Deadline {
+    /// Creates a deadline that does not depend on the session lease.
+    pub(super) fn new(total: Duration, per_attempt: Duration) -> Self {
+        Self { total, per_attempt, without_lease: total }
+    }
 }
 
 impl From<u64> for Deadline {
     fn from(milliseconds: u64) -> Self {
-        Self { total: ms(milliseconds), per_attempt: ms(milliseconds) }
+        Self::new(ms(milliseconds), ms(milliseconds))
     }
 }
 
@@ -88,7 +97,7 @@ impl Directory {
         request: &R,
         call: impl AsyncFn(&mut SuperNodeClient, R) -> Result<Response<T>, Status>,
     ) -> Result<T, RpcError> {
-        let Deadline { total: all, per_attempt: each } = deadline.into();
+        let Deadline { total: all, per_attempt: each, without_lease } = deadline.into();
         let start = clock::monotonic();
         let mut last = RpcError::retry("no super-node is known");
         while clock::since(start) < all {
@@ -105,6 +114,9 @@ impl Directory {
                 }
                 self.metrics.failures.inc();
                 last = answer.err().unwrap_or(last);
+            }
+            if clock::since(start) >= without_lease && !self.has_session_lease() {
+                break;
             }
             tokio::time::sleep(ms(ROUND_PAUSE_MS)).await;
         }

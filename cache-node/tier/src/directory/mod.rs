@@ -240,7 +240,7 @@ impl Directory {
             // leader. Waiting delays this request. Continuing without the tier could fetch the same
             // bytes from the origin twice.
             let total_timeout = self.lease_left() + ms(TIERLESS_AFTER_MS);
-            let deadline = Deadline { total: total_timeout, per_attempt: ms(RPC_DEADLINE_MS) };
+            let deadline = Deadline::new(total_timeout, ms(RPC_DEADLINE_MS));
             let called = self.call(&key, deadline, &request, SuperNodeClient::acquire).await;
             let waited = || clock::since(start) >= ms(WRITE_DEADLINE_MS);
             match called {

@@ -6,9 +6,13 @@ use shoal_proto::limits::{SESSION_LEASE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::{ObjectHead, ObjectKey, RpcError};
 
-use super::homes::SuperNodeClient;
+use super::homes::{Deadline, SuperNodeClient, should_fail_over};
 use super::{Directory, FenceRule, FenceTable, FenceVerdict, UrlPurge};
-use crate::gauge;
+use crate::{gauge, ms};
+
+/// How long a node without a session lease retries a purge, in milliseconds. A lease outlasts an
+/// election, so this only has to cover a tier that is just starting.
+const PURGE_WITHOUT_LEASE_MS: u64 = 4_000;
 
 impl Directory {
     /// Purges a URL with all its variants. If the tier is unreachable, the purge is deferred until
@@ -41,8 +45,20 @@ impl Directory {
         // repeated purge to the same super-node.
         let spread = ObjectKey::new(*blake3::hash(&matcher.encode_to_vec()).as_bytes());
         let request = v1::PurgeRequest { matcher: Some(matcher), node_id: self.config.me.node_id };
-        let deadline = WRITE_DEADLINE_MS + u64::from(SESSION_LEASE_MS);
-        self.call(&spread, deadline, &request, SuperNodeClient::purge).await
+        let total = ms(WRITE_DEADLINE_MS + u64::from(SESSION_LEASE_MS));
+        let deadline =
+            Deadline { total, per_attempt: total, without_lease: ms(PURGE_WITHOUT_LEASE_MS) };
+        let reply = self.call(&spread, deadline, &request, SuperNodeClient::purge).await;
+        reply.map_err(|mut error| {
+            if should_fail_over(&error) && !self.has_session_lease() {
+                error.message = format!(
+                    "cannot purge: the super-nodes are down or unreachable, or have no quorum \
+                     (last error: {})",
+                    error.message
+                );
+            }
+            error
+        })
     }
 
     /// Applies fences. From then on, this node serves nothing that they cover. Returns the position

@@ -16,8 +16,7 @@ impl Directory {
     /// When no super-node could read them in time.
     pub async fn sites(&self) -> Result<v1::SiteTable, RpcError> {
         let request = v1::SitesRequest { node_id: self.config.me.node_id };
-        let deadline =
-            Deadline { total: ms(WRITE_DEADLINE_MS), per_attempt: ms(2 * RPC_DEADLINE_MS) };
+        let deadline = Deadline::new(ms(WRITE_DEADLINE_MS), ms(2 * RPC_DEADLINE_MS));
         self.call(&self.any_key(), deadline, &request, SuperNodeClient::sites).await
     }
 

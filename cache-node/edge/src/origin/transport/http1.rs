@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::header::PROXY_AUTHORIZATION;
-use http::{Request, Response, StatusCode};
+use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
@@ -118,10 +118,9 @@ impl OriginClient {
         }
         let facts = extras.remove::<Arc<ConnectionState>>().unwrap_or_default();
         facts.answered.fetch_or(answered.is_ok(), Ordering::Relaxed);
-        if let (Some(proxy), Ok(response)) = (proxy, &answered)
-            && response.status() == StatusCode::PROXY_AUTHENTICATION_REQUIRED
-        {
-            return Err(SendFailure::Connection(proxy::refusal(proxy, 407).into()));
+        if let (Some(proxy), Ok(response)) = (proxy, &answered) {
+            proxy::check_response(proxy, response.status(), response.headers())
+                .map_err(|error| SendFailure::Connection(error.into()))?;
         }
         answered.map_err(|error| {
             if facts.bad_framing.load(Ordering::Relaxed) {

@@ -3,9 +3,11 @@
 //! Invariant: the login goes only to the proxy, never into a tunnel.
 
 use std::io;
+use std::sync::Once;
 
 use data_encoding::BASE64;
-use http::HeaderValue;
+use http::header::VIA;
+use http::{HeaderMap, HeaderValue, StatusCode};
 use shoal_http::config::egress::Proxy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -22,12 +24,39 @@ pub(crate) fn authorization(proxy: &Proxy) -> Option<HeaderValue> {
 }
 
 /// The error for a proxy that refuses a request with this status.
-pub(crate) fn refusal(proxy: &Proxy, status: u16) -> io::Error {
+fn refusal(proxy: &Proxy, status: u16) -> io::Error {
     let remedy = match status {
         401 | 407 => "check the user and password in the proxy's URL",
         _ => "allow this host and port there, or add the host to egress.no_proxy",
     };
     io::Error::other(format!("the proxy {} answers {status}; {remedy}", proxy.url))
+}
+
+/// Checks the response to an `http://` request that was sent to the proxy. A 401 may be the
+/// origin's, so it is passed on; the first one that seems to be the proxy's is logged.
+///
+/// # Errors
+/// When the proxy answers 407.
+pub(crate) fn check_response(
+    proxy: &Proxy,
+    status: StatusCode,
+    headers: &HeaderMap,
+) -> io::Result<()> {
+    static WARNED: Once = Once::new();
+    if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
+        return Err(refusal(proxy, status.as_u16()));
+    }
+    if proxy.login.is_some() && is_own_401(status, headers) {
+        let error = refusal(proxy, status.as_u16());
+        WARNED.call_once(|| tracing::warn!(%error, "a 401 seems to come from the proxy itself"));
+    }
+    Ok(())
+}
+
+/// Some proxies answer a wrong password with 401 instead of 407. Responses that they forward have
+/// a `Via` header.
+fn is_own_401(status: StatusCode, headers: &HeaderMap) -> bool {
+    status == StatusCode::UNAUTHORIZED && !headers.contains_key(VIA)
 }
 
 /// Turns a connection to the proxy into a tunnel to `authority`. The caller limits the time.
@@ -59,4 +88,18 @@ pub(crate) async fn open_tunnel(
 fn parse_status(head: &[u8]) -> Option<u16> {
     let digits = head.strip_prefix(b"HTTP/1.")?.get(2..5)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_401_without_via_is_attributed_to_the_proxy() {
+        let mut headers = HeaderMap::new();
+        assert!(is_own_401(StatusCode::UNAUTHORIZED, &headers));
+        assert!(!is_own_401(StatusCode::OK, &headers));
+        headers.insert(VIA, HeaderValue::from_static("1.1 proxy"));
+        assert!(!is_own_401(StatusCode::UNAUTHORIZED, &headers));
+    }
 }
