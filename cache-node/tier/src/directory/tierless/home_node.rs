@@ -95,10 +95,11 @@ impl Directory {
         let (key, object) = (id_from("key", &head.key)?, id_from("object_id", &head.object_id)?);
         let node = NodeId(request.node_id);
         let lease = LeaseClaim { key, id: LeaseId(request.lease_id), node };
-        self.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, true));
+        // In this order, a concurrent request finds either the holder or the lease.
         self.table(|now_ms, table| {
             table.insert_holder(now_ms, (key, object), node, Acquisition::JustFilled)
         });
+        self.leases(|now_ms, leases| leases.publish_ended(now_ms, lease, true));
         Ok(v1::PublishReply { position: 0, current: true })
     }
 
