@@ -47,7 +47,7 @@ fn shell(folder: &Path, script: &str) -> String {
     // Ignore the developer's own index and proxy settings.
     let is_user_setting = |name: &str| {
         let name = name.to_ascii_lowercase();
-        ["pip_", "npm_", "cargo"].iter().any(|start| name.starts_with(start))
+        ["pip_", "npm_", "cargo", "rustc_"].iter().any(|start| name.starts_with(start))
             || name.ends_with("_proxy")
     };
     for (name, _) in std::env::vars().filter(|(name, _)| is_user_setting(name)) {
@@ -198,10 +198,10 @@ fn check_cargo(cluster: &Cluster) {
         );
         fs::create_dir_all(folder.join("home")).unwrap();
         fs::write(folder.join("home/config.toml"), source).unwrap();
+        // Outside the repository, rustup may have no toolchain to choose.
         let cargo = env!("CARGO");
-        shell(
-            folder,
-            &format!("mkdir src && touch src/lib.rs && CARGO_HOME=$PWD/home {cargo} fetch"),
-        );
+        let rustc = Path::new(cargo).with_file_name("rustc");
+        let variables = format!("CARGO_HOME=$PWD/home RUSTC={}", rustc.display());
+        shell(folder, &format!("mkdir src && touch src/lib.rs && {variables} {cargo} fetch"));
     });
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::process::{clean_command, is_running, kill, terminate};
+use super::process::{clean_command, is_running, kill, read_last_lines, terminate};
 use super::{Client, FinishedCommand, Paused, Process, binary, free_base_port, run, shoal, until};
 
 /// The deadline for all members to be ready. `shoal up` itself gives up earlier.
@@ -285,6 +285,10 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("log of shoal up:\n{}", self.up.log_tail());
+            let logs = std::fs::read_dir(self.folder.join("data/logs")).into_iter().flatten();
+            for log in logs.flatten() {
+                println!("{}:\n{}", log.file_name().display(), read_last_lines(&log.path()));
+            }
         }
         // Members exit with `shoal up`, even if it is killed. Its `Process` guard kills it if it
         // does not exit in time.
