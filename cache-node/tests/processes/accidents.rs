@@ -156,6 +156,7 @@ fn a_node_logs_once_that_it_reaches_no_super_node() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the test checks a deadline")]
 fn commands_explain_that_no_super_node_runs() {
     let _turn = turn();
     let (folder, origin) = (tempfile::tempdir().unwrap(), VersionedOrigin::start());

@@ -285,7 +285,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("log of shoal up:\n{}", self.up.log_tail());
-            let logs = std::fs::read_dir(self.folder.join("data/logs")).into_iter().flatten();
+            let logs = fs::read_dir(self.folder.join("data/logs")).into_iter().flatten();
             for log in logs.flatten() {
                 println!("{}:\n{}", log.file_name().display(), read_last_lines(&log.path()));
             }
