@@ -140,6 +140,9 @@ pub fn server(refusals: RefusalRecorder) -> Server<Layers> {
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
+        // After a stall, many calls have timed out before they are accepted. With the default limit
+        // of 20, that would close the connection and fail all other calls on it.
+        .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
         .http2_keepalive_interval(Some(Duration::from_secs(KEEP_ALIVE_S)))
         .http2_keepalive_timeout(Some(Duration::from_secs(KEEP_ALIVE_S)))
 }

@@ -103,6 +103,10 @@ impl Directory {
         while clock::since(start) < all {
             for member in self.homes(key) {
                 let left = all.saturating_sub(clock::since(start)).min(each);
+                // An attempt without time would blame this member, and hide the real error.
+                if left.is_zero() {
+                    return Err(last);
+                }
                 let answer = match self.index_client(&member) {
                     Ok(mut client) => with_deadline(left, call(&mut client, request.clone())).await,
                     Err(error) => Err(error),

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::future::join_all;
-use shoal_proto::limits::{ANNOUNCE_CHANGES_MAX, FILL_RENEW_MS};
+use shoal_proto::limits::{ANNOUNCE_CHANGES_MAX, FILL_RENEW_MS, RPC_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::home_client::HomeClient;
 use shoal_proto::{ErrorKind, NodeId, ObjectKey, RpcError};
@@ -39,8 +39,6 @@ use crate::membership::placement;
 use crate::ms;
 use crate::rpc::{Channel, MESSAGE_BYTES_MAX, with_deadline};
 
-/// Deadline of a request to a home node, in milliseconds.
-const HOME_DEADLINE_MS: u64 = 1_000;
 /// Leases renewed at a time.
 const RENEWED_AT_ONCE: usize = 256;
 /// Home nodes that are asked for a key before this node continues without them.
@@ -69,7 +67,7 @@ impl Directory {
         let mut client = HomeClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let answer = with_deadline(ms(HOME_DEADLINE_MS), call(&mut client, request)).await;
+        let answer = with_deadline(ms(RPC_DEADLINE_MS), call(&mut client, request)).await;
         let failed = answer.as_ref().is_err_and(|error| error.kind == ErrorKind::Retry);
         self.home.avoided.record(home, failed);
         answer
