@@ -21,8 +21,9 @@ const REQUESTS_AFTER_FAULTS: u64 = 90;
 const REQUESTS_MIN: u64 = 400;
 /// The deadline for a load to make progress, and to exit after its last request.
 const DEADLINE: Duration = Duration::from_secs(120);
-/// Requests per second: enough for misses throughout the run, and low enough for two cores.
-const RATE: &str = "50";
+/// Requests per second: enough for misses throughout the run. Two loads together keep about one
+/// core busy, which leaves room to catch up after a fault.
+const RATE: u64 = 30;
 const OBJECTS: &str = "600";
 /// Objects of one chunk and of two. Larger ones would dominate the origin ratio: a second fetch of
 /// 1 MiB adds several percent.
@@ -56,7 +57,7 @@ impl RunningLoad {
         let edges = plan.folder.join(format!("edges-{number}"));
         write_edge_list(&edges, plan.edges);
         let mut command = plan.command;
-        command.args(["run", "--rate", RATE, "--objects", OBJECTS, "--sizes", SIZES]);
+        command.args(["run", "--rate", &RATE.to_string(), "--objects", OBJECTS, "--sizes", SIZES]);
         command.args(["--zipf", "0.4", "--prefix", &format!("load{number}")]);
         command.args(["--duration", DURATION, "--follow"]);
         command.arg("--edges-file").arg(&edges).args(["--origin", plan.origin]);
@@ -68,14 +69,24 @@ impl RunningLoad {
         load
     }
 
-    /// The requests that have finished according to the last progress line, which is up to a second
-    /// old.
-    fn count_finished(&self) -> u64 {
+    /// The milliseconds since the start and the finished requests, from the last progress line,
+    /// which is up to a second old.
+    fn read_progress(&self) -> (u64, u64) {
         let parse = |line: &str| {
             let progress: Value = serde_json::from_str(line).ok()?;
-            Some(progress["verified"].as_u64()? + progress["failed"].as_u64()?)
+            let finished = progress["verified"].as_u64()? + progress["failed"].as_u64()?;
+            Some((progress["at_ms"].as_u64()?, finished))
         };
         self.process.log().lines().rev().find_map(parse).unwrap_or_default()
+    }
+
+    fn count_finished(&self) -> u64 {
+        self.read_progress().1
+    }
+
+    /// Waits until as many requests have finished as were due by now.
+    pub(super) fn await_no_backlog(&mut self) {
+        self.await_total((self.read_progress().0 + 1_000) * RATE / 1_000);
     }
 
     /// Waits until `count` more requests have finished.

@@ -94,6 +94,10 @@ fn the_tier_is_lost_and_comes_back_under_load() {
     let status = cluster.status("node-0");
     assert_eq!(status["mode"]["name"], "pure", "{status}");
 
+    // The misses that waited for the session leases to expire all start now. Home nodes that are
+    // too slow in that burst are skipped, which the load's ratio allows for.
+    load.await_no_backlog();
+
     // Stored objects are served, and new ones are fetched once, for concurrent and for sequential
     // requests.
     get_from_all_nodes(&site, &before);
