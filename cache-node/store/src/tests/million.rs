@@ -79,7 +79,7 @@ fn an_object_takes_no_more_memory_than_is_stated() {
 fn fill(dir: &Path) {
     let catalog_dir = dir.join("store/catalog");
     std::fs::create_dir_all(&catalog_dir).unwrap();
-    let catalog = Catalog::open(&catalog_dir, crate::database::CatalogMemory::MAX).unwrap();
+    let catalog = Catalog::open(&catalog_dir, database::CatalogMemory::MAX).unwrap();
     for number in 0..OBJECTS {
         let is_file = number % FILE_EVERY == 0;
         let length = if is_file { 70 * KIB } else { SMALL };
