@@ -155,7 +155,10 @@ async fn the_leader_stays_if_its_successor_does_not_catch_up() {
     three.kill().await;
     propose(&one, 1).await;
     let refused = one.raft.transfer_leadership(NodeId(3)).await.unwrap_err();
-    assert!(refused.message.contains("super-node 3 did not catch up"), "{refused}");
+    assert!(
+        refused.message.contains(&format!("super-node {} did not catch up", NodeId(3))),
+        "{refused}"
+    );
     assert_applied(&two, propose(&two, 2).await, 2).await;
     assert!(one.raft.is_leader());
     for node in [one, two] {
