@@ -12,7 +12,7 @@ use futures::future::join_all;
 use shoal_proto::limits::{RPC_DEADLINE_MS, WRITE_DEADLINE_MS};
 use shoal_proto::wire::v1;
 use shoal_proto::wire::v1::standby_client::StandbyClient;
-use shoal_proto::{NodeId, RpcError};
+use shoal_proto::{ErrorKind, NodeId, RpcError};
 
 use super::SuperNode;
 use super::environment::SuperNodeEnv;
@@ -248,7 +248,11 @@ impl SelectionRound<'_> {
             }
             (Err(error), into) => {
                 tracing::warn!(kind, %error, "the tier was not changed");
-                into.into_iter().for_each(|into| leading.selection.record_failure(now_ms, into));
+                // A leader whose followers were briefly late redirects too. That is no fault of the
+                // candidate, which may have caught up already.
+                if let Some(into) = into.filter(|_| error.kind != ErrorKind::Redirect) {
+                    leading.selection.record_failure(now_ms, into);
+                }
             }
         }
     }
