@@ -38,9 +38,10 @@ const HIT_WAIT_MAX: Duration = Duration::from_secs(5);
 const HOT: &str = "/o/1000/hot";
 const STORE_MEMORY: &str = "64MiB";
 /// A node's memory according to `docs/operations.md`: hot chunks and those that slow clients hold,
-/// the database, transfers, the chunks of 512 objects that are being fetched, and 64 KiB for each
-/// client.
+/// the database, transfers, the read buffers of 512 fetches, and 64 KiB for each client.
 const MEMORY_BYTES: usize = (4 * 64 + 128) * 1024 * 1024;
+/// The chunks of 512 fetches whose objects are stored.
+const MEMORY_BYTES_STORING: usize = 128 * 1024 * 1024;
 const MEMORY_BYTES_EACH: usize = 64 * 1024;
 
 fn clients() -> usize {
@@ -207,8 +208,9 @@ fn run_slow_downloads(bodies: DownloadSpec) {
     }
     assert!(impact.longest_hit < HIT_WAIT_MAX, "a client waited for a hit: {impact:?}");
     assert!(impact.longest < OTHERS_WAIT_MAX, "another client waited: {impact:?}");
+    let storing = if bodies.query.contains("no-store") { 0 } else { MEMORY_BYTES_STORING };
     assert!(
-        impact.memory < MEMORY_BYTES + count * MEMORY_BYTES_EACH,
+        impact.memory < MEMORY_BYTES + storing + count * MEMORY_BYTES_EACH,
         "too much memory: {impact:?}"
     );
 }
