@@ -102,8 +102,10 @@ async fn replace_diverged_index(node: &SuperNode, position: u64, majority: &[Nod
     );
     node.diverged.store(position, Ordering::Relaxed);
     node.sessions.end_all();
-    if let Err(error) = node.raft.transfer_leader_away().await {
-        tracing::warn!(%error, "could not transfer leadership");
+    // A leader would go on answering commands from its wrong index.
+    while let Err(error) = node.raft.transfer_leader_away().await {
+        tracing::warn!(%error, "could not transfer leadership yet");
+        tokio::time::sleep(ms(FETCH_STATE_PAUSE_MS)).await;
     }
     for from in majority.iter().cycle() {
         match node.raft.abandon_state(*from).await {

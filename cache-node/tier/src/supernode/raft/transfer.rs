@@ -23,7 +23,7 @@ impl Raft {
     /// nothing if this super-node is not the leader, or the only voter.
     ///
     /// # Errors
-    /// `Retry` when no voter took over in time: an election will follow.
+    /// `Retry` when no voter caught up or took over in time. This super-node may still lead.
     pub async fn transfer_leader_away(&self) -> Result<(), RpcError> {
         let metrics = self.core.metrics().borrow_watched().clone();
         let replicated = metrics.replication.unwrap_or_default().into_iter();
