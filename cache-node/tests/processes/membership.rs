@@ -91,6 +91,7 @@ fn members_commands_change_the_tier() {
     assert!(typo.code == Some(64) && typo.errors.contains("did you mean"), "{}", typo.errors);
     run_ok(&cluster, &["members", "promote", "super-2"]);
     run_ok(&cluster, &["members", "transfer", "super-2"]);
+    assert_eq!(members(&cluster, "super-0").unwrap()["leader"], "super-2");
     // A new leader does not know its followers' progress yet.
     until("a follower may stop, and only its leadership blocks super-2", SETTLE_DEADLINE, || {
         if members(&cluster, "super-0")?["leader"] != "super-2" {
