@@ -48,7 +48,7 @@ test: ## Check form and lints; run the tests that need only Rust and the distrib
 	@$(TESTS) core
 
 test-system: ## Check API server, charts, clients, packages, images, traces, licences and scripts; run the long variants of tests
-	@ci/deps.sh charts clients scripts
+	@ci/deps.sh http charts clients scripts
 	@$(TESTS) system
 
 test-all: ## Run test and test-system side by side, as CI does
