@@ -77,11 +77,13 @@ pub(crate) fn free_base_port() -> u16 {
         .flat_map(|ports| (ports.start..ports.end - CLUSTER_PORTS).step_by(600));
     let bases: Vec<u16> = blocks.flat_map(|block| (block..block + 100).step_by(10)).collect();
     let offset = (std::process::id() as usize).wrapping_mul(53);
-    let start = offset.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % bases.len();
-    let mut search = bases.iter().cycle().skip(start).take(bases.len());
+    // Every candidate advances the counter. Otherwise a call that skips a taken base would return
+    // the base of the next call.
+    let next = || offset.wrapping_add(CALLS.fetch_add(1, Ordering::Relaxed)) % bases.len();
+    let mut search = bases.iter().map(|_| bases[next()]);
     let free = |base: &u16| {
         let groups = [0, 100, 200, 300, 400, 500];
         groups.iter().all(|group| (0..5).all(|i| is_free(base + group + i)))
     };
-    *search.find(|base| free(base)).unwrap()
+    search.find(free).unwrap()
 }
