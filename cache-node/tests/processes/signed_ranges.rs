@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread;
+use std::time::Duration;
 
 use crate::common::{AfterReply, ClusterSetup, Reply, ScriptedOrigin, ScriptedRequest, turn};
 
@@ -15,12 +16,16 @@ const LENGTH: usize = 20 * MIB + 77;
 const RANGE_BYTES: usize = 8 * MIB;
 /// The extra origin traffic that is tolerated.
 const OVERHEAD_BYTES_MAX: usize = 4 * MIB;
+/// The pause after each piece of a slow response.
+const SLOW_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct SigningStore {
     sent: AtomicUsize,
     refused: AtomicUsize,
     changed: AtomicBool,
+    /// At full speed, the socket buffers take most of a response before a node can stop it.
+    is_slow: AtomicBool,
 }
 
 fn content(changed: bool) -> &'static [u8] {
@@ -66,6 +71,9 @@ impl SigningStore {
             // written.
             self.sent.fetch_add(piece.len(), Ordering::Relaxed);
             out.write_all(piece)?;
+            if self.is_slow.load(Ordering::Relaxed) {
+                thread::sleep(SLOW_PAUSE);
+            }
         }
         Ok(AfterReply::Keep)
     }
@@ -107,6 +115,7 @@ fn signed_ranges_are_shared_without_site_credentials() {
         assert!(read(0) == whole, "{changed}");
         assert!(sent() < before + LENGTH + OVERHEAD_BYTES_MAX, "{changed}: {}", sent() - before);
         let before = sent();
+        store.is_slow.store(changed, Ordering::Relaxed);
         for node in [1, 0, 1] {
             assert!(read(node) == whole, "node {node}, {changed}");
         }
