@@ -255,8 +255,10 @@ impl Fetcher {
                     _ => self.pass_request(request).await.map(Fetched::Pass),
                 };
             }
-            if let FlightOutcome::Found(found) = wait_for_outcome(&mut outcome).await {
-                known = Some(found);
+            match wait_for_outcome(&mut outcome).await {
+                FlightOutcome::Found(found) => known = Some(found),
+                // That flight may not have landed yet, and the next round would join it again.
+                _ => self.inner.flights.abandon(&request.key, &outcome),
             }
         }
         Ok(request.pass(classified.response))

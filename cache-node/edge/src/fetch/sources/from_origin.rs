@@ -62,6 +62,8 @@ impl FlightJob {
         self.entry.ended(Reason::Gone, REASON);
         self.inner.directory.release(self.key(), self.lease.take(), 0).await;
         if self.live.is_none() {
+            // Land first: a waiting request goes on to start a flight, and must not join this one.
+            self.flight.land();
             self.flight.set(FlightOutcome::Personal);
         }
         self.validation_lock = None;
