@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use openraft::async_runtime::watch::WatchReceiver;
 use shoal_proto::wire::v1::change_membership_reply::Outcome;
 use shoal_proto::wire::v1::change_membership_request::Change;
 use shoal_proto::wire::v1::{self, ChangeRefusal};
@@ -67,7 +68,8 @@ async fn transfer(at: &RaftTestNode, other: &RaftTestNode, id: u64) {
         tokio::time::timeout(TEST_TIMEOUT, leads).await.is_ok()
     };
     let (has_led, _) = tokio::join!(leads, change(at, Change::Transfer(id)));
-    assert!(has_led, "{id} does not lead");
+    let metrics = |node: &RaftTestNode| node.raft.core.metrics().borrow_watched().to_string();
+    assert!(has_led, "{id} does not lead:\n{}\n{}", metrics(at), metrics(other));
 }
 
 /// Proposes batches at `at` until `stop` is set. Returns their number and the last position.
@@ -94,7 +96,10 @@ async fn every_change_is_made_under_load_and_nothing_is_lost() {
             (voters(&initial), initial.leader_node_id, initial.joint),
             (vec![1, 2, 3], 1, false)
         );
-        change(&two, Change::Add(four.info.clone())).await;
+        let added = change(&two, Change::Add(four.info.clone())).await;
+        // In a log this short, even an empty learner counts as caught up. Until it has the
+        // membership it knows only the first leader, and a later one cannot reach it.
+        four.raft.wait_applied(added, TEST_TIMEOUT).await.unwrap();
         // The earlier version is now stale, and the refusal names the current one.
         let stale = request_change(&two, &initial, Change::Remove(2)).await.unwrap_err();
         let now = members(&two).await;
