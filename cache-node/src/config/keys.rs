@@ -137,6 +137,9 @@ keys! {
     "store.budget", "store-budget", "SHOAL_STORE_BUDGET", "SIZE", "";
     /// Nodes that share the disk, 1 to 1000; without store.budget they split the free space
     "store.disk_nodes", "store-disk-nodes", "SHOAL_STORE_DISK_NODES", "COUNT", "1";
+    /// Evict while less of the disk is free, 0 to 50; the store still keeps 1 % of the disk
+    "store.keep_free_percent", "store-keep-free-percent", "SHOAL_STORE_KEEP_FREE_PERCENT",
+        "PERCENT", "0";
     /// Maximum bytes of bodies in memory, 1MiB to store.budget
     "store.memory", "store-memory", "SHOAL_STORE_MEMORY", "SIZE", "192MiB";
     /// Maximum objects stored, 4096 to 67108864, each using up to 640 bytes of memory; by default

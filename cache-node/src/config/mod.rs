@@ -212,6 +212,8 @@ pub struct StoreConfig {
     pub budget_bytes: Option<u64>,
     /// Nodes whose stores share the disk.
     pub disk_nodes: u32,
+    /// The percentage of the disk that the store leaves free.
+    pub keep_free_percent: u8,
     /// Most body bytes in memory.
     pub memory_bytes: u64,
     /// Most objects; by default derived from the budget.

@@ -296,6 +296,7 @@ async fn open_store(running: &RunningMember, cache: &CacheConfig) -> Result<Arc<
             Some(_) => None,
             None => Some(machine::memory_bytes().unwrap_or_default()),
         },
+        keep_free_percent: config.keep_free_percent,
     };
     let config = StoreConfig {
         dir: running.config.node.data_dir.clone(),

@@ -173,6 +173,7 @@ impl Store {
         let shared = Arc::new(shared);
         scrub.run(&shared);
         health::spawn_recovery(&shared);
+        room::spawn_keep_free(&shared);
         Ok(Arc::new(Self { shared }))
     }
 

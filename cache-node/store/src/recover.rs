@@ -93,6 +93,7 @@ pub(super) fn open(
         evict_turn: Arc::default(),
         objects_max,
         cut_from_bytes: config.cut_from_bytes,
+        keep_free_percent: sizing.keep_free_percent,
         cannot_cut: AtomicBool::new(false),
         scrub: watch::Sender::new(false),
         commit_turn: Mutex::default(),

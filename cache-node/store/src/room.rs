@@ -1,4 +1,5 @@
-//! Frees space in the budget and on the disk, always on demand.
+//! Frees space in the budget and on the disk: on demand, and periodically if a percentage of the
+//! disk must stay free.
 //!
 //! Invariants: nothing is evicted for an object that would not fit anyway. Only one eviction runs
 //! at a time, so that concurrent requests do not fail while another one frees space. Objects in use
@@ -7,6 +8,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::budget::Reservation;
 use super::error::{Full, Result};
@@ -24,6 +26,8 @@ const DISK_RESERVE_PART: u64 = 6;
 const FLUSH_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// The flush reserve is at most the file system's size divided by this number.
 const FLUSH_RESERVE_PART: u64 = 3;
+/// Interval between checks of the free space. A kubelet checks every 10 s.
+const KEEP_FREE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The free space that a file system of this size must keep.
 pub(super) fn reserve_bytes(size_bytes: u64) -> u64 {
@@ -36,6 +40,27 @@ pub(super) fn space(dir: &Path) -> Option<Space> {
     let space = rustix::fs::statvfs(dir).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
     Some(Space { size_bytes: bytes(space.f_blocks), free_bytes: bytes(space.f_bavail) })
+}
+
+/// Evicts files when other programs use the space that must stay free, until the store is closed
+/// or dropped.
+pub(super) fn spawn_keep_free(shared: &Arc<StoreState>) {
+    if shared.keep_free_percent == 0 {
+        return;
+    }
+    let store = Arc::downgrade(shared);
+    shared.disk.background.spawn_until_stopped("store-keep-free", async move {
+        loop {
+            tokio::time::sleep(KEEP_FREE_INTERVAL).await;
+            let Some(shared) = store.upgrade() else { return };
+            let checked = shared.run("store-keep-free", |shared| shared.check_disk(1)).await;
+            if checked.is_err()
+                && let Err(error) = shared.free_disk_space(1).await
+            {
+                tracing::debug!(%error, "no file can be evicted to keep the disk free");
+            }
+        }
+    });
 }
 
 impl StoreState {
@@ -80,10 +105,14 @@ impl StoreState {
         }
     }
 
-    /// How many more bytes must be free to write `bytes` and keep the catalog's reserve.
+    /// How many more bytes must be free to write `bytes` and keep the catalog's reserve. The
+    /// percentage that must stay free limits only bodies: below it, the disk still accepts writes.
     fn shortage_bytes(&self, bytes: u64) -> u64 {
-        let Some(Space { size_bytes, free_bytes }) = space(&self.dir) else { return 0 };
-        bytes.saturating_add(reserve_bytes(size_bytes)).saturating_sub(free_bytes)
+        let Some(space) = space(&self.dir) else { return 0 };
+        let percent = if bytes == 0 { 0 } else { self.keep_free_percent };
+        let needed_bytes = bytes.saturating_add(reserve_bytes(space.size_bytes));
+        let excess_bytes = space.excess_bytes(percent, self.budget.used(), bytes);
+        needed_bytes.saturating_sub(space.free_bytes).max(excess_bytes)
     }
 
     /// Evicts files until the catalog's reserve is free again, for example after other programs

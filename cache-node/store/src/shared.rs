@@ -39,6 +39,7 @@ pub(super) struct StoreState {
     pub(super) evict_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) objects_max: usize,
     pub(super) cut_from_bytes: u64,
+    pub(super) keep_free_percent: u8,
     /// Set after the file system refused to free a part of a file.
     pub(super) cannot_cut: AtomicBool,
     pub(super) scrub: watch::Sender<bool>,

@@ -20,6 +20,9 @@ const FREE_PART: u64 = 10;
 const MEAN_OBJECT_BYTES: u64 = 32 * 1024;
 /// The entries of objects may use at most the memory divided by this number.
 const MEMORY_PART: u64 = 4;
+/// A store may keep the file system's size divided by this number, however much should stay free.
+/// Otherwise it would store nothing on a disk that other programs have filled.
+const KEPT_PART: u64 = 100;
 
 /// Which limits depend on the machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +33,8 @@ pub struct Sizing {
     /// Compute the number of objects from the budget, on a machine with this much memory; `None` if
     /// it is configured.
     pub objects_within_memory: Option<u64>,
+    /// The store evicts while less than this percentage of the file system is free; 0 for never.
+    pub keep_free_percent: u8,
 }
 
 /// Size and free space of a file system.
@@ -37,6 +42,19 @@ pub struct Sizing {
 pub(super) struct Space {
     pub(super) size_bytes: u64,
     pub(super) free_bytes: u64,
+}
+
+impl Space {
+    /// How much a store must evict so that `percent` of the file system stays free after it writes
+    /// `bytes`. `stored_bytes` includes them.
+    pub(super) fn excess_bytes(self, percent: u8, stored_bytes: u64, bytes: u64) -> u64 {
+        if percent == 0 {
+            return 0;
+        }
+        let wanted_bytes = (self.size_bytes / 100 * u64::from(percent)).saturating_add(bytes);
+        let evictable_bytes = stored_bytes.saturating_sub(self.size_bytes / KEPT_PART);
+        wanted_bytes.saturating_sub(self.free_bytes).min(evictable_bytes)
+    }
 }
 
 impl Sizing {
@@ -100,6 +118,19 @@ mod tests {
         );
         assert_eq!(budget_bytes(0, None, 1), 10 * GIB);
         assert_eq!(budget_bytes(0, disk(1, 0), 1), BUDGET_BYTES_MIN);
+    }
+
+    #[test]
+    fn store_leaves_a_percentage_free_but_keeps_a_hundredth_of_the_disk() {
+        let excess = |percent, free, stored: u64| {
+            disk(100, free).unwrap().excess_bytes(percent, stored * GIB, GIB) / GIB
+        };
+        assert_eq!(excess(20, 21, 50), 0);
+        assert_eq!(excess(20, 20, 50), 1);
+        assert_eq!(excess(20, 10, 50), 11, "other programs took 10 GiB");
+        assert_eq!(excess(20, 10, 5), 4);
+        assert_eq!(excess(20, 10, 1), 0);
+        assert_eq!(excess(0, 0, 50), 0);
     }
 
     #[test]

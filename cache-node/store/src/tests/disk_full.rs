@@ -76,6 +76,38 @@ async fn a_full_disk_evicts_files_and_goes_on() {
 }
 
 #[tokio::test]
+async fn a_percentage_of_the_disk_stays_free() {
+    let Some(dir) = small_directory("a_percentage_of_the_disk_stays_free") else { return };
+    let config = StoreConfig {
+        dir: dir.path().to_owned(),
+        budget_bytes: 1024 * MIB as u64,
+        memory_bytes: 0,
+        objects_max: 4096,
+        cut_from_bytes: CUT_FROM_BYTES,
+    };
+    let sizing = Sizing { keep_free_percent: 50, ..Sizing::default() };
+    let metrics = StoreMetrics::new(&Metrics::new().unwrap()).unwrap();
+    let store = Store::open_sized(config, sizing, metrics).await.unwrap();
+    // The catalog's log may grow a little after the last check.
+    let is_half_free = || room::space(dir.path()).unwrap().free_bytes >= 99 * MIB as u64;
+    for number in 0..200 {
+        put(&store, number, 3 * CHUNK).await;
+        assert!(is_half_free(), "after {number} objects");
+    }
+    assert_stored(&store, 199, 3 * CHUNK).await;
+
+    // Another program writes, and the idle store makes room.
+    std::fs::write(dir.path().join("other"), vec![0xa5; 20 * MIB]).unwrap();
+    let freed = async {
+        while !is_half_free() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), freed).await.unwrap();
+    assert!(store.usage().objects > 0 && store.refusal().borrow().is_none());
+}
+
+#[tokio::test]
 async fn small_bodies_stop_short_of_a_full_disk() {
     overfill_with_small_bodies("small_bodies_stop_short_of_a_full_disk", 50).await;
 }
