@@ -85,7 +85,7 @@ enum Command {
     /// Serves the demo origin of `shoal up`
     #[command(hide = true)]
     Origin(origin::OriginArgs),
-    /// Configures the local containerd to pull images through the node while the node is ready
+    /// Configures containerd or CRI-O to pull images through the local node while it is ready
     #[command(hide = true)]
     RegistryMirror(mirror::MirrorArgs),
 }

@@ -19,29 +19,30 @@ const FILE: &str = "hosts.toml";
 /// The start of each file's first line; the pool's name and [`END`] follow.
 const MARK: &str = "# Written by Shoal for the pool ";
 const END: &str = "; changes are lost.";
-/// Longest file that can be ours, in bytes.
-const FILE_BYTES_MAX: u64 = 4_096;
+/// Longest file that can be ours, in bytes: CRI-O's names up to 32 registries twice.
+const FILE_BYTES_MAX: u64 = 32_768;
 /// Most folders that are searched for files of an earlier configuration.
 const FOLDERS_MAX: usize = 4_096;
 
 /// The files of one pool on this Kubernetes node.
 #[derive(Debug, Args)]
 pub(super) struct MirrorFiles {
-    /// containerd's folder for registry configuration, its `config_path`
+    /// The folder for registry configuration: containerd's `config_path`, or CRI-O's
+    /// `registries.conf.d`
     #[arg(long = "hosts-dir", value_name = "FOLDER", default_value = "/etc/containerd/certs.d")]
-    folder: PathBuf,
+    pub(super) folder: PathBuf,
     /// A registry, such as docker.io; may be given several times
     #[arg(long = "registry", value_name = "NAME", required = true)]
-    registries: Vec<String>,
+    pub(super) registries: Vec<String>,
     /// The address at which containerd reaches the node
     #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1")]
-    address: IpAddr,
+    pub(super) address: IpAddr,
     /// The port at that address
     #[arg(long, value_name = "PORT")]
-    port: u16,
+    pub(super) port: u16,
     /// The pool, which owns the files
     #[arg(long, value_name = "NAMESPACE/NAME")]
-    pool: String,
+    pub(super) pool: String,
 }
 
 /// Who owns a registry's folder.
@@ -103,7 +104,7 @@ impl MirrorFiles {
         }
     }
 
-    fn marker_line(&self) -> String {
+    pub(super) fn marker_line(&self) -> String {
         format!("{MARK}{}{END}", self.pool)
     }
 
@@ -147,7 +148,7 @@ impl MirrorFiles {
     }
 }
 
-fn read_start(path: &Path) -> io::Result<String> {
+pub(super) fn read_start(path: &Path) -> io::Result<String> {
     io::read_to_string(File::open(path)?.take(FILE_BYTES_MAX))
 }
 

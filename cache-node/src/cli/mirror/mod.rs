@@ -1,9 +1,10 @@
-//! `shoal registry-mirror`: configures the local containerd to pull images through the node while
-//! the node is ready. The operator runs it beside each node of a pool with `registryMirror`.
+//! `shoal registry-mirror`: configures containerd or CRI-O to pull images through the local node
+//! while it is ready. The operator runs it beside each node of a pool with `registryMirror`.
 //!
 //! The process exits when its list of problems changes: Kubernetes keeps the termination message of
 //! the container, which the operator reads, and restarts the container.
 
+mod drop_in;
 mod hosts;
 
 use std::path::PathBuf;
@@ -37,6 +38,20 @@ pub(super) struct MirrorArgs {
     /// A file that stores the last report
     #[arg(long, value_name = "FILE")]
     report: PathBuf,
+    /// Configure CRI-O instead of containerd
+    #[arg(long)]
+    cri_o: bool,
+}
+
+impl MirrorArgs {
+    /// Writes the runtime's files if the node is `ready`, and removes them otherwise. Returns the
+    /// problems.
+    fn apply(&self, ready: bool) -> Vec<String> {
+        match self.cri_o {
+            true => drop_in::apply(&self.hosts, ready).err().into_iter().collect(),
+            false => self.hosts.apply(ready),
+        }
+    }
 }
 
 /// Writes and removes the files until a stop signal arrives.
@@ -45,7 +60,7 @@ pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
         let signals = listen_for_signals(false)?;
         let ended = follow_readiness(args, &signals).await;
         if signals.stop.is_cancelled() {
-            args.hosts.apply(false);
+            args.apply(false);
         }
         ended
     })
@@ -53,7 +68,7 @@ pub(super) fn run(args: &MirrorArgs) -> Result<(), CliError> {
 
 /// Keeps the files in step with the node's readiness, until a signal arrives or a report is due.
 async fn follow_readiness(args: &MirrorArgs, signals: &Signals) -> Result<(), CliError> {
-    let MirrorArgs { node, hosts, report } = args;
+    let MirrorArgs { node, hosts, report, .. } = args;
     let (address, trust) = node.listener()?;
     let started = clock::monotonic();
     let obsolete = hosts.remove_obsolete();
@@ -62,7 +77,7 @@ async fn follow_readiness(args: &MirrorArgs, signals: &Signals) -> Result<(), Cl
             answer = client::get((&address, &trust), "/readyz", READY_TIMEOUT) => answer,
             () = signals.stop.cancelled() => break,
         };
-        let mut problems = hosts.apply(matches!(answer, Ok((StatusCode::OK, _))));
+        let mut problems = args.apply(matches!(answer, Ok((StatusCode::OK, _))));
         problems.extend_from_slice(&obsolete);
         let problems = problems.join("\n");
         let last = files::read_small(report)?;
