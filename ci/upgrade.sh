@@ -6,31 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-release=${RELEASE:-53f7af44}
-previous=${PREVIOUS:-}
-if [ -z "$previous" ]; then
-    commit=$(git rev-parse --verify --quiet "$release^{commit}") || {
-        printf 'ci/upgrade.sh: this clone has no commit %s: run git fetch --unshallow, or set PREVIOUS\n' \
-            "$release" >&2
-        exit 69
-    }
-    folder=${XDG_CACHE_HOME:-$HOME/.cache}/shoal/release-$commit
-    previous=$folder/shoal
-    if [ ! -x "$previous" ]; then
-        mkdir -p "$folder/source"
-        git archive "$commit" | tar -C "$folder/source" -x
-        # As `make run` builds it: the fastest build.
-        (
-            cd "$folder/source"
-            ci/deps.sh run
-            . ci/env.sh
-            cargo build --locked --profile quick --target-dir target -p shoal-node --bin shoal \
-                ${ROCKSDB_LIB_DIR:+--no-default-features}
-        )
-        mv "$folder/source/target/quick/shoal" "$previous"
-        rm -rf "$folder/source"
-    fi
-fi
+previous=${PREVIOUS:-$(ci/release.sh shoal)/shoal}
 
 . ci/env.sh
 UPGRADE_FROM=$(realpath --canonicalize-existing "$previous")
