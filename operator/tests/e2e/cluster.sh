@@ -27,7 +27,7 @@
 #   volumes     class `local`, the default: 12 a node, of 10 GiB by name, each used once
 #   names       services and pods by CoreDNS; further names by lines in the file `hosts`
 #   registry    http://registry.e2e:5000 for pods, with the image pulled:1; a node's containerd looks for
-#               mirrors in its /run/containerd/certs.d, which is node-1/run/... here. A second one with a private
+#               mirrors in its /run/containerd/hosts.d, which is node-1/run/... here. A second one with a private
 #               image: see private.py
 #
 # Other than in a cluster that people run, etcd does not sync to disk, kubelets let everybody in their

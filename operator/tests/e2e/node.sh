@@ -12,7 +12,7 @@ node=$dir/node-$i
 # Folders that these programs have by fixed names are the node's own. A kubelet insists on kernel
 # settings that are not a test's to change for the whole machine: it sees those that it wants.
 mount --make-rprivate /
-mkdir -p "$node"/{run/containerd/certs.d,kubelet,log,cni-state,cni,root,state,opt,settings}
+mkdir -p "$node"/{run/containerd/hosts.d,kubelet,log,cni-state,cni,root,state,opt,settings}
 mount --bind "$node/run" /run
 mkdir -p /run/lock
 mkdir -p /var/lib/kubelet /var/lib/cni
@@ -78,7 +78,7 @@ sandbox_image = "$pause_image"
 restrict_oom_score_adj = true
 
 [plugins."io.containerd.grpc.v1.cri".registry]
-config_path = "/run/containerd/certs.d"
+config_path = "/run/containerd/hosts.d"
 
 [plugins."io.containerd.grpc.v1.cri".cni]
 bin_dir = "/usr/lib/cni"
@@ -105,9 +105,9 @@ failCgroupV1: false
 failSwapOn: false
 featureGates: {KubeletInUserNamespace: true}
 imageGCHighThresholdPercent: 100
-localStorageCapacityIsolation: false
 maxPods: 64
 resolvConf: $node/resolv.conf
+syncFrequency: 15s
 YAML
 
 cat >"$node/proxy.yaml" <<YAML

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # The proof that nothing fails while the operator works: `make e2e`. Without KUBECONFIG it builds
-# images of this version and of the next, starts a cluster of real pods here, runs the proof in it
-# (operator/tests/proof) and ends it again. With KUBECONFIG it runs the same proof on that cluster,
-# which can pull the images: push what `make images` built, and the same built with VERSION=0.3.0.
+# images of the last release and of this version, starts a cluster of real pods here, runs the proof in
+# it (operator/tests/proof) and ends it again. With KUBECONFIG it runs the same proof on that cluster,
+# which can pull the images: push those that E2E=build makes.
 #
 #   STEPS=upgrade,pool   only steps whose names contain one of these; `install` is one. The cluster
 #                        of an earlier run with KEEP=1 is used. Two are run only when they are named:
@@ -10,6 +10,9 @@
 #                        breaks them as any step could, so that the whole proof has to fail
 #   PROFILE=dev          take the programs of `make build` as they are, in the place of building ours
 #                        at opt-level 3: minutes less, and slower; the proof says which it had
+#   RELEASE=commit       the release to upgrade from; ci/release.sh builds it once. It is installed only
+#                        if the steps include `upgrade`
+#   PREVIOUS=folder      take that release's `shoal` and `shoal-operator` from there instead
 #   KEEP=1               leave the cluster running; E2E=down ends it
 #   BUILD=no             take the images of an earlier run; E2E=build makes them and stops
 #   REGISTRY, E2E_VERSION, E2E_NEXT, E2E_PULL_POLICY, E2E_NGINX
@@ -25,7 +28,10 @@ root=$(cd "$here/../../.." && pwd)
 cd "$root"
 target=$(cargo metadata --format-version 1 --no-deps --locked | jq -r .target_directory)
 version=$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' Cargo.toml)
-export E2E_OUT=${E2E_OUT:-$target/e2e} E2E_VERSION=${E2E_VERSION:-$version} E2E_NEXT=${E2E_NEXT:-0.3.0}
+E2E_RELEASE_CHART=$(ci/release.sh)/deploy/helm/shoal
+released=$(sed -n 's/^appVersion: //p' "$E2E_RELEASE_CHART/Chart.yaml")
+export E2E_OUT=${E2E_OUT:-$target/e2e} E2E_VERSION=${E2E_VERSION:-$released} E2E_NEXT=${E2E_NEXT:-$version}
+export E2E_RELEASE_CHART
 export NODES=${NODES:-3}
 images=$target/images
 # Where the cluster has its files, and what is there once it is up and has the images.
@@ -49,14 +55,18 @@ dev) programs="programs as \`make build\` makes them" ;;
     ;;
 esac
 
-# Images of both versions and of the origin. The next version is the same source, built with another
-# SHOAL_VERSION, which the programs say of themselves: only our own crates are compiled again for it.
-# It comes last, so that after `make build` nothing is compiled for the first one; cargo's next build
-# sees that the variable is gone.
+# Images of both versions and of the origin.
 build() {
+    local previous program
+    previous=${PREVIOUS:-$(ci/release.sh shoal shoal-operator)}
+    mkdir -p "$images/previous"
+    for program in shoal shoal-operator; do
+        deploy/images/rootfs.sh "$previous/$program" "$images/previous/rootfs"
+        deploy/images/archive.sh "$images/previous/rootfs" "$program:$released" \
+            "$images/previous/$program.tar" "deploy/images/$program/Containerfile"
+    done
+    rm -rf "$images/previous/rootfs"
     PROFILE=dev BUILDER=archive deploy/images/build.sh "$images/now"
-    PROFILE=dev BUILDER=archive VERSION=$E2E_NEXT deploy/images/build.sh "$images/next" \
-        shoal shoal-operator
     "$here/nginx.sh" "$images/nginx.tar"
     printf '%s\n' "$programs" >"$images/programs"
 }
@@ -70,7 +80,7 @@ driver() {
 
 start() {
     "$here/cluster.sh" up
-    "$here/cluster.sh" load "$images"/{now,next}/*.tar "$images/nginx.tar"
+    "$here/cluster.sh" load "$images"/{previous,now}/*.tar "$images/nginx.tar"
     touch "$ready"
     # Others work on this machine too: what the pods get is theirs.
     local shares=/sys/fs/cgroup/cpu/${SHOAL_E2E_NAME:-shoal-e2e}/cpu.shares

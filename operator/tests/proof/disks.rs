@@ -3,22 +3,18 @@
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
-use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
+use crate::kube::{Kube, name};
 use crate::origin;
+use crate::pools;
 use crate::steps::{WARM_UP_BYTES_MAX, warm};
 
 pub(crate) const POOL: &str = "disks";
 
 /// Creates the pool with further spec fields, and waits until its two nodes are warm.
 pub(crate) fn create_pool(kube: &Kube, mut spec: Value) -> Result<(), String> {
-    spec["clusterRef"] = json!({ "name": CLUSTER });
     spec["replicas"] = json!(2);
-    spec["memory"] = json!("64Mi");
     spec["storage"] = json!({ "type": "Volume", "size": "1Gi" });
-    kube.apply(&[json!({
-        "apiVersion": "shoal.dev/v1alpha1", "kind": "CachePool",
-        "metadata": { "name": POOL, "namespace": NAMESPACE }, "spec": spec,
-    })])?;
+    pools::create(kube, POOL, spec)?;
     kube.wait(180.0, "the pool with volumes", || kube.is_ready("cachepool", POOL))?;
     warm(kube)
 }

@@ -192,6 +192,24 @@ impl Kube {
         })
     }
 
+    /// Waits until a pool's condition is true for its current generation, and returns its message.
+    pub(crate) fn wait_for_condition(&self, pool: &str, which: &str) -> Result<String, String> {
+        let mut message = String::new();
+        self.wait(120.0, &format!("{pool} is not {which}"), || {
+            let object = self.get("cachepool", pool);
+            let conditions = &object["status"]["conditions"];
+            let holds = |it: &&Value| {
+                let current = it["observedGeneration"] == object["metadata"]["generation"];
+                current && it["type"] == which && it["status"] == "True"
+            };
+            let found = conditions.as_array().into_iter().flatten().find(holds);
+            let found = found.ok_or_else(|| conditions.to_string())?;
+            message = found["message"].as_str().unwrap_or_default().to_owned();
+            Ok(())
+        })?;
+        Ok(message)
+    }
+
     /// Whether the object's Ready condition is true for its current generation.
     pub(crate) fn is_ready(&self, kind: &str, name: &str) -> Result<(), String> {
         let object = self.get(kind, name);

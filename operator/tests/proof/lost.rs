@@ -13,8 +13,6 @@ use crate::machines;
 
 /// Seconds after which the operator replaces the members of a lost machine: the minimum allowed.
 const REPLACE_AFTER_S: u64 = 60;
-/// The value that is restored afterwards.
-const REPLACE_AFTER_DEFAULT_S: u64 = 600;
 /// Timeout for Kubernetes to notice the loss; this cluster's controller waits 20 s.
 const NOTICED_WITHIN_S: f64 = 90.0;
 /// The load's request timeout.
@@ -33,7 +31,8 @@ fn disks_on(kube: &Kube) -> Vec<(String, String)> {
         .collect()
 }
 
-fn set_replace_after(kube: &Kube, seconds: u64) -> Result<(), String> {
+/// `None` restores the default.
+fn set_replace_after(kube: &Kube, seconds: Option<u64>) -> Result<(), String> {
     let patch = json!({ "spec": { "superNodes": { "replaceAfterSeconds": seconds } } });
     kube.patch("cachecluster", CLUSTER, &patch)
 }
@@ -44,7 +43,7 @@ pub(crate) fn kill_machine(kube: &Kube) -> StepOutcome {
         return Ok("skipped: this test does not control the machines".to_owned());
     }
     disks::create_pool(kube, json!({ "replaceAfterSeconds": REPLACE_AFTER_S }))?;
-    set_replace_after(kube, REPLACE_AFTER_S)?;
+    set_replace_after(kube, Some(REPLACE_AFTER_S))?;
     kube.wait_idle(120.0)?;
     let others = machines::others(kube);
     let lost = disks_on(kube).into_iter().map(|(_, machine)| machine);
@@ -94,7 +93,7 @@ pub(crate) fn replace(kube: &Kube) -> StepOutcome {
     });
     let seconds = watch.seconds();
     cluster(&["renew", number(&lost)])?;
-    set_replace_after(kube, REPLACE_AFTER_DEFAULT_S)?;
+    set_replace_after(kube, None)?;
     kube.kubectl(&["delete", "cachepool", disks::POOL])?;
     back?;
     kube.wait_ready(120.0)?;

@@ -101,8 +101,8 @@ pub(crate) fn node_local(kube: &Kube) -> StepOutcome {
     let machines = kube.list("nodes", "!node-role.kubernetes.io/control-plane");
     // The mirror's container writes host files, which a restricted namespace forbids.
     set_pod_security(kube, "privileged")?;
-    let everywhere =
-        json!({ "perMachine": true, "registryMirror": private::registry_mirror_spec(kube) });
+    let registry_mirror = private::registry_mirror_spec(kube, mirror::HOSTS_DIR);
+    let everywhere = json!({ "perMachine": true, "registryMirror": registry_mirror });
     kube.patch("cachepool", POOL, &json!({ "spec": everywhere }))?;
     let found = kube.wait_idle(400.0).and_then(|()| check_every_machine(kube, &machines));
     let back = json!({ "perMachine": false, "registryMirror": null });
@@ -110,7 +110,7 @@ pub(crate) fn node_local(kube: &Kube) -> StepOutcome {
     steps::scale_pool(kube, 2)?;
     kube.wait_idle(400.0)?;
     set_pod_security(kube, "restricted")?;
-    private::wait_for_hosts_removal(kube, &machines)?;
+    private::wait_for_hosts(kube, mirror::HOSTS_DIR, false)?;
     found
 }
 
@@ -153,7 +153,7 @@ fn check_every_machine(kube: &Kube, machines: &[Value]) -> StepOutcome {
     Ok(format!("served by the local node: {served}{outside}; {pulled}"))
 }
 
-fn set_pod_security(kube: &Kube, level: &str) -> Result<(), String> {
+pub(crate) fn set_pod_security(kube: &Kube, level: &str) -> Result<(), String> {
     let label = format!("pod-security.kubernetes.io/enforce={level}");
     kube.kubectl(&["label", "--overwrite", "namespace", NAMESPACE, &label]).map(|_| ())
 }

@@ -14,8 +14,8 @@
 //! | `objects` | the objects that the test creates |
 //! | `load` | the load and its totals |
 //! | `origin` | the origin's access log |
-//! | `steps`, `faults`, `versions` | steps: upgrades, scaling, losses |
-//! | `by_hand`, `disks`, `machines`, `monitoring`, `runs` | further steps, by subject |
+//! | `steps`, `upgrade`, `faults`, `versions` | steps: scaling, upgrades, losses |
+//! | `by_hand`, `disks`, `machines`, `monitoring`, `per_machine`, `pools`, `runs` | further steps |
 //! | `mirror`, `private` | registries behind Shoal |
 //! | `lost` | the loss of a machine |
 //! | `report` | the result table and JSON file |
@@ -33,11 +33,14 @@ mod mirror;
 mod monitoring;
 mod objects;
 mod origin;
+mod per_machine;
+mod pools;
 mod private;
 mod report;
 mod runs;
 mod settings;
 mod steps;
+mod upgrade;
 mod versions;
 
 use kube::Kube;
@@ -58,9 +61,10 @@ struct ProofStep {
 }
 
 const STEPS: &[ProofStep] = &[
+    ProofStep { name: upgrade::OPERATOR_STEP, act: upgrade::upgrade_operator },
+    ProofStep { name: "upgrade: members", act: upgrade::upgrade_members },
     ProofStep { name: "helm test", act: runs::helm_test },
     ProofStep { name: "monitoring", act: monitoring::scrape },
-    ProofStep { name: "upgrade", act: steps::upgrade },
     ProofStep { name: "super-nodes 3 to 5", act: steps::more_super_nodes },
     ProofStep { name: "super-nodes 5 to 3", act: steps::fewer_super_nodes },
     ProofStep { name: "pool 2 to 6", act: steps::more_nodes },
@@ -78,6 +82,8 @@ const STEPS: &[ProofStep] = &[
     ProofStep { name: "drain a machine", act: machines::drain_one },
     ProofStep { name: "drain two machines", act: machines::drain_two },
     ProofStep { name: "a node on every machine", act: machines::node_local },
+    ProofStep { name: "machines come and go", act: per_machine::follow_machines },
+    ProofStep { name: "ephemeral storage", act: pools::request_storage },
     ProofStep { name: "versions apart", act: versions::version_skew },
     ProofStep { name: MACHINE_LOSS_STEP, act: lost::kill_machine },
     ProofStep { name: "replace its members", act: lost::replace },

@@ -88,7 +88,7 @@ pub(crate) fn origin(kube: &Kube) -> Vec<Value> {
             { "name": "config", "configMap": { "name": ORIGIN } },
         ],
         "initContainers": [{
-            "name": "content", "image": s.image("shoal-loadtest", &s.versions[0]),
+            "name": "content", "image": s.image("shoal-loadtest", &s.versions[1]),
             "imagePullPolicy": s.pull_policy,
             "args": args,
             "volumeMounts": [volume("content", "/content")],
@@ -133,7 +133,7 @@ pub(crate) fn load(kube: &Kube, name: &str) -> Value {
         "nodeName": home_machine(kube), "restartPolicy": "Never",
         "terminationGracePeriodSeconds": 60,
         "containers": [{
-            "name": "load", "image": s.image("shoal-loadtest", &s.versions[0]),
+            "name": "load", "image": s.image("shoal-loadtest", &s.versions[1]),
             "imagePullPolicy": s.pull_policy, "args": args,
         }],
     });
@@ -156,7 +156,7 @@ pub(crate) fn local_load(
     let pod = json!({
         "nodeName": machine, "restartPolicy": "Never",
         "containers": [{
-            "name": "load", "image": s.image("shoal-loadtest", &s.versions[0]),
+            "name": "load", "image": s.image("shoal-loadtest", &s.versions[1]),
             "imagePullPolicy": s.pull_policy, "args": args,
         }],
     });

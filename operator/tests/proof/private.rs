@@ -3,13 +3,14 @@
 //! `registryMirror`, with the credentials in the pod's Secret.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::StepOutcome;
 use crate::kube::{CLUSTER, Kube, NAMESPACE, name};
+use crate::machines;
 use crate::mirror::{self, HOSTS_DIR};
 use crate::objects;
 
@@ -48,24 +49,21 @@ impl RegistryFacts {
 }
 
 /// The pool's `registryMirror`; null unless the test controls the machines' containerd.
-pub(crate) fn registry_mirror_spec(kube: &Kube) -> Value {
+pub(crate) fn registry_mirror_spec(kube: &Kube, hosts_dir: &str) -> Value {
     match kube.settings.machines {
-        Some(_) => json!({ "registries": [REGISTRY], "hostsDir": format!("/{HOSTS_DIR}") }),
+        Some(_) => json!({ "registries": [REGISTRY], "hostsDir": format!("/{hosts_dir}") }),
         None => Value::Null,
     }
 }
 
-/// The file that `registryMirror` writes on a machine.
-fn hosts(folder: &Path, machine: &str) -> PathBuf {
-    folder.join(machine).join(HOSTS_DIR).join(REGISTRY).join("hosts.toml")
-}
-
-/// Waits until the file is gone from every machine.
-pub(crate) fn wait_for_hosts_removal(kube: &Kube, machines: &[Value]) -> Result<(), String> {
+/// Waits until the file that `registryMirror` writes exists on every machine, or on none.
+pub(crate) fn wait_for_hosts(kube: &Kube, hosts_dir: &str, exists: bool) -> Result<(), String> {
     let Some(folder) = &kube.settings.machines else { return Ok(()) };
-    kube.wait(60.0, "removal of registryMirror's files", || {
-        let left = machines.iter().map(|machine| hosts(folder, &name(machine)));
-        match left.into_iter().find(|file| file.exists()) {
+    let machines = machines::all(kube);
+    kube.wait(60.0, "registryMirror's files", || {
+        let file = |machine| folder.join(machine).join(hosts_dir).join(REGISTRY).join("hosts.toml");
+        match machines.iter().map(file).find(|file| file.exists() != exists) {
+            Some(file) if exists => Err(format!("{} is missing", file.display())),
             Some(file) => Err(format!("{} is still there", file.display())),
             None => Ok(()),
         }
@@ -94,12 +92,9 @@ pub(crate) fn pull(kube: &Kube, machines: &[Value]) -> StepOutcome {
         login("stranger", &facts.stranger),
     ])?;
     kube.wait(60.0, "the private registry's site", || kube.is_ready("cachesite", SITE))?;
+    wait_for_hosts(kube, HOSTS_DIR, true)?;
     let mut cost = Vec::new();
     for machine in machines.iter().map(name) {
-        kube.wait(60.0, &format!("{machine}'s file of registryMirror"), || {
-            let file = hosts(folder, &machine);
-            if file.exists() { Ok(()) } else { Err(format!("{} is missing", file.display())) }
-        })?;
         for secret in [None, Some("stranger")].into_iter().filter(|_| !cost.is_empty()) {
             refused(kube, &machine, &image, secret)?;
         }

@@ -97,7 +97,7 @@ fn condition<'a>(status: &'a Value, which: &str) -> Option<&'a Value> {
 /// Runs the chart's load test as a job beside the background load, then removes it.
 pub(crate) fn load_test(kube: &Kube) -> StepOutcome {
     let (scenario, args) = SCENARIO;
-    let image = json!({ "tag": kube.settings.versions[0] });
+    let image = json!({ "tag": kube.settings.versions[1] });
     let wanted = json!({
         "enabled": true, "image": image, "scenario": scenario, "args": args, "purges": true,
     });

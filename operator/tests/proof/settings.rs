@@ -7,8 +7,10 @@ use std::path::PathBuf;
 pub(crate) struct ProofSettings {
     /// Names or parts of names of the steps; empty: all.
     steps: Vec<String>,
-    /// The version that is installed, and the one that is upgraded to.
+    /// The last release's version, and this tree's.
     pub(crate) versions: [String; 2],
+    /// The last release's chart.
+    pub(crate) release_chart: String,
     /// The prefix of image names.
     pub(crate) registry: String,
     /// When images are pulled.
@@ -50,9 +52,10 @@ impl ProofSettings {
                 .filter(|s| !s.is_empty())
                 .collect(),
             versions: [
-                variable("E2E_VERSION", env!("CARGO_PKG_VERSION")),
-                variable("E2E_NEXT", "0.3.0"),
+                variable("E2E_VERSION", "0.1.0"),
+                variable("E2E_NEXT", env!("CARGO_PKG_VERSION")),
             ],
+            release_chart: variable("E2E_RELEASE_CHART", &crate::steps::chart()),
             registry: variable("REGISTRY", ""),
             pull_policy: variable("E2E_PULL_POLICY", "IfNotPresent"),
             nginx: variable("E2E_NGINX", "nginx:1.29"),

@@ -1,4 +1,4 @@
-//! Steps for planned changes: install, upgrade, resize.
+//! Steps for planned changes: install and resize.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -26,19 +26,19 @@ pub(crate) fn chart() -> String {
 }
 
 /// Installs or upgrades the operator.
-pub(crate) fn operator(kube: &Kube, version: &str) -> Result<(), String> {
+pub(crate) fn operator(kube: &Kube, chart: &str, version: &str) -> Result<(), String> {
     let values = json!({
         "registry": kube.settings.registry,
         "image": { "pullPolicy": kube.settings.pull_policy },
         "operator": { "image": { "tag": version } },
     });
-    let args = ["upgrade", "--install", OPERATOR_RELEASE, &chart(), "--namespace", OPERATOR];
+    let args = ["upgrade", "--install", OPERATOR_RELEASE, chart, "--namespace", OPERATOR];
     let more = ["--create-namespace", "--wait", "--timeout", "120s"];
     kube.helm(&[&args[..], &more].concat(), &values).map(|_| ())
 }
 
 /// Installs or upgrades the cluster, its pool and its site.
-fn cluster(kube: &Kube, version: &str) -> Result<(), String> {
+pub(crate) fn cluster(kube: &Kube, chart: &str, version: &str) -> Result<(), String> {
     let values = json!({
         "registry": kube.settings.registry,
         "image": { "tag": version, "pullPolicy": kube.settings.pull_policy },
@@ -54,12 +54,12 @@ fn cluster(kube: &Kube, version: &str) -> Result<(), String> {
             "hosts": [HOST, "*"], "origin": format!("http://{ORIGIN}.{NAMESPACE}.svc"),
         } },
     });
-    let args = ["upgrade", "--install", CLUSTER, &chart(), "--namespace", NAMESPACE];
+    let args = ["upgrade", "--install", CLUSTER, chart, "--namespace", NAMESPACE];
     kube.helm(&args, &values).map(|_| ())
 }
 
 /// Installs everything, and returns the seconds until the first response, with a note for the
-/// report.
+/// report. It installs the last release if the run will upgrade it, and otherwise this version.
 pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
     let space = objects::namespace;
     kube.apply(&[space(NAMESPACE), space(OPERATOR)])?;
@@ -74,11 +74,15 @@ pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
         true => Ok(()),
         false => Err("its pod is not ready".to_owned()),
     })?;
-    let version = &kube.settings.versions[0];
+    let [old, new] = &kube.settings.versions;
+    let (chart, version) = match kube.settings.wants(crate::upgrade::OPERATOR_STEP) {
+        true => (kube.settings.release_chart.clone(), old),
+        false => (chart(), new),
+    };
     let watch = ProofStopwatch::start();
-    operator(kube, version)?;
+    operator(kube, &chart, version)?;
     let operator_s = watch.seconds();
-    cluster(kube, version)?;
+    cluster(kube, &chart, version)?;
     let ready_path = format!("/api/v1/namespaces/{NAMESPACE}/services/{CLUSTER}:http/proxy/ready");
     kube.wait(180.0, "the first response", || {
         kube.kubectl(&["get", "--raw", &ready_path]).map(|_| ())
@@ -86,7 +90,8 @@ pub(crate) fn install(kube: &Kube) -> Result<(f64, String), String> {
     let seconds = watch.seconds();
     kube.wait_ready(180.0)?;
     let all_ready_s = watch.seconds();
-    let note = format!("operator after {operator_s:.0} s, all ready after {all_ready_s:.0} s");
+    let note =
+        format!("{version}: operator after {operator_s:.0} s, all ready after {all_ready_s:.0} s");
     Ok((seconds, note))
 }
 
@@ -102,52 +107,6 @@ pub(crate) fn serving(kube: &Kube) -> BTreeMap<(String, String), usize> {
         }
     }
     seen
-}
-
-/// Rolls all tiers to the next version; both versions have to be seen serving side by side.
-pub(crate) fn upgrade(kube: &Kube) -> StepOutcome {
-    let new = &kube.settings.versions[1];
-    // Helm waits until all of the operator's pods are ready, so the kills start only afterwards.
-    operator(kube, new)?;
-    cluster(kube, new)?;
-    under_kills(kube, || wait_for_rollout(kube))
-}
-
-fn wait_for_rollout(kube: &Kube) -> StepOutcome {
-    let [old, new] = &kube.settings.versions;
-    let mut mixed = [0_usize; 2];
-    let (mut polls, count) = (0, |seen: &BTreeMap<_, usize>, role: &str, version: &String| {
-        seen.get(&(role.to_owned(), version.clone())).copied().unwrap_or_default()
-    });
-    kube.wait(600.0, "the upgrade", || {
-        let seen = serving(kube);
-        polls += 1;
-        for (mixed, role) in mixed.iter_mut().zip(["super", "node"]) {
-            let both = count(&seen, role, old) > 0 && count(&seen, role, new) > 0;
-            *mixed += usize::from(both);
-        }
-        if count(&seen, "super", new) < 3 || count(&seen, "node", new) < 2 {
-            return Err(format!("{seen:?} {:?}", kube.is_ready("cachecluster", CLUSTER)));
-        }
-        kube.is_ready("cachecluster", CLUSTER)?;
-        kube.is_ready("cachepool", POOL)
-    })?;
-    // The last member that left counts as up until its lease expires.
-    kube.wait(60.0, "the version that members report", || {
-        let version = kube.get("cachecluster", CLUSTER)["status"]["version"].clone();
-        match version.as_str() == Some(new) {
-            true => Ok(()),
-            false => Err(format!("they report version {version}, not {new}")),
-        }
-    })?;
-    if mixed.contains(&0) {
-        return Err(format!("both versions were never seen side by side: {mixed:?}"));
-    }
-    let [supers, nodes] = mixed;
-    Ok(format!(
-        "{old} to {new}; both served side by side in {supers} (super-nodes) and {nodes} (nodes) \
-         of {polls} polls"
-    ))
 }
 
 fn super_nodes(kube: &Kube, replicas: usize) -> StepOutcome {

@@ -13,7 +13,7 @@ use crate::steps;
 /// time.
 const WATCHED_S: u64 = 15;
 
-fn uids(kube: &Kube) -> BTreeSet<String> {
+pub(crate) fn uids(kube: &Kube) -> BTreeSet<String> {
     let members = [pods(kube, "super"), pods(kube, "node")].concat();
     members.iter().filter_map(|pod| pod["metadata"]["uid"].as_str().map(str::to_owned)).collect()
 }
@@ -35,7 +35,7 @@ pub(crate) fn version_skew(kube: &Kube) -> StepOutcome {
     let (members, other) = versions(kube)?;
     let before = uids(kube);
     let watch = ProofStopwatch::start();
-    steps::operator(kube, &other)?;
+    steps::operator(kube, &steps::chart(), &other)?;
     sleep_s(WATCHED_S);
     kube.wait_idle(120.0)?;
     if uids(kube) != before {
@@ -59,7 +59,7 @@ pub(crate) fn version_skew(kube: &Kube) -> StepOutcome {
     }
     let reported = kube.get("cachecluster", CLUSTER)["status"]["version"].clone();
     kube.patch("cachepool", POOL, &json!({ "spec": { "image": null } }))?;
-    steps::operator(kube, &members)?;
+    steps::operator(kube, &steps::chart(), &members)?;
     kube.wait_idle(400.0)?;
     Ok(format!(
         "operator {other} with members {members}: no member restarted in {first_s:.0} s; then \
