@@ -100,6 +100,8 @@ pub struct StoredSite {
     pub name: String,
     /// The hosts that it serves.
     pub hosts: Vec<String>,
+    /// The registries that it mirrors.
+    pub registries: Vec<String>,
 }
 
 /// `GET /v1/sites`.

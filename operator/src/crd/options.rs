@@ -14,7 +14,7 @@ pub type Options = BTreeMap<String, Value>;
 type OptionDefinition = (&'static str, &'static str, fn() -> Value);
 
 /// The keys that users may set.
-pub const SUPPORTED_OPTIONS: [OptionDefinition; 15] = [
+pub const SUPPORTED_OPTIONS: [OptionDefinition; 16] = [
     ("cluster.repair_after", "SHOAL_REPAIR_AFTER", || {
         text(
             "^[0-9]+(ms|s|m|h)$",
@@ -52,6 +52,9 @@ pub const SUPPORTED_OPTIONS: [OptionDefinition; 15] = [
     ("identity.aws_hosts", "SHOAL_AWS_HOSTS", || identity_hosts("AWS")),
     ("identity.google_hosts", "SHOAL_GOOGLE_HOSTS", || identity_hosts("Google")),
     ("identity.azure_hosts", "SHOAL_AZURE_HOSTS", || identity_hosts("Azure")),
+    ("store.keep_free_percent", "SHOAL_STORE_KEEP_FREE_PERCENT", || {
+        number((0, 50), "Percentage of the disk that a node leaves free; 20 with Ephemeral storage")
+    }),
     ("store.objects", "SHOAL_STORE_OBJECTS", || {
         number((4_096, 67_108_864), "Maximum objects stored")
     }),

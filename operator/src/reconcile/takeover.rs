@@ -95,8 +95,11 @@ async fn find_older_waiting(
             }
             found => found?,
         };
-        waiting
-            .extend(found.map(|it| StoredSite { name: other.clone(), hosts: wanted_hosts(&it) }));
+        waiting.extend(found.map(|it| StoredSite {
+            name: other.clone(),
+            hosts: wanted_hosts(&it),
+            ..StoredSite::default()
+        }));
     }
     Ok(waiting)
 }
@@ -137,7 +140,7 @@ mod tests {
     }
 
     fn stored(name: &str, host: &str) -> StoredSite {
-        StoredSite { name: name.to_owned(), hosts: vec![host.to_owned()] }
+        StoredSite { name: name.to_owned(), hosts: vec![host.to_owned()], registries: Vec::new() }
     }
 
     #[test]

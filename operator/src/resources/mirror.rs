@@ -1,8 +1,8 @@
-//! Builds the sidecar container that configures a node as a registry mirror in containerd. It is
-//! Shoal's only container that runs as root and has access to a folder of the Kubernetes node. It
-//! has no capabilities.
+//! Builds the sidecar container that configures a node as a registry mirror in containerd or
+//! CRI-O. It is Shoal's only container that runs as root and has access to a folder of the
+//! Kubernetes node. It has no capabilities.
 //!
-//! containerd reaches the node at the loopback address, which other machines cannot reach. If no
+//! The runtime reaches the node at the loopback address, which other machines cannot reach. If no
 //! node runs, the connection is refused at once.
 //!
 //! Because this is a host port, no other pod can receive the requests and credentials instead of
@@ -17,22 +17,23 @@ use super::config::CA_KEY;
 use super::manifest::object;
 use super::names;
 use super::pods::from_field;
-use crate::crd::pool::RegistryMirror;
+use crate::crd::mirror::{MirrorRuntime, RegistryMirror};
 use crate::crd::{CacheCluster, CachePool};
 
 /// The container's name.
 pub const MIRROR: &str = "registry-mirror";
-/// The address at which containerd reaches the node.
-pub(super) const LOOPBACK: &str = "127.0.0.1";
+/// The address at which the runtime reaches the node.
+pub(crate) const LOOPBACK: &str = "127.0.0.1";
 /// The variable with the Kubernetes node's own address.
 const ADDRESS: &str = "SHOAL_MIRROR_ADDRESS";
 /// The volume with the folder of the Kubernetes node.
-pub(super) const HOSTS: &str = "registry-hosts";
+const HOSTS: &str = "registry-hosts";
 /// The folder with the last report of the container.
 const REPORT_DIR: &str = "/run/shoal";
 const CA_DIR: &str = "/etc/shoal/ca";
 
-/// Adds the container to the pod of the node `member`.
+/// Adds the container to the pod of the node `member`, unless an administrator configures the
+/// runtime.
 pub(super) fn add(
     cluster: &CacheCluster,
     pool: &CachePool,
@@ -40,17 +41,22 @@ pub(super) fn add(
     member: &str,
     pod: &mut Value,
 ) {
+    if mirror.runtime() == MirrorRuntime::Manual {
+        return;
+    }
+    let (folder, is_cri_o) = (mirror.folder(), mirror.runtime() == MirrorRuntime::CriO);
     let pool = format!("{}/{}", names::namespace(pool), pool.name_any());
     let (port, report) = (mirror.port.to_string(), format!("{REPORT_DIR}/report"));
     let mut command = vec!["shoal", "registry-mirror", "--pool", &pool, "--port", &port];
-    command.extend(["--address", LOOPBACK, "--hosts-dir", &mirror.hosts_dir, "--report", &report]);
+    command.extend(["--address", LOOPBACK, "--hosts-dir", folder, "--report", &report]);
+    command.extend(is_cri_o.then_some("--cri-o"));
     // The folder has the same path as on the host, so that paths in messages are correct.
     let mut mounts = vec![
-        json!({ "name": HOSTS, "mountPath": mirror.hosts_dir }),
+        json!({ "name": HOSTS, "mountPath": folder }),
         json!({ "name": "registry-report", "mountPath": REPORT_DIR }),
     ];
     let mut volumes = vec![
-        json!({ "name": HOSTS, "hostPath": { "path": mirror.hosts_dir, "type": "DirectoryOrCreate" } }),
+        json!({ "name": HOSTS, "hostPath": { "path": folder, "type": "DirectoryOrCreate" } }),
         json!({ "name": "registry-report", "emptyDir": { "medium": "Memory", "sizeLimit": "1Mi" } }),
     ];
     let ca = format!("{CA_DIR}/{CA_KEY}");
@@ -83,6 +89,8 @@ pub(super) fn add(
             "allowPrivilegeEscalation": false,
             "readOnlyRootFilesystem": true,
             "capabilities": { "drop": ["ALL"] },
+            // CRI-O usually runs with SELinux, which lets no ordinary container write to /etc.
+            "seLinuxOptions": is_cri_o.then(|| json!({ "type": "spc_t" })),
         },
     });
     for (list, more) in [("volumes", volumes), ("containers", vec![container])] {
@@ -90,7 +98,7 @@ pub(super) fn add(
     }
 }
 
-/// Lets containerd use the Kubernetes node's own address, because host ports do not work on the
+/// Lets the runtime use the Kubernetes node's own address, because host ports do not work on the
 /// IPv6 loopback address.
 pub(super) fn use_host_address(pod: &mut Pod) {
     let containers = pod.spec.iter_mut().flat_map(|spec| &mut spec.containers);

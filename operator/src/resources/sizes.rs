@@ -2,12 +2,20 @@
 
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde_json::{Value, json};
 
 use crate::crd::options;
+use crate::crd::pool::StorageType;
 use crate::crd::{CacheCluster, CachePool};
 
 /// The variable with the size of a node's store.
 pub(super) const STORE_BUDGET: &str = "SHOAL_STORE_BUDGET";
+/// The variable with the percentage of the disk that a node leaves free.
+const KEEP_FREE: &str = "SHOAL_STORE_KEEP_FREE_PERCENT";
+/// Its value on a Kubernetes node's own disk. By default, a kubelet evicts pods below 15 %.
+const KEEP_FREE_PERCENT: &str = "20";
+/// The resource for a Kubernetes node's own disk.
+const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 
 /// Bases of quantities, and the units for their powers.
 const UNITS: [(u64, [&str; 6]); 2] =
@@ -66,6 +74,37 @@ impl MemoryNeed {
             .map_or(BUFFER_BYTES, |size| parse_bytes(size.trim_end_matches('B')));
         let most_bytes = (bodies + slow + objects + FIXED_BYTES).saturating_add(buffers);
         Self { start_bytes: bodies + START_BYTES, peak_bytes: most_bytes }
+    }
+}
+
+/// Whether the pool's nodes request their storage. Pools that ran under an operator without such
+/// requests do so only if their spec says so: their next pods might fit on no Kubernetes node.
+pub fn requests_storage(pool: &CachePool) -> bool {
+    // The selector is written with the first nodes.
+    let earlier = pool.status.as_ref().filter(|status| !status.selector.is_empty());
+    let storage = &pool.spec.storage;
+    storage.r#type == StorageType::Ephemeral
+        && storage.request.unwrap_or(earlier.is_none_or(|status| status.storage_requested))
+}
+
+/// Makes a node's container with ephemeral storage request it, and leave part of the disk free: the
+/// scheduler does not count images, or pods without requests. The spec's own values have
+/// precedence.
+pub(super) fn share_machine_disk(pool: &CachePool, container: &mut Value) {
+    if pool.spec.storage.r#type != StorageType::Ephemeral {
+        return;
+    }
+    let given = &pool.spec.resources;
+    let is_given =
+        given.requests.keys().chain(given.limits.keys()).any(|it| it == EPHEMERAL_STORAGE);
+    if requests_storage(pool) && !is_given {
+        let size = canonical(&pool.spec.storage.size);
+        container["resources"]["requests"][EPHEMERAL_STORAGE] = json!(size);
+    }
+    if let Some(env) = container["env"].as_array_mut()
+        && !env.iter().any(|variable| variable["name"] == KEEP_FREE)
+    {
+        env.push(json!({ "name": KEEP_FREE, "value": KEEP_FREE_PERCENT }));
     }
 }
 

@@ -74,6 +74,30 @@ fn sidecar_follows_admin_https_and_ipv6() {
 }
 
 #[test]
+fn runtime_selects_the_folder_and_whether_there_is_a_sidecar() {
+    let with = |runtime: &str, folder: &str| {
+        let mirror = json!({ "registries": ["docker.io"], "runtime": runtime, "hostsDir": folder });
+        node(json!({}), Some(mirror))
+    };
+    let (default, drop_ins) = ("/etc/containerd/certs.d", "/etc/containers/registries.conf.d");
+    for (runtime, given, folder) in
+        [("Containerd", default, default), ("CRI-O", default, drop_ins), ("CRI-O", "/a", "/a")]
+    {
+        let mut pod = with(runtime, given);
+        let (sidecar, is_cri_o) = (sidecar(&mut pod), runtime == "CRI-O");
+        assert!(command(&sidecar).contains(&format!("--hosts-dir {folder} ")), "{sidecar:?}");
+        assert_eq!(command(&sidecar).contains("--cri-o"), is_cri_o);
+        assert_eq!(sidecar.security_context.unwrap().se_linux_options.is_some(), is_cri_o);
+        let mut volumes = pod.spec.unwrap().volumes.unwrap().into_iter();
+        assert_eq!(volumes.find_map(|it| it.host_path).unwrap().path, folder);
+    }
+    let manual = with("Manual", default);
+    assert_restricted(&manual);
+    let text = json!(manual).to_string();
+    assert!(text.contains("\"hostPort\":7480") && !text.contains("hostPath"), "{text}");
+}
+
+#[test]
 fn sidecar_error_is_reported_with_its_kubernetes_node() {
     let pod = |exit_code: i32, message: &str| -> Pod {
         let ended = json!({ "terminated": { "exitCode": exit_code, "message": message } });
